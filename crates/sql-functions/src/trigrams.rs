@@ -4,8 +4,7 @@ use std::collections::HashMap;
 
 use crate::args::{float4, text, texts_of};
 use crate::effort::Effort;
-use crate::strings::lower;
-use crate::text_search::is_letter;
+use crate::text_search::{fold_case, is_letter};
 use crate::{Function, Operator, Volatility};
 use meridian_sql_types::types::text_search::checksum;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
@@ -48,7 +47,7 @@ pub fn is_in_word(c: char) -> bool {
 pub fn of_word(word: &str, has_start: bool, has_end: bool) -> Vec<Trigram> {
     let padded = [
         if has_start { "  " } else { "" },
-        &lower(word),
+        &fold_case(word),
         if has_end { " " } else { "" },
     ]
     .concat();

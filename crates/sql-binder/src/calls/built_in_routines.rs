@@ -15,7 +15,7 @@ const REWRITE: &str = "
         FOR target, substitute IN EXECUTE rules LOOP
             query := coalesce(pg_catalog.ts_rewrite(query, target, substitute), query);
         END LOOP;
-        RETURN query;
+        RETURN (query);
     END";
 
 /// The body of `ts_stat` that counts the words with these weights, or all if it names none.
@@ -33,7 +33,13 @@ fn statistics(weights: &str) -> String {
     )
 }
 
-fn routine(oid: u32, name: &str, inputs: &[(&str, Oid)], outputs: &[(&str, Oid)], body: String) -> Arc<Routine> {
+fn routine(
+    oid: u32,
+    name: &str,
+    inputs: &[(&str, Oid)],
+    outputs: &[(&str, Oid)],
+    body: String,
+) -> Arc<Routine> {
     let parameter = |(name, ty): &(&str, Oid), mode| Parameter {
         name: (*name).to_owned(),
         ty: *ty,
@@ -51,7 +57,9 @@ fn routine(oid: u32, name: &str, inputs: &[(&str, Oid)], outputs: &[(&str, Oid)]
         comment: None,
         is_procedure: false,
         language: Language::PlPgSql,
-        parameters: parameters.chain(outputs.iter().map(|output| parameter(output, Mode::Out))).collect(),
+        parameters: parameters
+            .chain(outputs.iter().map(|output| parameter(output, Mode::Out)))
+            .collect(),
         result: if returns_set { Oid::RECORD } else { Oid::TSQUERY },
         returns_set,
         body,
@@ -75,7 +83,13 @@ static ALL: LazyLock<[Arc<Routine>; 3]> = LazyLock::new(|| {
     [
         routine(3_685, "ts_rewrite", &with_rules, &[], REWRITE.to_owned()),
         routine(3_689, "ts_stat", &[query], &counts, statistics("''")),
-        routine(3_690, "ts_stat", &[query, weights], &counts, statistics("weights")),
+        routine(
+            3_690,
+            "ts_stat",
+            &[query, weights],
+            &counts,
+            statistics("weights"),
+        ),
     ]
 });
 

@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 use rust_stemmers::{Algorithm, Stemmer};
 
 use super::parser::{Kind, Tokens};
-use crate::strings::lower;
 use meridian_sql_types::error::state;
+use meridian_sql_types::session::Notice;
 use meridian_sql_types::types::text_search::MAX_LEXEME_BYTES;
 use meridian_sql_types::types::text_search::configurations::{ENGLISH, LANGUAGES, Language, SIMPLE};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
@@ -69,14 +69,23 @@ fn algorithm(language: &Language) -> Option<Algorithm> {
     })
 }
 
+/// A word in lower case, character by character. Unlike `lower`, it makes `i` of the Turkish `İ`.
+pub fn fold_case(word: &str) -> String {
+    word.chars().filter_map(|c| c.to_lowercase().next()).collect()
+}
+
 /// The lexeme of a word in the dictionary of a language; `None` for a stop word.
 pub fn lexize(language: &Language, word: &str) -> Option<String> {
-    let word = lower(word);
+    let mut word = fold_case(word);
     let is_stop_word = STOP_WORDS
         .get(language.name)
         .is_some_and(|all| all.contains(word.as_str()));
     if word.is_empty() || is_stop_word {
         return None;
+    }
+    // Later releases of the Russian stemmer begin with this step.
+    if language.name == "russian" {
+        word = word.replace('ё', "е");
     }
     let stem = algorithm(language)
         .filter(|_| word.len() <= MAX_STEMMED_BYTES)
@@ -116,7 +125,20 @@ pub fn words<'a>(
 ) -> impl Iterator<Item = SqlResult<Word<'a>>> {
     let mut place = 0;
     let tokens = Tokens::new(context, text);
-    let tokens = tokens.filter(|token| !matches!(token, Ok((_, text)) if text.len() > MAX_LEXEME_BYTES));
+    let tokens = tokens.filter(move |token| {
+        let is_too_long = matches!(token, Ok((_, text)) if text.len() > MAX_LEXEME_BYTES);
+        if is_too_long {
+            let error = SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "word is too long to be indexed")
+                .detail(format!(
+                    "Words longer than {MAX_LEXEME_BYTES} characters are ignored."
+                ));
+            context.objects.notify(Notice {
+                severity: "NOTICE",
+                error,
+            });
+        }
+        !is_too_long
+    });
     tokens.map(move |token| {
         let (kind, text) = token?;
         let dictionary = mapping(configuration, kind);

@@ -28,6 +28,11 @@ impl Token<'_> {
         !matches!(self.kind, Kind::Blank | Kind::Tag) && !self.kind.is_compound()
     }
 
+    /// Equal operands are told apart, because each has its own copy of the token.
+    fn is_for(&self, operand: &Lexeme) -> bool {
+        self.operand.is_some_and(|own| std::ptr::eq(own, operand))
+    }
+
     fn is_hit(&self) -> bool {
         self.operand.is_some() && !self.is_repeated
     }
@@ -35,11 +40,11 @@ impl Token<'_> {
 
 impl Document for &[Token<'_>] {
     fn has(&self, lexeme: &Lexeme) -> bool {
-        self.iter().any(|token| token.operand == Some(lexeme))
+        self.iter().any(|token| token.is_for(lexeme))
     }
 
     fn places(&self, lexeme: &Lexeme) -> Option<Vec<usize>> {
-        let found = self.iter().filter(|token| token.operand == Some(lexeme));
+        let found = self.iter().filter(|token| token.is_for(lexeme));
         Some(found.map(|token| token.place).collect())
     }
 }

@@ -182,7 +182,15 @@ impl<'a> Iterator for Tokens<'a> {
         if !kind.is_compound() {
             self.rest = rest;
         }
-        let steps = STEPS_PER_TOKEN + std::mem::take(&mut self.searched);
+        let may_go_on = rest
+            .strip_prefix(['.', '_', '-', '/', '@'])
+            .is_some_and(|after| !after.starts_with(' '));
+        let steps = if may_go_on {
+            patterns::MAX_LOOKAHEAD / 2
+        } else {
+            STEPS_PER_TOKEN
+        };
+        let steps = steps + std::mem::take(&mut self.searched);
         Some(self.effort.spend(steps).map(|()| (kind, token)))
     }
 }

@@ -6,8 +6,8 @@ use icu_normalizer::properties::CanonicalCombiningClassMapBorrowed;
 
 use super::parser::{Kind, token};
 
-/// How far a host is looked for. Longer tokens give no lexeme anyway.
-const MAX_HOST_BYTES: usize = 2_048;
+/// How far a host or a path is looked for. Longer tokens give no lexeme anyway.
+pub const MAX_LOOKAHEAD: usize = 2_048;
 /// The most `@` that are followed in search of a host.
 const MAX_DEPTH: u8 = 4;
 
@@ -30,7 +30,7 @@ pub fn run(text: &str, start: usize, test: impl Fn(char) -> bool) -> usize {
 /// A host with its port, or an e-mail address. A host ends with a point and two or more letters.
 pub fn address(text: &str, depth: u8) -> Option<(Kind, usize)> {
     let (mut start, mut is_domain, mut host) = (0, false, None);
-    while start < MAX_HOST_BYTES {
+    while start < MAX_LOOKAHEAD {
         let end = run(text, start, |c| c.is_ascii_alphanumeric());
         let Some(label) = text.get(start..end).filter(|label| !label.is_empty()) else {
             break;
@@ -96,6 +96,9 @@ pub fn path(text: &str, start: usize) -> Option<usize> {
             (FirstPoint | Point, b'.') => TwoPoints,
             _ => break,
         };
+        if at > end.unwrap_or(start) + MAX_LOOKAHEAD {
+            break;
+        }
         let is_last = || {
             text[at + 1..]
                 .chars()

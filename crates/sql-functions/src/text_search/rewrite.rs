@@ -50,6 +50,21 @@ impl Term {
         Ok(Self::Operator(connective, operands))
     }
 
+    /// With the operands of `&` and `|` in order, on all levels.
+    fn sorted(self) -> Self {
+        let Self::Operator(connective, operands) = self else {
+            return self;
+        };
+        let mut operands: Vec<Self> = operands
+            .into_iter()
+            .map(|operand| with_stack(|| operand.sorted()))
+            .collect();
+        if matches!(connective, Some(Connective::And | Connective::Or)) {
+            operands.sort_by(Self::compare);
+        }
+        Self::Operator(connective, operands)
+    }
+
     /// The order of `tsquery`, in which weights do not count.
     fn compare(&self, other: &Self) -> Ordering {
         let key = |lexeme: &Lexeme| Reverse(checksum(lexeme.text.as_bytes()).cast_signed());
@@ -116,7 +131,11 @@ impl Rule<'_> {
         // What is put in is not searched again.
         let mut marked: Vec<(Term, bool)> = operands.into_iter().map(|operand| (operand, false)).collect();
         if is_replaced {
-            marked.extend(self.substitute.clone().map(|substitute| (substitute, true)));
+            marked.extend(
+                self.substitute
+                    .clone()
+                    .map(|substitute| (substitute.sorted(), true)),
+            );
             marked.sort_by(|a, b| a.0.compare(&b.0));
         }
         let mut kept = Vec::new();

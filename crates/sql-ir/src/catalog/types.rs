@@ -78,7 +78,8 @@ impl Catalog {
         }
     }
 
-    fn extension(&self, name: &str) -> Option<(Oid, &Extension)> {
+    /// An extension with its schema, if it was created.
+    pub fn extension(&self, name: &str) -> Option<(Oid, &Extension)> {
         self.schemas.values().find_map(|oid| {
             let mut extensions = self.object(*oid)?.as_schema()?.extensions.iter();
             Some((

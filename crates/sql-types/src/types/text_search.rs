@@ -15,7 +15,7 @@ use crate::error::state;
 use crate::{SqlError, SqlResult};
 
 /// The most bytes of a lexeme.
-pub const MAX_LEXEME_BYTES: usize = 2_046;
+pub const MAX_LEXEME_BYTES: usize = 2_047;
 /// The most bytes of all lexemes and positions of one value.
 const MAX_VALUE_BYTES: usize = (1 << 20) - 1;
 

@@ -57,7 +57,7 @@ pub(crate) struct Dependency {
     pub(crate) kind: Kind,
 }
 
-type Address = (Oid, Oid, u32);
+pub(super) type Address = (Oid, Oid, u32);
 
 fn listed(env: &Env, scope: &Scope) -> impl Iterator<Item = (Address, Address, &'static str)> {
     scope
@@ -81,6 +81,7 @@ fn listed(env: &Env, scope: &Scope) -> impl Iterator<Item = (Address, Address, &
                 .filter_map(|object| of_row_type(object)),
         )
         .chain(extension_types(env))
+        .chain(super::text_search::members_of_unaccent(env))
 }
 
 /// The types that extensions bring. Dumps leave them to CREATE EXTENSION.

@@ -269,6 +269,8 @@ pub(super) fn relation_name(env: &Env, oid: Oid) -> Option<String> {
 pub(super) fn type_name(env: &Env, oid: Oid) -> String {
     match oid {
         Oid::BPCHAR => "character".to_owned(),
+        Oid::BIT => "bit".to_owned(),
+        _ if Oid::BIT.array() == Some(oid) => "bit[]".to_owned(),
         _ if Oid::BPCHAR.array() == Some(oid) => "character[]".to_owned(),
         _ => format_type(&env.catalog, &search_path(env), oid.into()),
     }

@@ -11,7 +11,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::system::arguments::oid_at;
 use crate::system::declare::{NO_OID, relation};
-use crate::system::extensions::installed;
+use crate::system::dependencies::{Address, Target};
 use crate::system::roles::owner_oid;
 
 const SIMPLE_TEMPLATE: Oid = Oid(3_727);
@@ -84,8 +84,17 @@ fn is_visible(_: &Env, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 fn schema_of_unaccent(env: &Env) -> Option<Oid> {
-    let mut all = installed(&env.catalog).into_iter();
-    all.find_map(|(schema, extension)| (extension.name == "unaccent").then_some(schema))
+    env.catalog.extension_schema("unaccent")
+}
+
+/// The rows of `pg_depend` by which dumps leave the dictionary and its template to the extension.
+pub(super) fn members_of_unaccent(env: &Env) -> Vec<(Address, Address, &'static str)> {
+    let Some((_, extension)) = env.catalog.extension("unaccent") else {
+        return Vec::new();
+    };
+    let extension = Target::Extension(extension.oid).address(&env.catalog);
+    let members = [(Oid(3_600), UNACCENT, 0), (Oid(3_764), UNACCENT_TEMPLATE, 0)];
+    members.map(|member| (member, extension, "e")).into()
 }
 
 fn templates(env: &Env) -> impl Iterator<Item = (Oid, &'static str, Oid)> {

@@ -159,11 +159,14 @@ impl Ddl<'_> {
     }
 
     fn check_pseudo_types(&self, routine: &Routine) -> SqlResult<()> {
+        // A subtype may have several range types.
+        let is_range = |ty: Oid| matches!(ty, Oid::ANYRANGE | Oid::ANYMULTIRANGE);
         for ty in routine.types().filter(|ty| is_polymorphic(*ty)) {
-            if !routine
-                .inputs()
-                .any(|input| is_polymorphic(input.ty) && is_compatible(input.ty) == is_compatible(ty))
-            {
+            if !routine.inputs().any(|input| {
+                is_polymorphic(input.ty)
+                    && is_compatible(input.ty) == is_compatible(ty)
+                    && (is_range(input.ty) || !is_range(ty))
+            }) {
                 let name = self.binder().type_name(ty);
                 return Err(invalid("cannot determine result data type").detail(format!(
                     "A result of type {name} needs an input of that family of types."

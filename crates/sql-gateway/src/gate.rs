@@ -44,11 +44,8 @@ impl ClusterGate {
             self.engines.admit(user).await?;
         }
         let engine = self.engines.find(database, user).await?;
-        let mut settings = settings.to_vec();
-        if database == Engines::TEMPLATE {
-            settings.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
-        }
-        let mut session = engine.connect(user, &address.to_string(), &settings).await?;
+        let mut session = engine.connect(user, &address.to_string(), settings).await?;
+        session.requested(database);
         if let Some(login) = login {
             session.set_login(Arc::new(login))?;
         }

@@ -75,6 +75,8 @@ pub struct Context {
     pub directory: SharedDirectory,
     /// The name of the database.
     pub database: String,
+    /// Whether the client has asked for `template1` instead.
+    pub is_template: bool,
     /// The setting client_encoding.
     pub client_encoding: Charset,
     /// Whether bytea is written in the old escape format instead of hexadecimal.
@@ -140,6 +142,7 @@ impl Default for Context {
             roles: Arc::default(),
             directory: SharedDirectory::default(),
             database: "meridian".to_owned(),
+            is_template: false,
             client_encoding: Charset::UTF8,
             bytea_escape: false,
             extra_float_digits: 1,

@@ -149,6 +149,11 @@ impl<'a> Ddl<'a> {
             ..Self::new(frame, numbers, &statement.text, frame.env.catalog.clone())
         };
         let tag = Box::pin(ddl.statement(tree)).await?;
+        // New databases would lack what is meant for them.
+        if ddl.context.is_template && !ddl.changed.is_empty() {
+            return Err(SqlError::unsupported("changing objects in template1")
+                .hint("Connect to the database that needs them."));
+        }
         Box::pin(ddl.follow_types()).await?;
         ddl.store().await?;
         Ok(Done {

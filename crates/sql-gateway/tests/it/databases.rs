@@ -161,3 +161,14 @@ async fn what_a_new_database_has_stays_dropped() {
     assert_eq!(rows(&first, "TABLE public.t").await, ["1"]);
     assert_eq!(rows(&first, extensions).await, ["plpgsql"]);
 }
+
+#[tokio::test]
+async fn the_template_makes_databases_but_takes_no_objects() {
+    let server = Server::open().await;
+    let template = server.try_connect("template1").await.unwrap();
+    for statement in ["CREATE DATABASE shop", "ALTER DATABASE shop CONNECTION LIMIT 5"] {
+        template.batch_execute(statement).await.unwrap();
+    }
+    let refused = code(&template, "CREATE TABLE t (id int)").await;
+    assert_eq!(refused, SqlState::FEATURE_NOT_SUPPORTED);
+}

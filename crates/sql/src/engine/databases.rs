@@ -28,6 +28,8 @@ use crate::syntax::redacted;
 
 /// How often a change is tried while others change databases, too.
 const ATTEMPTS: usize = 100;
+/// Another name of the first database, to which the scripts of `pg_dumpall` connect.
+const TEMPLATE: &str = "template1";
 
 /// The engines of the databases that this process uses.
 pub struct Engines {
@@ -53,10 +55,6 @@ impl Engines {
             .collect()
     }
 
-    /// The name under which the first database is read-only. Scripts of `pg_dumpall` connect to it,
-    /// and what they have for new databases must not end up in the first one.
-    pub const TEMPLATE: &'static str = "template1";
-
     /// The engine of the database to which a user connects. Without a database of the user's name,
     /// that is the first one: many programs use that name if none is given.
     pub async fn find(&self, name: &str, user: &str) -> SqlResult<Arc<Engine>> {
@@ -72,7 +70,7 @@ impl Engines {
         txn.rollback().await;
         match found? {
             Some(database) => Ok(self.engine(&database)),
-            None if [MAINTENANCE, Self::TEMPLATE, user].contains(&name) => Ok(self.first.clone()),
+            None if [MAINTENANCE, TEMPLATE, user].contains(&name) => Ok(self.first.clone()),
             None => Err(unknown(name).hint(format!(
                 "Connect to {} and use CREATE DATABASE.",
                 self.first.database()
@@ -182,6 +180,13 @@ impl Change<'_> {
 }
 
 impl EngineSession {
+    /// Notes the name under which the client has asked for the database.
+    pub fn requested(&mut self, database: &str) {
+        if database == TEMPLATE {
+            Arc::make_mut(&mut self.context).is_template = true;
+        }
+    }
+
     /// CREATE DATABASE.
     pub(super) async fn create_database(
         &mut self,

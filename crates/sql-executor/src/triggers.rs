@@ -181,7 +181,8 @@ impl Triggers {
             let returned = match &trigger.function {
                 TriggerFunction::BuiltIn(name) => {
                     let result = async { built_in::call(name, call, &self.assigned, &self.env) };
-                    run.measured_trigger((&self.table.name, &trigger.name), result).await?
+                    run.measured_trigger((&self.table.name, &trigger.name), result)
+                        .await?
                 }
                 TriggerFunction::Routine(_) => run.call_trigger(call, None, &self.env).await?,
             };
@@ -273,7 +274,8 @@ impl Run {
         run.targets = targets.into();
         let (relation, trigger, routines) = (call.relation, call.trigger, self.session.routines.clone());
         let result = routines.call_trigger(&run, env, routine, call);
-        self.measured_trigger((relation.name(), &trigger.name), result).await
+        self.measured_trigger((relation.name(), &trigger.name), result)
+            .await
     }
 
     /// The transition tables that its statement may name.

@@ -104,7 +104,10 @@ impl Explained {
                 object.add("Calls", Value::Number(measure.loops));
                 Value::Object(object)
             };
-            whole.add("Triggers", Value::List(self.triggers.iter().map(trigger).collect()));
+            whole.add(
+                "Triggers",
+                Value::List(self.triggers.iter().map(trigger).collect()),
+            );
         }
         if let Some(micros) = self.execution_micros.filter(|_| options.has_summary) {
             whole.add("Execution Time", Value::Millis(micros));

@@ -77,12 +77,14 @@ pub(super) struct Present {
     requests: Vec<SettingRequest>,
 }
 
+/// A routine, the types of its parameters in a call, and the type of its compiled body.
+type BodyKey = (Oid, Vec<Oid>, TypeId);
 type Compiled = (Weak<Routine>, Arc<dyn Any + Send + Sync>);
 
 /// What a session keeps for its routines.
 #[derive(Default)]
 pub(super) struct Kept {
-    bodies: Mutex<HashMap<(Oid, Vec<Oid>, TypeId), Compiled>>,
+    bodies: Mutex<HashMap<BodyKey, Compiled>>,
     pub(super) sandboxes: Mutex<Vec<Sandbox>>,
     /// How many of them are in use.
     pub(super) detached_calls: AtomicUsize,

@@ -168,8 +168,12 @@ impl Ddl<'_> {
                     && (is_range(input.ty) || !is_range(ty))
             }) {
                 let name = self.binder().type_name(ty);
+                let needed = match is_range(ty) {
+                    true => "type anyrange or anymultirange",
+                    false => "that family of types",
+                };
                 return Err(invalid("cannot determine result data type").detail(format!(
-                    "A result of type {name} needs an input of that family of types."
+                    "A result of type {name} requires at least one input of {needed}."
                 )));
             }
         }

@@ -20,7 +20,7 @@ pub struct Program {
     pub names: Names,
     /// The variable `FOUND`.
     pub found: Slot,
-    /// The statements of SQL, and the expressions as the queries that compute them. Each has the text
+    /// The statements of SQL, and the queries that compute the expressions. Each has the text
     /// to which its locations refer.
     pub sql: Vec<(Arc<str>, Statement)>,
     /// `#variable_conflict`

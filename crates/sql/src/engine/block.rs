@@ -79,7 +79,7 @@ impl Mark {
         })
     }
 
-    /// Undoes that. `committed`, `catalog`: the catalogs of others and of the transaction at the mark.
+    /// Undoes that. `committed`, `catalog`: what others and the transaction saw at the mark.
     pub(super) async fn undo(
         &self,
         txn: &dyn store::Transaction,

@@ -58,7 +58,7 @@ impl Cursors {
         self.state.clone()
     }
 
-    /// Closes those that were opened since a mark. As in PostgreSQL, the others stay where they are.
+    /// Closes those that were opened since a mark. As in PostgreSQL, the others do not move.
     pub(in crate::engine) fn close_since(&mut self, mark: &CursorMark) {
         self.retain(|_, cursor| cursor.number < mark.count);
     }

@@ -1,6 +1,10 @@
 //! MERGE and triggers beside other sessions.
 
-use super::script::{Sessions, read_committed};
+use meridian_client::fake::FakeCluster;
+use tokio_util::sync::CancellationToken;
+
+use super::script::{Sessions, connect, read_committed, start_node};
+use crate::nodes::answer;
 
 #[tokio::test]
 async fn a_merge_that_has_waited_chooses_its_clause_again() {
@@ -62,6 +66,35 @@ async fn a_replay_fires_triggers_on_the_new_rows() {
         );
         Sessions::by_default().await.run(&script).await;
     }
+}
+
+/// A commit that is refused after a replay is redone, and must keep what its triggers have written.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deferred_triggers_of_contending_commits_all_count() {
+    let (cluster, stop) = (FakeCluster::new(), CancellationToken::new());
+    let (node, _stops) = (start_node(&cluster, stop.clone()), stop.drop_guard());
+    let observer = connect(&node).await;
+    let create = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0);
+        CREATE TABLE event (n int);
+        CREATE FUNCTION tally() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN UPDATE t SET n = n + 1 WHERE id = 1; RETURN NULL; END';
+        CREATE CONSTRAINT TRIGGER tally AFTER INSERT ON event INITIALLY DEFERRED
+            FOR EACH ROW EXECUTE FUNCTION tally()";
+    observer.batch_execute(create).await.unwrap();
+    let insert = |_| async {
+        let client = connect(&node).await;
+        for _ in 0..12 {
+            client
+                .batch_execute("BEGIN; INSERT INTO event VALUES (1)")
+                .await
+                .unwrap();
+            let outcome = answer(&client, "COMMIT").await;
+            assert!(outcome.is_empty() || outcome.contains("40001"), "{outcome}");
+        }
+    };
+    futures::future::join_all((0..3).map(insert)).await;
+    let lost = "SELECT (SELECT count(*) FROM event) - n FROM t";
+    assert_eq!(answer(&observer, lost).await, "0");
 }
 
 #[tokio::test]

@@ -62,9 +62,7 @@ dump() {
 # cluster must give the same database again, in both formats.
 use_dumps() {
     type pg_dump pg_restore psql &>/dev/null || { skip "pg_dump" "it" && return; }
-    # After a COPY into a table that was left out, psql 15.18 takes its rows for statements.
-    sed -E '/^COPY public\.(contact|words) /,/^\\\.$/{/^[0-9]/d}' "$here/shop.dump.sql" >"$dir/shop.sql"
-    psql --no-psqlrc --quiet --file "$dir/shop.sql" "$url" >/dev/null 2>"$dir/errors.txt" || true
+    psql --no-psqlrc --quiet --file "$here/shop.dump.sql" "$url" >/dev/null 2>"$dir/errors.txt" || true
     sed -n 's/^psql:[^ ]* \(ERROR\|WARNING\):  //p' "$dir/errors.txt" >"$dir/skipped.txt"
     same "what is left out of a dump" "$here/shop.skipped.txt" "$dir/skipped.txt"
     dump --clean --if-exists >"$dir/first.sql"

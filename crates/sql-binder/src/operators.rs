@@ -51,7 +51,7 @@ impl Binder<'_> {
         }
     }
 
-    /// The schema of the extension that has an operator or the type of an argument, if it was created.
+    /// The schema of the created extension that has an operator or the type of an argument.
     pub(crate) fn extension_schema(&self, function: &Descriptor) -> Option<Oid> {
         let name = meridian_sql_functions::extensions::of_signature(function.name, function.args)?;
         self.catalog.extension_schema(name)

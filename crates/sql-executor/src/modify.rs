@@ -223,7 +223,7 @@ impl Modifier<'_> {
         }
         let (mut chunks, mut is_first) = (run.chunks(run.targets(modify, env.clone()), &env), true);
         loop {
-            // A volatile function that reads tables sees the rows that were written before its call.
+            // A volatile function that reads tables sees the rows written before its call.
             let (rows, is_last) = chunks.next_until(|| run.has_nested_reads()).await?;
             let is_insert = matches!(modify.operation, Operation::Insert(_));
             if is_first && !is_last && (!is_insert || may_read(&modify.input, modify.table.storage)) {
@@ -260,7 +260,7 @@ impl Modifier<'_> {
                 }
             }
             let Some(row) = targets.next() else { break };
-            // The new rows can be much larger than the old ones, and a trigger sees the earlier ones.
+            // New rows can be much larger than old ones, and a trigger sees the earlier ones.
             if held.bytes() >= 2 * CHUNK_BYTES
                 || !changes.is_empty() && (self.writer.before_rows().is_some() || run.has_nested_reads())
             {

@@ -191,7 +191,7 @@ impl<'a> Constraint<'a> {
         Ok(first)
     }
 
-    /// The keys of the rows that these entries name, each with the probes that may conflict with it.
+    /// The keys of the rows of these entries, each with the probes that may conflict with it.
     fn candidates(
         &self,
         entries: Vec<KeyValue>,

@@ -237,7 +237,7 @@ impl Headline<'_> {
         pieces
     }
 
-    /// Up to MaxFragments pieces with the most hits in the fewest words, with some of their context.
+    /// Up to MaxFragments pieces with the most hits in the fewest words, with some context.
     fn best_fragments(&self, covers: &[Range<usize>]) -> SqlResult<Vec<Range<usize>>> {
         let mut pieces: Vec<Range<usize>> = covers.iter().flat_map(|cover| self.pieces(cover)).collect();
         pieces.sort_by_cached_key(|piece| {

@@ -174,7 +174,7 @@ pub struct TableRules {
     /// The names of CHECK constraints with their conditions. Those for the domains of a column have
     /// no name, and raise their own errors.
     pub checks: Vec<(String, Expr)>,
-    /// The numbers of triggers with their WHEN conditions, over the old row followed by the new one.
+    /// The numbers of triggers with their WHEN conditions, over the old row and then the new.
     pub trigger_conditions: Vec<(Oid, Expr)>,
     /// For each index its columns, and the condition of the rows that are in it.
     pub indexes: Vec<(Vec<Expr>, Option<Expr>)>,

@@ -43,8 +43,8 @@ impl Context {
         self.is_definer = true;
     }
 
-    /// As [`Self::run_as`], for a caller who has not chosen to trust the code. What it sets ends with
-    /// it, and it cannot defer triggers.
+    /// As [`Self::run_as`], for a caller who has not chosen to trust the code. What it sets ends
+    /// with it, and it cannot defer triggers.
     pub fn run_restricted(&mut self, owner: &str) {
         self.run_as(owner);
         self.is_restricted = true;

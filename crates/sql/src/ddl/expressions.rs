@@ -130,7 +130,7 @@ impl Ddl<'_> {
         indexable(&definition, &value, MUTABLE_PREDICATE)
     }
 
-    /// Indexes and generated columns call functions for any user, so their author must be allowed to.
+    /// Indexes and generated columns call functions for any user, so their author needs EXECUTE.
     fn require_executable(&self, value: &Expr) -> SqlResult<()> {
         let mut called = Vec::new();
         value.walk(&mut |node| {

@@ -201,7 +201,7 @@ impl EngineSession {
     /// Makes one attempt to commit, and returns its conflict. After a success no transaction is
     /// open.
     async fn try_commit(&mut self, is_block: bool) -> SqlResult<Option<SqlError>> {
-        // A replay queues them again. Their writes must not belong to the attempt: a redo undoes those.
+        // A replay queues them again. Their writes stay out of the attempt, which a redo undoes.
         if self.has_deferred_triggers() {
             Box::pin(self.fire_deferred_triggers(None)).await?;
         }

@@ -106,7 +106,7 @@ impl Ddl<'_> {
         )
     }
 
-    /// Checks the rows against the constraints that are new, or against all if they have new values.
+    /// Checks the rows against the new constraints, or against all if they have new values.
     pub(super) async fn validate_exclusions(
         &self,
         old: &Table,

@@ -172,7 +172,7 @@ impl Ddl<'_> {
         }
     }
 
-    /// The name of the operator class that a statement means. That of an extension is in its schema.
+    /// The operator class that a statement means. That of an extension is in its schema.
     fn operator_class_name(&self, method: &str, name: &QualifiedName) -> SqlResult<String> {
         let home = OperatorClass::named(method, &name.name).and_then(|class| class.home(&self.catalog));
         let named = name

@@ -1,7 +1,7 @@
 //! CREATE and REFRESH MATERIALIZED VIEW.
 //!
-//! A refresh writes all rows to new storage, and the descriptor publishes that at the commit. Readers
-//! never wait for it, so CONCURRENTLY only adds its conditions.
+//! A refresh writes all rows to new storage, and the descriptor publishes that at the commit.
+//! Readers never wait for it, so CONCURRENTLY only adds its conditions.
 
 use std::sync::Arc;
 

@@ -52,9 +52,12 @@ async fn attributes_decide_who_logs_in() {
     .await;
     assert_eq!(refusal(&cluster, 0, "ann", "password=other").await, "28P01");
     expect(&[(&admin, "ALTER ROLE ann VALID UNTIL 'infinity' NOLOGIN", "")]).await;
-    assert_eq!(refusal(&cluster, 0, "ann", "password=other").await, "28P01");
+    // On the other node, because a third attempt would be slowed down.
+    cluster.load_users().await;
+    assert_eq!(refusal(&cluster, 1, "ann", "password=other").await, "28P01");
     expect(&[(&admin, "ALTER ROLE ann LOGIN", "")]).await;
-    assert_eq!(refusal(&cluster, 0, "ann", "").await, "28P01");
+    cluster.load_users().await;
+    assert_eq!(refusal(&cluster, 1, "ann", "").await, "28P01");
     assert_eq!(
         refusal(&cluster, 0, "ann", "password=other options='-c role=admin'").await,
         "42501"

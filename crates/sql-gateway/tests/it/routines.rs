@@ -69,10 +69,10 @@ async fn prepared_calls_follow_a_replacement() {
     let server = Server::open().await;
     let (a, b) = (server.connect().await, server.connect().await);
     let create = |factor: i32| {
-        format!("CREATE OR REPLACE PROCEDURE scale(INOUT n int) LANGUAGE sql AS 'SELECT n * {factor}'")
+        format!("CREATE OR REPLACE PROCEDURE multiply(INOUT n int) LANGUAGE sql AS 'SELECT n * {factor}'")
     };
     a.batch_execute(&create(2)).await.unwrap();
-    let call = b.prepare("CALL scale($1)").await.unwrap();
+    let call = b.prepare("CALL multiply($1)").await.unwrap();
     assert_eq!(b.query_one(&call, &[&5]).await.unwrap().get::<_, i32>("n"), 10);
     a.batch_execute(&create(3)).await.unwrap();
     assert_eq!(b.query_one(&call, &[&5]).await.unwrap().get::<_, i32>("n"), 15);

@@ -17,6 +17,10 @@ const SCHEMA: &str = "
     COMMENT ON TABLE t IS 'a'; COMMENT ON COLUMN t.m IS 'b'; COMMENT ON INDEX t_pkey IS 'c';
     COMMENT ON CONSTRAINT t_id_check ON t IS 'd';
     ALTER TABLE t_2 RENAME TO t_3; ALTER TABLE t ADD UNIQUE (m); ALTER TABLE t DROP CONSTRAINT t_m_key;
+    CREATE MATERIALIZED VIEW mv AS SELECT 1 AS one; CREATE POLICY p ON other.t USING (id > 0);
+    CREATE DOMAIN d AS int CHECK (VALUE > 0); CREATE TYPE c AS (x d); CREATE TABLE w (x d);
+    CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+    CREATE TRIGGER g BEFORE UPDATE OF t ON other.t FOR EACH ROW EXECUTE FUNCTION f();
     INSERT INTO t (tags) VALUES ('{}')";
 
 async fn connect() -> (Server, Client) {

@@ -76,7 +76,7 @@ pub struct Membership {
     /// The role.
     #[prost(string, tag = "1")]
     pub role: String,
-    /// Who has granted it; empty if that is not known.
+    /// The grantor; empty if unknown.
     #[prost(string, tag = "2")]
     pub grantor: String,
     /// Whether the member may grant it to others.

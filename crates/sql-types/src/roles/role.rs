@@ -50,7 +50,7 @@ pub struct Role {
     pub member_of: Vec<String>,
     /// Those of them that it may grant to others.
     pub administers: BTreeSet<String>,
-    /// Who has granted each of them, if that is known.
+    /// The grantor of each of them, if known.
     pub grantors: BTreeMap<String, String>,
     /// NOINHERIT: it has the privileges of its roles only after SET ROLE.
     pub is_noinherit: bool,

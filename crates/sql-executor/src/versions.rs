@@ -8,7 +8,15 @@ use crate::Run;
 impl Run {
     /// Refuses a feature while older nodes, which would misread or ignore it, may be members.
     pub fn require_extended_sql(&self, feature: &str) -> SqlResult<()> {
-        let needed = ClusterVersion::EXTENDED_SQL;
+        self.require_version(ClusterVersion::EXTENDED_SQL, feature)
+    }
+
+    /// Like [`Self::require_extended_sql`], for what nodes of cluster version 6 would misread.
+    pub fn require_further_sql(&self, feature: &str) -> SqlResult<()> {
+        self.require_version(ClusterVersion::FURTHER_SQL, feature)
+    }
+
+    fn require_version(&self, needed: ClusterVersion, feature: &str) -> SqlResult<()> {
         match self.txn.validation() {
             Some(cluster) if cluster.cluster_version() < needed => Err(SqlError::unsupported(format!(
                 "{feature} before cluster version {needed}"

@@ -24,8 +24,12 @@ impl ClusterVersion {
     pub const LARGE_TRANSACTIONS: Self = Self(5);
     /// SQL nodes know routines, triggers, policies, inverted indexes and further types.
     pub const EXTENDED_SQL: Self = Self(6);
+    /// The range map lists the members, so nodes can join and be decommissioned.
+    pub const STORED_MEMBERS: Self = Self(7);
+    /// SQL nodes know the stored objects and formats that came after [`Self::EXTENDED_SQL`].
+    pub const FURTHER_SQL: Self = Self(7);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::EXTENDED_SQL;
+    pub const SUPPORTED: Self = Self::STORED_MEMBERS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

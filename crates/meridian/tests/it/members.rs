@@ -261,14 +261,14 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
     status_when(&client, |nodes| nodes[1].voters == ["a"]).await;
     assert_eq!(machine.text(), older, "older programs can still read the file");
     for _ in 0..2 {
-        assert_eq!(client.raise_cluster_version().await.unwrap(), 6);
+        assert_eq!(client.raise_cluster_version().await.unwrap(), 7);
     }
-    status_when(&client, all_have(6)).await;
+    status_when(&client, all_have(7)).await;
     assert_eq!(client.get("key").await.unwrap(), None);
     drop((a, b));
     let raised = machine.text();
     assert!(
-        raised.contains("version = 6") && raised.contains(r#"voters = ["a"]"#),
+        raised.contains("version = 7") && raised.contains(r#"voters = ["a"]"#),
         "{raised}"
     );
 
@@ -277,17 +277,17 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
     fs::remove_file(machine.path("a/CLUSTER_ID")).unwrap();
     machine.write(&older);
     let a = machine.serve("cluster.toml", "a");
-    status_when(&client, |nodes| nodes[0].cluster_version == 6).await;
+    status_when(&client, |nodes| nodes[0].cluster_version == 7).await;
     drop(a);
 
     // This program is the older one for the next version.
-    machine.write(&raised.replace("version = 6", "version = 999"));
+    machine.write(&raised.replace("version = 7", "version = 999"));
     let said = machine.run(&["serve", "--node", "b"]).unwrap_err();
     assert!(said.contains("use a newer program"), "{said}");
     machine.write(&raised);
     fs::write(
         machine.path("a/CLUSTER_ID"),
-        mark.replace("version 6", "version 999"),
+        mark.replace("version 7", "version 999"),
     )
     .unwrap();
     let said = machine.run(&["serve", "--node", "a"]).unwrap_err();
@@ -297,7 +297,7 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
 #[tokio::test]
 async fn a_cluster_of_version_2_keeps_it_until_the_operator_raises_it() {
     let machine = Machine::created(&["a"]);
-    let older = machine.text().replace("version = 6", "version = 2");
+    let older = machine.text().replace("version = 7", "version = 2");
     machine.write(&older);
     let id = meridian::config::File::parse(&older).unwrap().cluster.id.unwrap();
     let (_, version) = include_str!("../../fixtures/2.CLUSTER_ID")
@@ -310,8 +310,8 @@ async fn a_cluster_of_version_2_keeps_it_until_the_operator_raises_it() {
     first_write(&client).await;
     assert_eq!(client.cluster_status().await.unwrap().nodes[0].cluster_version, 2);
     assert_eq!(machine.text(), older);
-    assert_eq!(client.raise_cluster_version().await.unwrap(), 6);
-    assert!(machine.text().contains("version = 6"));
+    assert_eq!(client.raise_cluster_version().await.unwrap(), 7);
+    assert!(machine.text().contains("version = 7"));
 }
 
 #[tokio::test]
@@ -320,14 +320,14 @@ async fn a_new_cluster_raises_its_version_without_the_nodes_that_have_not_starte
     let _running = ["a", "b"].map(|name| machine.serve("cluster.toml", name));
     let client = machine.client("a");
     first_write(&client).await;
-    status_when(&client, |nodes| all_have(6)(&nodes[..2])).await;
+    status_when(&client, |nodes| all_have(7)(&nodes[..2])).await;
 }
 
 #[tokio::test]
 async fn new_and_embedded_clusters_raise_their_version_by_themselves() {
     let machine = Machine::created(&["a"]);
     let _a = machine.serve("cluster.toml", "a");
-    status_when(&machine.client("a"), all_have(6)).await;
+    status_when(&machine.client("a"), all_have(7)).await;
 
     let stored = include_str!("../../fixtures/2.CLUSTER");
     for text in [stored.to_owned(), stored.replace("format = 2", "format = 1")] {
@@ -335,10 +335,10 @@ async fn new_and_embedded_clusters_raise_their_version_by_themselves() {
         let path = dir.path().join("CLUSTER");
         fs::write(&path, text).unwrap();
         let cluster = Cluster::start(Options::new(dir.path())).await.unwrap();
-        status_when(&cluster.client().unwrap(), all_have(6)).await;
+        status_when(&cluster.client().unwrap(), all_have(7)).await;
         cluster.shutdown().await;
         let raised = fs::read_to_string(&path).unwrap();
-        assert!(raised.contains("format = 6"), "{raised}");
+        assert!(raised.contains("format = 7"), "{raised}");
 
         fs::write(&path, raised + "\n[[regions]]\nname = \"a\"\n").unwrap();
         let refused = Cluster::start(Options::new(dir.path())).await.err().unwrap();

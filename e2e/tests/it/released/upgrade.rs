@@ -159,10 +159,10 @@ async fn upgrade_under_load(commit: &str) -> (Cluster, String) {
     assert!(
         cluster
             .kv_cli("a", &["status"])
-            .contains("cluster version 1 (can be raised to 6)")
+            .contains("cluster version 1 (can be raised to 7)")
     );
-    assert_eq!(cluster.kv_cli("a", &["raise-version"]).trim(), "6");
-    assert!(cluster.kv_cli("b", &["status"]).contains("cluster version 6"));
+    assert_eq!(cluster.kv_cli("a", &["raise-version"]).trim(), "7");
+    assert!(cluster.kv_cli("b", &["status"]).contains("cluster version 7"));
     for node in nodes_in_order(&cluster) {
         let said = refusal(&released(commit), cluster.config(), &node).await;
         assert!(said.contains("unknown field `version`"), "{node}: {said}");

@@ -1,0 +1,144 @@
+//! Turns arguments into the commands of the shell.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+
+use meridian_client::{AtomicOperation, Key, RangeChange};
+
+use super::{Action, Atomic, Put, RangeArgs, RegionAction, Traced, Wait};
+use crate::command::{self, Command, Scan};
+use crate::failure::Failure;
+use crate::text::parse_token;
+use crate::value::Source;
+
+impl Action {
+    /// The same as commands of the shell; `None` if the shell has no such command.
+    pub fn commands(&self) -> Result<Option<Vec<Command>>, Failure> {
+        let commands = match self {
+            Self::Get { keys } => keys
+                .iter()
+                .map(|name| {
+                    Ok(Command::Get {
+                        key: key(name)?,
+                        for_update: false,
+                    })
+                })
+                .collect::<Result<_, Failure>>()?,
+            Self::Put(put) => vec![put.command()?],
+            Self::Add(atomic) => vec![atomic.command(AtomicOperation::Add)?],
+            Self::Min(atomic) => vec![atomic.command(AtomicOperation::Min)?],
+            Self::Max(atomic) => vec![atomic.command(AtomicOperation::Max)?],
+            Self::Del { keys } => vec![Command::Delete(keys.iter().map(key).collect::<Result<_, _>>()?)],
+            Self::Scan {
+                range,
+                limit,
+                reverse,
+                keys,
+            } => vec![Command::Scan(Scan {
+                range: range.to_range(),
+                limit: *limit,
+                reverse: *reverse,
+                keys_only: *keys,
+            })],
+            Self::Count { range } => vec![Command::Count(range.to_range())],
+            Self::Outcome { token } => vec![Command::Outcome(parse_token(token).ok_or_else(|| {
+                Failure::usage(format!(
+                    "{token} is not a token; a token has the form TXN:START:HOME"
+                ))
+            })?)],
+            Self::Status { watch: None } => vec![Command::Status],
+            Self::Doctor => vec![Command::Doctor],
+            Self::Ranges => vec![Command::Ranges],
+            Self::Fault(fault) => vec![Command::Fault {
+                action: fault.action.name().to_owned(),
+                target: fault.target.clone(),
+            }],
+            Self::Move { range, node, wait } => vec![wait.command(command::move_range(range, node.clone())?)],
+            Self::Split { key: at, wait } => vec![wait.command(RangeChange::Split(key(at)?.0))],
+            Self::Merge { key: at, wait } => vec![wait.command(RangeChange::Merge(key(at)?.0))],
+            Self::Region(RegionAction::Drain { region }) => vec![command::drain(region.clone())],
+            Self::Region(RegionAction::Undrain { region }) => vec![command::undrain(region.clone())],
+            Self::Adopt => vec![command::adopt()],
+            Self::RaiseVersion => vec![Command::RaiseVersion],
+            Self::Pin { range } => vec![command::pin(range, RangeChange::Pin)?],
+            Self::Unpin { range } => vec![command::pin(range, RangeChange::Unpin)?],
+            Self::Trace(trace) => vec![trace.action.command()?],
+            Self::Status { watch: Some(_) }
+            | Self::Dev(_)
+            | Self::Postgres { .. }
+            | Self::Shell
+            | Self::Completions { .. }
+            | Self::Man { .. }
+            | Self::Import(_)
+            | Self::Export(_)
+            | Self::User(_)
+            | Self::Role(_)
+            | Self::Bench(_) => return Ok(None),
+            #[cfg(feature = "embedded")]
+            Self::Archive(_) | Self::Fork(_) => return Ok(None),
+        };
+        Ok(Some(commands))
+    }
+}
+
+impl Traced {
+    fn command(&self) -> Result<Command, Failure> {
+        let command = match self {
+            Self::Get { key: name } => Command::Get {
+                key: key(name)?,
+                for_update: false,
+            },
+            Self::Put(put) => put.command()?,
+            Self::Del { keys } => Command::Delete(keys.iter().map(key).collect::<Result<_, _>>()?),
+            Self::Scan { range } => Command::Scan(Scan {
+                range: range.to_range(),
+                ..Scan::default()
+            }),
+            Self::Count { range } => Command::Count(range.to_range()),
+        };
+        command::traced(command)
+    }
+}
+
+impl Put {
+    fn command(&self) -> Result<Command, Failure> {
+        let (key, value) = (key(&self.key)?, self.value.as_bytes().to_vec());
+        Ok(match Source::of(&value).filter(|_| !self.literal) {
+            Some(source) => Command::PutFrom { key, source },
+            None => Command::Put { key, value },
+        })
+    }
+}
+
+impl Atomic {
+    fn command(&self, operation: AtomicOperation) -> Result<Command, Failure> {
+        Ok(Command::Atomic {
+            key: key(&self.key)?,
+            operation,
+            operand: self.number,
+        })
+    }
+}
+
+impl Wait {
+    fn command(self, change: RangeChange) -> Command {
+        match self.no_wait {
+            true => Command::ChangeRanges(change),
+            false => Command::CompleteChange(change),
+        }
+    }
+}
+
+impl RangeArgs {
+    pub(crate) fn to_range(&self) -> meridian_client::KeyRange {
+        let bytes = |text: &OsString| Key::from(text.as_bytes());
+        command::range(self.start.as_ref().map(bytes), self.end.as_ref().map(bytes))
+    }
+}
+
+fn key(text: &OsString) -> Result<Key, Failure> {
+    match text.as_bytes() {
+        [] => Err(Failure::usage("a key must not be empty")),
+        bytes => Ok(bytes.into()),
+    }
+}

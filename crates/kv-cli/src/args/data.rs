@@ -1,0 +1,102 @@
+//! The arguments of the commands that read and write keys.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use super::seconds;
+
+/// `put`.
+#[derive(Clone, Debug, Args)]
+pub struct Put {
+    /// The key, taken literally.
+    pub key: OsString,
+    /// Its new value. `-` reads it from standard input and `@FILE` from a file, except after `--`.
+    pub value: OsString,
+    /// Store the value as it is, even if it is `-` or begins with `@`.
+    #[arg(long)]
+    pub literal: bool,
+}
+
+/// `add`, `min` and `max`.
+#[derive(Clone, Debug, Args)]
+pub struct Atomic {
+    /// The key, taken literally.
+    pub key: OsString,
+    /// A 64-bit integer.
+    #[arg(allow_negative_numbers = true)]
+    pub number: i64,
+}
+
+/// Which keys: all, a prefix, or from a start to an end.
+#[derive(Clone, Debug, Args)]
+pub struct RangeArgs {
+    /// All keys with this prefix. With END: the first key of the range.
+    pub start: Option<OsString>,
+    /// The first key after the range; '' for a range without end.
+    pub end: Option<OsString>,
+}
+
+/// `trace`.
+#[derive(Clone, Debug, Args)]
+pub struct Trace {
+    /// The same as --format json.
+    #[arg(long)]
+    pub json: bool,
+    /// The command to trace.
+    #[command(subcommand)]
+    pub action: Traced,
+}
+
+/// The commands that can be traced.
+#[derive(Clone, Debug, Subcommand)]
+pub enum Traced {
+    /// Read a key.
+    Get {
+        /// The key, taken literally.
+        key: OsString,
+    },
+    /// Set a key.
+    Put(Put),
+    /// Delete keys, all in one transaction.
+    Del {
+        /// The keys, taken literally.
+        #[arg(required = true)]
+        keys: Vec<OsString>,
+    },
+    /// Read the keys of a range.
+    Scan {
+        /// Which keys.
+        #[command(flatten)]
+        range: RangeArgs,
+    },
+    /// Count the keys of a range.
+    Count {
+        /// Which keys.
+        #[command(flatten)]
+        range: RangeArgs,
+    },
+}
+
+/// `bench`.
+#[derive(Clone, Debug, Args)]
+pub struct Bench {
+    /// The number of clients. Each runs one operation at a time.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=4_096))]
+    pub clients: u64,
+    /// The time for each measurement, in seconds.
+    #[arg(long, default_value = "5", value_parser = seconds)]
+    pub time: Duration,
+    /// Measure reads and commits from each region in ranges with owners in each region. With a
+    /// cluster that `dev` runs, also show the least time that its delays allow. Uses one client.
+    #[arg(long, conflicts_with_all = ["clients", "keys", "value_bytes"])]
+    pub by_region: bool,
+    /// The number of keys to write and read: bench/0.RUN, bench/1.RUN and so on. They are deleted
+    /// afterwards.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
+    pub keys: u64,
+    /// Bytes per value.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(0..=1_048_576))]
+    pub value_bytes: u64,
+}

@@ -8,7 +8,6 @@
 //! nothing to a failure. A change names the version of the map for which it was chosen.
 
 mod cuts;
-mod meter;
 mod policy;
 #[cfg(test)]
 mod tests;
@@ -27,7 +26,6 @@ use tokio::time::{sleep, timeout};
 use crate::context::Context;
 use crate::registry::Registry;
 use crate::{maintenance, meta};
-pub(crate) use meter::Meter;
 use policy::{ClusterLoad, Policy, Proposal};
 
 /// Runs until shutdown.

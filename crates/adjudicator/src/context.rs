@@ -10,7 +10,7 @@ use meridian_rpc::Env;
 use meridian_rpc::committed::CommittedWatch;
 use meridian_rpc::internal::StreamLsn;
 use meridian_rpc::owner::Owners;
-use meridian_types::{Key, KeyRange, Lsn, NodeName, RangeId, RangeMap, RangeMapEntry, StreamId, Timestamp};
+use meridian_types::{Key, KeyRange, Lsn, NodeName, RangeId, RangeMap, RangeMapEntry, StreamId};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -60,16 +60,6 @@ impl Context {
         let passed = now.duration_since(self.started).as_nanos() % nanos;
         let left = u64::try_from(nanos - passed).unwrap_or(u64::MAX);
         now + Duration::from_nanos(left)
-    }
-
-    /// How long to wait until a log that reaches to this timestamp can be served; `None` if it can
-    /// be served now. A log may reach a little ahead of the present although all clocks are right.
-    pub(crate) fn time_until(&self, reaches: Timestamp) -> Option<Duration> {
-        // `latest` does not go back with the clock, and no commit is acknowledged before `earliest`
-        // has passed it (R3, R4).
-        let earliest = self.now().earliest;
-        let sound = self.config.furthest_ahead() + 2 * self.env.clock.max_error();
-        (reaches > earliest.saturating_add(sound)).then(|| reaches.since(earliest))
     }
 
     pub(crate) fn quorum(&self) -> usize {

@@ -1,7 +1,5 @@
 //! Errors in the configuration of an adjudicator.
 
-use meridian_rpc::ServiceFailure;
-
 /// The reason why an adjudicator cannot start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
@@ -14,13 +12,4 @@ pub enum ConfigError {
     /// No journal node was named.
     #[error("no journal nodes are configured: an adjudicator needs the replicas of its streams")]
     NoJournals,
-}
-
-impl From<ConfigError> for ServiceFailure {
-    fn from(error: ConfigError) -> Self {
-        Self {
-            role: crate::ROLE,
-            what: error.to_string(),
-        }
-    }
 }

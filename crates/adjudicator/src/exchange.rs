@@ -7,8 +7,6 @@
 //! Messages get no answers and are not repeated: an adjudicator that misses one asks for the
 //! outcome, or aborts the attempt. A link opens with the first message.
 
-mod message;
-
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,6 +16,7 @@ use futures::StreamExt;
 use meridian_rpc::batch::Batches;
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{ExchangeBatch, ExchangeMessage};
+use meridian_rpc::{Backoff, Env};
 use meridian_types::{NodeName, StreamId, limits};
 use prost::Message;
 use tokio::sync::mpsc;
@@ -25,10 +24,8 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::context::Context;
-use crate::link::jittered;
+use crate::peer_message::PeerMessage;
 use crate::registry::Registry;
-pub(crate) use message::{PeerContent, PeerMessage, PeerVote};
 
 /// Messages that may wait for one process. More are dropped.
 const QUEUE_MESSAGES: usize = 8_192;
@@ -40,16 +37,16 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The links of this process to the other adjudicators.
 pub(crate) struct Exchange {
-    node: NodeName,
+    env: Env,
     registry: Arc<Registry>,
     queues: Mutex<BTreeMap<NodeName, mpsc::Sender<ExchangeMessage>>>,
 }
 
 impl Exchange {
     /// No links yet.
-    pub(crate) fn new(node: NodeName, registry: Arc<Registry>) -> Self {
+    pub(crate) fn new(env: Env, registry: Arc<Registry>) -> Self {
         Self {
-            node,
+            env,
             registry,
             queues: Mutex::default(),
         }
@@ -62,7 +59,7 @@ impl Exchange {
     /// Sends a message to a node, which may be this one. The message may get lost; it does if the
     /// map does not name the node.
     pub(crate) fn send(&self, node: &NodeName, message: ExchangeMessage) {
-        if *node == self.node {
+        if *node == self.env.node {
             deliver(&self.registry, message);
             return;
         }
@@ -79,17 +76,16 @@ impl Exchange {
     /// is cancelled.
     pub(crate) fn link(
         &self,
-        ctx: &Arc<Context>,
         node: &NodeName,
         stop: &CancellationToken,
     ) -> Option<impl Future<Output = ()> + Send + 'static> {
         let mut queues = self.queues();
-        if *node == self.node || queues.contains_key(node) {
+        if *node == self.env.node || queues.contains_key(node) {
             return None;
         }
         let (sender, queue) = mpsc::channel(QUEUE_MESSAGES);
         queues.insert(node.clone(), sender);
-        Some(run(ctx.clone(), node.clone(), queue, stop.clone()))
+        Some(run(self.env.clone(), node.clone(), queue, stop.clone()))
     }
 }
 
@@ -118,14 +114,10 @@ pub(crate) fn deliver(registry: &Registry, message: ExchangeMessage) -> bool {
     }
 }
 
-async fn run(
-    ctx: Arc<Context>,
-    node: NodeName,
-    mut queue: mpsc::Receiver<ExchangeMessage>,
-    stop: CancellationToken,
-) {
-    let mut rng = ctx.env.rng();
-    let mut pause = FIRST_PAUSE;
+async fn run(env: Env, node: NodeName, mut queue: mpsc::Receiver<ExchangeMessage>, stop: CancellationToken) {
+    let mut rng = env.rng();
+    let first_pauses = Backoff::half_jitter(FIRST_PAUSE, LONGEST_PAUSE);
+    let mut pauses = first_pauses.clone();
     loop {
         let first = tokio::select! {
             biased;
@@ -139,34 +131,33 @@ async fn run(
         let ended = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            ended = serve(&ctx, &node, first, &mut queue) => ended,
+            ended = serve(&env, &node, first, &mut queue) => ended,
         };
         let Some(why) = ended else {
             return;
         };
         tracing::debug!(%node, why, "the link to another adjudicator ended");
         if began.elapsed() > LONGEST_PAUSE {
-            pause = FIRST_PAUSE;
+            pauses = first_pauses.clone();
         }
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(jittered(pause, &mut rng)) => {}
+            () = tokio::time::sleep(pauses.next(&mut rng)) => {}
         }
-        pause = (pause * 2).min(LONGEST_PAUSE);
     }
 }
 
 /// Sends queued messages until the link breaks. Returns the reason, or `None` if no more messages
 /// can come. Messages that were handed to a broken link are lost.
 async fn serve(
-    ctx: &Context,
+    env: &Env,
     node: &NodeName,
     first: ExchangeMessage,
     queue: &mut mpsc::Receiver<ExchangeMessage>,
 ) -> Option<String> {
     let (outgoing, batches) = mpsc::channel(BATCH_MESSAGES);
-    let sender = ctx.env.node.0.clone();
+    let sender = env.node.0.clone();
     let batches =
         Batches::new(batches, BATCH_MESSAGES, BATCH_BYTES, Message::encoded_len).map(move |messages| {
             ExchangeBatch {
@@ -174,7 +165,7 @@ async fn serve(
                 messages,
             }
         });
-    let mut client = AdjudicatorClient::new(ctx.env.network.transport(node))
+    let mut client = AdjudicatorClient::new(env.network.transport(node))
         .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
     let call = client.exchange(batches);
     tokio::pin!(call);

@@ -23,9 +23,12 @@ mod link;
 mod lock_messages;
 mod log_ahead;
 mod maintenance;
+mod map_change;
 mod meta;
+mod meter;
 mod metrics;
 mod outdated;
+mod peer_message;
 mod records;
 mod registry;
 mod request;
@@ -51,6 +54,7 @@ use tonic::service::RoutesBuilder;
 
 pub use config::{Balance, Config, Lead};
 pub use error::ConfigError;
+pub use service::ROLE;
 
 use context::Context;
 use exchange::Exchange;
@@ -58,12 +62,18 @@ use outdated::Outdated;
 use registry::Registry;
 use service::AdjudicatorService;
 
-/// The service's role, as status and errors name it.
-pub const ROLE: &str = "adjudicator";
-
 /// Ranges that one process moves to other owners at a time: each of them pauses for some round
 /// trips.
 const MOVES_AT_ONCE: usize = 2;
+
+impl From<ConfigError> for ServiceFailure {
+    fn from(error: ConfigError) -> Self {
+        Self {
+            role: ROLE,
+            what: error.to_string(),
+        }
+    }
+}
 
 /// Starts an adjudicator: a candidate for every stream of the range map. `journals` are the
 /// replicas of every stream, the nearest first, and `committed` follows what the nearest one knows
@@ -99,7 +109,7 @@ async fn launch(
         owners: Owners::new(env.network.clone(), map.clone()),
         committed,
         metrics: Arc::default(),
-        exchange: Exchange::new(env.node.clone(), registry.clone()),
+        exchange: Exchange::new(env.clone(), registry.clone()),
         outdated: Outdated::default(),
         moves: Arc::new(Semaphore::new(MOVES_AT_ONCE)),
         // A refusal that waits is an open request. Most of each connection stays free for others.
@@ -171,7 +181,7 @@ async fn supervise(ctx: Arc<Context>, registry: Arc<Registry>) -> Result<(), Ser
             }
         }
         for node in known.adjudicators() {
-            if let Some(link) = ctx.exchange.link(&ctx, node, &stop) {
+            if let Some(link) = ctx.exchange.link(node, &stop) {
                 links.spawn(carry::carried(link));
             }
         }

@@ -13,13 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, TryStreamExt};
+use meridian_rpc::Backoff;
 use meridian_rpc::batch::Batches;
 use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::{AppendBatch, AppendReply, AppendReplyBatch};
 use meridian_types::StreamId;
-use rand::Rng;
-use rand::rngs::StdRng;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -40,7 +39,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// Keeps the connection to one replica open until `stop` is cancelled.
 pub(crate) async fn run(ctx: Arc<Context>, registry: Arc<Registry>, replica: usize, stop: CancellationToken) {
     let mut rng = ctx.env.rng();
-    let mut pause = FIRST_PAUSE;
+    let first_pauses = Backoff::half_jitter(FIRST_PAUSE, LONGEST_PAUSE);
+    let mut pauses = first_pauses.clone();
     let node = ctx.journals.get(replica).cloned().unwrap_or_default();
     loop {
         let connected = tokio::select! {
@@ -50,7 +50,7 @@ pub(crate) async fn run(ctx: Arc<Context>, registry: Arc<Registry>, replica: usi
         };
         match connected {
             Ok((outgoing, replies)) => {
-                pause = FIRST_PAUSE;
+                pauses = first_pauses.clone();
                 tracing::info!(journal = %node, "connected");
                 let why = serve(&registry, replica, outgoing, replies, &stop).await;
                 if stop.is_cancelled() {
@@ -63,15 +63,9 @@ pub(crate) async fn run(ctx: Arc<Context>, registry: Arc<Registry>, replica: usi
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(jittered(pause, &mut rng)) => {}
+            () = tokio::time::sleep(pauses.next(&mut rng)) => {}
         }
-        pause = (pause * 2).min(LONGEST_PAUSE);
     }
-}
-
-/// A random duration between half of this one and all of it.
-pub(crate) fn jittered(duration: Duration, rng: &mut StdRng) -> Duration {
-    duration.mul_f64(rng.random_range(0.5..=1.0))
 }
 
 type Opened = (mpsc::Sender<LinkMessage>, Messages<AppendReplyBatch>);

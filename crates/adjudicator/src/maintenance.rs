@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_rpc::Backoff;
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{LocateRequest, StateRequest, StateResponse};
 use meridian_types::StreamId;
@@ -19,7 +20,6 @@ use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
 use crate::journals::{self, GRACE};
-use crate::link::jittered;
 use crate::registry::Registry;
 use crate::takeover::reaches;
 
@@ -60,7 +60,7 @@ async fn check_logs(ctx: &Context, registry: &Registry) {
         for (stream, handle) in registry.streams() {
             let states = answers.iter().flat_map(|answer| &answer.streams);
             let reaches = reaches(states.filter(|state| state.stream == stream.0));
-            handle.ahead.note(ctx, stream, reaches);
+            handle.ahead.note(reaches);
         }
         registry.note_logs();
         return;
@@ -70,11 +70,12 @@ async fn check_logs(ctx: &Context, registry: &Registry) {
 /// Finds the streams that need an owner, round after round.
 async fn maintain(ctx: &Context) {
     let mut rng = ctx.env.rng();
+    let mut pauses = Backoff::half_jitter(PAUSE, PAUSE);
     let mut complete = LastComplete::default();
     // For how many rounds each stream has needed an owner.
     let mut lacking: BTreeMap<StreamId, usize> = BTreeMap::new();
     loop {
-        sleep(jittered(PAUSE, &mut rng)).await;
+        sleep(pauses.next(&mut rng)).await;
         let mut wanted = complete.lacking(ctx).await;
         wanted.extend(ctx.map.borrow().unsettled());
         lacking = wanted

@@ -13,9 +13,9 @@ use meridian_types::{Epoch, LogBase, Position, StreamId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::balancer::Meter;
-use crate::exchange::PeerMessage;
 use crate::log_ahead::LogAhead;
+use crate::meter::Meter;
+use crate::peer_message::PeerMessage;
 use crate::request::{Budget, KnownOwner, Question, Work};
 
 /// One message of a stream's owner to a journal node.

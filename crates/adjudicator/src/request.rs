@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::meta::MapChangeRequest;
+use crate::map_change::MapChangeRequest;
 use crate::metrics::Metrics;
 use crate::request_trace::RequestTrace;
 use bytes::Bytes;

@@ -1,5 +1,7 @@
 //! The RPCs of an adjudicator, and its status.
 
+mod range_map;
+
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -34,10 +36,12 @@ use meridian_rpc::internal::meta_server::MetaServer;
 use crate::context::Context;
 use crate::handover_parts::Assembly;
 use crate::log_ahead::in_words;
-use crate::meta::MetaService;
 use crate::registry::{Registry, StreamHandle};
 use crate::request::{AttemptQuestion, CloseQuestion, Question};
 use crate::{connection, exchange};
+
+/// The service's role, as status and errors name it.
+pub const ROLE: &str = "adjudicator";
 
 /// The most answers in one message.
 const MAX_ANSWERS: usize = 512;
@@ -108,10 +112,7 @@ impl AdjudicatorService {
     /// ahead.
     fn ahead(&self) -> Option<Duration> {
         let handles = self.registry.streams();
-        handles
-            .iter()
-            .filter_map(|(_, handle)| handle.ahead.left(&self.ctx))
-            .max()
+        handles.iter().filter_map(|(_, handle)| handle.ahead.left()).max()
     }
 
     /// The stream's owner as far as this process knows without asking others: itself, or the node
@@ -151,12 +152,12 @@ impl Adjudicator for AdjudicatorService {
     async fn locate(&self, request: Request<LocateRequest>) -> Result<Response<LocateResponse>, Status> {
         let LocateRequest { stream, passive } = request.into_inner();
         let handle = self.stream(stream)?;
-        handle.ahead.check(&self.ctx, StreamId(stream))?;
+        handle.ahead.check()?;
         if passive {
             return Ok(Response::new(self.locate_passively(&handle, stream)));
         }
         let answer = self.ask(&handle, Question::Locate).await?;
-        handle.ahead.check(&self.ctx, StreamId(stream))?;
+        handle.ahead.check()?;
         Ok(Response::new(answer.unwrap_or(LocateResponse {
             stream,
             ..LocateResponse::default()
@@ -322,7 +323,7 @@ fn pending() -> OutcomeAnswer {
 
 impl Service for AdjudicatorService {
     fn role(&self) -> &'static str {
-        crate::ROLE
+        ROLE
     }
 
     fn register(&self, routes: &mut RoutesBuilder) {
@@ -331,7 +332,7 @@ impl Service for AdjudicatorService {
             .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
         routes.add_service(server);
         routes.add_service(ClosuresServer::new(self.clone()));
-        routes.add_service(MetaServer::new(MetaService(self.clone())));
+        routes.add_service(MetaServer::new(self.clone()));
     }
 
     fn status(&self) -> ServiceStatus {
@@ -371,7 +372,7 @@ impl Service for AdjudicatorService {
         let ahead_ms = ahead.map_or(0, |left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
         let figures = [("queued_requests", queued as u64), ("log_ahead_ms", ahead_ms)];
         ServiceStatus {
-            role: crate::ROLE.to_owned(),
+            role: ROLE.to_owned(),
             state,
             ranges,
             balancer_log: meta::balancer_log(&map),

@@ -30,8 +30,9 @@ use meridian_rpc::v1::OwnedRangeStatus;
 use meridian_types::StreamId;
 use tokio::sync::mpsc;
 
-use crate::balancer::Meter;
 use crate::context::Context;
+use crate::log_ahead::LogAhead;
+use crate::meter::Meter;
 use crate::registry::{Registry, StreamHandle};
 use crate::request::Budget;
 use task::{Inbox, Task};
@@ -62,7 +63,11 @@ pub(crate) fn task(
         status: Arc::new(Mutex::new(OwnedRangeStatus::default())),
         meter: Arc::new(Meter::new(stream, ctx.env.rng())),
         fenced_epoch: Arc::default(),
-        ahead: Arc::default(),
+        ahead: Arc::new(LogAhead::new(
+            ctx.env.clone(),
+            ctx.config.furthest_ahead(),
+            stream,
+        )),
         successor: Arc::default(),
     };
     let connections = registry.add(stream, handle.clone())?;

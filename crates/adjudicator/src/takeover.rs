@@ -24,6 +24,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use crate::context::Context;
+use crate::log_ahead::time_until;
 use crate::request::KnownOwner;
 
 pub(crate) use fence::Fence;
@@ -103,7 +104,7 @@ pub(crate) async fn locate_or_take_over(
         return Verdict::Failed("the owner is slow, but has renewed its lease".to_owned());
     }
     let reaches = second.reaches();
-    if ctx.time_until(reaches).is_some() {
+    if time_until(&ctx.env, ctx.config.furthest_ahead(), reaches).is_some() {
         return Verdict::LogAhead(reaches);
     }
     let epoch = second.promised().next();

@@ -1,24 +1,15 @@
 //! Finds the key at which to split a range, from a sample of its commit requests.
 
-use std::collections::BTreeMap;
-
 use meridian_rpc::internal::LoadSample;
 use meridian_types::Key;
+
+use crate::meter::writers;
 
 /// Fewer requests say nothing. If two regions write the same keys, so many neighbours come from one
 /// of them by chance in about one sample of 250.
 pub(super) const LEAST_EVIDENCE: usize = 16;
 /// Keys belong to a region if it sends so many requests for each one of all others: 80 %.
 const DOMINANCE: usize = 4;
-
-/// How many of the requests came from each region.
-pub(super) fn writers(samples: &[LoadSample]) -> BTreeMap<&str, usize> {
-    let mut counts = BTreeMap::new();
-    for sample in samples {
-        *counts.entry(sample.region.as_str()).or_default() += 1;
-    }
-    counts
-}
 
 /// Requests in the order of their first keys.
 pub(super) struct Sample(Vec<LoadSample>);

@@ -24,7 +24,7 @@ use super::lifecycle::{Handover, Phase, Placement};
 use super::owner::Owner;
 use super::replica_link::ReplicaLink;
 use crate::context::Context;
-use crate::exchange::PeerMessage;
+use crate::peer_message::PeerMessage;
 use crate::registry::{Connection, LinkEvent, StreamHandle};
 use crate::request::{KnownOwner, Question, Work, wrong_epoch};
 use crate::takeover::{StandbyLog, Verdict};
@@ -364,7 +364,7 @@ impl Task {
 
     /// Whether the stream's log is ahead of this node's clock: no node can take it over now.
     fn is_ahead(&self) -> bool {
-        self.handle.ahead.left(&self.ctx).is_some()
+        self.handle.ahead.left().is_some()
     }
 
     fn on_commit(&mut self, work: Work) {

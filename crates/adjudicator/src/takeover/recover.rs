@@ -10,7 +10,7 @@ use meridian_types::{LogBase, Lsn, Position, RangeMap, StreamId, Timestamp, TxnI
 use prost::Message;
 use tonic::{Code, Status};
 
-use super::Fence;
+use super::fence::Fence;
 use super::log_end::{LogEnd, horizon};
 use super::standby::StandbyLog;
 use crate::context::Context;

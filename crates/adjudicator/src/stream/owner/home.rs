@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::Owner;
 use super::lock_events::spans;
-use crate::exchange::{PeerContent, PeerMessage, PeerVote};
+use crate::peer_message::{PeerContent, PeerMessage, PeerVote};
 use crate::records;
 use crate::request::{CommitWork, RangeRole, overloaded};
 use crate::stream::cross::PendingCommit;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::Owner;
 use super::lock_events::spans;
-use crate::exchange::{PeerContent, PeerMessage, PeerVote};
+use crate::peer_message::{PeerContent, PeerMessage, PeerVote};
 use crate::request::{CommitWork, RangeRole, to_wire};
 use crate::stream::calls;
 use crate::stream::cross::OutcomeQuestion;

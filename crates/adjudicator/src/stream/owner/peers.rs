@@ -4,7 +4,7 @@
 use tokio::time::Instant;
 
 use super::{Owner, TIMER_GRANULARITY};
-use crate::exchange::{PeerContent, PeerMessage};
+use crate::peer_message::{PeerContent, PeerMessage};
 use crate::stream::calls::CallResult;
 use crate::stream::lifecycle::Phase;
 

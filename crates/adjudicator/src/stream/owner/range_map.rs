@@ -12,7 +12,7 @@ use meridian_types::{ClusterVersion, MAX_CARRIED_BARS, RangeMap};
 use tokio::sync::oneshot;
 
 use super::Owner;
-use crate::meta::{Change, MapChangeRequest};
+use crate::map_change::{Change, MapChangeRequest};
 use crate::records;
 use crate::stream::pending_answers::Answer;
 

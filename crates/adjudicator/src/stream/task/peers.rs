@@ -1,7 +1,7 @@
 //! Messages of other adjudicators, and the results of calls to them.
 
 use super::{Role, Task};
-use crate::exchange::{PeerContent, PeerMessage};
+use crate::peer_message::{PeerContent, PeerMessage};
 use crate::stream::calls::CallResult;
 
 impl Task {

@@ -92,7 +92,7 @@ impl Task {
             }
             Verdict::LogAhead(reaches) => {
                 self.ctx.metrics.count_takeover("failed");
-                self.handle.ahead.note(&self.ctx, stream, reaches);
+                self.handle.ahead.note(reaches);
                 for question in self.parked.drain(..) {
                     question.not_owner(stream.0, None);
                 }
@@ -164,7 +164,7 @@ impl Task {
         let Role::Owner(owner) = &mut self.role else {
             return;
         };
-        if self.handle.ahead.note(&self.ctx, self.stream, owner.floor()) {
+        if self.handle.ahead.note(owner.floor()) {
             // The clock was set back. The journal nodes accept nothing of this owner any more.
             owner.lifecycle().depose();
         }

@@ -1,6 +1,6 @@
 //! Counts the commit requests of a stream, and keeps a random sample of them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -58,7 +58,7 @@ impl Meter {
         }
     }
 
-    pub(super) fn end_interval(&self) {
+    pub(crate) fn end_interval(&self) {
         let mut state = self.lock();
         let length = std::mem::replace(&mut state.began, Instant::now()).elapsed();
         let millis = u64::try_from(length.as_millis()).unwrap_or(u64::MAX).max(1);
@@ -81,11 +81,20 @@ impl Meter {
             ..
         } = &self.lock().last;
         let rate = |count: usize| (count as u64 * requests_per_s).div_ceil(samples.len() as u64);
-        let writers = super::cuts::writers(samples).into_iter();
+        let writers = writers(samples).into_iter();
         writers
             .map(|(region, count)| (region.to_owned(), rate(count)))
             .collect()
     }
+}
+
+/// How many of the requests came from each region.
+pub(crate) fn writers(samples: &[LoadSample]) -> BTreeMap<&str, usize> {
+    let mut counts = BTreeMap::new();
+    for sample in samples {
+        *counts.entry(sample.region.as_str()).or_default() += 1;
+    }
+    counts
 }
 
 fn sample(work: &CommitWork, region: &str) -> LoadSample {

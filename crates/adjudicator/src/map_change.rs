@@ -1,0 +1,105 @@
+//! The changes of the range map that can be requested.
+
+use meridian_rpc::error::KvError;
+use meridian_rpc::internal::balancer_change::Change as Chosen;
+use meridian_rpc::internal::change_request::Change as Wanted;
+use meridian_rpc::internal::{BalancerChange, ChangeRequest};
+use meridian_rpc::meta::{adjudicators_from_wire, sealed_from_wire};
+use meridian_rpc::v1::BalancerNote;
+use meridian_types::{
+    Adjudicators, ChangeRefused, ClusterVersion, Key, NodeName, RangeId, RangeMap, Rebalance, StreamEnd,
+    StreamId, Timestamp, limits,
+};
+
+/// A change of the range map.
+#[derive(Clone, Debug)]
+pub(crate) enum Change {
+    Move(RangeId, NodeName),
+    Split(Key),
+    Merge(Key),
+    Sealed(StreamId, StreamEnd),
+    Drain(String, Adjudicators),
+    Undrain(String),
+    Adopt(Adjudicators),
+    Settled(StreamId),
+    Pin(RangeId, bool),
+    RaiseVersion(ClusterVersion),
+    /// The balancer's choice for this version of the map.
+    Balance(u64, Rebalance, BalancerNote),
+}
+
+/// A request to change the range map.
+#[derive(Clone, Debug)]
+pub(crate) struct MapChangeRequest {
+    pub(crate) change: Change,
+    /// The newest version that the sender knows. An owner with an older map must not refuse the
+    /// change.
+    pub(crate) known_version: u64,
+}
+
+impl Change {
+    /// The next map. If its versions are the same, the map contains the change already.
+    pub(crate) fn apply(&self, map: &RangeMap) -> Result<RangeMap, ChangeRefused> {
+        match self {
+            Self::Move(range, to) => map.moved(*range, to),
+            Self::Split(key) => map.split(key),
+            Self::Merge(key) => map.merge(key),
+            Self::Sealed(stream, end) => map.sealed(*stream, end.clone()),
+            Self::Drain(region, adjudicators) => map.with_drained(region, adjudicators),
+            Self::Undrain(region) => map.with_undrained(region),
+            Self::Adopt(adjudicators) => map.with_adjudicators(adjudicators),
+            Self::Settled(stream) => Ok(map.settled(*stream)),
+            Self::Pin(range, is_pinned) => map.with_pin(*range, *is_pinned),
+            Self::RaiseVersion(version) => map.with_cluster_version(*version),
+            Self::Balance(version, change, note) => {
+                map.rebalanced(*version, change, Timestamp(note.at), &note.reason)
+            }
+        }
+    }
+
+    pub(crate) fn from_wire(request: ChangeRequest) -> Result<Self, KvError> {
+        let key = |bytes: bytes::Bytes| match bytes.len() {
+            0 => Err(KvError::invalid("a range cannot begin with the empty key")),
+            got if got > limits::MAX_KEY_BYTES => Err(KvError::invalid(format!(
+                "a key has {got} bytes, the limit is {}",
+                limits::MAX_KEY_BYTES
+            ))),
+            _ => Ok(Key(bytes)),
+        };
+        match request.change {
+            Some(Wanted::Move(change)) => Ok(Self::Move(RangeId(change.range), NodeName(change.node))),
+            Some(Wanted::Split(change)) => Ok(Self::Split(key(change.key)?)),
+            Some(Wanted::Merge(change)) => Ok(Self::Merge(key(change.key)?)),
+            Some(Wanted::Sealed(sealed)) => {
+                let (stream, end) = sealed_from_wire(&sealed)?;
+                Ok(Self::Sealed(stream, end))
+            }
+            Some(Wanted::Drain(drain)) => {
+                let adjudicators = adjudicators_from_wire(drain.adjudicators.unwrap_or_default());
+                Ok(Self::Drain(drain.region, adjudicators))
+            }
+            Some(Wanted::Undrain(region)) => Ok(Self::Undrain(region)),
+            Some(Wanted::Adopt(adjudicators)) => Ok(Self::Adopt(adjudicators_from_wire(adjudicators))),
+            Some(Wanted::Settled(stream)) => Ok(Self::Settled(StreamId(stream))),
+            Some(Wanted::Pin(range)) => Ok(Self::Pin(RangeId(range), true)),
+            Some(Wanted::Unpin(range)) => Ok(Self::Pin(RangeId(range), false)),
+            Some(Wanted::RaiseVersion(version)) => Ok(Self::RaiseVersion(ClusterVersion(version))),
+            Some(Wanted::Balance(BalancerChange {
+                note,
+                change: Some(change),
+            })) => {
+                let change = match change {
+                    Chosen::Move(to) => Rebalance::Move(RangeId(to.range), NodeName(to.node)),
+                    Chosen::Split(at) => Rebalance::Split(key(at)?),
+                    Chosen::Merge(at) => Rebalance::Merge(key(at)?),
+                };
+                Ok(Self::Balance(
+                    request.known_version,
+                    change,
+                    note.unwrap_or_default(),
+                ))
+            }
+            Some(Wanted::Balance(_)) | None => Err(KvError::invalid("no change of the range map is named")),
+        }
+    }
+}

@@ -201,6 +201,19 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::LayerFence => "SQL: writers commit while their table has a layer",
         Rule::LayerSpan => "SQL: a write between the validation and the publication of a layer is lost",
         Rule::LayerLease => "SQL: a transaction publishes keys that were collected as garbage",
+        Rule::ReadHorizon => "R6: reads below the horizon are answered",
+        Rule::SweepVisible => "storage: sweeps remove the values that are visible at the horizon",
+        Rule::SweepPurge => "storage: a deleted range is forgotten before its keys are removed",
+        Rule::MergeVisible => "storage: compaction drops versions that only a later horizon would hide",
+        Rule::RunRead => "storage: reads miss the versions in superseded runs",
+        Rule::RunExpiry => "storage: a superseded run is deleted when the horizon reaches it",
+        Rule::RunSweep => "storage: sweeps remove tombstones that hide versions in superseded runs",
+        Rule::ShortcutCut => "storage: the shortcut answers a long scan with its first rows",
+        Rule::DirectReplies => "rpc: a direct call reads its replies from the empty body",
+        Rule::ReplayTriggers => "SQL: a replay loses deferred triggers and checks",
+        Rule::DeferredUnique => "SQL: a deferrable unique constraint misses concurrent writers",
+        Rule::ExclusionCheck => "SQL: an exclusion constraint misses concurrent writers",
+        Rule::NotifyOrder => "SQL: notifications are delivered lane by lane",
     }
 }
 

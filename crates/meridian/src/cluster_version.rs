@@ -58,8 +58,11 @@ impl Records {
                 return;
             };
             let (records, members) = (self.clone(), membership.clone());
-            // `write` reports its own failures.
-            let _ = tokio::task::spawn_blocking(move || records.write(version, &members)).await;
+            // A simulated node has no files, and must not start a thread.
+            if self.data_dir.is_some() || self.config.is_some() {
+                // `write` reports its own failures.
+                let _ = tokio::task::spawn_blocking(move || records.write(version, &members)).await;
+            }
             membership.raise(version);
             recorded = version;
         }

@@ -20,6 +20,7 @@
 //! - [`new_identity`]: gives a copy of a cluster its own identity.
 //! - [`restore`]: creates a cluster from an [`archive`].
 //! - [`node`]: starts and stops the services of one node, in any process.
+//! - [`simulated`]: what a simulation gives a node in place of its machine.
 //! - [`security`]: the encryption and access control of a node.
 //! - [`serve`]: runs one node as a process, with health checks, reflection and a clean shutdown.
 //! - [`memory`]: divides the memory of a process among its services.
@@ -52,6 +53,7 @@ pub mod security;
 pub mod serve;
 mod services;
 pub mod shutdown;
+pub mod simulated;
 pub mod status;
 mod version_gate;
 pub mod voters;

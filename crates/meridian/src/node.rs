@@ -26,6 +26,7 @@ use crate::error::Error;
 use crate::front;
 use crate::health::NodeHealth;
 use crate::services::{self, SharedParts};
+use crate::simulated::Simulated;
 use crate::status::{NodeReport, TlsStatus};
 use crate::version_gate::VersionGate;
 
@@ -78,7 +79,7 @@ pub struct Node {
     draining: CancellationToken,
     services: Vec<RunningService>,
     /// Must live as long as the node: the services watch it.
-    _map: watch::Sender<Arc<RangeMap>>,
+    map: watch::Sender<Arc<RangeMap>>,
     /// Follows the journal's commits until it is dropped.
     _following: DropGuard,
 }
@@ -102,10 +103,19 @@ impl Node {
         start: NodeStart<'_>,
         config: Option<PathBuf>,
     ) -> BoxFuture<'_, Result<Self, Error>> {
-        Box::pin(Self::launch(start, config))
+        Box::pin(Self::launch(start, config, None))
     }
 
-    async fn launch(start: NodeStart<'_>, config: Option<PathBuf>) -> Result<Self, Error> {
+    /// [`Self::start`] on a simulated machine.
+    pub fn start_simulated(start: NodeStart<'_>, machine: Simulated) -> BoxFuture<'_, Result<Self, Error>> {
+        Box::pin(Self::launch(start, None, Some(machine)))
+    }
+
+    async fn launch(
+        start: NodeStart<'_>,
+        config: Option<PathBuf>,
+        simulated: Option<Simulated>,
+    ) -> Result<Self, Error> {
         let keeps_files = start.roles.iter().any(|role| role.keeps_files());
         let data_dir = start.node.data_dir.clone().filter(|_| keeps_files);
         let records = Records { data_dir, config };
@@ -120,13 +130,16 @@ impl Node {
             .network
             .with_caller_address(&start.node.address)
             .with_voters(&journals);
-        let env = Env::new(
+        let mut env = Env::new(
             identity.node.clone(),
             start.node.region.clone(),
             start.clock.clone(),
             network.clone(),
             start.seed,
         );
+        if let Some(machine) = &simulated {
+            env = env.with_fault_points(machine.fault_points.clone());
+        }
         let (map, map_receiver) = watch::channel(Arc::new(start.file.range_map()));
         let following = CancellationToken::new();
         let stops_following = following.clone().drop_guard();
@@ -141,6 +154,7 @@ impl Node {
             map: map_receiver,
             committed: services::follow_committed(&start, &env, following.clone()),
             env,
+            simulated,
         };
         let queries = start.file.nearest(Role::Query, start.node);
         if let Some(access) = &start.access {
@@ -219,7 +233,7 @@ impl Node {
             membership,
             draining,
             services,
-            _map: map,
+            map,
             _following: stops_following,
         })
     }
@@ -227,6 +241,11 @@ impl Node {
     /// The cluster version, as far as this node has recorded it.
     pub fn cluster_version(&self) -> ClusterVersion {
         self.membership.version()
+    }
+
+    /// The range map, as this node learns it.
+    pub fn range_map(&self) -> watch::Receiver<Arc<RangeMap>> {
+        self.map.subscribe()
     }
 
     /// Returns when a service fails. The returned future does not keep the node alive.

@@ -1,9 +1,10 @@
 //! Starts the service of each role with its configuration and its connections to the others.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use meridian_archive::{Sizes, archiver};
-use meridian_journal::files::RealFiles;
+use meridian_journal::files::{Files, RealFiles};
 use meridian_query::StorageNode;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{CommittedWatch, Env, ServiceFailure, Started};
@@ -15,6 +16,7 @@ use crate::config::Role;
 use crate::error::Error;
 use crate::init;
 use crate::node::NodeStart;
+use crate::simulated::Simulated;
 
 /// What the services of a node share.
 pub(crate) struct SharedParts {
@@ -23,6 +25,8 @@ pub(crate) struct SharedParts {
     pub(crate) map: watch::Receiver<Arc<RangeMap>>,
     /// The committed positions of the streams, as reported by the nearest journal node.
     pub(crate) committed: CommittedWatch,
+    /// `None` on a real machine.
+    pub(crate) simulated: Option<Simulated>,
 }
 
 /// Starts the service of one role.
@@ -32,11 +36,10 @@ pub(crate) async fn start(
     common: &SharedParts,
     shutdown: CancellationToken,
 ) -> Result<Started, Error> {
-    let env = &common.env;
     match role {
-        Role::Journal => journal(node, env, shutdown).await,
+        Role::Journal => journal(node, common, shutdown).await,
         Role::Adjudicator => adjudicator(node, common, shutdown).await,
-        Role::Storage => storage(node, env, common.owners.clone(), shutdown).await,
+        Role::Storage => storage(node, common, shutdown).await,
         Role::Query => query(node, common, shutdown).await,
         Role::Router => router(node, common, shutdown).await,
         Role::Sql => sql(node, common, shutdown).await,
@@ -49,20 +52,39 @@ fn stored_id(node: &NodeStart<'_>) -> ClusterId {
     node.file.cluster.data_id.unwrap_or(node.cluster)
 }
 
-async fn journal(node: &NodeStart<'_>, env: &Env, shutdown: CancellationToken) -> Result<Started, Error> {
-    let identity = init::load_identity(node.node, stored_id(node))?;
-    crate::voters::check_or_record(node.node, node.file)?;
-    let dir = init::service_dir(node.node, Role::Journal).unwrap_or_default();
-    let files = RealFiles::new(&dir).map_err(|source| Error::Io {
-        what: "open the journal's directory",
-        path: dir,
-        source,
-    })?;
+fn real_files(dir: PathBuf, what: &'static str) -> Result<Arc<dyn Files>, Error> {
+    match RealFiles::new(&dir) {
+        Ok(files) => Ok(Arc::new(files)),
+        Err(source) => Err(Error::Io {
+            what,
+            path: dir,
+            source,
+        }),
+    }
+}
+
+async fn journal(
+    node: &NodeStart<'_>,
+    common: &SharedParts,
+    shutdown: CancellationToken,
+) -> Result<Started, Error> {
     let mut config = node.node.settings.journal(&node.file.cluster.settings);
+    let (identity, files) = match &common.simulated {
+        Some(machine) => {
+            config.replace_lost_disk = machine.replaces_lost_disk;
+            (machine.disk.clone(), machine.journal.clone())
+        }
+        None => {
+            let identity = init::load_identity(node.node, stored_id(node))?;
+            crate::voters::check_or_record(node.node, node.file)?;
+            let dir = init::service_dir(node.node, Role::Journal).unwrap_or_default();
+            (identity, real_files(dir, "open the journal's directory")?)
+        }
+    };
     config.storage_nodes = node.file.with_role(Role::Storage);
     config.archivers = node.file.archivers();
     let replicas = node.file.with_role(Role::Journal);
-    let started = meridian_journal::start(config, env.clone(), identity, replicas, Arc::new(files), shutdown);
+    let started = meridian_journal::start(config, common.env.clone(), identity, replicas, files, shutdown);
     Ok(started.await.map_err(ServiceFailure::from)?)
 }
 
@@ -79,8 +101,7 @@ async fn adjudicator(
 
 async fn storage(
     node: &NodeStart<'_>,
-    env: &Env,
-    owners: Owners,
+    common: &SharedParts,
     shutdown: CancellationToken,
 ) -> Result<Started, Error> {
     let dir = init::service_dir(node.node, Role::Storage).unwrap_or_default();
@@ -96,7 +117,15 @@ async fn storage(
         config.origin = meridian_storage::Origin::Restored;
     }
     let journals = nearest(node, Role::Journal);
-    Ok(meridian_storage::start(config, env.clone(), owners, journals, shutdown).await?)
+    let (env, owners) = (common.env.clone(), common.owners.clone());
+    let Some(machine) = &common.simulated else {
+        return Ok(meridian_storage::start(config, env, owners, journals, shutdown).await?);
+    };
+    config.disk_space = None;
+    let (store, files) = (machine.store.clone(), machine.checkpoints.clone());
+    Ok(meridian_storage::start_with_store(
+        config, env, owners, journals, store, files, shutdown,
+    )?)
 }
 
 async fn query(
@@ -225,19 +254,19 @@ fn archive(
     shutdown: CancellationToken,
 ) -> Result<Started, Error> {
     let dir = node.node.data_dir.clone().unwrap_or_default().join("archiver");
+    let simulated = common.simulated.as_ref();
     let config = archiver::Config {
         cluster: node.cluster,
         configured: node.file.cluster.archive.clone(),
-        files: Arc::new(RealFiles::new(&dir).map_err(|source| Error::Io {
-            what: "open the archiver's directory",
-            path: dir,
-            source,
-        })?),
+        files: match simulated {
+            Some(machine) => machine.archiver.clone(),
+            None => real_files(dir, "open the archiver's directory")?,
+        },
         archivers: node.file.archivers(),
         journals: nearest(node, Role::Journal),
         queries: nearest(node, Role::Query),
-        sizes: Sizes::default(),
-        simulated: None,
+        sizes: simulated.map_or_else(Sizes::default, |machine| machine.sizes),
+        simulated: simulated.map(|machine| machine.objects.clone()),
     };
     Ok(archiver::start(
         config,

@@ -15,6 +15,7 @@ use std::task::{Context, Poll};
 
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
 /// The messages of one direction.
@@ -90,7 +91,7 @@ pub fn subscription<T>(message: T) -> Request<T> {
 
 /// The replies to a [`request`] or a [`subscription`].
 pub fn replies<T: 'static>(response: Response<Streaming<T>>) -> Messages<T> {
-    match Offer::take_from(response.extensions()) {
+    match Offer::take_from(response.extensions()).filter(|_| !is_broken(Rule::DirectReplies)) {
         // The empty body comes last, so that metrics count the call as open until then.
         Some(direct) => direct.chain(response.into_inner()).boxed(),
         None => response.into_inner().boxed(),
@@ -127,6 +128,7 @@ impl Responder {
         if !self.is_direct {
             return Response::new(replies);
         }
+        tracing::trace!(target: PATHS, path = "direct-call");
         let mut response = Response::new(stream::empty().boxed());
         response.extensions_mut().insert(Offer::new(replies));
         response

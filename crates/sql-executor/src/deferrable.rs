@@ -11,6 +11,7 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::Scan;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_types::mutation::{Rule, is_broken};
 
 use super::Run;
 use super::duplicates::constraint_names;
@@ -148,7 +149,7 @@ impl Run {
         let Some((table, position, index)) = resolve(env, id) else {
             return Ok(());
         };
-        let is_checked = !self.locking.locks_writes;
+        let is_checked = !self.locking.locks_writes && !is_broken(Rule::DeferredUnique);
         let for_update = is_checked && self.transaction.locks.admit_parents(1);
         if is_checked && !for_update && escalated.insert(index.oid) {
             let (start, end) = keys::entries(table.storage, index.id);

@@ -63,9 +63,6 @@ pub struct Config {
     pub sweep_pause_ms: u64,
     /// The versions in one chunk of a sweep.
     pub sweep_chunk: usize,
-    /// Off in simulations, whose checkers expect to find every tombstone. The horizon still moves.
-    #[serde(skip)]
-    pub sweeps: bool,
     /// The default size of one page of a scan in bytes, about.
     pub page_bytes: usize,
     /// The largest page size that a reader may request, in bytes.
@@ -169,7 +166,6 @@ impl Default for Config {
             sweep_interval_ms: 60_000,
             sweep_pause_ms: 2,
             sweep_chunk: 1_000,
-            sweeps: true,
             page_bytes: limits::SCAN_PAGE_BYTES,
             max_page_bytes: 4 << 20,
             page_keys: 50_000,

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_protocol::deletions::{RangeDeletion, newest_of};
+use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{KeyRange, RangeId, RangeMap, Timestamp};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -126,7 +127,7 @@ impl Retention {
     async fn sweep_all(&mut self) -> Result<(), StoreError> {
         self.sweep_began = Instant::now();
         self.move_horizon()?;
-        if matches!(self.shared.config.origin, Origin::Fork(_)) || !self.shared.config.sweeps {
+        if matches!(self.shared.config.origin, Origin::Fork(_)) {
             // Without its tombstones and deletions, a fork would show the keys of its past again.
             return Ok(());
         }
@@ -169,6 +170,9 @@ impl Retention {
         let shared = self.shared.clone();
         // Deletions may overlap: look at each key only once.
         for (mut keys, before) in newest_of(&expired).segments() {
+            if is_broken(Rule::SweepPurge) {
+                break;
+            }
             loop {
                 let chunk = self.shared.config.sweep_chunk;
                 let turn = self.turn(&shared).await?;

@@ -278,6 +278,9 @@ impl Shared {
     /// Refuses a read below the horizon (R6). Called before a read and again after its evaluation,
     /// because retention may have removed versions that it needed.
     pub fn admit(&self, at: Timestamp) -> Result<(), KvError> {
+        if is_broken(Rule::ReadHorizon) {
+            return Ok(());
+        }
         let horizon = Horizon::new(self.horizon());
         horizon
             .admit(at)

@@ -4,6 +4,11 @@
 //! Every place that implements such a rule asks [`is_broken`]. Without the feature `mutation` that
 //! is a constant `false` and leaves nothing in the program. No release is built with it.
 
+/// The target of trace events with which code says, in the field `path`, that it has taken an
+/// optional path. A mutation proves nothing about a path that no run takes, so simulations count
+/// them.
+pub const PATHS: &str = "meridian::paths";
+
 /// A rule that can be broken. Each comment states the rule, and in brackets what happens instead
 /// where that is not obvious. R… and I… are defined in `docs/protocol.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -216,11 +221,37 @@ pub enum Rule {
     LayerSpan,
     /// SQL: keys whose lease has ended are never published.
     LayerLease,
+    /// R6: a read below the horizon is refused.
+    ReadHorizon,
+    /// R6: a sweep keeps the value of each key that is visible at the horizon.
+    SweepVisible,
+    /// The deletion of a range is forgotten only after what it hides is removed.
+    SweepPurge,
+    /// R6: compaction drops only versions that are hidden at the horizon.
+    MergeVisible,
+    /// R6: a read of the past consults the runs of superseded versions.
+    RunRead,
+    /// A run is deleted only when the horizon has left its periods.
+    RunExpiry,
+    /// Sweeps stay out of a period while a run has versions of it.
+    RunSweep,
+    /// A scan that the shortcut has cut short is sent again on the stream.
+    ShortcutCut,
+    /// A caller within the process takes the replies that the service has attached.
+    DirectReplies,
+    /// SQL: a replay queues the deferred triggers and checks of its statements again.
+    ReplayTriggers,
+    /// SQL: the commit checks the entries that a deferrable unique constraint has counted.
+    DeferredUnique,
+    /// SQL: the commit checks the entries that an exclusion constraint has searched.
+    ExclusionCheck,
+    /// SQL: notifications are delivered in the order of their commits.
+    NotifyOrder,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 96] = [
+    pub const ALL: [Self; 109] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -317,6 +348,19 @@ impl Rule {
         Self::LayerFence,
         Self::LayerSpan,
         Self::LayerLease,
+        Self::ReadHorizon,
+        Self::SweepVisible,
+        Self::SweepPurge,
+        Self::MergeVisible,
+        Self::RunRead,
+        Self::RunExpiry,
+        Self::RunSweep,
+        Self::ShortcutCut,
+        Self::DirectReplies,
+        Self::ReplayTriggers,
+        Self::DeferredUnique,
+        Self::ExclusionCheck,
+        Self::NotifyOrder,
     ];
 
     /// Its name on the command line.
@@ -418,6 +462,19 @@ impl Rule {
             Self::LayerFence => "layer-fence",
             Self::LayerSpan => "layer-span",
             Self::LayerLease => "layer-lease",
+            Self::ReadHorizon => "read-horizon",
+            Self::SweepVisible => "sweep-visible",
+            Self::SweepPurge => "sweep-purge",
+            Self::MergeVisible => "merge-visible",
+            Self::RunRead => "run-read",
+            Self::RunExpiry => "run-expiry",
+            Self::RunSweep => "run-sweep",
+            Self::ShortcutCut => "shortcut-cut",
+            Self::DirectReplies => "direct-replies",
+            Self::ReplayTriggers => "replay-triggers",
+            Self::DeferredUnique => "deferred-unique",
+            Self::ExclusionCheck => "exclusion-check",
+            Self::NotifyOrder => "notify-order",
         }
     }
 }

@@ -484,7 +484,6 @@ impl Node {
                 (None, Some(_)) => 3_600_000,
                 (None, None) => default.sweep_interval_ms,
             },
-            sweeps: plan.short_retention.is_none(),
             checkpoint_chunk: chunk,
             pin_lease_ms: plan
                 .large

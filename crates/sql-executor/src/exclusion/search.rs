@@ -9,6 +9,7 @@ use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::store::KeyValue;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 use meridian_types::LockMode;
+use meridian_types::mutation::{Rule, is_broken};
 
 use super::{entry_start, equal_prefix, overlapping, under};
 use crate::Run;
@@ -157,7 +158,8 @@ impl<'a> Constraint<'a> {
             .into_iter()
             .map(Span::into_range)
             .collect();
-        let pages = match self.has_writers || ranges.is_empty() {
+        let is_checked = self.has_writers && !is_broken(Rule::ExclusionCheck);
+        let pages = match is_checked || ranges.is_empty() {
             true => self.run.checked_pages(ranges, None).await?,
             false => Some(self.run.txn.scan_ranges(ranges).await?),
         };

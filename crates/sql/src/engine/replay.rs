@@ -9,7 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, Weak};
 
 use futures::TryStreamExt;
-use meridian_sql_executor::{ConstraintModes, Effects, SequenceState};
+use meridian_sql_executor::{Checks, ConstraintModes, Effects, SequenceState};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::session::Prepared;
@@ -85,6 +85,9 @@ impl Engine {
         if !matches!(repeated, Ok(true)) {
             open.txn.rollback().await;
             return repeated.map(|_| None);
+        }
+        if is_broken(Rule::ReplayTriggers) {
+            *lock(&open.scope.deferred) = Checks::default();
         }
         open.statistics.restore(old.statistics.own_samples());
         open.discardable.clone_from(&old.discardable);

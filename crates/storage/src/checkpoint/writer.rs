@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use meridian_files::{File, is_full};
 use meridian_rpc::Env;
-use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{Key, Timestamp};
 use rand::RngCore;
 use rand::rngs::StdRng;
@@ -102,6 +102,9 @@ pub(crate) async fn write(
         return Ok(None);
     }
     publish(shared, checkpoint, took)?;
+    if extent == Extent::Thin {
+        tracing::trace!(target: PATHS, path = "thin-checkpoint");
+    }
     let work = took.saturating_sub(throttle.paused());
     Ok(Some(Written { took, work }))
 }

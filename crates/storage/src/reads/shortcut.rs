@@ -10,6 +10,7 @@ use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{StorageRead, StorageReadReply};
 use meridian_types::Timestamp;
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 
 use super::open::OpenReads;
 use crate::shared::{Figures, Shared};
@@ -52,9 +53,11 @@ fn answer_now(shared: &Arc<Shared>, read: &StorageRead) -> Option<StorageReadRep
     reads.admit(read);
     reads.run_slice();
     let reply = reads.take_replies().pop()?;
-    if is_cut && matches!(&reply.result, Some(Answer::Page(page)) if page.count >= MAX_KEYS) {
+    let is_full = matches!(&reply.result, Some(Answer::Page(page)) if page.count >= MAX_KEYS);
+    if is_cut && is_full && !is_broken(Rule::ShortcutCut) {
         return None;
     }
+    tracing::trace!(target: PATHS, path = "shortcut");
     Figures::add(&shared.figures.reads, 1);
     Some(reply)
 }

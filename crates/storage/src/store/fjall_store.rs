@@ -73,6 +73,8 @@ pub struct FjallTree {
     superseded: Arc<Superseded>,
     /// How long a commit waits without progress.
     patience: Duration,
+    /// No thread merges, so a commit does that when it must.
+    is_stepped: bool,
 }
 
 /// Changes for fjall, and the keys whose versions they insert or remove.
@@ -146,6 +148,48 @@ impl FjallStore {
     }
 }
 
+/// For simulations, in which no thread may change what a read finds.
+impl FjallStore {
+    /// Opens a store that writes to fjall only when it is flushed, and writes out and merges tables
+    /// only when it is told to. Merges move even a single superseded version. `period` replaces
+    /// that of the format, so a directory must always be opened with the same.
+    pub fn open_stepped(dir: &Path, cache_bytes: u64, period: Duration) -> Result<Self> {
+        let path = dir.join(DIRECTORY);
+        let period = u64::try_from(period.as_nanos()).unwrap_or(u64::MAX);
+        let superseded = Arc::new(Superseded::eager_with_period(&path.join(SUPERSEDED), period));
+        let filters = FilterLimits {
+            // A thread would build them.
+            file_bytes: 0,
+            unflushed_records: 64,
+            ..FilterLimits::beside(cache_bytes)
+        };
+        let opened = FjallTree::open_with(&path, cache_bytes, 0, superseded, filters);
+        let mut tree = opened.map_err(|error| FjallTree::fault(&error).error(dir, &error))?;
+        tree.is_stepped = true;
+        Self::buffered(dir, tree, BufferLimits::flushed_every(u32::MAX.into()))
+    }
+
+    /// Flushes a stepped store, and writes its table in memory to a file.
+    pub fn write_out(&self) -> Result<()> {
+        self.step(|fjall| {
+            fjall.flush()?;
+            // Only this lets fjall's merges drop what was overwritten or removed.
+            fjall.versions.rotate_memtable()?;
+            Ok(fjall.versions.tree.flush_active_memtable(0)?)
+        })
+    }
+
+    /// Flushes a stepped store, and merges all of its files.
+    pub fn compact(&self) -> Result<()> {
+        self.step(|fjall| fjall.flush().and_then(|()| fjall.versions.major_compact()))
+    }
+
+    fn step(&self, work: impl FnOnce(&FjallTree) -> fjall::Result<()>) -> Result<()> {
+        let fjall = self.tree.drained().map_err(|error| unusable(&self.dir, &error))?;
+        work(fjall).map_err(|error| FjallTree::fault(&error).error(&self.dir, &error))
+    }
+}
+
 /// Creates the store in a temporary directory and renames it, because fjall cannot open a store
 /// whose creation was interrupted.
 fn create(dir: &Path, path: &Path, cache_bytes: u64) -> fjall::Result<()> {
@@ -204,6 +248,7 @@ impl FjallTree {
             merges,
             superseded,
             patience: ROOM_PATIENCE,
+            is_stepped: false,
         })
     }
 
@@ -216,6 +261,9 @@ impl FjallTree {
                 self.versions.tree.l0_run_count(),
             )
         };
+        if self.is_stepped && waiting().1 >= WAITING_RUNS {
+            self.versions.major_compact()?;
+        }
         let (mut before, mut since) = (waiting(), Instant::now());
         while before.0 >= WAITING_TABLES || before.1 >= WAITING_RUNS {
             // Fails if one of fjall's threads has failed.

@@ -31,6 +31,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::visibility::{Version, versions_to_keep};
+use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, Position, StreamId, Timestamp};
 
 use crate::error::StoreError;
@@ -330,5 +331,5 @@ pub(crate) fn describe_keys(keys: &KeyRange) -> String {
 
 /// Whether the newest version of a key at or before `below` may be removed.
 fn newest_below_may_go(timestamp: Timestamp, is_tombstone: bool, below: Timestamp) -> bool {
-    versions_to_keep([(timestamp, is_tombstone)], below) == 0
+    versions_to_keep([(timestamp, is_tombstone)], below) == 0 || is_broken(Rule::SweepVisible)
 }

@@ -21,6 +21,7 @@ use meridian_sql_ir::store::{Begin, Scan, Store, Transaction, Validation};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{INBOX_BYTES, Notification};
 use meridian_sql_types::{SqlError, SqlResult, random};
+use meridian_types::mutation::{Rule, is_broken};
 
 use crate::engine::lock;
 
@@ -245,7 +246,8 @@ impl Reader {
 
     /// `entries`: in the order of their keys, which also decides between equal timestamps.
     async fn in_commit_order(&self, txn: &dyn Transaction, entries: Vec<Entry>) -> SqlResult<Vec<Entry>> {
-        if entries.first().map(|first| first.lane) == entries.last().map(|last| last.lane) {
+        let is_one_lane = entries.first().map(|first| first.lane) == entries.last().map(|last| last.lane);
+        if is_one_lane || is_broken(Rule::NotifyOrder) {
             return Ok(entries);
         }
         let (validation, mut commits) = (validation(txn)?, Vec::new());

@@ -28,6 +28,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use meridian_types::Timestamp;
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 
 pub use mover::Mover;
 pub use records::Records;
@@ -41,11 +42,6 @@ const MAX_INDEX_BYTES: usize = 64 << 20;
 /// A merge first keeps so many bytes that it could move, because small runs would save nothing.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// The first timestamp of the period of `at`.
-pub(super) fn period_start(at: Timestamp) -> Timestamp {
-    Timestamp(at.0 - at.0 % PERIOD)
-}
-
 /// The runs of one store.
 pub struct Superseded {
     dir: PathBuf,
@@ -58,6 +54,8 @@ pub struct Superseded {
     is_wanted: AtomicBool,
     is_allowed: AtomicBool,
     kept_bytes: usize,
+    /// [`PERIOD`], except in simulations.
+    period: u64,
 }
 
 #[derive(Default)]
@@ -82,17 +80,28 @@ impl Superseded {
             is_wanted: AtomicBool::new(false),
             is_allowed: AtomicBool::new(false),
             kept_bytes: KEPT_BYTES,
+            period: PERIOD,
         }
     }
 
     /// Lets merges move even a single version.
     #[cfg(test)]
     pub(super) fn eager(dir: &Path) -> Self {
-        let kept_bytes = 0;
+        Self::eager_with_period(dir, PERIOD)
+    }
+
+    /// Lets merges move even a single version, with periods of so many nanoseconds.
+    pub(super) fn eager_with_period(dir: &Path, period: u64) -> Self {
         Self {
-            kept_bytes,
+            kept_bytes: 0,
+            period: period.max(1),
             ..Self::new(dir)
         }
+    }
+
+    /// The first timestamp of the period of `at`.
+    pub(super) fn period_start(&self, at: Timestamp) -> Timestamp {
+        Timestamp(at.0 - at.0 % self.period)
     }
 
     fn control(&self) -> MutexGuard<'_, Control> {
@@ -149,7 +158,11 @@ impl Superseded {
 
     /// Deletes the runs of the periods that the horizon has left. It must be durable.
     pub(super) fn delete_expired(&self, horizon: Timestamp) -> io::Result<()> {
-        self.retain(&self.control(), |run| run.summary.until >= period_start(horizon))
+        let is_needed = |run: &Run| match is_broken(Rule::RunExpiry) {
+            true => run.summary.oldest > horizon,
+            false => run.summary.until >= self.period_start(horizon),
+        };
+        self.retain(&self.control(), is_needed)
     }
 
     /// Deletes all runs, including those that are being written. The engine is about to remove its
@@ -164,19 +177,23 @@ impl Superseded {
     /// The runs that a read at `at` needs. In the others, each version is newer than `at`, or
     /// hidden by one that is not.
     pub(super) fn visible_at(&self, at: Timestamp) -> Records {
-        if at.0 >= self.until.load(Ordering::SeqCst) {
+        if at.0 >= self.until.load(Ordering::SeqCst) || is_broken(Rule::RunRead) {
             return Records::default();
         }
+        tracing::trace!(target: PATHS, path = "run-read");
         let runs = self.runs();
         let needed = |run: &&Arc<Run>| (run.summary.oldest..run.summary.until).contains(&at);
-        Records::of(runs.iter().filter(needed).cloned().collect(), period_start(at))
+        Records::of(
+            runs.iter().filter(needed).cloned().collect(),
+            self.period_start(at),
+        )
     }
 
     /// The runs that reads from `horizon` on need, without the periods that it has left.
     pub(super) fn all(&self, horizon: Timestamp) -> Records {
         let mut runs = self.runs().to_vec();
         runs.retain(|run| run.summary.until > horizon);
-        Records::of(runs, period_start(horizon))
+        Records::of(runs, self.period_start(horizon))
     }
 
     /// The size of all runs in bytes.
@@ -205,6 +222,7 @@ impl Superseded {
             run.delete_when_unused();
             return Ok(());
         }
+        tracing::trace!(target: PATHS, path = "run-written");
         self.replace(self.runs().iter().cloned().chain([Arc::new(run)]).collect())
     }
 
@@ -212,6 +230,7 @@ impl Superseded {
         let (kept, gone): (Vec<_>, Vec<_>) = self.runs().iter().cloned().partition(|run| keeps(run));
         if !gone.is_empty() {
             self.replace(kept)?;
+            tracing::trace!(target: PATHS, path = "run-deleted");
             gone.iter().for_each(|run| run.delete_when_unused());
         }
         Ok(())

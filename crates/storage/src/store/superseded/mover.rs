@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use meridian_types::Timestamp;
 
+use super::Superseded;
 use super::run::{Run, RunWriter, path_of};
-use super::{Superseded, period_start};
 use crate::store::encoding;
 
-/// Finds the versions that a newer one of the same period hides. No I/O.
+/// Finds the versions that a newer one hides. No I/O.
 #[derive(Default)]
 struct Successors {
     prefix: Vec<u8>,
@@ -26,7 +26,7 @@ impl Successors {
             prefix.clone_into(&mut self.prefix);
             return None;
         }
-        (previous > timestamp && period_start(previous) <= timestamp).then_some(previous)
+        (previous > timestamp).then_some(previous)
     }
 }
 
@@ -62,7 +62,8 @@ impl Mover {
         let Some((prefix, timestamp)) = encoding::version_place(place) else {
             return Ok(false);
         };
-        let Some(successor) = self.successors.of(prefix, timestamp) else {
+        let successor = self.successors.of(prefix, timestamp);
+        let Some(successor) = successor.filter(|next| self.store.period_start(*next) <= timestamp) else {
             return Ok(false);
         };
         if self.writer.is_none() && self.may_move(timestamp) {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use meridian_types::Timestamp;
+use meridian_types::mutation::{Rule, is_broken};
 
 use crate::store::encoding;
 
@@ -76,7 +77,7 @@ impl Merge {
         let Some((prefix, timestamp)) = encoding::version_place(place) else {
             return false;
         };
-        if timestamp > self.horizon {
+        if timestamp > self.horizon && !is_broken(Rule::MergeVisible) {
             return false;
         }
         if self.hiding != prefix {

@@ -3,9 +3,10 @@
 use std::ops::Bound;
 
 use meridian_types::Timestamp;
+use meridian_types::mutation::{Rule, is_broken};
 
 use super::{Item, Result, Tree, TreeStore};
-use crate::store::superseded::{Records, Superseded, period_start};
+use crate::store::superseded::{Records, Superseded};
 use crate::store::{VersionStore, encoding};
 
 impl<T: Tree> TreeStore<T> {
@@ -72,8 +73,8 @@ impl<T: Tree> TreeStore<T> {
             self.flush()?;
             self.io(runs.delete_expired(horizon))?;
         }
-        Ok(match runs.reaches(horizon) {
-            true => Timestamp(period_start(horizon).0.saturating_sub(1)),
+        Ok(match runs.reaches(horizon) && !is_broken(Rule::RunSweep) {
+            true => Timestamp(runs.period_start(horizon).0.saturating_sub(1)),
             false => horizon,
         })
     }

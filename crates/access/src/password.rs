@@ -63,6 +63,11 @@ pub fn check_verifier(text: &str) -> KvResult<()> {
     }
 }
 
+/// Whether this is a verifier of the empty password, as psql makes for an empty answer.
+pub fn is_of_empty(verifier: &str) -> bool {
+    is_right("", verifier)
+}
+
 /// Whether the verifier belongs to this password. Takes as long without a verifier.
 pub(crate) fn is_right(password: &str, verifier: &str) -> bool {
     let (stored, is_user) = match Verifier::parse(verifier) {

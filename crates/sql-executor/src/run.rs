@@ -193,6 +193,8 @@ pub struct Run {
     pub(crate) nesting: Nesting,
     /// For CALL and DO: the engine's means by which the procedure may end transactions.
     pub control: OnceLock<Arc<dyn std::any::Any + Send + Sync>>,
+    /// The user who has opened its cursor, if another may fetch. Its calls need that one's EXECUTE.
+    pub opened_by: OnceLock<String>,
     pub(crate) targets: Mutex<Targets>,
     pub(crate) ctes: Ctes,
     pub(crate) results: ResultCache,
@@ -276,6 +278,7 @@ impl Run {
             has_met_large: AtomicBool::new(false),
             nesting: Nesting::default(),
             control: OnceLock::new(),
+            opened_by: OnceLock::new(),
             targets: Mutex::default(),
             ctes: Ctes::default(),
             results: ResultCache::default(),

@@ -10,12 +10,14 @@
 //! | `record` | the stored state |
 //! | `blocks` | the values that this process has reserved |
 //! | `pending` | what an open transaction has created, restarted or altered |
+//! | `transaction_ids` | `txid_current` |
 
 mod blocks;
 mod functions;
 mod pending;
 mod position;
 mod record;
+pub(crate) mod transaction_ids;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{MutexGuard, PoisonError};

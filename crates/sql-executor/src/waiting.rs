@@ -29,6 +29,7 @@ pub(crate) const fn declare(name: &'static str, args: &'static [Oid], result: Oi
 fn all() -> impl Iterator<Item = &'static WaitingFunction> {
     [
         sequence::FUNCTIONS,
+        sequence::transaction_ids::FUNCTIONS,
         advisory::FUNCTIONS,
         access::FUNCTIONS,
         crate::triggers::FUNCTIONS,

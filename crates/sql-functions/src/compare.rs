@@ -100,6 +100,7 @@ pub const OPERATORS: &[Operator] = comparisons! {
     JSONB order,
     OID order,
     TID order,
+    XID8 order,
     ANYENUM order,
     ANYARRAY order,
     ANYRANGE order,

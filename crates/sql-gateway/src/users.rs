@@ -138,12 +138,12 @@ impl Record for Users {
         Ok(())
     }
 
-    fn verifier(&self, password: &str) -> SqlResult<Verifier> {
+    fn verifier(&self, password: &str) -> SqlResult<Option<Verifier>> {
         if password::is_verifier(password) {
             password::check_verifier(password).map_err(refusal)?;
-            return Ok(Verifier(password.to_owned()));
+            return Ok((!password::is_of_empty(password)).then(|| Verifier(password.to_owned())));
         }
-        Ok(Verifier(password::verifier(password)))
+        Ok((!password.is_empty()).then(|| Verifier(password::verifier(password))))
     }
 }
 

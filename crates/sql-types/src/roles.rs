@@ -245,8 +245,8 @@ pub trait Record: Send + Sync {
     /// Lets the directory use a committed value, if it is newer than its own.
     fn learn(&self, stored: Option<Bytes>) -> SqlResult<()>;
 
-    /// The verifier of a password, which may be given as one.
-    fn verifier(&self, password: &str) -> SqlResult<Verifier>;
+    /// The verifier of a password, which may be given as one. `None`: the password is empty.
+    fn verifier(&self, password: &str) -> SqlResult<Option<Verifier>>;
 }
 
 /// Knows the users and roles of the cluster, and records what users do with privileges.

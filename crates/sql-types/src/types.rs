@@ -163,6 +163,7 @@ built_in! {
     OID = 26 "oid" "oid" 1028 Numeric true 4;
     TID = 27 "tid" "tid" 1010 User false 6;
     XID = 28 "xid" "xid" 1011 User false 4;
+    XID8 = 5069 "xid8" "xid8" 271 User false 8 opaque::xid8::CODEC;
     CID = 29 "cid" "cid" 1012 User false 4;
     OIDVECTOR = 30 "oidvector" "oidvector" 1013 Array false -1;
     JSON = 114 "json" "json" 199 User false -1;

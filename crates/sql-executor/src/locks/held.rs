@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use futures::future::{Either, select};
 use meridian_sql_ir::store::{CommitOptions, Locker, Store, Transaction};
@@ -47,6 +47,8 @@ pub struct HeldLocks {
     store: Arc<dyn Store>,
     id: LockerId,
     state: Mutex<State>,
+    /// What `txid_current` returns. Like the locks, it is the same in all runs.
+    pub(crate) transaction_id: OnceLock<i64>,
 }
 
 #[derive(Default)]
@@ -82,6 +84,7 @@ impl HeldLocks {
             store,
             id,
             state: Mutex::default(),
+            transaction_id: OnceLock::new(),
         }
     }
 

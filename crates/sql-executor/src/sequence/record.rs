@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 
 use super::position::{Position, damaged};
+use super::transaction_ids;
 use meridian_sql_ir::catalog::{Object, Sequence, keys};
 use meridian_sql_ir::store::{Begin, CommitOptions, Locker, Store, Transaction};
 use meridian_sql_types::error::state;
@@ -43,12 +44,15 @@ impl Record {
     }
 
     /// `None`: the sequence was dropped.
-    fn decode(values: &[Option<Bytes>]) -> SqlResult<Option<Self>> {
-        let [Some(descriptor), position, epoch, restart] = values else {
+    fn decode(oid: Oid, values: &[Option<Bytes>]) -> SqlResult<Option<Self>> {
+        let [descriptor, position, epoch, restart] = values else {
             return Ok(None);
         };
-        let Object::Sequence(sequence) = serde_json::from_slice(descriptor).map_err(damaged)? else {
-            return Ok(None);
+        let object = descriptor.as_deref().map(serde_json::from_slice::<Object>);
+        let sequence = match object.transpose().map_err(damaged)? {
+            Some(Object::Sequence(sequence)) => sequence,
+            None if oid == transaction_ids::COUNTER => transaction_ids::counter(),
+            _ => return Ok(None),
         };
         let position = match position.as_deref() {
             Some(mut bytes) => Position::decode(&mut bytes)?,
@@ -79,12 +83,12 @@ impl Record {
     /// The latest state.
     pub(super) async fn read(store: &dyn Store, oid: Oid) -> SqlResult<Option<Self>> {
         if let Some(values) = store.read(Self::keys(oid)).await? {
-            return Self::decode(&values);
+            return Self::decode(oid, &values);
         }
         let txn = store.begin(Begin::default()).await?;
         let values = txn.get(Self::keys(oid), false).await?;
         txn.rollback().await;
-        Self::decode(&values)
+        Self::decode(oid, &values)
     }
 
     /// Changes the latest state in a transaction of its own. After a conflict it queues for a lock
@@ -98,7 +102,7 @@ impl Record {
         loop {
             let txn = store.begin(begin).await?;
             let values = txn.get(Self::keys(sequence.oid), true).await?;
-            let mut record = Self::decode(&values)?.ok_or_else(|| dropped(sequence))?;
+            let mut record = Self::decode(sequence.oid, &values)?.ok_or_else(|| dropped(sequence))?;
             let result = change(&mut record)?;
             record.write(&*txn).await?;
             if let Some(validation) = txn.validation() {

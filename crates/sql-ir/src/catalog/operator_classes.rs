@@ -131,6 +131,8 @@ pub static ALL: &[OperatorClass] = &[
     hash(10066, "uuid_ops", Oid::UUID, 2969, true),
     hash(10045, "varchar_ops", Oid::TEXT, 1995, false),
     hash(10057, "varchar_pattern_ops", Oid::TEXT, 2229, false),
+    btree(10053, "xid8_ops", Oid::XID8, 5067, true),
+    hash(10052, "xid8_ops", Oid::XID8, 5032, true),
     hash(10051, "xid_ops", Oid::XID, 2225, true),
 ];
 

@@ -7,6 +7,7 @@ pub mod citext;
 pub(super) mod macaddr;
 #[cfg(test)]
 mod tests;
+pub(super) mod xid8;
 
 use crate::{Datum, Oid, SqlResult};
 

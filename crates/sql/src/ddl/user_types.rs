@@ -103,6 +103,9 @@ impl Ddl<'_> {
         for object in changed {
             for ty in object.used_types() {
                 let element = self.catalog.element_type(ty).unwrap_or(ty);
+                if element == Oid::XID8 {
+                    self.run.require_further_sql("the type xid8")?;
+                }
                 let is_new = element.subtype().is_some()
                     || element.codec().is_some() && element != Oid::MACADDR
                     || matches!(element, Oid::REGCONFIG | Oid::REGDICTIONARY);

@@ -41,7 +41,7 @@ use meridian_sql_ir::expr::{Callee, Env, Row};
 use meridian_sql_ir::privileges::{Privilege, require};
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::roles::Roles;
-use meridian_sql_types::{Datum, Oid, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 pub(super) use self::cursors::CursorMark;
 use self::cursors::Cursors;
@@ -162,10 +162,8 @@ impl Routines for Host {
         Box::pin(guarded(async move {
             let spi = Spi::enter(self, run, env, routine)?;
             let row = plpgsql::call_trigger(&spi, routine, call).await;
-            row.inspect(|_| spi.leave()).map_err(|mut error| {
-                error.position = None;
-                error
-            })
+            let row = row.map_err(without_position)?;
+            spi.leave().await.map(|()| row)
         }))
     }
 
@@ -181,7 +179,8 @@ impl Routines for Host {
         if !callee.routine.acl.is_empty()
             && let Some(object) = env.catalog.object(callee.routine.oid)
         {
-            require(&env.context, &env.context.user, object, Privilege::Execute)?;
+            let user = run.opened_by.get().unwrap_or(&env.context.user);
+            require(&env.context, user, object, Privilege::Execute)?;
         }
         Ok(results(
             Spi::enter(self, run, env, &callee.routine)?,
@@ -198,13 +197,16 @@ fn results(spi: Spi, callee: Arc<Callee>, args: Vec<Datum>) -> Rows<'static> {
                 Language::Sql => sql::call(&spi, &callee, args, &mut out).await,
                 Language::PlPgSql => plpgsql::call(&spi, &callee, args, &mut out).await,
             };
-            // A position in the body means nothing in the client's statement.
-            result.map(|()| spi.leave()).map_err(|mut error| {
-                error.position = None;
-                error
-            })
+            result.map_err(without_position)?;
+            spi.leave().await
         })
     })
+}
+
+/// A position in a body means nothing in the client's statement.
+fn without_position(mut error: SqlError) -> SqlError {
+    error.position = None;
+    error
 }
 
 impl TransactionState {

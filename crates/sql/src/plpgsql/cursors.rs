@@ -35,7 +35,7 @@ impl Locals<'_> {
         }
         let ready = self.ready(source).await?;
         let (query, variables) = ready.query()?;
-        let results = self.spi.run(query, variables, None).await;
+        let results = self.spi.cursor_rows(query, variables).await;
         let results = results.map_err(|error| in_statement(error, query.text()))?;
         let name = self.spi.add_cursor(name, query, results, scroll != Some(false))?;
         drop(ready);
@@ -66,7 +66,7 @@ impl Locals<'_> {
             Direction::Relative(sign) => Direction::Relative(sign * count),
             Direction::AllForward | Direction::AllBackward => direction,
         };
-        let fetched = self.spi.fetch(&name, direction)?;
+        let fetched = self.spi.fetch(&name, direction).await?;
         self.assign_row(targets, fetched.last, &fetched.columns).await?;
         Ok(fetched.count)
     }

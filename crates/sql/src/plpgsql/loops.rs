@@ -127,7 +127,7 @@ impl Loop {
                 (batch.next(), columns.clone())
             }
             Items::Cursor { name, .. } => {
-                let fetched = locals.spi.fetch(name, Direction::By(1))?;
+                let fetched = locals.spi.fetch(name, Direction::By(1)).await?;
                 (fetched.last, fetched.columns)
             }
             Items::Elements {

@@ -66,6 +66,9 @@ impl<'a> Results<'a> {
 
     /// The result of a body that has ended, with the value of RETURN or without one.
     pub(super) async fn last(&mut self, locals: &Locals<'_>, value: Option<Typed>) -> SqlResult<Datum> {
+        if value.is_some() || !self.routine.returns_set && !self.outputs.is_empty() {
+            locals.spi.check_result(&self.shape)?;
+        }
         let title = &locals.body.title;
         let is_trigger = self.routine.result == Oid::TRIGGER;
         match value {
@@ -99,6 +102,7 @@ impl<'a> Results<'a> {
             Some(value) => self.converted(locals, locals.evaluate(value).await?).await?,
             None => self.of_outputs(locals)?,
         };
+        locals.spi.check_result(&self.shape)?;
         let value = match (value, &self.shape.fields) {
             (Datum::Null, Some(fields)) => locals.record(vec![Datum::Null; fields.len()], fields),
             (value, _) => value,
@@ -111,6 +115,7 @@ impl<'a> Results<'a> {
     pub(super) async fn query(&mut self, locals: &Locals<'_>, source: &Source) -> SqlResult<u64> {
         const MISMATCH: &str = "structure of query does not match function result type";
         let (columns, mut rows) = locals.open(source).await?;
+        locals.spi.check_result(&self.shape)?;
         match &self.shape.fields {
             Some(fields) => compare(locals, &columns, fields, MISMATCH, true)?,
             None if self.shape.is_row() => {}

@@ -18,10 +18,12 @@ use crate::system::arguments::{is_true_at, oid_at, rows_of, text_at};
 use crate::system::declare::{NO_OID, relation};
 use crate::system::roles::{owner_oid, shown_owner};
 
+pub(super) const PG_DEFAULT_ACL: Oid = Oid(826);
+
 pub(super) static RELATIONS: &[Relation] = &[relation! {
     PG_CATALOG.pg_default_acl = 826;
-    |env| for ((schema, owner, class, letter), oid) in defaults(env).into_iter().zip(1 << 30..);
-    oid: oid = Oid(oid),
+    |env| for ((schema, owner, class, letter), oid) in defaults(env);
+    oid: oid = oid,
     defaclrole: oid = owner_oid(env, owner),
     defaclnamespace: oid = if schema.oid == PG_CATALOG { NO_OID } else { schema.oid },
     defaclobjtype: char = letter,
@@ -111,7 +113,8 @@ pub(super) fn of_database(env: &Env, database: &Database) -> Option<Vec<String>>
     })
 }
 
-fn defaults(env: &Env) -> Vec<(&Schema, &str, Class, &'static str)> {
+/// The rows of `pg_default_acl`: a schema, an owner, a class and its letter; and their identifiers.
+pub(super) fn defaults(env: &Env) -> impl Iterator<Item = ((&Schema, &str, Class, &'static str), Oid)> {
     let letters = [
         (Class::Table, "r"),
         (Class::Sequence, "S"),
@@ -130,7 +133,7 @@ fn defaults(env: &Env) -> Vec<(&Schema, &str, Class, &'static str)> {
             all.extend(owners.into_iter().map(|owner| (schema, owner, class, letter)));
         }
     }
-    all
+    all.into_iter().zip((1 << 30..).map(Oid))
 }
 
 fn role_text(env: &Env, oid: Oid) -> String {

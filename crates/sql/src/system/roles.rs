@@ -7,14 +7,15 @@ use meridian_sql_ir::catalog::{FIRST_OID, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::inquiry::{BOOTSTRAP, bootstrap_user, role_name, role_oid};
-use meridian_sql_ir::privileges::{DATABASE_OWNER, Protected};
+use meridian_sql_ir::privileges::{Acl, DATABASE_OWNER, Protected};
 use meridian_sql_ir::system::{Needs, Relation};
 use meridian_sql_types::roles::{MONITOR, PREDEFINED, Role};
 use meridian_sql_types::{Datum, Oid};
 
+use crate::system::acl;
 use crate::system::arguments::oid_at;
 use crate::system::declare::{NO_OID, relation};
-use crate::system::dependencies;
+use crate::system::dependencies::{Address, Target};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -93,11 +94,11 @@ pub(super) static RELATIONS: &[Relation] = &[
     },
     relation! {
         PG_CATALOG.pg_shdepend = 1214, needs = Needs::Databases;
-        |env| for (database, class, oid, role, kind) in dependents(env);
+        |env| for (database, (class, oid, column), role, kind) in dependents(env);
         dbid: oid = database,
         classid: oid = class,
         objid: oid = oid,
-        objsubid: int4 = 0,
+        objsubid: int4 = column,
         refclassid: oid = PG_AUTHID,
         refobjid: oid = role,
         deptype: char = kind,
@@ -231,26 +232,56 @@ pub(super) fn shared_comments(env: &Env) -> impl Iterator<Item = (Oid, Oid, &Str
     }))
 }
 
-/// The databases, and the objects of this one, that a role owns or has privileges for.
-fn dependents(env: &Env) -> BTreeSet<(Oid, Oid, Oid, Oid, &'static str)> {
-    let catalog = &env.catalog;
-    let objects = catalog.objects().map(|object| {
-        let (class, oid, _) = dependencies::Target::Object(object.oid()).address(catalog);
-        (catalog.database.oid(), class, oid, Protected::object(object))
-    });
-    let databases = catalog.databases.iter().map(|found| {
-        (
-            NO_OID,
-            super::databases::PG_DATABASE,
-            found.oid(),
-            Protected::database(found),
-        )
-    });
+/// The databases, and the objects of this one, that a role owns (`o`), that have privileges of or
+/// from it (`a`), or that are policies for it (`r`).
+fn dependents(env: &Env) -> BTreeSet<(Oid, Address, Oid, &'static str)> {
+    let (catalog, here) = (&env.catalog, env.catalog.database.oid());
     let mut all = BTreeSet::new();
-    for (database, class, oid, found) in objects.chain(databases) {
-        all.insert((database, class, oid, owner_oid(env, found.owner), "o"));
-        for entry in found.listed().0.iter().filter(|entry| entry.to != found.owner) {
-            all.insert((database, class, oid, role_oid(&env.context, &entry.to), "a"));
+    let mut add = |database: Oid, address: Address, owner: &str, acl: &Acl| {
+        let named = acl.0.iter().flat_map(|entry| [&entry.to, &entry.by]);
+        for role in named.filter(|role| *role != owner) {
+            all.insert((database, address, role_oid(&env.context, role), "a"));
+        }
+        // A column has no owner of its own.
+        if address.2 == 0 {
+            all.insert((database, address, owner_oid(env, owner), "o"));
+        }
+    };
+    for database in &catalog.databases {
+        let found = Protected::database(database);
+        let address = (super::databases::PG_DATABASE, database.oid(), 0);
+        add(NO_OID, address, found.owner, &found.listed());
+    }
+    for object in catalog.objects() {
+        let (oid, found) = (object.oid(), Protected::object(object));
+        add(
+            here,
+            Target::Object(oid).address(catalog),
+            found.owner,
+            &found.listed(),
+        );
+        for column in object.columns() {
+            add(
+                here,
+                Target::Column(oid, column.id).address(catalog),
+                found.owner,
+                &column.acl,
+            );
+        }
+    }
+    for (_, extension) in super::extensions::installed(catalog) {
+        let address = Target::Extension(extension.oid).address(catalog);
+        add(here, address, &extension.owner, &Acl::default());
+    }
+    for ((schema, owner, class, _), oid) in acl::defaults(env) {
+        let address = (acl::PG_DEFAULT_ACL, oid, 0);
+        add(here, address, owner, &schema.default_acl(class, owner));
+    }
+    for table in catalog.tables() {
+        for policy in &table.row_security.policies {
+            let address = Target::Policy(table.oid, policy.oid).address(catalog);
+            let roles = policy.roles.iter().map(|role| role_oid(&env.context, role));
+            all.extend(roles.map(|role| (here, address, role, "r")));
         }
     }
     // Built-in roles cannot be removed.

@@ -81,8 +81,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         rngsubdiff: regproc = NO_OID,
     },
     relation! {
-        PG_CATALOG.pg_enum = 3501;
-        |env| for (ty, number, order, label) in enums(&env.catalog).flat_map(labels);
+        PG_CATALOG.pg_enum = 3501, keys = &[keys::oid("enumtypid")];
+        |env, scope| for (ty, number, order, label) in enums(&env.catalog, scope).flat_map(labels);
         oid: oid = dependencies::part_oid(ty, number),
         enumtypid: oid = ty,
         enumsortorder: float4 = order,
@@ -270,8 +270,8 @@ pub(super) fn has_modifier(ty: Oid) -> bool {
     )
 }
 
-fn enums(catalog: &Catalog) -> impl Iterator<Item = &EnumType> {
-    catalog.objects().filter_map(|object| object.as_enum())
+fn enums<'a>(catalog: &'a Catalog, scope: &Scope) -> impl Iterator<Item = &'a EnumType> + use<'a> {
+    scope.objects(catalog).filter_map(|object| object.as_enum())
 }
 
 fn all<'a>(catalog: &'a Catalog, scope: &Scope) -> impl Iterator<Item = Entry<'a>> {

@@ -132,11 +132,6 @@ impl Edit<'_> {
     }
 
     fn verifier(&mut self, password: &str) -> SqlResult<Option<Verifier>> {
-        if password.is_empty() {
-            let what = "empty string is not a valid password, clearing password";
-            self.tell("NOTICE", "00000", what.to_owned());
-            return Ok(None);
-        }
         let digest = password.strip_prefix("md5").filter(|digest| digest.len() == 32);
         if digest.is_some_and(|digest| digest.bytes().all(|byte| b"0123456789abcdef".contains(&byte))) {
             return Err(SqlError::unsupported("a password that is hashed with MD5")
@@ -146,7 +141,12 @@ impl Edit<'_> {
             let what = format!("a password can have at most {MAX_PASSWORD_BYTES} bytes");
             return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what));
         }
-        self.record.verifier(password).map(Some)
+        let verifier = self.record.verifier(password)?;
+        if verifier.is_none() {
+            let what = "empty string is not a valid password, clearing password";
+            self.tell("NOTICE", "00000", what.to_owned());
+        }
+        Ok(verifier)
     }
 }
 

@@ -2,17 +2,23 @@
 //! fetch from a `refcursor` that a function has returned.
 //!
 //! Each has read all its rows, because the snapshot may advance before the next FETCH.
+//!
+//! In PostgreSQL, a query has the privileges of the user who opens the cursor, but runs as the one
+//! who fetches. So within a `SECURITY DEFINER` routine a cursor stays unread until its first FETCH,
+//! or until the outermost such call has returned to its caller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meridian_sql_binder::Variables;
 use meridian_sql_ir::expr::{Expr, Fields, Row, eval_all};
 use meridian_sql_parser::ast::Direction;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{CursorDeclaration, CursorName, Execution, Prepared, ResultColumn};
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
-use super::{Embedded, Results, Spi};
+use super::statements::Unread;
+use super::{Embedded, Host, Results, Spi};
 use crate::engine::client::EngineSession;
 use crate::engine::cursor::{position, unknown};
 use crate::engine::lock;
@@ -26,6 +32,39 @@ pub(in crate::engine) struct Cursors {
     state: CursorMark,
     /// Keeps their names in `pg_cursors`.
     names: BTreeMap<String, CursorName>,
+    /// By their numbers, the cursors whose rows are yet to be read.
+    unread: BTreeMap<u64, Unread>,
+    /// How many `SECURITY DEFINER` calls are running.
+    definers: usize,
+}
+
+/// Lasts while a `SECURITY DEFINER` routine runs.
+pub(super) struct DefinerCall(Arc<Host>);
+
+impl DefinerCall {
+    pub(super) fn begin(host: &Arc<Host>) -> Self {
+        lock(&host.cursors).definers += 1;
+        Self(host.clone())
+    }
+
+    /// If it is the outermost one, the numbers of the unread cursors.
+    pub(super) fn left_cursors(&self) -> Vec<u64> {
+        let cursors = lock(&self.0.cursors);
+        let is_outermost = cursors.definers == 1;
+        cursors.unread.keys().copied().filter(|_| is_outermost).collect()
+    }
+}
+
+impl Drop for DefinerCall {
+    /// After a failure, unread cursors would keep their own host alive.
+    fn drop(&mut self) {
+        let mut cursors = lock(&self.0.cursors);
+        cursors.definers -= 1;
+        if cursors.definers == 0 {
+            let unread = std::mem::take(&mut cursors.unread);
+            cursors.retain(|_, cursor| !unread.contains_key(&cursor.number));
+        }
+    }
 }
 
 /// The cursors at one moment.
@@ -72,6 +111,9 @@ impl Cursors {
     fn retain(&mut self, keeps: impl Fn(&str, &Cursor) -> bool) {
         self.state.open.retain(|name, cursor| keeps(name, cursor));
         self.names.retain(|name, _| self.state.open.contains_key(name));
+        let open = &self.state.open;
+        self.unread
+            .retain(|number, _| open.values().any(|cursor| cursor.number == *number));
     }
 
     /// Closes one, or all. Returns whether any was open.
@@ -104,17 +146,57 @@ fn row(results: &Results, number: usize) -> Option<&Row> {
 }
 
 impl Spi {
+    /// The rows for a cursor, or the query that will give them.
+    pub(crate) async fn cursor_rows(
+        &self,
+        query: &Embedded,
+        variables: &dyn Variables,
+    ) -> SqlResult<(Results, Option<Unread>)> {
+        let is_within_definer = lock(&self.level().host.cursors).definers > 0;
+        if is_within_definer && let Some((results, unread)) = self.unread(query, variables).await? {
+            return Ok((results, Some(unread)));
+        }
+        Ok((self.run(query, variables, None).await?, None))
+    }
+
+    /// Reads the rows of the cursor with this number as the user of a context, unless it has them.
+    pub(super) async fn read_cursor(&self, number: u64, context: Arc<Context>) -> SqlResult<()> {
+        let level = self.level();
+        let Some(unread) = lock(&level.host.cursors).unread.remove(&number) else {
+            return Ok(());
+        };
+        let read = unread.read(context).await.map(Arc::new);
+        let mut cursors = lock(&level.host.cursors);
+        // A cursor that has failed must not seem empty to a handler.
+        cursors.retain(|_, cursor| read.is_ok() || cursor.number != number);
+        let results = read?;
+        if let Some(cursor) = cursors
+            .state
+            .open
+            .values_mut()
+            .find(|cursor| cursor.number == number)
+        {
+            cursor.results = results;
+        }
+        Ok(())
+    }
+
     /// Makes a cursor of the results of a query, and returns its name.
     pub(crate) fn add_cursor(
         &self,
         name: Option<String>,
         query: &Embedded,
-        results: Results,
+        (results, pending): (Results, Option<Unread>),
         is_scrollable: bool,
     ) -> SqlResult<String> {
         let level = self.level();
         let context = self.env()?.context.clone();
-        let Cursors { state: all, names } = &mut *lock(&level.host.cursors);
+        let Cursors {
+            state: all,
+            names,
+            unread,
+            definers: _,
+        } = &mut *lock(&level.host.cursors);
         let name = name.unwrap_or_else(|| format!("<unnamed portal {}>", all.count + 1));
         let declaration = CursorDeclaration {
             statement: query.prepared.statement.clone(),
@@ -137,13 +219,23 @@ impl Spi {
             position: 0,
             is_scrollable,
         };
+        unread.extend(pending.map(|pending| (all.count, pending)));
         all.open.insert(name.clone(), cursor);
         all.count += 1;
         Ok(name)
     }
 
-    pub(crate) fn fetch(&self, name: &str, direction: Direction) -> SqlResult<Fetched> {
+    pub(crate) async fn fetch(&self, name: &str, direction: Direction) -> SqlResult<Fetched> {
         let level = self.level();
+        let unread = {
+            let cursors = lock(&level.host.cursors);
+            let number = cursors.state.open.get(name).map(|cursor| cursor.number);
+            number.filter(|number| cursors.unread.contains_key(number))
+        };
+        if let Some(number) = unread {
+            let context = self.env()?.context.clone();
+            Box::pin(self.read_cursor(number, context)).await?;
+        }
         let passed = lock(&level.host.cursors).step(name, direction);
         let (results, numbers) = passed.unwrap_or_else(|| Err(self.no_cursor(name)))?;
         Ok(Fetched {

@@ -212,17 +212,8 @@ pub(super) fn capture(
         reads_tables: !scanned_tables(&query.plan).is_empty(),
         variables: std::mem::take(&mut binder.used_variables),
     };
-    // Stored rows are rewritten when their type gets other fields, but variables are not.
-    let types = bound.variables.iter().flat_map(|(_, shape)| {
-        let fields = shape.fields.iter().flat_map(|fields| fields.iter());
-        fields.map(|(_, ty)| ty.oid).chain([shape.ty.oid])
-    });
-    if let Some(ty) = frame.env.catalog.reshaped_since(first, types) {
-        let name = first.type_name(ty).map_or("", |(_, name)| name);
-        return Err(SqlError::unsupported(format!(
-            "using a variable after its type {name} has changed"
-        )));
-    }
+    let shapes = bound.variables.iter().map(|(_, shape)| shape);
+    require_same_fields(first, &frame.env.catalog, shapes, "using a variable")?;
     drop(binder);
     let names = std::mem::take(&mut *lock(&recorder.names));
     let numbers = std::mem::take(&mut *lock(&recorder.numbers));
@@ -235,6 +226,25 @@ pub(super) fn capture(
     }));
     Arc::make_mut(&mut frame.env).params = bound.values(variables);
     Ok(bound)
+}
+
+/// Stored rows are rewritten when their type gets other fields, but the values of a call are not.
+pub(super) fn require_same_fields<'s>(
+    first: &Catalog,
+    now: &Catalog,
+    shapes: impl IntoIterator<Item = &'s Shape>,
+    action: &str,
+) -> SqlResult<()> {
+    let types = shapes.into_iter().flat_map(|shape| {
+        let fields = shape.fields.iter().flat_map(|fields| fields.iter());
+        fields.map(|(_, ty)| ty.oid).chain([shape.ty.oid])
+    });
+    now.reshaped_since(first, types).map_or(Ok(()), |ty| {
+        let name = first.type_name(ty).map_or("", |(_, name)| name);
+        Err(SqlError::unsupported(format!(
+            "{action} after its type {name} has changed"
+        )))
+    })
 }
 
 /// Notes what a binder asks about variables.

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
 
 use futures::future::BoxFuture;
+use meridian_sql_binder::Shape;
 use meridian_sql_executor::{Run, pause};
 use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Catalog, PG_CATALOG, Routine};
@@ -26,7 +27,9 @@ use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use super::Host;
+use super::cursors::DefinerCall;
 use super::detached::Sandbox;
+use super::embedded::require_same_fields;
 use super::transactions::Control;
 use crate::engine::client::search_path_of;
 use crate::engine::frame::Frame;
@@ -56,6 +59,7 @@ pub(crate) struct Spi {
     base: Arc<Context>,
     /// If it has a user or settings of its own: the caller's context, and the names of those.
     caller: Option<(Arc<Context>, Vec<String>)>,
+    definer: Option<DefinerCall>,
     present: Mutex<Present>,
     casts: Mutex<Vec<(Type, Type, Arc<Expr>)>>,
 }
@@ -150,6 +154,7 @@ impl Spi {
         let has_standard_body = routine.standard_body.is_some();
         Ok(Self {
             calls: host.calls.get_or_init(Arc::default).clone(),
+            definer: routine.is_security_definer.then(|| DefinerCall::begin(&host)),
             level: Mutex::new(Arc::new(Level {
                 host,
                 run,
@@ -181,13 +186,25 @@ impl Spi {
 
     /// Ends a call that has succeeded. What it has set stays, except that SET LOCAL ends with the
     /// routine's own value for the setting.
-    pub(crate) fn leave(&self) {
-        let Some((caller, own)) = &self.caller else { return };
+    pub(crate) async fn leave(&self) -> SqlResult<()> {
+        let Some((caller, own)) = &self.caller else {
+            return Ok(());
+        };
         for request in self.base.take_requests() {
             if !(request.is_local && own.contains(&request.name)) {
                 caller.request(request);
             }
         }
+        for unread in self
+            .definer
+            .iter()
+            .flat_map(DefinerCall::left_cursors)
+            .collect::<Vec<_>>()
+        {
+            let context = with_requests(caller, &lock(&caller.requests))?;
+            Box::pin(self.read_cursor(unread, Arc::new(context))).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn present(&self) -> SqlResult<Present> {
@@ -224,6 +241,15 @@ impl Spi {
     /// The catalog and the settings as its statements have left them.
     pub(crate) fn env(&self) -> SqlResult<Arc<Env>> {
         Ok(self.present()?.env)
+    }
+
+    /// Refuses a result whose type has got other fields than the caller knows.
+    pub(crate) fn check_result(&self, shape: &Shape) -> SqlResult<()> {
+        let now = lock(&self.level().host.pending).catalog.clone();
+        match Arc::ptr_eq(&now, &self.first_catalog) || self.level().host.is_changing() {
+            true => Ok(()),
+            false => require_same_fields(&self.first_catalog, &now, [shape], "returning a value"),
+        }
     }
 
     /// What has been set since the call or the client's statement began.

@@ -7,10 +7,11 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_binder::{Shape, Variables};
 use meridian_sql_executor::{Rows, Run};
 use meridian_sql_ir::expr::{Env, Fields, Row};
+use meridian_sql_parser::ast::Dml;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Prepared;
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
 use super::embedded::Planned;
 use super::spi::Present;
@@ -39,7 +40,42 @@ pub(crate) struct Results {
     _held: Held,
 }
 
+/// A query that has its plan and its view of the tables, and has not begun.
+pub(crate) struct Unread(Arc<Planned>, Frame);
+
+impl Unread {
+    /// Runs it as the user of a context.
+    pub(super) async fn read(self, context: Arc<Context>) -> SqlResult<Results> {
+        let Self(planned, mut frame) = self;
+        Arc::make_mut(&mut frame.env).context = context;
+        let opened = Opened {
+            columns: planned.columns.clone(),
+            rows: frame.open(&planned.statement).await?,
+            changed: None,
+        };
+        opened.collect(frame.run.memory.hold(), usize::MAX).await
+    }
+}
+
 impl Opened {
+    /// Reads at most so many rows.
+    async fn collect(mut self, mut held: Held, limit: usize) -> SqlResult<Results> {
+        let mut rows = Vec::new();
+        while rows.len() < limit
+            && let Some(mut batch) = self.rows.try_next().await?
+        {
+            batch.truncate(limit - rows.len());
+            held.add_rows(&batch)?;
+            rows.append(&mut batch);
+        }
+        Ok(Results {
+            columns: self.columns,
+            count: self.changed.unwrap_or(rows.len() as u64),
+            rows,
+            _held: held,
+        })
+    }
+
     /// A statement without rows.
     pub(super) fn done(changed: Option<u64>) -> Self {
         Self {
@@ -84,26 +120,34 @@ impl Spi {
         variables: &dyn Variables,
         limit: Option<usize>,
     ) -> SqlResult<Results> {
-        let level = self.level();
-        let Opened {
-            columns,
-            rows: mut stream,
-            changed,
-        } = self.begin(statement, variables, false).await?.0;
-        let (mut rows, mut held, limit) = (Vec::new(), level.run.memory.hold(), limit.unwrap_or(usize::MAX));
-        while rows.len() < limit
-            && let Some(mut batch) = stream.try_next().await?
-        {
-            batch.truncate(limit - rows.len());
-            held.add_rows(&batch)?;
-            rows.append(&mut batch);
+        let opened = self.begin(statement, variables, false).await?.0;
+        opened.collect(self.hold(), limit.unwrap_or(usize::MAX)).await
+    }
+
+    /// Plans a query without running it. Its results have no rows. `None`: it is not a plain query.
+    pub(super) async fn unread(
+        &self,
+        statement: &Embedded,
+        variables: &dyn Variables,
+    ) -> SqlResult<Option<(Results, Unread)>> {
+        let body = statement.tree().and_then(Plannable::of);
+        let Some(body) = body.filter(|body| matches!(body, Plannable::Dml(Dml::Query(_)))) else {
+            return Ok(None);
+        };
+        let (planned, frame) = self.planned(statement, body, variables).await?;
+        let (plan, properties) = (&planned.statement.plan, &planned.statement.properties);
+        if plan.writes() || properties.permanent_write.is_some() || properties.command != Command::Select {
+            return Ok(None);
         }
-        Ok(Results {
-            columns,
-            count: changed.unwrap_or(rows.len() as u64),
-            rows,
-            _held: held,
-        })
+        frame.run.freeze()?;
+        frame.run.opened_by.get_or_init(|| frame.env.context.user.clone());
+        let results = Results {
+            columns: planned.columns.clone(),
+            rows: Vec::new(),
+            count: 0,
+            _held: self.hold(),
+        };
+        Ok(Some((results, Unread(planned, frame))))
     }
 
     /// Runs a statement to its end without keeping its rows. Returns [`Results::count`].

@@ -75,7 +75,7 @@ fn prefix(ty: Oid, name: &str) -> String {
     let is_old = ty.0 < 100
         || ty.is_oid()
         || ty.is_text()
-        || matches!(ty, Oid::CITEXT | Oid::TSVECTOR | Oid::TSQUERY)
+        || matches!(ty, Oid::CITEXT | Oid::XID8 | Oid::TSVECTOR | Oid::TSQUERY)
         || matches!(ty, Oid::FLOAT4 | Oid::FLOAT8 | Oid::ACLITEM);
     format!("{name}{}", if is_old { "" } else { "_" })
 }

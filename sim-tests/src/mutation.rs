@@ -177,8 +177,6 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::Pins => "the balancer changes pinned ranges",
         Rule::IndexChecksum => "journal: a node recovers from an index that a power loss has torn",
         Rule::ReadAhead => "R7: a value that the client has read ahead hides its own write",
-        Rule::RecycledTag => "journal: recovery takes the old records in a recycled segment for its own",
-        Rule::RecycledHeader => "journal: a recycled segment gets its name before its header is durable",
         Rule::ThinVisible => "storage: a thin checkpoint lacks the versions that are visible at its horizon",
         Rule::ThinWait => "storage: a thin checkpoint counts while reads still need what it lacks",
         Rule::EarlierChecks => "R25: keys are checked only from the last snapshot of a transaction",

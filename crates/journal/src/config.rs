@@ -16,8 +16,8 @@ const WHOLE_TAILS: usize = 32;
 pub struct Config {
     /// The size of a segment file in bytes, allocated when the segment is created. 4 KiB to 1 GiB.
     pub segment_bytes: u64,
-    /// The most files of trimmed segments that are kept to become new segments. 0 deletes them all,
-    /// which suits file systems that copy on write.
+    /// Has no effect: trimmed segments are deleted. Accepted because earlier releases used it.
+    #[serde(skip_serializing)]
     pub spare_segments: usize,
     /// Memory for the newest entries of each stream, in bytes, about. Subscribers read them from
     /// there. More than 32 streams share what 32 would take.
@@ -79,7 +79,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             segment_bytes: 64 << 20,
-            spare_segments: 8,
+            spare_segments: 0,
             tail_bytes: 8 << 20,
             queue_bytes: 64 << 20,
             connection_queue: 256,

@@ -9,7 +9,6 @@ use meridian_rpc::guard::{Identity, guarded};
 use meridian_rpc::{Env, Listener, ServiceFailure, Started};
 use meridian_types::{DiskId, NodeName, StreamId};
 use rand::RngCore;
-use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
@@ -67,9 +66,8 @@ async fn launch(
         active_segment: wal.active(),
     };
     let journal = Arc::new(Journal::new(parts, streams));
-    let spares = wal.spares();
     let writer = LogWriter::new(journal.clone(), wal, lock.clone()).with_env(env.clone());
-    let trimmer = Trimmer::new(journal.clone(), env, files, spares, label, unread, lock);
+    let trimmer = Trimmer::new(journal.clone(), env, files, label, unread, lock);
     let stopped = tokio::spawn(supervise(journal.clone(), writer, trimmer.run(), shutdown));
     let service = Arc::new(JournalService::new(journal));
     Ok(Started { service, stopped })
@@ -279,8 +277,7 @@ async fn write(journal: &Arc<Journal>, writer: LogWriter) -> Result<(), String> 
         Writer::Task => writer.run_as_task().await,
         Writer::Thread => {
             let (sender, receiver) = oneshot::channel();
-            let runtime = Handle::current();
-            let body = move || drop(sender.send(writer.run_on_thread(&runtime)));
+            let body = move || drop(sender.send(writer.run_on_thread()));
             std::thread::Builder::new()
                 .name("journal-writer".to_owned())
                 .spawn(body)

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! candidate every stream ── choose segments ── copy what is still needed to BASE.new, sync ── rename to BASE, sync ── move the index
-//!      ── remove the segments, or keep their files as spares
+//!      ── remove the segments
 //! ```
 //! The active segment is never touched. A failure before the rename is harmless, and the next pass
 //! tries again. After a failure during or after the rename the node stops, because it is unknown
@@ -18,7 +18,6 @@ use std::time::Duration;
 use meridian_metrics::{Counter, names};
 use meridian_rpc::Env;
 use meridian_types::{LogBase, StreamId};
-use rand::RngCore;
 use tokio::sync::oneshot;
 
 use crate::config::Writer;
@@ -28,7 +27,7 @@ use crate::stream::MovedEntry;
 use crate::trim_policy::TrimCandidates;
 use crate::wal::format::{Body, DiskLabel, Header};
 use crate::wal::{
-    BASE_FILE, NewBase, Spares, discard_index, segment_header, segment_name, segment_number, segment_of_file,
+    BASE_FILE, NewBase, discard_index, segment_header, segment_name, segment_number, segment_of_file,
     verify_segment,
 };
 
@@ -44,7 +43,6 @@ pub struct Trimmer {
     journal: Arc<Journal>,
     env: Env,
     files: Arc<dyn Files>,
-    spares: Arc<Spares>,
     label: DiskLabel,
     /// The segments that this process has not read yet.
     unread: Mutex<Vec<u64>>,
@@ -86,7 +84,6 @@ impl Trimmer {
         journal: Arc<Journal>,
         env: Env,
         files: Arc<dyn Files>,
-        spares: Arc<Spares>,
         label: DiskLabel,
         unread: Vec<u64>,
         lock: Arc<dyn Send + Sync>,
@@ -95,7 +92,6 @@ impl Trimmer {
             journal,
             env,
             files,
-            spares,
             label,
             unread: Mutex::new(unread),
             segments: names::JOURNAL_TRIMMED_SEGMENTS.counter(&[]),
@@ -172,7 +168,6 @@ impl Trimmer {
             TrimError::NothingToDo => {}
             TrimError::Full(what) => {
                 tracing::warn!(node = %self.label.node, what, "no room to trim the log");
-                self.spares.discard();
             }
             TrimError::Fatal(what) => self.journal.fail(&what),
         }
@@ -328,7 +323,7 @@ impl Trimmer {
                 if let Some(number) = segment_number(&name).filter(|number| *number <= u64::from(last)) {
                     discard_index(&*self.files, number);
                     let len = self.files.open(&name)?.len()?;
-                    self.retire(number, len)?;
+                    self.files.remove(&name)?;
                     self.segments.increment(1);
                     self.bytes.increment(len);
                 }
@@ -342,18 +337,5 @@ impl Trimmer {
             }
             Err(error) => self.handle_error(error.into()),
         }
-    }
-
-    /// Keeps the file of a trimmed segment as a spare, or deletes it.
-    fn retire(&self, number: u64, len: u64) -> io::Result<()> {
-        let config = self.journal.config();
-        if len == config.segment_bytes && self.spares.count() < config.spare_segments {
-            match self.spares.add(number, self.env.rng().next_u64()) {
-                // A new name can need room in the directory.
-                Err(error) if is_full(&error) => {}
-                added => return added,
-            }
-        }
-        self.files.remove(&segment_name(number))
     }
 }

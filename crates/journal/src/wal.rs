@@ -7,11 +7,10 @@
 //! ```
 //! All calls are synchronous; the caller chooses the thread or task.
 //!
-//! Trimming happens separately: the base file replaces the trimmed segments ([`NewBase`]), and
-//! their files can become new segments ([`Spares`]).
+//! Trimming happens separately: the base file replaces the trimmed segments ([`NewBase`]).
 //!
-//! Invariants: everything before `end` is durable, and after it the segment has no record of its
-//! own: only zeros, or what an earlier use of its file has left. A group lies in one segment.
+//! Invariants: everything before `end` is durable, and after it a segment that takes records
+//! has only zeros. A group lies in one segment.
 
 mod active;
 mod base;
@@ -20,7 +19,6 @@ mod mark;
 mod recovery;
 mod segment_index;
 mod segments;
-mod spares;
 mod tail;
 
 use std::sync::Arc;
@@ -32,7 +30,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use crate::error::WriteError;
 use crate::files::{Files, is_full};
 use active::{Active, write_zeros};
-use format::{Body, DiskLabel, Encoded, HEADER_BYTES, Header, Tag};
+use format::{Body, DiskLabel, Encoded, HEADER_BYTES, Header};
 use mark::WalPosition;
 use segment_index::IndexBuilder;
 
@@ -41,7 +39,9 @@ pub use mark::{MARK_FILE, Mark};
 pub use recovery::{EachRecord, Recovered, Scan, verify_segment};
 pub use segment_index::{discard_index, index_name, segment_of_file};
 pub use segments::{Location, ReadError, Segments, segment_name, segment_number};
-pub use spares::{SPARE_SUFFIX, Spares};
+
+/// The end of the names of trimmed segments that earlier releases kept for recycling.
+pub const SPARE_SUFFIX: &str = ".spare";
 
 /// Smaller payloads are copied into one buffer with their frames. Larger ones are written without a
 /// copy.
@@ -53,7 +53,6 @@ pub struct Wal {
     label: DiskLabel,
     segment_bytes: u64,
     active: Active,
-    spares: Arc<Spares>,
     /// The index of the active segment.
     index: IndexBuilder,
     end: WalPosition,
@@ -89,11 +88,6 @@ impl Wal {
         u32::try_from(self.end.segment).unwrap_or_default()
     }
 
-    /// The files that the next segments use.
-    pub fn spares(&self) -> Arc<Spares> {
-        self.spares.clone()
-    }
-
     /// See [`Files::delay`].
     pub fn delay(&self) -> Duration {
         self.files.delay()
@@ -106,12 +100,10 @@ impl Wal {
             group = self.encode(records)?;
         }
         let start = self.end;
-        if let Err(error) = self.active.write(start.offset, group.parts) {
+        if let Err(error) = self.active.write(start.offset, &group.parts) {
             if !is_full(&error) {
                 return Err(failed("write", &self.active.name, error));
             }
-            // On a file system that copies on write, erasing needs room too.
-            self.spares.discard();
             self.erase(start.offset, group.bytes)?;
             return Err(WriteError::Full(format!("{}: {error}", self.active.name)));
         }
@@ -137,11 +129,7 @@ impl Wal {
     /// Encodes the records for the current end.
     fn encode(&self, records: &[Body]) -> Result<Group, WriteError> {
         let small = records.iter().map(Body::size).filter(|size| *size < GATHER_BYTES);
-        let mut gathered = BytesMut::with_capacity(
-            small
-                .map(|size| size + format::FRAME_BYTES + size_of::<Tag>())
-                .sum(),
-        );
+        let mut gathered = BytesMut::with_capacity(small.map(|size| size + format::FRAME_BYTES).sum());
         let mut group = Group {
             parts: Vec::new(),
             locations: Vec::with_capacity(records.len()),
@@ -152,8 +140,7 @@ impl Wal {
         let start = u32::try_from(self.end.offset).map_err(|_| too_large())?;
         for record in records {
             let Encoded { payload, crc, len } =
-                format::encode(record, group.last_crc, start, self.active.tag, &mut gathered)
-                    .ok_or_else(too_large)?;
+                format::encode(record, group.last_crc, start, &mut gathered).ok_or_else(too_large)?;
             if payload.len() < GATHER_BYTES {
                 gathered.extend_from_slice(&payload);
             } else {
@@ -182,11 +169,11 @@ impl Wal {
             previous_crc: self.end.crc,
             tag: None,
         };
-        let active = match self.next_segment(&header, group) {
+        let capacity = self.segment_bytes.max(HEADER_BYTES + group.bytes);
+        let active = match Active::create(&*self.files, &header, capacity) {
             Ok(active) => active,
             Err(error) if is_full(&error) => {
                 let name = segment_name(header.number);
-                self.spares.discard();
                 self.remove_unfinished(&name)?;
                 return Err(WriteError::Full(format!(
                     "{}: {error}",
@@ -209,18 +196,6 @@ impl Wal {
             Err(error) if !is_full(&error) => Err(failed("write", &index_name(completed.segment), error)),
             _ => Ok(()),
         }
-    }
-
-    /// Recycles a spare if the group fits into one, and creates a file otherwise.
-    fn next_segment(&self, header: &Header, group: &Group) -> std::io::Result<Active> {
-        let needed = HEADER_BYTES + group.bytes;
-        let tags = (group.locations.len() * size_of::<Tag>()) as u64;
-        if needed + tags <= self.segment_bytes
-            && let Some(active) = self.spares.recycle(header)?
-        {
-            return Ok(active);
-        }
-        Active::create(&*self.files, header, self.segment_bytes.max(needed))
     }
 
     /// Removes a segment that could not be created. Its header would name the current end as the

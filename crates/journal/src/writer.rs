@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_metrics::{Histogram, names};
-use meridian_rpc::{Env, carry};
-use tokio::runtime::Handle;
+use meridian_rpc::Env;
 use tokio::time::Instant;
 
 use crate::error::WriteError;
@@ -66,7 +65,7 @@ impl LogWriter {
     }
 
     /// Writes on the calling thread until the node is closed or fails.
-    pub fn run_on_thread(mut self, runtime: &Handle) -> Result<(), String> {
+    pub fn run_on_thread(mut self) -> Result<(), String> {
         let idle = self.idle_sync();
         let mut patience = idle;
         loop {
@@ -74,12 +73,7 @@ impl LogWriter {
                 Work::Write(group) => {
                     let began = Instant::now();
                     let written = self.write(group);
-                    if self.journal.has_work() {
-                        self.acknowledge(written)?;
-                    } else {
-                        // Sending the replies from here spares waking two threads of the runtime.
-                        carry::lend_thread(runtime, || self.acknowledge(written))?;
-                    }
+                    self.acknowledge(written)?;
                     self.busy.record(began.elapsed());
                     patience = idle;
                 }

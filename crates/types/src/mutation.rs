@@ -173,10 +173,6 @@ pub enum Rule {
     IndexChecksum,
     /// R7: the client library drops a value that it has read ahead when the key is written.
     ReadAhead,
-    /// In a recycled segment of the journal, only records with its tag count.
-    RecycledTag,
-    /// A recycled segment gets its name only after its header is durable.
-    RecycledHeader,
     /// A thin checkpoint has the version of each key that is visible at its horizon.
     ThinVisible,
     /// A thin checkpoint counts only when what it lacks has expired.
@@ -251,7 +247,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 109] = [
+    pub const ALL: [Self; 107] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -324,8 +320,6 @@ impl Rule {
         Self::Pins,
         Self::IndexChecksum,
         Self::ReadAhead,
-        Self::RecycledTag,
-        Self::RecycledHeader,
         Self::ThinVisible,
         Self::ThinWait,
         Self::EarlierChecks,
@@ -438,8 +432,6 @@ impl Rule {
             Self::Pins => "pins",
             Self::IndexChecksum => "index-checksum",
             Self::ReadAhead => "read-ahead",
-            Self::RecycledTag => "recycled-tag",
-            Self::RecycledHeader => "recycled-header",
             Self::ThinVisible => "thin-visible",
             Self::ThinWait => "thin-wait",
             Self::EarlierChecks => "earlier-checks",

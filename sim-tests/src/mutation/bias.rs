@@ -40,9 +40,6 @@ impl Mutation {
             Self::Rule(Rule::ForgottenPromise) => ("journal disks replaced by older copies", older_disks),
             Self::Rule(Rule::TrimEarly | Rule::ArchiveHold) => ("trimming, in small segments", trimming),
             Self::Rule(Rule::IndexChecksum) => ("power losses that tear files, no trimming", torn_indexes),
-            Self::Rule(Rule::RecycledTag | Rule::RecycledHeader) => {
-                ("trimming, and power losses within syncs", torn_recycling)
-            }
             Self::Rule(Rule::ThinVisible | Rule::ThinWait) => {
                 ("thin checkpoints, power losses", thin_checkpoints)
             }
@@ -386,17 +383,6 @@ fn torn_indexes(plan: &mut Plan) {
     plan.think = Duration::from_millis(5);
     plan.faults.power_loss = Some(Duration::from_secs(2));
     plan.faults.unsynced_survives = 0.7;
-}
-
-/// Segments have more than one block of the file system, so that old records follow the new ones.
-fn torn_recycling(plan: &mut Plan) {
-    trimming(plan);
-    plan.segment_bytes = 6 << 10;
-    plan.think = Duration::from_millis(5);
-    plan.faults = Faults {
-        power_cut: Some(Duration::from_secs(1)),
-        ..Faults::default()
-    };
 }
 
 /// Few keys are overwritten often, and power losses leave stores behind their checkpoints.

@@ -31,11 +31,6 @@ impl Journal {
         self.take_group(&mut state)
     }
 
-    /// Whether the next group is waiting.
-    pub fn has_work(&self) -> bool {
-        !self.lock().queue.is_empty()
-    }
-
     /// Waits until the writer's task is woken.
     pub async fn woken(&self) {
         self.work_task.notified().await;

@@ -221,8 +221,7 @@ fn replies_have_the_order_of_the_appends() {
     } = Bench::new();
     let journal = Arc::new(journal);
     let writer = crate::writer::LogWriter::new(journal.clone(), wal, Arc::new(()));
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let thread = std::thread::spawn(move || writer.run_on_thread(runtime.handle()));
+    let thread = std::thread::spawn(move || writer.run_on_thread());
     let (sender, mut replies) = mpsc::channel(4);
     for lsn in 1..=ROUNDS {
         let prev = (lsn > 1).then(|| Position::new(1, lsn - 1).into());

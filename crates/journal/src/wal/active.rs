@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::format::{Header, Tag};
+use super::format::Header;
 use super::segment_name;
 use crate::files::{File, Files, is_full};
 
@@ -15,30 +15,25 @@ pub(super) const ZEROS: usize = 64 << 10;
 /// makes the file system update its metadata, which slows down the next sync; this way many groups
 /// share that cost.
 const AHEAD_BYTES: u64 = 256 << 10;
-/// The block size of common file systems.
-const BLOCK_BYTES: u64 = 4 << 10;
 
 /// The segment that is being written.
 pub(super) struct Active {
     pub file: Arc<dyn File>,
     /// The file's path, for messages.
     pub name: String,
-    /// The allocated length of the file.
+    /// Up to where the file takes records.
     pub capacity: u64,
-    /// The tag of its records, if the file is recycled.
-    pub tag: Option<Tag>,
     /// Up to where this process has written the file, including zeros.
     written: u64,
 }
 
 impl Active {
     /// Continues in a file that has its header and its length.
-    pub fn new(file: Arc<dyn File>, name: String, tag: Option<Tag>) -> io::Result<Self> {
+    pub fn new(file: Arc<dyn File>, name: String) -> io::Result<Self> {
         Ok(Self {
             capacity: file.len()?,
             file,
             name,
-            tag,
             written: 0,
         })
     }
@@ -51,22 +46,16 @@ impl Active {
         file.write_all_at(0, &[header.encode()])?;
         file.sync_data()?;
         files.sync_dir()?;
-        Self::new(file, files.describe(&name), header.tag)
+        Self::new(file, files.describe(&name))
     }
 
     /// Writes a group of records at `offset`, and perhaps zeros after it. Does not sync.
-    pub fn write(&mut self, offset: u64, mut parts: Vec<Bytes>) -> io::Result<()> {
+    pub fn write(&mut self, offset: u64, parts: &[Bytes]) -> io::Result<()> {
         let end = offset + parts.iter().map(|part| part.len() as u64).sum::<u64>();
         if end <= self.written {
-            return self.file.write_all_at(offset, &parts);
+            return self.file.write_all_at(offset, parts);
         }
-        if self.tag.is_some() {
-            // Before it changes a part of an old block, the operating system reads that block.
-            self.written = end.next_multiple_of(BLOCK_BYTES).min(self.capacity);
-            parts.push(zeros(self.written.saturating_sub(end)));
-            return self.file.write_all_at(offset, &parts);
-        }
-        self.file.write_all_at(offset, &parts)?;
+        self.file.write_all_at(offset, parts)?;
         let ahead = (end + AHEAD_BYTES).min(self.capacity);
         match write_zeros(&*self.file, end, ahead) {
             Ok(()) => self.written = ahead,

@@ -63,7 +63,7 @@ impl NewBase {
         let offset = self.written + self.gathered.len() as u64;
         let offset = u32::try_from(offset).map_err(|_| too_large())?;
         // Each record is a group of its own.
-        let encoded = format::encode(body, self.crc, offset, None, &mut self.gathered);
+        let encoded = format::encode(body, self.crc, offset, &mut self.gathered);
         let Encoded { payload, crc, len } = encoded.ok_or_else(too_large)?;
         self.gathered.extend_from_slice(&payload);
         self.crc = crc;

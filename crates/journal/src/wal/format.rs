@@ -13,9 +13,9 @@
 //! `group` is the offset of the first record that was written and synced together with this one.
 //! Everything before that offset was durable when this record was written.
 //!
-//! In a new file the rest is zeros (format 1). In a recycled file (format 2) it includes valid
-//! records of earlier segments. So the header and each record have a [`Tag`], which the highest bit
-//! of the kind announces.
+//! In a new file the rest is zeros (format 1). Earlier releases also recycled files (format 2),
+//! where it includes valid records of earlier segments. There the header and each record have a
+//! [`Tag`], which the highest bit of the kind announces. Such segments are only read.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use meridian_rpc::internal::Entry;
@@ -112,7 +112,9 @@ impl Header {
         let name = name.get(..MAX_NAME_BYTES).unwrap_or(name);
         out.put_u8(u8::try_from(name.len()).unwrap_or_default());
         out.put_slice(name);
-        put_tag(&mut out, self.tag);
+        if let Some(Tag(bytes)) = self.tag {
+            out.put_slice(&bytes);
+        }
         out.resize(HEADER_LEN - 4, 0);
         let crc = crc32c::crc32c(&out);
         out.put_u32_le(crc);
@@ -276,19 +278,12 @@ pub struct Encoded {
 
 /// Appends a record's frame and fields to `out`. Returns `None` if the record is too large for its
 /// length field.
-pub fn encode(
-    body: &Body,
-    previous_crc: u32,
-    group: u32,
-    tag: Option<Tag>,
-    out: &mut BytesMut,
-) -> Option<Encoded> {
+pub fn encode(body: &Body, previous_crc: u32, group: u32, out: &mut BytesMut) -> Option<Encoded> {
     let start = out.len();
     out.put_u64_le(0);
     out.put_u32_le(previous_crc);
     out.put_u32_le(group);
-    out.put_u8(body.kind() | tag.map_or(0, |_| TAGGED));
-    put_tag(out, tag);
+    out.put_u8(body.kind());
     body.put_fields(out);
     let payload = body.payload();
     let length = out.len() - start - FRAME_BYTES + payload.len();
@@ -300,12 +295,6 @@ pub fn encode(
     out.get_mut(start + 4..start + FRAME_BYTES)?
         .copy_from_slice(&crc.to_le_bytes());
     Some(Encoded { payload, crc, len })
-}
-
-fn put_tag(out: &mut BytesMut, tag: Option<Tag>) {
-    if let Some(Tag(bytes)) = tag {
-        out.put_slice(&bytes);
-    }
 }
 
 /// A decoded record.

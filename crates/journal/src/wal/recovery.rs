@@ -10,7 +10,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_types::mutation::{Rule, is_broken};
 
 use super::active::{Active, ZEROS, write_zeros};
 use super::base::{self, BASE_FILE, NEW_BASE_FILE};
@@ -19,7 +18,7 @@ use super::mark::{MARK_FILE, Mark, WalPosition};
 use super::segment_index::{IndexBuilder, SegmentIndex, discard_index, segment_of_file};
 use super::segments::segment_number;
 use super::tail::{later_group, without_zeros, written_end};
-use super::{Location, SPARE_SUFFIX, Spares, Wal, segment_name};
+use super::{Location, SPARE_SUFFIX, Wal, segment_name};
 use crate::error::{StartError, WriteError};
 use crate::files::{File, Files, is_full, read_exact_at};
 
@@ -105,7 +104,6 @@ impl Wal {
             _ => {}
         }
         let wal = Self {
-            spares: Arc::new(Spares::new(files.clone())),
             files,
             label,
             segment_bytes,
@@ -127,7 +125,7 @@ fn segment_numbers(files: &dyn Files) -> Result<Vec<u64>, StartError> {
 }
 
 /// Finishes a trimming that a crash interrupted: deletes the segments that the base file replaces,
-/// their indexes, and an unfinished base file. Deletes all spares too.
+/// their indexes, and an unfinished base file. Deletes the spares of earlier releases too.
 fn remove_trimmed(files: &dyn Files, begin_at: Option<WalPosition>) -> Result<(), StartError> {
     let last = begin_at.map_or(0, |place| place.segment);
     let names = files
@@ -400,7 +398,7 @@ fn scan(
     };
     let bytes = read(&*segment.file).map_err(|error| StartError::io("read", &segment.name, error))?;
     let (mut offset, mut crc) = (HEADER_BYTES, segment.header.previous_crc);
-    let tag = segment.header.tag.filter(|_| !is_broken(Rule::RecycledTag));
+    let tag = segment.header.tag;
     let lost = |offset: u64, what: &str| StartError::lost(&segment.name, offset, what);
     loop {
         if offset == required.offset && crc != required.crc {
@@ -487,7 +485,12 @@ fn finish(
             Err(error) => return Err(error),
         }
         file.sync_data()?;
-        Active::new(segment.file.clone(), segment.name.clone(), segment.header.tag)
+        let mut active = Active::new(segment.file.clone(), segment.name.clone())?;
+        if segment.header.tag.is_some() {
+            // Records without its tag would not count in a recycled segment.
+            active.capacity = end;
+        }
+        Ok(active)
     };
     finished().map_err(|error| StartError::io("finish the end of", &segment.name, error))
 }

@@ -81,7 +81,7 @@ impl IndexBuilder {
         } else {
             out.put_u8(OTHER);
             // Only entries have a payload, or can be too large.
-            format::encode(body, 0, 0, None, out);
+            format::encode(body, 0, 0, out);
         }
     }
 

@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use meridian_journal::files::Files;
 use meridian_journal::files::{Fault, MemoryFiles};
-use meridian_journal::wal::{
-    BASE_FILE, NEW_BASE_FILE, segment_header, segment_name, segment_number, segment_of_file,
-};
+use meridian_journal::wal::{BASE_FILE, NEW_BASE_FILE, segment_name, segment_number, segment_of_file};
 use meridian_journal::{Config, StartError, disk};
 use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::commit_log_client::CommitLogClient;
@@ -688,39 +686,6 @@ async fn commits_stay_for_the_archive_until_the_log_reaches_its_limit() {
     let world = World::default();
     let _node = checkpointed(&world, archiving(10 << 10), log()).await;
     assert!(trimmed(&world).await.last_commit > archived);
-}
-
-#[tokio::test(start_paused = true)]
-async fn as_many_trimmed_segments_as_configured_are_recycled() {
-    for spare_segments in [0, 2] {
-        let (world, files) = (World::default(), registered("j1", 1));
-        let config = Config {
-            spare_segments,
-            ..config()
-        };
-        let node = world
-            .try_start(config, "j1", Arc::new(files.clone()))
-            .await
-            .unwrap();
-        let mut link = fill(&world).await;
-        for storage in ["s1", "s2"] {
-            report(&world, storage, 1, 45).await;
-        }
-        trimmed(&world).await;
-        for part in log_to(100)[60..].chunks(5) {
-            let appended = append(1, (1, part[0].lsn - 1), part.to_vec(), part[4].lsn);
-            assert_eq!(link.append(appended).await, matched(1, part[4].lsn));
-        }
-        let tag = |number| segment_header(&files, number).unwrap().tag;
-        assert_eq!(
-            segments(&files).into_iter().filter_map(tag).count(),
-            spare_segments
-        );
-        node.stop().await;
-        let world = World::default();
-        let _node = start(&world, &files.after_power_loss(|| false)).await;
-        assert!(world.read_all("j1").await.ends_with(&log_to(100)[45..]));
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -265,7 +265,6 @@ fn configuration(options: &Options, state: &ClusterFile) -> File {
 fn settings() -> ServiceSettings {
     let mut settings = ServiceSettings::default();
     settings.journal.segment_bytes = SEGMENT_BYTES;
-    settings.journal.spare_segments = 1;
     settings.query.drain_ms = DRAIN_MS;
     settings.router.drain_ms = DRAIN_MS;
     settings

@@ -1,4 +1,5 @@
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicUsize;
+use std::task::Poll;
 use std::thread;
 
 use tokio::sync::{mpsc, oneshot};
@@ -117,46 +118,6 @@ fn a_task_stays_in_its_runtime() {
     other.block_on(async { spawn(async { signal.send(()).unwrap() }).await.unwrap() });
     assert!(noted.try_recv().is_err());
     assert_eq!(own.block_on(noted), Ok(own.handle().id()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_lent_thread_runs_the_woken_task_after_its_own_work() {
-    let has_worked = Arc::new(AtomicBool::new(false));
-    let ((ran, mut noted), seen) = (oneshot::channel(), has_worked.clone());
-    let (signal, task) = waiting(move || {
-        let seen = (seen.load(Ordering::Relaxed), Handle::current().id());
-        ran.send((thread::current().id(), seen)).unwrap();
-    })
-    .await;
-    let runtime = Handle::current();
-    let work = move || {
-        signal.send(()).unwrap();
-        has_worked.store(true, Ordering::Relaxed);
-        thread::current().id()
-    };
-    // The runtime's only thread is blocked meanwhile.
-    let lent = thread::scope(|scope| scope.spawn(|| lend_thread(&runtime, work)).join().unwrap());
-    assert_eq!(noted.try_recv(), Ok((lent, (true, runtime.id()))));
-    task.await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_task_that_is_always_ready_gives_a_lent_thread_back() {
-    const STEPS: usize = 10_000;
-    let ((signal, signalled), steps) = (oneshot::channel(), Arc::new(AtomicUsize::new(0)));
-    let counted = steps.clone();
-    let task = spawn(async move {
-        signalled.await.unwrap();
-        while counted.fetch_add(1, Ordering::Relaxed) < STEPS {
-            coop::consume_budget().await;
-        }
-    });
-    yield_now().await;
-    let runtime = Handle::current();
-    let lent = thread::spawn(move || lend_thread(&runtime, || signal.send(())));
-    lent.join().unwrap().unwrap();
-    assert!((1..STEPS).contains(&steps.load(Ordering::Relaxed)));
-    task.await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

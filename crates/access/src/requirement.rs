@@ -54,6 +54,7 @@ const RPCS: &[(&str, Requirement)] = &[
     ("/meridian.v1.Kv/Execute", Requirement::User),
     ("/meridian.v1.Kv/Outcome", Requirement::User),
     ("/meridian.v1.Node/Status", Requirement::Status),
+    ("/meridian.v1.Verifier/Verify", Requirement::Admin),
 ];
 
 /// What a call requires. `None` if it is not listed. Names that end with `/` or `.` stand for all

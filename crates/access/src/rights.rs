@@ -166,7 +166,7 @@ impl Rights {
     }
 
     /// Refuses callers who are not administrators.
-    pub(crate) fn admin(&self) -> KvResult<()> {
+    pub fn admin(&self) -> KvResult<()> {
         self.check(&"admin", Account::is_admin)
     }
 

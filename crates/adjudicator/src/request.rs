@@ -16,8 +16,9 @@ use meridian_protocol::adjudication::{
 use meridian_protocol::locks::CommitKeys;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::{
-    ChangeResponse, CloseThroughResponse, Committed, Decided, Decision, HandOverAnswer, LocateResponse,
-    OutcomeAnswer, RaiseFloorResponse, Refused, Unknown, Voted, VoterTrace, WriteSet, decision,
+    ChangeResponse, CloseThroughResponse, CommitBasis, Committed, Decided, Decision, HandOverAnswer,
+    LocateResponse, OutcomeAnswer, RaiseFloorResponse, Refused, Unknown, Voted, VoterTrace, WriteSet,
+    decision,
 };
 use meridian_types::{
     Attempt, CommitToken, Epoch, Key, KeyRange, LockerId, Lsn, NodeName, StreamId, Timestamp, Write,
@@ -164,13 +165,14 @@ pub(crate) struct AddingWrites {
 
 impl AddingWrites {
     /// The payload with the values of the repeated additions, which are sorted by key.
-    pub(crate) fn into_payload(mut self, repeated: &[Write]) -> Bytes {
+    pub(crate) fn into_payload(mut self, repeated: &[Write], mut basis: CommitBasis) -> Bytes {
         for write in &mut self.set.writes {
             if let Ok(position) = repeated.binary_search_by(|other| other.key.0.cmp(&write.key)) {
                 write.value.clone_from(&repeated[position].value);
             }
         }
-        meridian_rpc::write_set::encode(&self.set)
+        basis.repeated_keys = repeated.iter().map(|write| write.key.0.clone()).collect();
+        meridian_rpc::write_set::encode_with(&self.set, &basis)
     }
 }
 

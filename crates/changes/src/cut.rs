@@ -16,8 +16,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Every transaction with `commit <= through` is recorded at or before `ends`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Cut {
+pub struct Cut {
+    /// The lowest closed timestamp of all ranges.
     pub through: Timestamp,
+    /// The last entry of each stream that the closures name.
     pub ends: BTreeMap<StreamId, Lsn>,
 }
 

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use meridian_rpc::write_set;
 use meridian_types::{KeyRange, Timestamp, TxnId, Write};
 
+pub use cut::Cut;
 pub use reader::{CommitReader, ReadError};
 
 /// A committed transaction.

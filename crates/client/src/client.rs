@@ -470,7 +470,7 @@ impl Client {
     }
 
     /// Calls the endpoints in turn until one answers, or refuses the request as invalid.
-    async fn call_endpoints<T>(
+    pub(crate) async fn call_endpoints<T>(
         &self,
         what: &str,
         ask: impl AsyncFn(BoxTransport) -> Result<tonic::Response<T>, Status>,

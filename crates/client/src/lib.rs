@@ -103,6 +103,7 @@ mod trace;
 mod transaction;
 mod transport;
 mod txn;
+mod verify;
 
 pub use budget::RetryBudget;
 pub use builder::Builder;
@@ -118,6 +119,7 @@ pub use scan::{Row, Scan};
 pub use trace::{Hop, HopKind, Trace};
 pub use transaction::{Committed, Transaction};
 pub use txn::{CommitOptions, Snapshot, Txn, Versioned};
+pub use verify::Verification;
 
 pub use meridian_rpc::KvError;
 /// The messages of `cluster_status`.

@@ -160,6 +160,13 @@ families! {
         "Open sessions.";
     ROUTER_READY: GAUGE "meridian_router_query_processors_ready" [] ROUTER ALWAYS,
         "Query processors that accept new sessions.";
+    VERIFY_CHECKED: COUNTER "meridian_verify_checked_total" ["check"] ROUTER ALWAYS,
+        "What `kv-cli verify` has checked through this router: commits (journal), keys (storage), and rows and \
+         index entries (sql).";
+    VERIFY_VIOLATIONS: COUNTER "meridian_verify_violations_total" ["check"] ROUTER ALWAYS,
+        "Violations of invariants that it has found. Each pass counts those that are still there.";
+    VERIFY_UNCHECKED: COUNTER "meridian_verify_unchecked_total" ["check"] ROUTER ALWAYS,
+        "Times that it could not check something, for example because a node did not answer.";
 
     QUERY_BEGUN: COUNTER "meridian_query_transactions_begun_total" [] QUERY ALWAYS,
         "Transactions that began.";

@@ -47,7 +47,7 @@ use std::time::Duration;
 
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
-use meridian_rpc::internal::{DeletedRange, Refused, WriteSet};
+use meridian_rpc::internal::{CommitBasis, DeletedRange, Refused, WriteSet};
 use meridian_rpc::v1::hop::Kind;
 use meridian_rpc::write_set;
 use meridian_types::mutation::{Rule, is_broken};
@@ -236,7 +236,7 @@ impl Processor {
         let first_start = txn.token().start.min(start);
         let began = Instant::now();
         let (deleted, writes) = work.buffer.into_parts();
-        let (write_set, written) = encode(writes, &deleted);
+        let (write_set, written) = encode(writes, &deleted, &CommitBasis::new(start, is_blind));
         if let Some(earlier) = &work.earlier {
             earlier.join(&mut work.reads, &written)?;
         }
@@ -368,13 +368,17 @@ fn first_number(node: &NodeName, start: Timestamp) -> u32 {
 }
 
 /// The payload of the journal entry, and the written keys in their order.
-fn encode(writes: BTreeMap<Key, Buffered>, deleted: &[KeyRange]) -> (bytes::Bytes, Vec<Key>) {
+fn encode(
+    writes: BTreeMap<Key, Buffered>,
+    deleted: &[KeyRange],
+    basis: &CommitBasis,
+) -> (bytes::Bytes, Vec<Key>) {
     let writes = writes.into_iter().map(|(key, value)| Write { key, value }.into());
     let set = WriteSet {
         writes: writes.collect(),
         deleted: deleted.iter().cloned().map(DeletedRange::from).collect(),
     };
-    let payload = write_set::encode(&set);
+    let payload = write_set::encode_with(&set, basis);
     (
         payload,
         set.writes.into_iter().map(|write| Key(write.key)).collect(),

@@ -45,6 +45,7 @@ fn services_of(role: &str) -> &'static [&'static str] {
             "meridian.v1.Admin",
             "meridian.v1.Access",
             "meridian.v1.Archive",
+            "meridian.v1.Verifier",
         ],
         _ => &[],
     }

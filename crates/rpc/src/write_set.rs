@@ -3,24 +3,55 @@
 //! A [`WriteSet`] without deleted ranges is encoded as it is. With them, a zero byte precedes it,
 //! with which no message begins. So programs from before such deletions refuse the entry, and a
 //! node that is not upgraded yet stops instead of missing them.
+//!
+//! A [`CommitBasis`] follows. Its fields have other numbers, so a decoder of either message skips
+//! the other one.
 
 use bytes::{Buf, Bytes};
+use meridian_types::Timestamp;
 use prost::Message;
 
-use crate::internal::WriteSet;
+use crate::internal::{CommitBasis, WriteSet};
 
 /// Precedes a write set that deletes ranges.
 const DELETES_RANGES: u8 = 0;
 
-/// Encodes a transaction's writes.
-pub fn encode(set: &WriteSet) -> Bytes {
-    if set.deleted.is_empty() {
-        return set.encode_to_vec().into();
+impl CommitBasis {
+    /// That of a transaction with this start.
+    pub fn new(start: Timestamp, is_blind: bool) -> Self {
+        Self {
+            start: if is_blind { 0 } else { start.0 },
+            blind: is_blind,
+            repeated_keys: Vec::new(),
+        }
     }
-    let mut payload = Vec::with_capacity(1 + set.encoded_len());
-    payload.push(DELETES_RANGES);
-    payload.extend_from_slice(&set.encode_to_vec());
+}
+
+/// Encodes a transaction's writes, without a basis.
+pub fn encode(set: &WriteSet) -> Bytes {
+    encode_with(set, &CommitBasis::default())
+}
+
+/// Encodes a transaction's writes, and what they are based on.
+pub fn encode_with(set: &WriteSet, basis: &CommitBasis) -> Bytes {
+    let mark: &[u8] = if set.deleted.is_empty() {
+        &[]
+    } else {
+        &[DELETES_RANGES]
+    };
+    let mut payload = Vec::with_capacity(mark.len() + set.encoded_len() + basis.encoded_len());
+    payload.extend_from_slice(mark);
+    // Only a buffer that cannot grow refuses a message.
+    let _ = set.encode(&mut payload).and_then(|()| basis.encode(&mut payload));
     payload.into()
+}
+
+/// The basis in a payload. It is empty if an older program has written that.
+pub fn basis(mut payload: Bytes) -> Result<CommitBasis, String> {
+    if payload.first() == Some(&DELETES_RANGES) {
+        payload.advance(1);
+    }
+    CommitBasis::decode(payload).map_err(|error| error.to_string())
 }
 
 /// Decodes a payload. Keys and values share its memory. The error says what is wrong.
@@ -63,5 +94,25 @@ mod tests {
         assert!(decode(payload.slice(1..)).is_err(), "the mark is missing");
         assert!(decode(Bytes::from_static(&[DELETES_RANGES])).is_err());
         assert_eq!(decode(Bytes::new()), Ok(WriteSet::default()));
+    }
+
+    #[test]
+    fn the_basis_is_stored_behind_the_writes_and_skipped_by_their_readers() {
+        let set = WriteSet {
+            writes: vec![WriteRecord {
+                key: "a".into(),
+                value: Some("b".into()),
+            }],
+            deleted: Vec::new(),
+        };
+        let given = CommitBasis {
+            repeated_keys: vec!["a".into()],
+            ..CommitBasis::new(Timestamp(7), false)
+        };
+        let stored = Bytes::from_static(b"\x0a\x06\x0a\x01a\x12\x01b\x19\x07\0\0\0\0\0\0\0\x2a\x01a");
+        assert_eq!(encode_with(&set, &given), stored);
+        assert_eq!(decode(stored.clone()).as_ref(), Ok(&set));
+        assert_eq!(basis(stored), Ok(given));
+        assert_eq!(basis(encode(&set)), Ok(CommitBasis::default()));
     }
 }

@@ -3,6 +3,7 @@
 use meridian_clock::Interval;
 use meridian_protocol::adjudication::{Decision, Refusal};
 use meridian_protocol::events;
+use meridian_rpc::internal::CommitBasis;
 use meridian_rpc::internal::Decided;
 use meridian_types::{Lsn, Timestamp, Write};
 use tokio::time::Instant;
@@ -180,7 +181,9 @@ impl Owner {
             addition_reads = ?home.adding.as_deref().and_then(addition_reads).unwrap_or_default()
         );
         let payload = match home.adding {
-            Some(adding) if !repeated.is_empty() => adding.into_payload(repeated),
+            Some(adding) if !repeated.is_empty() => {
+                adding.into_payload(repeated, CommitBasis::new(work.start, work.is_blind))
+            }
             _ => home.payload,
         };
         let record = |at| records::commit(at, txn, commit, payload);

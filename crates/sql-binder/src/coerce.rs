@@ -37,6 +37,9 @@ impl Binder<'_> {
             }
             expr = self.settled(expr)?;
         }
+        if self.is_typed_row(from.oid, to.oid) {
+            return Ok(let_in(expr, Expr::new(Kind::Operand, to)));
+        }
         let element = |ty: Type| ty.oid.element().filter(|element| element.is_row());
         match (element(from), element(to)) {
             // A composite value is a record already, and keeps what is known of its fields.
@@ -140,6 +143,17 @@ impl Binder<'_> {
 
     pub(crate) fn is_implicit(&self, from: Oid, to: Oid) -> bool {
         cast::context(self.base_of(from), self.base_of(to)) == Some(CastContext::Implicit)
+            || self.is_typed_row(from, to)
+    }
+
+    /// Whether these are the row type of a typed table, and the type of that table.
+    fn is_typed_row(&self, from: Oid, to: Oid) -> bool {
+        from.is_composite()
+            && (self
+                .catalog
+                .type_object(from)
+                .and_then(|object| object.as_table()))
+            .is_some_and(|table| table.of_type == Some(to))
     }
 
     /// The base type of a domain or of an array of one, and otherwise the type itself.

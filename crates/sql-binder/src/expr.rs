@@ -185,6 +185,7 @@ impl Binder<'_> {
             ExprKind::Grouping(args) => self.grouping_call(args, location),
             ExprKind::ValueFunction { function, precision } => self.value_function(*function, *precision),
             // The text is for printing.
+            ExprKind::CurrentOf(_) => Err(SqlError::internal("CURRENT OF within an expression")),
             ExprKind::Unsupported { feature, text: _ } => Err(SqlError::unsupported(feature)),
         }
     }

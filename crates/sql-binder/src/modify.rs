@@ -2,6 +2,7 @@
 
 mod assignments;
 mod conflict;
+mod current_of;
 mod insert;
 mod merge;
 mod policies;
@@ -95,6 +96,10 @@ impl Binder<'_> {
             if layer.view.is_security_barrier() {
                 plan = Plan::Barrier(Box::new(plan));
             }
+        }
+        let mut filter = filter;
+        if let Some(ast::ExprKind::CurrentOf(cursor)) = filter.map(|written| &written.kind) {
+            (plan, filter) = (self.current_of(cursor, target, plan, &ids)?, None);
         }
         self.level.scope = self.introduce(range);
         self.level.scope.set_visibility(Visibility::Target);

@@ -134,8 +134,8 @@ impl<'m> Merger<'m, '_> {
                     let value = run.eval(value, &row, &env).await?;
                     row.push(value);
                 }
-                if let Some(new) = self.writer.assigned(&row, &clause.set).await? {
-                    self.results.check(&new, self.writer).await?;
+                if let Some(new) = self.writer.assigned(&row, &clause.set, &self.results).await? {
+                    self.results.check_views(&new, self.writer).await?;
                     self.affected.add(&key)?;
                     self.held
                         .add(size::owned_row(&new).saturating_add(size::stored_row(&new)))?;

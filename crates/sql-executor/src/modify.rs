@@ -203,7 +203,7 @@ impl Modifier<'_> {
                 None => new.or_else(|| Some(row.iter().take(modify.table.columns.len()).cloned().collect())),
             };
             if let Some(mut written) = written {
-                self.results.check(&written, writer).await?;
+                self.results.check_views(&written, writer).await?;
                 written.extend(
                     row.into_iter()
                         .skip(modify.table.columns.len())
@@ -268,10 +268,10 @@ impl Modifier<'_> {
                 Box::pin(self.replace(std::mem::take(&mut changes), set, false)).await?;
                 held.clear();
             }
-            let Some(new) = self.writer.assigned(&row, set).await? else {
+            let Some(new) = self.writer.assigned(&row, set, &self.results).await? else {
                 continue;
             };
-            self.results.check(&new, &self.writer).await?;
+            self.results.check_views(&new, &self.writer).await?;
             // The new row, and later its entries.
             held.add(size::owned_row(&new).saturating_add(size::stored_row(&new)))?;
             changes.push((row, new));

@@ -319,7 +319,7 @@ impl Writer<'_> {
                 *slot = value;
             }
         }
-        Ok(self.updated_row(&old, new).await?.map(|new| (old, new)))
+        Ok(self.updated_row(&old, new, None).await?.map(|new| (old, new)))
     }
 }
 

@@ -35,6 +35,9 @@ pub trait Routines: Any + Send + Sync {
     /// The result of a function, if it takes no statement to compute it.
     fn direct_result(&self, env: &Env, callee: &Arc<Callee>, args: &[Datum]) -> Option<SqlResult<Datum>>;
 
+    /// The primary key of the row of a table at which a cursor stands.
+    fn current_key(&self, env: &Env, cursor: &str, table: Oid) -> SqlResult<Row>;
+
     /// The row that the function of a trigger returns.
     fn call_trigger<'a>(
         self: Arc<Self>,

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Descriptor, Implementation};
 use meridian_sql_ir::store::Outcome;
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::order::interval_length;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -71,6 +72,12 @@ pub(crate) fn void() -> Datum {
 
 static FUNCTIONS: &[WaitingFunction] = &[
     WaitingFunction {
+        descriptor: declare("current of", &[Oid::TEXT, Oid::OID, Oid::INT4], Oid::ANY)
+            .with_nulls()
+            .internal(),
+        call: |run, env, args| Box::pin(std::future::ready(current_of(run, env, args))),
+    },
+    WaitingFunction {
         descriptor: declare("pg_sleep", &[Oid::FLOAT8], Oid::VOID),
         call: |run, _, args| Box::pin(sleep(run, args)),
     },
@@ -106,6 +113,21 @@ static FUNCTIONS: &[WaitingFunction] = &[
         },
     },
 ];
+
+/// One column of the primary key that WHERE CURRENT OF means.
+fn current_of(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    let [cursor, Datum::Oid(table), Datum::Int4(part)] = args else {
+        return Err(SqlError::internal("CURRENT OF without a table"));
+    };
+    let cursor = cursor.as_text().ok_or_else(|| {
+        SqlError::new(
+            state::NULL_VALUE_NOT_ALLOWED,
+            "the cursor variable of CURRENT OF is null",
+        )
+    })?;
+    let key = run.session.routines.current_key(env, cursor, *table)?;
+    Ok(key.into_iter().nth(*part as usize).unwrap_or_default())
+}
 
 /// Sleeps for some seconds, for an interval, or until a time.
 async fn sleep(run: &Run, args: &[Datum]) -> SqlResult<Datum> {

@@ -191,9 +191,14 @@ impl<'r> Writer<'r> {
     }
 
     /// The complete new row for SET. `row` begins with the old one. `None`: a trigger skips it.
-    pub(crate) async fn assigned(&self, row: &[Datum], set: &[(usize, Expr)]) -> SqlResult<Option<Row>> {
+    pub(crate) async fn assigned(
+        &self,
+        row: &[Datum],
+        set: &[(usize, Expr)],
+        results: &Results<'_>,
+    ) -> SqlResult<Option<Row>> {
         let new = self.with_values(row, set).await?;
-        self.updated_row(row, new).await
+        self.updated_row(row, new, Some(results)).await
     }
 
     /// The old row with the values of SET.
@@ -223,6 +228,11 @@ impl<'r> Writer<'r> {
 
     /// Computes the columns that users do not give, and checks the row.
     pub fn complete(&self, row: &mut Row) -> SqlResult<()> {
+        self.generate(row)?;
+        self.check_constraints(row)
+    }
+
+    fn generate(&self, row: &mut Row) -> SqlResult<()> {
         for (position, value) in &self.rules.generated {
             let value = value.eval(row, &self.env)?;
             if let Some(slot) = row.get_mut(*position) {
@@ -234,6 +244,10 @@ impl<'r> Writer<'r> {
                 *value = self.run.row_id(&self.env);
             }
         }
+        Ok(())
+    }
+
+    fn check_constraints(&self, row: &Row) -> SqlResult<()> {
         for (column, value) in self.table.columns.iter().zip(row.iter()) {
             if column.not_null && value.is_null() {
                 let what = format!(

@@ -151,6 +151,7 @@ impl Deparser<'_> {
                 Fragment::atom(function.name().to_uppercase() + &precision)
             }
             ExprKind::Parameter(number) => self.input((*number as usize).saturating_sub(1)),
+            ExprKind::CurrentOf(_) => Fragment::atom(expr.to_string()),
             // No definition that binds has one of these.
             ExprKind::Default | ExprKind::Unsupported { feature: _, text: _ } => {
                 Fragment::atom(expr.to_string())

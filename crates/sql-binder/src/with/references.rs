@@ -267,6 +267,7 @@ impl<'q> References<'q> {
             | ExprKind::Column(_)
             | ExprKind::Star(_)
             | ExprKind::Default
+            | ExprKind::CurrentOf(_)
             | ExprKind::ValueFunction { function: _, precision: _ }
             | ExprKind::Unsupported { feature: _, text: _ } => {}
             ExprKind::Unary { operator: _, operand }

@@ -291,13 +291,12 @@ impl Writer<'_> {
         let writes = run.snapshot.writes();
         // Before WHERE, which could show a row that the user may not see.
         results.check_policies(PolicyStage::Conflict, &old, self).await?;
-        let new = self.updated(&old, excluded, update).await?;
+        let new = self.updated(&old, excluded, update, results).await?;
         *is_stale |= run.snapshot.writes() != writes || self.is_disturbed();
         let Some(new) = new else {
             run.change_row(&key, mode);
             return Ok(None);
         };
-        results.check_policies(PolicyStage::Update, &new, self).await?;
         // A WITH query that these expressions have started was first.
         if run.snapshot.has_written(&key).await? {
             return Ok(None);
@@ -323,7 +322,13 @@ impl Writer<'_> {
     }
 
     /// The row that DO UPDATE makes of an existing one. `None`: its condition does not hold.
-    async fn updated(&self, old: &Row, excluded: Row, update: &ConflictUpdate) -> SqlResult<Option<Row>> {
+    async fn updated(
+        &self,
+        old: &Row,
+        excluded: Row,
+        update: &ConflictUpdate,
+        results: &Results<'_>,
+    ) -> SqlResult<Option<Row>> {
         let mut both: Row = old.iter().cloned().chain(excluded).collect();
         if let Some(filter) = &update.filter
             && !self.run.holds(filter, &both, &self.env).await?
@@ -332,6 +337,6 @@ impl Writer<'_> {
         }
         let shared = self.run.eval_all(&update.shared, &both, &self.env).await?;
         both.extend(shared);
-        self.assigned(&both, &update.set).await
+        self.assigned(&both, &update.set, results).await
     }
 }

@@ -28,14 +28,6 @@ impl<'a> Results<'a> {
         }
     }
 
-    /// Refuses an updated row that the policies or WITH CHECK OPTION do not allow.
-    pub(crate) async fn check(&self, row: &Row, writer: &Writer<'_>) -> SqlResult<()> {
-        if !self.check_options.is_empty() {
-            Box::pin(self.check_policies(PolicyStage::Update, row, writer)).await?;
-        }
-        self.check_views(row, writer).await
-    }
-
     /// Whether any row must pass a policy.
     pub(crate) fn has_policies(&self) -> bool {
         self.check_options.iter().any(|check| check.policy.is_some())

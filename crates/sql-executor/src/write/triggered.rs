@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Event, Trigger};
 use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::logical::PolicyStage;
 use meridian_sql_ir::plan::OnConflict;
 use meridian_sql_types::encoding::row::large::split;
 use meridian_sql_types::error::state;
@@ -38,7 +39,12 @@ impl Writer<'_> {
     }
 
     /// Fires BEFORE UPDATE, and completes the row. `None`: a trigger skips it.
-    pub(crate) async fn updated_row(&self, old: &[Datum], mut new: Row) -> SqlResult<Option<Row>> {
+    pub(crate) async fn updated_row(
+        &self,
+        old: &[Datum],
+        mut new: Row,
+        results: Option<&Results<'_>>,
+    ) -> SqlResult<Option<Row>> {
         if let Some(triggers) = self.before_rows() {
             for (position, _) in &self.rules.generated {
                 new.get_mut(*position).map(std::mem::take);
@@ -48,7 +54,12 @@ impl Writer<'_> {
                 None => return Ok(None),
             }
         }
-        self.complete(&mut new).map(|()| Some(new))
+        self.generate(&mut new)?;
+        // A policy comes before the constraints, whose errors show the row.
+        if let Some(results) = results.filter(|results| results.has_policies()) {
+            Box::pin(results.check_policies(PolicyStage::Update, &new, self)).await?;
+        }
+        self.check_constraints(&new).map(|()| Some(new))
     }
 
     /// Fires BEFORE DELETE, and returns whether the row is to be deleted.

@@ -50,6 +50,9 @@ pub struct Table {
     /// The query, if it is a materialized view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub materialized: Option<Box<Materialized>>,
+    /// The composite type whose attributes are its columns, if it is a typed table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub of_type: Option<Oid>,
     /// What was granted to others.
     #[serde(default, skip_serializing_if = "Acl::is_empty")]
     pub acl: Acl,
@@ -103,6 +106,7 @@ impl Table {
             triggers: Vec::new(),
             part_comments: Vec::new(),
             materialized: None,
+            of_type: None,
             acl: Acl::default(),
             row_security: RowSecurity::default(),
             comment: None,
@@ -223,5 +227,21 @@ impl Table {
         self.indexes
             .iter()
             .position(|index| index.is_unique && index.is_over(columns))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_of_a_typed_table_is_read_and_written() {
+        let stored = r#"{"oid":16401,"schema":2200,"name":"t","owner":"me","storage":16401,"columns":[],"next_column":1,"indexes":[],"next_index":1,"of_type":1073758224}"#;
+        let expected = Table {
+            of_type: Some(Oid(1_073_758_224)),
+            ..Table::new(Oid(16_401), Oid(2_200), "t".to_owned(), "me".to_owned())
+        };
+        assert_eq!(serde_json::to_string(&expected).ok().as_deref(), Some(stored));
+        assert_eq!(serde_json::from_str(stored).ok(), Some(expected));
     }
 }

@@ -87,7 +87,6 @@ pub struct Update {
     pub alias: Option<Ident>,
     pub assignments: Vec<Assignment>,
     pub from: Vec<FromItem>,
-    /// `WHERE CURRENT OF` is an `ExprKind::Unsupported`.
     pub filter: Option<Expr>,
     pub returning: Vec<SelectItem>,
 }
@@ -98,7 +97,6 @@ pub struct Delete {
     pub table: Relation,
     pub alias: Option<Ident>,
     pub using: Vec<FromItem>,
-    /// `WHERE CURRENT OF` is an `ExprKind::Unsupported`.
     pub filter: Option<Expr>,
     pub returning: Vec<SelectItem>,
 }

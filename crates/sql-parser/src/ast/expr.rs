@@ -121,6 +121,8 @@ pub enum ExprKind {
         function: ValueFunction,
         precision: Option<i32>,
     },
+    /// `CURRENT OF cursor`, which is always the whole `WHERE` of `UPDATE` or `DELETE`.
+    CurrentOf(Ident),
     /// A well-formed expression of a feature that Meridian lacks, such as `XMLELEMENT(…)`.
     Unsupported {
         feature: &'static str,

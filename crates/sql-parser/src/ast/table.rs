@@ -16,8 +16,9 @@ pub struct CreateTable {
     pub if_not_exists: bool,
     pub elements: Vec<TableElement>,
     pub options: TableOptions,
-    /// A clause of a feature that Meridian lacks: `INHERITS`, `PARTITION BY`, `PARTITION OF` or
-    /// `CREATE TABLE OF`.
+    /// `OF type`. Its columns only add options to the attributes, and their types mean nothing.
+    pub of_type: Option<QualifiedName>,
+    /// A clause of a feature that Meridian lacks: `INHERITS`, `PARTITION BY` or `PARTITION OF`.
     pub unsupported: Option<&'static str>,
 }
 
@@ -246,6 +247,8 @@ pub enum TableAction {
     /// `CLUSTER ON index`, or `SET WITHOUT CLUSTER` without one.
     ClusterOn(Option<Ident>),
     SetWithoutOids,
+    /// `OF type`, or `NOT OF`
+    Of(Option<QualifiedName>),
     /// `SET LOGGED` or `SET UNLOGGED`
     SetLogged(bool),
     SetAccessMethod(Ident),
@@ -363,4 +366,6 @@ pub struct Truncate {
     pub tables: Vec<Relation>,
     pub restart_identity: bool,
     pub cascade: bool,
+    /// It carries out `ON COMMIT DELETE ROWS`, so it needs no privilege and fires no trigger.
+    pub is_on_commit: bool,
 }

@@ -15,7 +15,8 @@ pub enum TypeAction {
     CreateDomain(ColumnDefinition),
     /// The value of each option is parsed like the name of a type.
     CreateRange(Vec<(Ident, TypeName)>),
-    AlterComposite(Vec<AttributeAction>),
+    /// Each action with its `CASCADE`.
+    AlterComposite(Vec<(AttributeAction, bool)>),
     AlterDomain(DomainAction),
 }
 
@@ -31,14 +32,12 @@ impl TypeStatement {
     }
 }
 
-/// Except for `DROP`, `CASCADE` concerns only typed tables, of which there are none.
 #[derive(Debug, Clone, PartialEq)]
 pub enum AttributeAction {
     Add(TypedColumn),
     Drop {
         name: Ident,
         if_exists: bool,
-        cascade: bool,
     },
     SetType(TypedColumn),
     /// Always the only action.

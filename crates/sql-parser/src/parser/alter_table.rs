@@ -145,15 +145,13 @@ impl Parser<'_> {
             TableAction::ResetParameters(self.tuple(Self::storage_parameter)?)
         } else if self.eat_phrase("replica identity") {
             TableAction::ReplicaIdentity(self.replica_identity()?)
-        } else if let Some(feature) = self.choice(&[
-            ("inherit", "INHERIT"),
-            ("no inherit", "NO INHERIT"),
-            ("of", "ALTER TABLE OF"),
-        ]) {
+        } else if let Some(feature) = self.choice(&[("inherit", "INHERIT"), ("no inherit", "NO INHERIT")]) {
             self.qualified_name()?;
             TableAction::Unsupported(feature)
         } else if self.eat_phrase("not of") {
-            TableAction::Unsupported("ALTER TABLE NOT OF")
+            TableAction::Of(None)
+        } else if self.eat("of") {
+            TableAction::Of(Some(self.qualified_name()?))
         } else if self.after("options", Self::skip_parentheses)?.is_some() {
             TableAction::Unsupported("OPTIONS of a foreign table")
         } else {

@@ -67,10 +67,22 @@ impl Parser<'_> {
 
     /// The definition of a column after its name.
     pub(super) fn column_named(&mut self, name: Ident) -> SqlResult<ColumnDefinition> {
+        let type_name = self.type_name()?;
+        let compression = self.after("compression", Self::compression)?;
+        self.column_clauses(name, type_name, compression)
+    }
+
+    /// The collation, the properties and the constraints of a column.
+    pub(super) fn column_clauses(
+        &mut self,
+        name: Ident,
+        type_name: TypeName,
+        compression: Option<Ident>,
+    ) -> SqlResult<ColumnDefinition> {
         let mut column = ColumnDefinition {
             name,
-            type_name: self.type_name()?,
-            compression: self.after("compression", Self::compression)?,
+            type_name,
+            compression,
             collation: None,
             properties: Vec::new(),
             constraints: Vec::new(),

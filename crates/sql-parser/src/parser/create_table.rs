@@ -10,12 +10,15 @@ impl Parser<'_> {
         self.expect("table")?;
         let if_not_exists = self.eat_phrase("if not exists");
         let name = self.qualified_name()?;
-        let mut unsupported = self.choice(&[("of", "CREATE TABLE OF"), ("partition of", "PARTITION OF")]);
-        let mut elements = Vec::new();
-        if unsupported.is_some() {
+        let of_type = self.after("of", Self::qualified_name)?;
+        let (mut elements, mut unsupported) = (Vec::new(), None);
+        if of_type.is_some() {
+            elements = self.optional_tuple(Self::typed_table_element)?;
+        } else if self.eat_phrase("partition of") {
+            unsupported = Some("PARTITION OF");
             self.qualified_name()?;
             self.when(self.at("("), Self::skip_parentheses)?;
-            self.when(unsupported == Some("PARTITION OF"), Self::partition_bounds)?;
+            self.partition_bounds()?;
         } else if !self.at("(") || self.is_name(1) && matches!(self.peek(2), "," | ")") {
             return self.create_table_as(name, persistence, if_not_exists);
         } else {
@@ -36,6 +39,7 @@ impl Parser<'_> {
             if_not_exists,
             elements,
             options,
+            of_type,
             unsupported,
         }))
     }
@@ -139,6 +143,17 @@ impl Parser<'_> {
         } else {
             TableElement::Column(self.column_definition()?)
         })
+    }
+
+    fn typed_table_element(&mut self) -> SqlResult<TableElement> {
+        if self.at_table_constraint() {
+            return self.table_constraint().map(TableElement::Constraint);
+        }
+        let name = self.name()?;
+        self.eat_phrase("with options");
+        let type_name = TypeName::new(QualifiedName::new(Some("pg_catalog"), "unknown"));
+        self.column_clauses(name, type_name, None)
+            .map(TableElement::Column)
     }
 
     fn like_options(&mut self) -> SqlResult<LikeOptions> {

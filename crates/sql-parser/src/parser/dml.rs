@@ -116,10 +116,7 @@ impl Parser<'_> {
         let Some(cursor) = self.after("current of", Self::name)? else {
             return self.expr();
         };
-        let kind = ExprKind::Unsupported {
-            feature: "WHERE CURRENT OF",
-            text: format!("CURRENT OF {cursor}"),
-        };
+        let kind = ExprKind::CurrentOf(cursor);
         Ok(Expr { kind, location })
     }
 

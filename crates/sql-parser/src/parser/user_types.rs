@@ -32,12 +32,11 @@ impl Parser<'_> {
         Ok((from, self.name()?))
     }
 
-    pub(super) fn attribute_actions(&mut self) -> SqlResult<Vec<AttributeAction>> {
+    pub(super) fn attribute_actions(&mut self) -> SqlResult<Vec<(AttributeAction, bool)>> {
         let Some((from, to)) = self.after("rename attribute", Self::renaming)? else {
-            return self.list(Self::attribute_action);
+            return self.list(|parser| Ok((parser.attribute_action()?, parser.cascade())));
         };
-        self.cascade();
-        Ok(vec![AttributeAction::Rename { from, to }])
+        Ok(vec![(AttributeAction::Rename { from, to }, self.cascade())])
     }
 
     fn attribute_action(&mut self) -> SqlResult<AttributeAction> {
@@ -45,7 +44,6 @@ impl Parser<'_> {
             return Ok(AttributeAction::Drop {
                 if_exists: self.eat_phrase("if exists"),
                 name: self.name()?,
-                cascade: self.cascade(),
             });
         }
         let action = if let Some(attribute) = self.after("add attribute", Self::typed_column)? {
@@ -61,7 +59,6 @@ impl Parser<'_> {
                 collation: self.after("collate", Self::qualified_name)?,
             })
         };
-        self.cascade();
         Ok(action)
     }
 

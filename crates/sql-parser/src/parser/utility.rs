@@ -174,6 +174,7 @@ impl Parser<'_> {
             tables: self.list(Self::relation)?,
             restart_identity: !self.eat_phrase("continue identity") && self.eat_phrase("restart identity"),
             cascade: self.cascade(),
+            is_on_commit: false,
         }))
     }
 

@@ -120,6 +120,7 @@ fn write_expr(f: &mut Formatter<'_>, kind: &ExprKind) -> Result {
         E::ValueFunction { function, precision } => {
             put!(f, function.name(), list("(", precision.as_slice(), ")"))
         }
+        E::CurrentOf(cursor) => put!(f, "CURRENT OF ", cursor),
         E::Unsupported { text, .. } => put!(f, text),
     }
 }

@@ -63,12 +63,12 @@ impl Ddl<'_> {
     pub(super) async fn alter_composite(
         &mut self,
         name: &QualifiedName,
-        actions: &[AttributeAction],
+        actions: &[(AttributeAction, bool)],
     ) -> SqlResult<()> {
         let oid = self.owned_number(name)?;
         // As in ALTER TABLE, drops come first.
-        let is_drop = |action: &&AttributeAction| matches!(action, AttributeAction::Drop { .. });
-        for action in actions
+        let is_drop = |action: &&(AttributeAction, bool)| matches!(action.0, AttributeAction::Drop { .. });
+        for (action, cascade) in actions
             .iter()
             .filter(is_drop)
             .chain(actions.iter().filter(|action| !is_drop(action)))
@@ -84,7 +84,11 @@ impl Ddl<'_> {
                 let what = format!("\"{}\" is not a composite type", name.name);
                 return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
             };
-            self.alter_attribute(found, composite, action).await?;
+            let tables = self.typed_tables(&found, *cascade)?;
+            self.alter_attribute(found, composite, action, *cascade).await?;
+            for table in tables {
+                Box::pin(self.follow_attribute(table, action)).await?;
+            }
         }
         Ok(())
     }
@@ -94,6 +98,7 @@ impl Ddl<'_> {
         found: UserType,
         mut composite: Composite,
         action: &AttributeAction,
+        cascade: bool,
     ) -> SqlResult<()> {
         let old = Object::Type(found.clone());
         let require_free = |name: &str| match names::column(&old, name) {
@@ -109,14 +114,10 @@ impl Ddl<'_> {
                 self.add_attribute(&mut composite, attribute)?;
                 None
             }
-            AttributeAction::Drop {
-                name,
-                if_exists,
-                cascade,
-            } => {
+            AttributeAction::Drop { name, if_exists } => {
                 return match names::column(&old, &name.value) {
                     Ok(column) => {
-                        self.drop_all(&[Target::Column(found.oid, column.id)], *cascade)
+                        self.drop_all(&[Target::Column(found.oid, column.id)], cascade)
                             .await
                     }
                     Err(error) => self.fail_unless(*if_exists, error),

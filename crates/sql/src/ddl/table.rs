@@ -25,6 +25,7 @@ mod reindex;
 mod remove;
 mod retype;
 mod triggers;
+mod typed;
 mod typed_values;
 mod validate;
 

@@ -14,6 +14,7 @@ impl Ddl<'_> {
             tables: names,
             restart_identity,
             cascade,
+            is_on_commit,
         } = truncate;
         let mut tables: Vec<Table> = Vec::new();
         // ONLY leaves out child tables, and there is no inheritance.
@@ -23,7 +24,9 @@ impl Ddl<'_> {
             if oid.0 < FIRST_OID {
                 self.require_owner(oid)?;
             }
-            self.require(oid, Privilege::Truncate)?;
+            if !is_on_commit {
+                self.require(oid, Privilege::Truncate)?;
+            }
             if tables.iter().all(|known| known.oid != oid) {
                 tables.push((*self.binder().table(name)?).clone());
             }
@@ -37,7 +40,9 @@ impl Ddl<'_> {
                 sequences.push(sequence.clone());
             }
         }
-        let triggered = tables.iter().filter(|table| !table.triggers.is_empty());
+        let triggered = tables
+            .iter()
+            .filter(|table| !table.triggers.is_empty() && !is_on_commit);
         let triggered: Vec<Oid> = triggered.map(|table| table.oid).collect();
         self.fire_truncate(&triggered, Timing::Before).await?;
         for mut table in tables {

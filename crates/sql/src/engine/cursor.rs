@@ -3,6 +3,7 @@
 //! A cursor reads its rows from a portal when they are asked for. If it can scroll, it keeps those
 //! that it has read. One that outlives its transaction reads and keeps all of them at once.
 
+mod current;
 mod locked_rows;
 mod plan;
 pub(super) mod position;
@@ -19,10 +20,12 @@ use meridian_sql_types::session::{
 };
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
+pub(super) use self::current::RowKeys;
 use self::locked_rows::LockedRows;
 pub(super) use self::plan::CursorPlan;
 use super::client::EngineSession;
 use super::describe::result_columns;
+use super::lock;
 use super::locks::changed_tables;
 use super::plans::{Plannable, check_result_type};
 use super::portal::OpenPortal;
@@ -52,6 +55,9 @@ pub(super) struct Cursor {
     is_committed: bool,
     tables: Vec<Oid>,
     locked: LockedRows,
+    keys: Arc<RowKeys>,
+    /// The row that it has read last, if CURRENT OF may need it and it is not kept.
+    last: Option<Row>,
     _name: CursorName,
 }
 
@@ -70,19 +76,32 @@ impl CountedRows {
 
 impl Cursor {
     /// Takes the next row of the portal, which may also go into a result.
-    fn add(&mut self, row: Row, result: Option<&mut CountedRows>) -> SqlResult<()> {
+    fn add(&mut self, mut row: Row, result: Option<&mut CountedRows>) -> SqlResult<()> {
         self.count += 1;
+        let width = self.columns.len();
         let Some(kept) = &mut self.kept else {
+            // Only the hidden columns matter.
+            let hidden = row.split_off(width.min(row.len()));
+            self.last = (!hidden.is_empty()).then(|| [vec![Datum::Null; width], hidden].concat());
             return result.map_or(Ok(()), |result| result.push(row));
         };
-        let copy = result.map(|result| (result, row.clone()));
+        let copy = result.map(|result| (result, row.iter().take(width).cloned().collect()));
         let pushed = kept.push(row);
         if self.must_keep {
             pushed?;
         } else if pushed.is_err() || kept.held.bytes() > IMPLICIT_SCROLL_BYTES {
+            self.last = kept.rows.pop().filter(|_| pushed.is_ok());
             self.kept = None;
         }
         copy.map_or(Ok(()), |(result, row)| result.push(row))
+    }
+
+    /// The row at which it stands, with its hidden columns.
+    fn current(&self) -> Option<&Row> {
+        match &self.kept {
+            Some(kept) => kept.rows.get(self.position.checked_sub(1)?),
+            None => self.last.as_ref().filter(|_| self.position == self.count),
+        }
     }
 
     /// Adds the kept rows with these numbers to a result.
@@ -92,7 +111,7 @@ impl Cursor {
         };
         for row in numbers
             .filter_map(|number| kept.rows.get(number.checked_sub(1)?))
-            .cloned()
+            .map(|row| row.iter().take(self.columns.len()).cloned().collect::<Row>())
         {
             // The values are shared with the cursor, which counts them.
             result.held.add(size::slot::<Row>() + size::owned_row(&row))?;
@@ -195,6 +214,8 @@ impl EngineSession {
             is_committed: false,
             tables: plan.tables.clone(),
             locked: LockedRows::new(plan.locked.clone(), self.engine.memory().hold()),
+            keys: plan.keys.clone(),
+            last: None,
             _name: self.context.objects.add_cursor(&name.value, declaration)?,
         };
         self.cursors.insert(name.value.clone(), cursor);
@@ -202,7 +223,18 @@ impl EngineSession {
             self.cursors.remove(&name.value);
             return Err(error);
         }
+        self.publish_position(&name.value);
         Ok("DECLARE CURSOR")
+    }
+
+    /// Tells the statements of the transaction where a cursor stands.
+    fn publish_position(&self, name: &str) {
+        if let (Some(cursor), Some(open)) = (self.cursors.get(name), &self.open)
+            && !cursor.is_committed
+        {
+            let row = cursor.current().filter(|_| !cursor.keys.tables.is_empty());
+            lock(&open.host.cursors).set_declared(name, cursor.keys.clone(), row.cloned());
+        }
     }
 
     pub(super) async fn fetch_cursor(
@@ -235,6 +267,7 @@ impl EngineSession {
             }
             None => self.scroll(name, direction, result.as_mut()).await?,
         };
+        self.publish_position(name);
         Ok(match result {
             None => Execution::Done(format!("MOVE {count}")),
             Some(CountedRows { rows, held }) => self.add_portal(OpenPortal {
@@ -298,8 +331,7 @@ impl EngineSession {
             self.reading = Some(portal);
             let rows = self.without_changed_rows(name, batch.rows).await?;
             let cursor = self.cursor_mut(name)?;
-            for mut row in rows {
-                row.truncate(cursor.columns.len());
+            for row in rows {
                 let is_wanted = cursor.count + 1 >= first;
                 cursor.add(row, result.as_deref_mut().filter(|_| is_wanted))?;
             }

@@ -227,7 +227,10 @@ impl Frame {
         produce(move |mut out| async move {
             let mut rows = match to {
                 Destination::Copy { .. } => run.rows_to_write(&plan, env),
-                Destination::Client | Destination::Engine | Destination::Routine => run.rows(&plan, env),
+                Destination::Client
+                | Destination::Engine
+                | Destination::Routine
+                | Destination::RoutineCursor => run.rows(&plan, env),
             };
             while let Some(batch) = rows.try_next().await? {
                 out.send(batch).await;

@@ -18,7 +18,7 @@ use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
-use super::cursor::CursorPlan;
+use super::cursor::{CursorPlan, RowKeys};
 use super::frame::Frame;
 use super::statement::Command;
 use super::statistics::{Assumptions, Shown, StatementMetadata, has_choice, scanned_tables};
@@ -49,6 +49,8 @@ pub(super) enum Destination {
     Engine,
     /// Into the body of a routine.
     Routine,
+    /// Into a cursor that it opens.
+    RoutineCursor,
 }
 
 /// A physical plan with what the session must know about it.
@@ -70,6 +72,8 @@ pub(super) struct Properties {
     /// Its name if it changes or locks rows of a table that is not temporary.
     pub(super) permanent_write: Option<&'static str>,
     pub(super) cursor: Option<CursorPlan>,
+    /// The hidden columns for a cursor of a routine.
+    pub(super) keys: Option<Arc<RowKeys>>,
     pub(super) shown: Shown,
 }
 
@@ -163,6 +167,7 @@ impl Properties {
             locks,
             permanent_write,
             cursor: None,
+            keys: None,
             shown: Shown::Nothing,
         }
     }
@@ -212,6 +217,9 @@ impl Frame {
         properties.shown = Shown::by(&mut query);
         if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {
             query = binder.shown_query(query)?;
+        }
+        if to == Destination::RoutineCursor && properties.command == Command::Select {
+            properties.keys = Some(Arc::new(RowKeys::add_to(&mut query, &mut binder)));
         }
         if let Plannable::Cursor(declare) = body {
             // Such a cursor takes rows from a queue one by one.

@@ -151,6 +151,10 @@ impl Routines for Host {
         self.by_formula(env, callee, args)
     }
 
+    fn current_key(&self, env: &Env, cursor: &str, table: Oid) -> SqlResult<Row> {
+        lock(&self.cursors).current_key(env, cursor, table)
+    }
+
     /// EXECUTE was checked when the trigger was created.
     fn call_trigger<'a>(
         self: Arc<Self>,

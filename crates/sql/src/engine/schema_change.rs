@@ -146,7 +146,11 @@ impl EngineSession {
 
     /// Runs DDL of the engine's own, which leaves no notice and no line in the audit log.
     pub(super) async fn run_text(&mut self, text: &str) -> SqlResult<()> {
-        for statement in syntax::parse(text)? {
+        self.run_internal(syntax::parse(text)?).await
+    }
+
+    async fn run_internal(&mut self, statements: Vec<Arc<Statement>>) -> SqlResult<()> {
+        for statement in statements {
             let prepared = Arc::new(Prepared {
                 statement,
                 parameters: Vec::new(),
@@ -195,7 +199,22 @@ impl EngineSession {
         self.engine
             .check_deferred(open, None, &self.context, &self.sequences)
             .await?;
-        self.run_text(&text).await
+        let (shared, mut statements) = (Arc::<str>::from(text.as_str()), Vec::new());
+        for mut parsed in meridian_sql_parser::parse(&text)? {
+            if let ast::Statement::Ddl(ddl) = &mut parsed.statement
+                && let ast::Ddl::Truncate(truncate) = &mut **ddl
+            {
+                truncate.is_on_commit = true;
+            }
+            let statement = syntax::statement(
+                shared.clone(),
+                parsed.source,
+                parsed.statement,
+                Default::default(),
+            );
+            statements.push(Arc::new(statement));
+        }
+        self.run_internal(statements).await
     }
 }
 

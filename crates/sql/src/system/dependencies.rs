@@ -160,6 +160,7 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
         }
         Object::Table(table) => {
             shown_indexes(table).for_each(|index| found.index(table, index));
+            table.of_type.into_iter().for_each(|ty| found.uses_type(own, ty));
             found.constraints(table);
             found.policies(table);
             table.source_view().iter().for_each(|view| found.view(view));

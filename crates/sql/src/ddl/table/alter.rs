@@ -84,7 +84,10 @@ impl Ddl<'_> {
             self.require_kind(oid, &name.name, *kind)?;
         }
         match self.catalog.object(oid).map(|object| (**object).clone()) {
-            Some(Object::Table(table)) => self.run_passes(table, actions).await?,
+            Some(Object::Table(table)) => {
+                super::typed::check_actions(&table, actions)?;
+                self.run_passes(table, actions).await?
+            }
             Some(Object::View(view)) => self.alter_view(view, actions)?,
             Some(_) => actions
                 .iter()
@@ -99,7 +102,7 @@ impl Ddl<'_> {
         Ok(tag)
     }
 
-    async fn run_passes(&mut self, old: Table, actions: &[TableAction]) -> SqlResult<()> {
+    pub(super) async fn run_passes(&mut self, old: Table, actions: &[TableAction]) -> SqlResult<()> {
         if self.before.is_of_other_session(old.schema, self.context) {
             return Err(SqlError::new(
                 state::FEATURE_NOT_SUPPORTED,
@@ -213,6 +216,7 @@ impl Ddl<'_> {
             A::Trigger { firing, triggers } => self.switch_triggers(&mut table, triggers, *firing)?,
             // Every table is in this state.
             A::SetWithoutOids => {}
+            A::Of(name) => self.set_table_type(&mut table, name.as_ref())?,
             A::RowSecurity(is_on) | A::ForceRowSecurity(is_on) => {
                 if *is_on {
                     self.require_extended_sql("row-level security")?;

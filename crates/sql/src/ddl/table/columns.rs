@@ -67,10 +67,25 @@ impl Ddl<'_> {
         if let Some(method) = compression {
             column.compression = self.compression_method(column.ty.oid, method)?;
         }
-        let (not_null, source) = combine(properties, serial.is_some()).map_err(|(conflict, location)| {
+        constraints
+            .iter()
+            .try_for_each(|constraint| pending.push(constraint))?;
+        self.add_with_properties(table, column, properties, serial.is_some())
+            .await
+    }
+
+    /// Adds a column with its NOT NULL, and the source of its values.
+    pub(super) async fn add_with_properties<'t>(
+        &mut self,
+        table: &mut Table,
+        mut column: Column,
+        properties: &'t [(ColumnProperty, Location)],
+        is_serial: bool,
+    ) -> SqlResult<UnboundColumn<'t>> {
+        let (not_null, source) = combine(properties, is_serial).map_err(|(conflict, location)| {
             let what = format!(
                 "{conflict} for column \"{}\" of table \"{}\"",
-                name.value, table.name
+                column.name, table.name
             );
             self.error_at(state::SYNTAX_ERROR, what, location)
         })?;
@@ -82,9 +97,6 @@ impl Ddl<'_> {
             Some(ValueSource::Generated(_)) => column.generated = Some(String::new()),
             Some(ValueSource::Default(_)) | None => {}
         }
-        constraints
-            .iter()
-            .try_for_each(|constraint| pending.push(constraint))?;
         let id = column.id;
         table.columns.push(column);
         Ok(UnboundColumn { id, source })

@@ -22,20 +22,21 @@ impl Ddl<'_> {
             if_not_exists,
             elements,
             options,
+            of_type,
             unsupported,
         } = create;
         if let Some(clause) = unsupported {
             let feature = match *clause {
                 "INHERITS" => "inheritance for table",
-                "PARTITION BY" | "PARTITION OF" => "the partitioned table",
-                _ => "the typed table",
+                _ => "the partitioned table",
             };
             return Err(SqlError::unsupported(format!("{feature} \"{}\"", name.name)));
         }
-        if let Some(table) = self
+        if let Some(mut table) = self
             .new_table(name, *persistence, *if_not_exists, options)
             .await?
         {
+            table.of_type = of_type.as_ref().map(|name| self.table_type(name)).transpose()?;
             self.define_table(table, elements).await?;
         }
         Ok("CREATE TABLE")
@@ -91,8 +92,14 @@ impl Ddl<'_> {
     async fn define_table(&mut self, mut table: Table, elements: &[TableElement]) -> SqlResult<()> {
         let (mut expressions, mut sources) = (Vec::new(), Vec::new());
         let mut constraints = Constraints::default();
+        if table.of_type.is_some() {
+            expressions = self
+                .define_typed_columns(&mut table, elements, &mut constraints)
+                .await?;
+        }
         for element in elements {
             match element {
+                TableElement::Column(_) if table.of_type.is_some() => {}
                 TableElement::Column(column) => {
                     expressions.push(self.define_column(&mut table, column, &mut constraints).await?)
                 }

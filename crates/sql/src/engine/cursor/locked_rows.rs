@@ -5,38 +5,29 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::row_key;
-use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlResult};
 
+use super::current::KeyedTable;
 use crate::engine::EngineSession;
 
 /// How many rows are read at once.
 const CHUNK: usize = 64;
 
-#[derive(Clone)]
-pub(super) struct LockedTable {
-    pub(super) table: Arc<Table>,
-    /// The hidden columns of the cursor that hold its primary key.
-    pub(super) key: Range<usize>,
-}
-
 pub(super) struct LockedRows {
-    tables: Vec<LockedTable>,
+    tables: Vec<KeyedTable>,
     /// `None` until the transaction writes.
     hashes: Option<BTreeMap<Bytes, u64>>,
     held: Held,
 }
 
 impl LockedRows {
-    pub(super) fn new(tables: Vec<LockedTable>, held: Held) -> Self {
+    pub(super) fn new(tables: Vec<KeyedTable>, held: Held) -> Self {
         Self {
             tables,
             hashes: None,
@@ -45,7 +36,7 @@ impl LockedRows {
     }
 
     fn keys(&self, row: &Row) -> Vec<Bytes> {
-        let keys = self.tables.iter().filter_map(|LockedTable { table, key }| {
+        let keys = self.tables.iter().filter_map(|KeyedTable { table, key }| {
             // The row of an outer join may be missing.
             let values = row
                 .get(key.clone())

@@ -1,23 +1,26 @@
 //! What the query of a cursor allows.
 
+use std::sync::Arc;
+
 use meridian_sql_binder::Binder;
-use meridian_sql_ir::logical::{Plan, Query, QueryColumn, RowLock, SetOperation};
+use meridian_sql_ir::logical::{Plan, Query, SetOperation};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::locked_rows::LockedTable;
+use super::current::{KeyedTable, RowKeys};
 
 /// What a cursor knows about its query.
 pub(in crate::engine) struct CursorPlan {
     pub(super) is_scrollable: bool,
     /// The tables that it reads.
     pub(super) tables: Vec<Oid>,
-    pub(super) locked: Vec<LockedTable>,
+    pub(super) locked: Vec<KeyedTable>,
+    pub(super) keys: Arc<RowKeys>,
 }
 
 impl CursorPlan {
-    /// Checks the options against the query, and appends the keys of locked rows to its columns.
+    /// Checks the options against the query, and appends the keys of its rows to its columns.
     pub(in crate::engine) fn new(
         declare: &ast::Declare,
         query: &mut Query,
@@ -29,30 +32,14 @@ impl CursorPlan {
                 "DECLARE CURSOR with a data-modifying statement in WITH",
             ));
         }
-        let (mut locked, mut keys) = (Vec::new(), Vec::new());
         if !declare.query.locking.is_empty() {
             check_locking(declare)?;
-            for RowLock { table, key, .. } in outermost_locks(&query.plan) {
-                let start = query.columns.len();
-                for value in key {
-                    let id = binder.new_column();
-                    query.columns.push(QueryColumn {
-                        id,
-                        name: String::new(),
-                        ty: value.ty,
-                        source: (Oid(0), 0),
-                        domain: None,
-                        collation: None,
-                    });
-                    keys.push((id, value.clone()));
-                }
-                locked.push(LockedTable {
-                    table: table.clone(),
-                    key: start..query.columns.len(),
-                });
-            }
         }
-        query.plan = query.plan.take().project(keys);
+        let keys = RowKeys::add_to(query, binder);
+        let locked = match declare.query.locking.is_empty() || !keys.is_locking {
+            true => Vec::new(),
+            false => keys.tables.clone(),
+        };
         let mut tables = Vec::new();
         query.plan.visit(&mut |operator| {
             if let Plan::Scan(table, _) = operator {
@@ -64,6 +51,7 @@ impl CursorPlan {
             is_scrollable,
             tables,
             locked,
+            keys: Arc::new(keys),
         })
     }
 }
@@ -83,16 +71,6 @@ fn check_locking(declare: &ast::Declare) -> SqlResult<()> {
         format!("a cursor that is declared {option} cannot lock rows"),
     )
     .hint("Remove that option, or FOR UPDATE or FOR SHARE."))
-}
-
-fn outermost_locks(mut plan: &Plan) -> &[RowLock] {
-    while let Plan::Project(input, _) | Plan::Limit(input, _) | Plan::With(_, input) = plan {
-        plan = input;
-    }
-    match plan {
-        Plan::Lock(_, locks) => locks,
-        _ => &[],
-    }
 }
 
 /// Without SCROLL or NO SCROLL, PostgreSQL lets a cursor go back over a scan or a sort.

@@ -9,9 +9,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use meridian_sql_binder::Variables;
-use meridian_sql_ir::expr::{Expr, Fields, Row, eval_all};
+use meridian_sql_ir::expr::{Env, Expr, Fields, Row, eval_all};
 use meridian_sql_parser::ast::Direction;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{CursorDeclaration, CursorName, Execution, Prepared, ResultColumn};
@@ -20,7 +21,7 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use super::statements::Unread;
 use super::{Embedded, Host, Results, Spi};
 use crate::engine::client::EngineSession;
-use crate::engine::cursor::{position, unknown};
+use crate::engine::cursor::{RowKeys, position, unknown};
 use crate::engine::lock;
 use crate::engine::plans::check_result_type;
 use crate::engine::portal::OpenPortal;
@@ -36,6 +37,8 @@ pub(in crate::engine) struct Cursors {
     unread: BTreeMap<u64, Unread>,
     /// How many `SECURITY DEFINER` calls are running.
     definers: usize,
+    /// The current rows of the cursors of DECLARE, also of those that are closed by now.
+    declared: BTreeMap<String, (Arc<RowKeys>, Option<Row>)>,
 }
 
 /// Lasts while a `SECURITY DEFINER` routine runs.
@@ -108,6 +111,30 @@ impl Cursors {
         self.state.clone_from(mark);
     }
 
+    pub(in crate::engine) fn set_declared(&mut self, name: &str, keys: Arc<RowKeys>, row: Option<Row>) {
+        self.declared.insert(name.to_owned(), (keys, row));
+    }
+
+    /// The primary key of the row of a table at which a cursor of either kind stands.
+    pub(super) fn current_key(&self, env: &Env, name: &str, table: Oid) -> SqlResult<Row> {
+        if let Some(Cursor {
+            results, position, ..
+        }) = self.state.open.get(name)
+        {
+            let keys = results.keys.clone().unwrap_or_default();
+            return keys.current(name, row(results, *position), table, &env.catalog);
+        }
+        if !env.context.objects.cursors().contains_key(name) {
+            return Err(unknown(name));
+        }
+        // A replay repeats no FETCH, so it ends here, and the client gets the conflict.
+        let (keys, row) = self.declared.get(name).ok_or_else(|| {
+            let what = format!("cursor \"{name}\" was not declared in this transaction");
+            SqlError::new(state::INVALID_CURSOR_STATE, what)
+        })?;
+        keys.current(name, row.as_ref(), table, &env.catalog)
+    }
+
     fn retain(&mut self, keeps: impl Fn(&str, &Cursor) -> bool) {
         self.state.open.retain(|name, cursor| keeps(name, cursor));
         self.names.retain(|name, _| self.state.open.contains_key(name));
@@ -152,6 +179,7 @@ impl Spi {
         query: &Embedded,
         variables: &dyn Variables,
     ) -> SqlResult<(Results, Option<Unread>)> {
+        query.is_for_cursor.store(true, Ordering::Relaxed);
         let is_within_definer = lock(&self.level().host.cursors).definers > 0;
         if is_within_definer && let Some((results, unread)) = self.unread(query, variables).await? {
             return Ok((results, Some(unread)));
@@ -195,7 +223,7 @@ impl Spi {
             state: all,
             names,
             unread,
-            definers: _,
+            ..
         } = &mut *lock(&level.host.cursors);
         let name = name.unwrap_or_else(|| format!("<unnamed portal {}>", all.count + 1));
         let declaration = CursorDeclaration {
@@ -238,10 +266,12 @@ impl Spi {
         }
         let passed = lock(&level.host.cursors).step(name, direction);
         let (results, numbers) = passed.unwrap_or_else(|| Err(self.no_cursor(name)))?;
+        let columns = results.columns.clone().unwrap_or_default();
+        let last = numbers.last().and_then(|number| row(&results, *number));
         Ok(Fetched {
             count: numbers.len() as u64,
-            last: numbers.last().and_then(|number| row(&results, *number)).cloned(),
-            columns: results.columns.clone().unwrap_or_default(),
+            last: last.map(|row| row.iter().take(columns.len()).cloned().collect()),
+            columns,
         })
     }
 

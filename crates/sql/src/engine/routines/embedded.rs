@@ -1,6 +1,7 @@
 //! A statement in the body of a routine, with its plan.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use meridian_sql_binder::{Checks, Conflict, Shape, Variables};
@@ -23,6 +24,7 @@ use crate::syntax;
 /// A statement of a body. It must always be run with the same names of variables.
 pub(crate) struct Embedded {
     pub(super) prepared: Arc<Prepared>,
+    pub(super) is_for_cursor: AtomicBool,
     planned: Mutex<Option<Arc<Planned>>>,
 }
 
@@ -72,6 +74,7 @@ impl Embedded {
                 parameters: Vec::new(),
                 columns: None,
             }),
+            is_for_cursor: AtomicBool::new(false),
             planned: Mutex::default(),
         }
     }
@@ -124,7 +127,11 @@ impl Embedded {
         first: &Catalog,
     ) -> SqlResult<Arc<Planned>> {
         let bound = capture(&mut frame, body, variables, first)?;
-        let statement = frame.plan(self.text(), body, Destination::Routine).await?;
+        let to = match self.is_for_cursor.load(Ordering::Relaxed) {
+            true => Destination::RoutineCursor,
+            false => Destination::Routine,
+        };
+        let statement = frame.plan(self.text(), body, to).await?;
         let columns = statement
             .columns
             .iter()

@@ -16,6 +16,7 @@ use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 use super::embedded::Planned;
 use super::spi::Present;
 use super::{Embedded, Spi};
+use crate::engine::cursor::RowKeys;
 use crate::engine::frame::Frame;
 use crate::engine::lock;
 use crate::engine::plans::Plannable;
@@ -37,6 +38,8 @@ pub(crate) struct Results {
     pub(crate) rows: Vec<Row>,
     /// How many rows it has changed, or else returned.
     pub(crate) count: u64,
+    /// For a cursor, the hidden columns at the end of each row.
+    pub(super) keys: Option<Arc<RowKeys>>,
     _held: Held,
 }
 
@@ -53,13 +56,20 @@ impl Unread {
             rows: frame.open(&planned.statement).await?,
             changed: None,
         };
-        opened.collect(frame.run.memory.hold(), usize::MAX).await
+        opened
+            .collect(Some(planned), frame.run.memory.hold(), usize::MAX)
+            .await
     }
 }
 
 impl Opened {
     /// Reads at most so many rows.
-    async fn collect(mut self, mut held: Held, limit: usize) -> SqlResult<Results> {
+    async fn collect(
+        mut self,
+        planned: Option<Arc<Planned>>,
+        mut held: Held,
+        limit: usize,
+    ) -> SqlResult<Results> {
         let mut rows = Vec::new();
         while rows.len() < limit
             && let Some(mut batch) = self.rows.try_next().await?
@@ -72,6 +82,7 @@ impl Opened {
             columns: self.columns,
             count: self.changed.unwrap_or(rows.len() as u64),
             rows,
+            keys: planned.and_then(|planned| planned.statement.properties.keys.clone()),
             _held: held,
         })
     }
@@ -120,8 +131,10 @@ impl Spi {
         variables: &dyn Variables,
         limit: Option<usize>,
     ) -> SqlResult<Results> {
-        let opened = self.begin(statement, variables, false).await?.0;
-        opened.collect(self.hold(), limit.unwrap_or(usize::MAX)).await
+        let (opened, planned) = self.begin(statement, variables, false).await?;
+        opened
+            .collect(planned, self.hold(), limit.unwrap_or(usize::MAX))
+            .await
     }
 
     /// Plans a query without running it. Its results have no rows. `None`: it is not a plain query.
@@ -145,6 +158,7 @@ impl Spi {
             columns: planned.columns.clone(),
             rows: Vec::new(),
             count: 0,
+            keys: planned.statement.properties.keys.clone(),
             _held: self.hold(),
         };
         Ok(Some((results, Unread(planned, frame))))

@@ -42,11 +42,11 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
         table_type: varchar = table_type(env, &class),
         self_referencing_column_name: name = NULL,
         reference_generation: varchar = NULL,
-        user_defined_type_catalog: name = NULL,
-        user_defined_type_schema: name = NULL,
-        user_defined_type_name: name = NULL,
+        user_defined_type_catalog: name = of_type(env, &class).map(|_| env.context.database.as_str()),
+        user_defined_type_schema: name = of_type(env, &class).map(|ty| env.catalog.schema_name(ty.schema())),
+        user_defined_type_name: name = of_type(env, &class).map(Object::name),
         is_insertable_into: yes_or_no = is_updatable(env, &class),
-        is_typed: yes_or_no = false,
+        is_typed: yes_or_no = of_type(env, &class).is_some(),
         commit_action: varchar = NULL,
     },
     relation! {
@@ -135,6 +135,11 @@ pub(in crate::system) static RELATIONS: &[Relation] = &[
 fn schemas(env: &Env) -> impl Iterator<Item = &Object> {
     let all = env.catalog.objects().map(|object| &**object);
     all.filter(|object| object.as_schema().is_some() && is_shown(env, object.oid(), ANY))
+}
+
+/// The type of a typed table.
+fn of_type<'a>(env: &'a Env, class: &Entry<'_>) -> Option<&'a Object> {
+    env.catalog.type_object(class.table()?.of_type?)
 }
 
 fn table_type(env: &Env, class: &Entry<'_>) -> &'static str {

@@ -12,7 +12,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
-use crate::cluster::{Cluster, Role, Shared, distances};
+use crate::cluster::{Cluster, Shared, distances};
 use crate::seams::derive;
 
 mod clocks;
@@ -23,15 +23,13 @@ mod older_disks;
 mod points;
 mod processes;
 mod regions;
+mod stores;
 
 pub use clocks::FARTHEST;
 use links::{Cut, Links};
 use locks::LockLosses;
 use older_disks::OlderDisks;
 use regions::RepeatedCut;
-
-/// Mean time between two flushes of the storage nodes' stores.
-const FLUSH_MEAN: Duration = Duration::from_millis(700);
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -195,10 +193,7 @@ impl Faults {
         for (_, repair) in due {
             self.repair(sim, cluster, &repair);
         }
-        if self.next_flush <= now {
-            self.flush_stores(cluster);
-            self.next_flush = now + spread(&mut self.rng, FLUSH_MEAN);
-        }
+        self.step_stores(cluster);
         let kinds: Vec<FaultKind> = self
             .next
             .iter()
@@ -213,17 +208,6 @@ impl Faults {
         }
         self.step_older_disks(sim, cluster);
         self.lose_locks();
-    }
-
-    fn flush_stores(&mut self, cluster: &Cluster) {
-        for node in cluster.nodes.iter().filter(|node| node.role == Role::Storage) {
-            if self.rng.random_bool(0.5)
-                && let Err(error) = node.disk.versions.flush()
-            {
-                self.shared
-                    .alarm(format!("{}: cannot flush: {error}", node.name()));
-            }
-        }
     }
 
     fn inject(&mut self, kind: FaultKind, sim: &mut Sim<'_>, cluster: &Cluster) {
@@ -323,7 +307,7 @@ impl Faults {
             let owner = self.shared.points.last_owner();
             let name = |host: &usize| cluster.nodes.get(*host).map(|node| node.name().to_owned());
             hosts.sort_by_key(|host| name(host) != owner);
-            let role = |host: &usize| cluster.nodes.get(*host).map(|node| node.role);
+            let role = |host: &usize| cluster.nodes.get(*host).map(|node| node.role());
             let mut seen = BTreeSet::new();
             return hosts.into_iter().partition(|host| seen.insert(role(host)));
         }

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use sim_tests::driver::{self, Job};
+use sim_tests::invariants::coverage;
 use sim_tests::mutation::Mutation;
 use sim_tests::regressions::Regression;
 use sim_tests::run::{self, Report};
@@ -172,7 +173,12 @@ fn many(args: &Args) -> Result<bool, String> {
     if !total.failed.is_empty() {
         println!("failed seeds: {:?}", total.failed_seeds());
     }
-    Ok(total.failed.is_empty())
+    let seeds = if args.mutation.is_some() { 0 } else { total.seeds };
+    let missing = coverage::missing_paths(seeds, |path| total.workloads.contains_key(path));
+    if !missing.is_empty() {
+        println!("FAILED: no seed took these paths: {}", missing.join(", "));
+    }
+    Ok(total.failed.is_empty() && missing.is_empty())
 }
 
 /// The options that make a seed run with this mutation.

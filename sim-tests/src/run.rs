@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use meridian_archive::objects::MemoryObjects;
 use meridian_client::{Key, KeyRange, Timestamp};
-use meridian_storage::store::{Direction, HidingStore, VersionStore, VersionWrite};
+use meridian_storage::store::{Direction, HidingStore, VersionStore};
 use turmoil::Sim;
 
 use crate::cluster::time::{SimTime, TICK};
@@ -51,6 +51,8 @@ pub struct Report {
     pub simulated: Duration,
     /// How many faults of each kind there were.
     pub faults: BTreeMap<String, u64>,
+    /// How often each optional path was taken.
+    pub paths: BTreeMap<String, u64>,
     /// The hash of the log and of all bytes sent.
     pub digest: u64,
     /// The number of log lines.
@@ -109,7 +111,7 @@ fn simulate(plan: Plan, options: &trace::Options) -> turmoil::Result<Report> {
     let _guard = trace.install();
     tracing::info!(?plan, "begins");
     let mut sim = build(&plan, &time);
-    let shared = Shared::new(plan, time, trace.clone());
+    let shared = Shared::new(plan, time, trace.clone())?;
     let cluster = Cluster::new(&shared);
     cluster.start(&mut sim);
     let workload = Workload::new(&shared);
@@ -222,6 +224,9 @@ impl Simulation {
             )?;
         }
         tracing::info!("phase: audit");
+        // The auditor reads everything in one snapshot, which a short retention would overtake.
+        self.sim
+            .set_max_message_latency(self.shared.plan.latency.0 + TICK);
         control.phase.set(Phase::Audit);
         let sql = self.workload.sql.clone();
         let is_sql_done = || shared.plan.sql.is_none() || sql.is_audited();
@@ -240,9 +245,13 @@ impl Simulation {
     }
 
     fn wait_for_archive(&mut self) -> Result<(), Violation> {
-        let newest = values(&self.cluster.nodes)
-            .into_keys()
-            .map(|(_, commit)| commit)
+        let newest = self
+            .shared
+            .stored
+            .lock()
+            .values
+            .keys()
+            .map(|(_, commit)| *commit)
             .max();
         let end = self.shared.time.elapsed() + ARCHIVE_LIMIT;
         while i10_archive::restorable_to(&self.shared.archived) < newest {
@@ -302,7 +311,14 @@ impl Simulation {
         };
         let (events, unreadable) = trace.take_events();
         let map = self.shared.map();
+        let stored = std::mem::take(&mut *self.shared.stored.lock());
+        self.violations.extend(stored.differing.map(|(key, commit)| {
+            let what = format!("stores got different values of {key} as of {commit}");
+            Violation::new("a version has one value", what, [])
+        }));
+        let values = stored.values;
         let evidence = Evidence {
+            values: &values,
             plan: &self.shared.plan,
             map: &map,
             txns: &txns,
@@ -315,7 +331,7 @@ impl Simulation {
         let additions = self.workload.additions.check(&self.shared.plan, &stores);
         self.violations.extend(additions);
         if is_done {
-            let (log, values) = (Log::new(&events, &map), values(&self.cluster.nodes));
+            let log = Log::new(&events, &map);
             for files in [&self.archive_in_chaos, &self.shared.archived] {
                 self.violations
                     .extend(i10_archive::check(&self.shared.plan, &log, &values, files));
@@ -341,30 +357,16 @@ impl Simulation {
             txns,
             simulated,
             faults,
+            paths: trace.paths(),
             digest,
             lines,
         }
     }
 }
 
-/// All versions at any storage node.
-fn values(nodes: &[Rc<crate::cluster::node::Node>]) -> i10_archive::Values {
-    let mut values = BTreeMap::new();
-    let storage = nodes.iter().filter(|node| node.role == Role::Storage);
-    for store in storage.filter_map(|node| node.disk.versions.store().ok()) {
-        // The check names the versions that cannot be read.
-        let _ = store.versions(None, usize::MAX, &mut |version| {
-            let write = VersionWrite::from(version);
-            values.insert((write.key, write.timestamp), write.value);
-            ControlFlow::Continue(())
-        });
-    }
-    values
-}
-
 /// The newest versions at each storage node.
 fn contents(nodes: &[Rc<crate::cluster::node::Node>]) -> Vec<(String, Content)> {
-    let storage = nodes.iter().filter(|node| node.role == Role::Storage);
+    let storage = nodes.iter().filter(|node| node.has(Role::Storage));
     storage
         .map(|node| (node.name().to_owned(), content(node)))
         .collect()
@@ -373,7 +375,7 @@ fn contents(nodes: &[Rc<crate::cluster::node::Node>]) -> Vec<(String, Content)> 
 fn content(node: &crate::cluster::node::Node) -> Content {
     let mut content = Content::new();
     // A store that cannot be opened counts as empty, and so differs from the others.
-    let Ok(store) = node.disk.versions.store().and_then(HidingStore::new) else {
+    let Ok(store) = node.storage_disk.versions.store().and_then(HidingStore::new) else {
         return content;
     };
     let mut visit = |key: Key, version: meridian_protocol::visibility::Version<bytes::Bytes>| {

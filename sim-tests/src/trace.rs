@@ -6,6 +6,7 @@
 //! checkers.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::fs::File;
 use std::hash::{DefaultHasher, Hasher};
@@ -14,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_protocol::events::TARGET;
 use meridian_types::Timestamp;
+use meridian_types::mutation::PATHS;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
@@ -47,6 +49,8 @@ struct Inner {
     events: Vec<LoggedEvent>,
     /// Errors of events that could not be read.
     unreadable: Vec<String>,
+    /// How often each optional path was taken.
+    paths: BTreeMap<String, u64>,
 }
 
 impl Trace {
@@ -60,6 +64,7 @@ impl Trace {
             file: file.map(BufWriter::new),
             events: Vec::new(),
             unreadable: Vec::new(),
+            paths: BTreeMap::new(),
         };
         Ok(Self {
             inner: Arc::new(Mutex::new(inner)),
@@ -85,6 +90,7 @@ impl Trace {
         let filter = filter::Targets::new()
             .with_targets(wanted)
             .with_target("turmoil", Level::INFO)
+            .with_target(PATHS, Level::TRACE)
             .with_target(TARGET, Level::TRACE);
         tracing::subscriber::set_default(Lines {
             trace: self.clone(),
@@ -127,6 +133,11 @@ impl Trace {
             std::mem::take(&mut inner.events),
             std::mem::take(&mut inner.unreadable),
         )
+    }
+
+    /// How often each optional path was taken so far.
+    pub fn paths(&self) -> BTreeMap<String, u64> {
+        self.lock().paths.clone()
     }
 
     fn event(&self, node: &Arc<str>, fields: &Fields) {
@@ -258,16 +269,37 @@ impl Subscriber for Lines {
 
     fn event(&self, event: &Event<'_>) {
         let metadata = event.metadata();
-        let node = self.spans().node();
-        if metadata.target() == TARGET {
+        let fields = || {
             let mut fields = Fields::default();
             event.record(&mut fields);
-            return self.trace.event(&node, &fields);
+            fields
+        };
+        if metadata.target() == PATHS {
+            let path = fields().text("path").unwrap_or_default().to_owned();
+            *self.trace.lock().paths.entry(path).or_default() += 1;
+            return;
+        }
+        let node = self.spans().node();
+        if metadata.target() == TARGET {
+            let service = service(node, metadata.module_path().unwrap_or_default());
+            return self.trace.event(&service, &fields());
         }
         let target = metadata.target().trim_start_matches("meridian_");
         let mut line = format!("{node:<13} {:<5} {target}:", metadata.level());
         event.record(&mut Text(&mut line));
         self.trace.line(*metadata.level(), &line);
+    }
+}
+
+/// The name of the service whose code, in `module`, runs on this node. Checkers know services only,
+/// whichever of them share a node.
+fn service(node: Arc<str>, module: &str) -> Arc<str> {
+    let role = module
+        .strip_prefix("meridian_")
+        .and_then(|rest| rest.split(':').next());
+    match role.zip(node.split_once('-')) {
+        Some((role, (first, number))) if role != first => format!("{role}-{number}").into(),
+        _ => node,
     }
 }
 

@@ -248,6 +248,12 @@ impl Node {
         self.map.subscribe()
     }
 
+    /// The service of a role, if the node has it.
+    pub fn service(&self, role: Role) -> Option<Arc<dyn Service>> {
+        let running = self.services.iter().find(|running| running.role == role)?;
+        Some(running.service.clone())
+    }
+
     /// Returns when a service fails. The returned future does not keep the node alive.
     pub fn failed(&self) -> impl Future<Output = Arc<ServiceFailure>> + Send + use<> {
         let mut ends: FuturesUnordered<_> = self.services.iter().map(RunningService::failure).collect();

@@ -1,6 +1,7 @@
-//! The simulated cluster: all kinds of services, each in a process on a host of its own.
+//! The simulated cluster: nodes with one role or several, each a process on a host of its own.
 
 pub mod clock;
+mod config;
 pub mod disk;
 pub mod distances;
 pub mod messages;
@@ -9,9 +10,9 @@ pub mod object_store;
 pub mod points;
 pub mod process;
 pub mod sockets;
-mod status;
 pub mod time;
 pub mod versions;
+pub mod watched;
 pub mod wire;
 
 use std::cell::{Cell, RefCell};
@@ -22,6 +23,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use meridian::config::File;
 use meridian_archive::objects::MemoryObjects;
 use meridian_journal::{DiskIdentity, disk as registration};
 use meridian_types::{ClusterId, ClusterVersion, DiskId, NodeName, RangeMap};
@@ -43,6 +45,7 @@ use points::Points;
 use sockets::Sockets;
 use time::SimTime;
 use versions::Versions;
+use watched::Record;
 use wire::{Cuts, SimDialer};
 
 /// The kind of service that a node runs.
@@ -55,6 +58,10 @@ const MAX_CLOCK_ERROR: Duration = Duration::from_millis(250);
 pub struct Shared {
     /// The choices of the seed.
     pub plan: Plan,
+    /// The configuration that follows from them.
+    file: File,
+    /// Every version that a storage node has stored.
+    pub stored: Record,
     /// True time.
     pub time: SimTime,
     /// The log.
@@ -85,16 +92,19 @@ pub struct Shared {
 
 impl Shared {
     /// The state at the start.
-    pub fn new(plan: Plan, time: SimTime, trace: Trace) -> Rc<Self> {
+    pub fn new(plan: Plan, time: SimTime, trace: Trace) -> Result<Rc<Self>, String> {
         let mut rng = StdRng::seed_from_u64(derive(plan.seed, "cluster"));
-        let first_map = plan.ranges.map(&names(&plan, Role::Adjudicator), &plan.regions);
-        Rc::new(Self {
+        let file = config::file(&plan)?;
+        let first_map = file.range_map();
+        Ok(Rc::new(Self {
+            file,
+            stored: Record::default(),
             cuts: Cuts {
                 mean: plan.faults.cut,
                 active: Arc::new(AtomicBool::new(false)),
             },
             cluster: ClusterId(Uuid::from_u128(rng.random())),
-            dir: std::env::temp_dir().join(format!("meridian-sim-{}", std::process::id())),
+            dir: scratch().join(format!("meridian-sim-{}", std::process::id())),
             messages: Messages::new(plan.faults.messages, plan.seed),
             plan,
             time,
@@ -106,12 +116,12 @@ impl Shared {
             knowing_locks: RefCell::default(),
             changes: RefCell::default(),
             has_older_journal: Cell::new(false),
-        })
+        }))
     }
 
     /// The names of all nodes with this role.
     pub fn names(&self, role: Role) -> Vec<NodeName> {
-        names(&self.plan, role)
+        self.file.with_role(role)
     }
 
     /// Records that a node learnt this range map.
@@ -159,8 +169,7 @@ impl Shared {
 
     /// The range map of the configuration.
     pub fn map(&self) -> RangeMap {
-        let plan = &self.plan;
-        plan.ranges.map(&self.names(Role::Adjudicator), &plan.regions)
+        self.file.range_map()
     }
 
     /// Opens connections for a client.
@@ -195,12 +204,14 @@ impl Shared {
     }
 }
 
-/// The names of all nodes with this role.
-fn names(plan: &Plan, role: Role) -> Vec<NodeName> {
-    let count = plan.node_counts.count(role);
-    (1..=count)
-        .map(|number| NodeName(format!("{role}-{number}")))
-        .collect()
+/// Where stores keep their files. In memory if possible: they sync often, and the simulation
+/// decides what a crash leaves.
+fn scratch() -> PathBuf {
+    let memory = PathBuf::from("/dev/shm");
+    match std::env::var_os("TMPDIR").is_none() && memory.is_dir() {
+        true => memory,
+        false => std::env::temp_dir(),
+    }
 }
 
 /// All nodes of the cluster, running or not.
@@ -215,12 +226,9 @@ impl Cluster {
     /// A new cluster, with registered empty disks.
     pub fn new(shared: &Rc<Shared>) -> Self {
         let mut rng = StdRng::seed_from_u64(derive(shared.plan.seed, "nodes"));
-        let mut nodes = Vec::new();
-        for role in Role::ALL {
-            for name in shared.names(role) {
-                nodes.push(Rc::new(new_node(shared, role, name, &mut rng)));
-            }
-        }
+        let nodes = shared.plan.node_counts.nodes().into_iter();
+        let nodes = nodes.map(|(name, roles)| Rc::new(new_node(shared, roles, NodeName(name), &mut rng)));
+        let nodes = nodes.collect();
         let order = StdRng::seed_from_u64(derive(shared.plan.seed, "order"));
         Self {
             nodes,
@@ -239,9 +247,9 @@ impl Cluster {
 
     /// Stops the storage nodes and removes their stores from the real disk.
     pub fn stop(&self) {
-        for node in self.nodes.iter().filter(|node| node.role == Role::Storage) {
+        for node in self.nodes.iter().filter(|node| node.has(Role::Storage)) {
             node.kill();
-            node.disk.versions.remove();
+            node.storage_disk.versions.remove();
         }
     }
 
@@ -257,30 +265,28 @@ impl Cluster {
     }
 }
 
-fn new_node(shared: &Rc<Shared>, role: Role, name: NodeName, rng: &mut StdRng) -> Node {
+fn new_node(shared: &Rc<Shared>, roles: Vec<Role>, name: NodeName, rng: &mut StdRng) -> Node {
     let plan = &shared.plan;
     let mut clock = SkewedClock::new(shared.time.clone(), plan.clock_bound, MAX_CLOCK_ERROR);
-    clock.claims_to_be_exact = match role {
-        Role::Query => Environment::CommitWaitSkipped.is_on(plan.mutation),
-        Role::Storage => Environment::UncertaintyWaitSkipped.is_on(plan.mutation),
-        _ => false,
-    };
+    let is_exact = |role, mutation: Environment| roles.contains(&role) && mutation.is_on(plan.mutation);
+    clock.claims_to_be_exact = is_exact(Role::Query, Environment::CommitWaitSkipped)
+        || is_exact(Role::Storage, Environment::UncertaintyWaitSkipped);
     clock.skew(rng.random_range(-1.0..=1.0), rng.random_range(-500..=500));
-    let versions = match plan.engine.filter(|_| role == Role::Storage) {
-        Some(engine) => Versions::in_dir(engine, shared.dir.join(&name.0)),
+    let versions = match plan.engine.filter(|_| roles.contains(&Role::Storage)) {
+        Some(engine) => Versions::in_dir(engine, shared.dir.join(&name.0), plan.period),
         None => Versions::in_memory(),
     };
-    let disk = Disk::new(Environment::SyncLies.is_on(plan.mutation), versions);
+    let disk = Disk::new(Environment::SyncLies.is_on(plan.mutation), Versions::in_memory());
     let identity = DiskIdentity {
         cluster: shared.cluster,
         node: name.clone(),
         disk_id: DiskId(Uuid::from_u128(rng.random())),
         rejoining: false,
     };
-    if role == Role::Journal
+    if roles.contains(&Role::Journal)
         && let Err(error) = registration::initialise_in(&disk.directory(), &identity)
     {
         shared.alarm(format!("{name}: the disk cannot be registered: {error}"));
     }
-    Node::new(shared.clone(), role, identity, Arc::new(clock), disk)
+    Node::new(shared.clone(), roles, identity, Arc::new(clock), disk, versions)
 }

@@ -1,36 +1,25 @@
-//! One node: the real service, started by its own `start`, in a process on a simulated host.
+//! One node: the server's own [`meridian::node::Node`], in a process on a simulated host.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use meridian::status::NodeReport;
-use meridian_adjudicator::Lead;
-use meridian_archive::archiver;
-use meridian_journal::{DiskIdentity, Writer};
-use meridian_query::StorageNode;
-use meridian_router::NodeInfo;
-use meridian_rpc::guard::guarded;
-use meridian_rpc::owner::Owners;
+use meridian::node::NodeStart;
+use meridian::simulated::Simulated;
+use meridian_journal::DiskIdentity;
 use meridian_rpc::v1::StreamStatus;
-use meridian_rpc::{
-    CommittedWatch, Env, Identity, Listener, LocalNodes, Network, Service, ServiceFailure, Started, meta,
-};
-use meridian_storage::Peer;
-use meridian_types::{NodeName, RangeMap};
-use tokio::sync::watch;
+use meridian_rpc::{Identity, Listener, LocalNodes, Network, Service, ServiceFailure};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
-use tonic::service::RoutesBuilder;
 
 use super::clock::SkewedClock;
-use super::disk::{Disk, DiskCopy};
+use super::disk::{Disk, DiskCopy, TornBlocks};
 use super::process::Process;
 use super::sockets::Sockets;
-use super::status::Repeatable;
-use super::{Role, Shared, wire};
-use crate::plan::PIN_LEASE;
-use crate::plan::Region;
+use super::versions::Versions;
+use super::{Role, Shared, object_store, wire};
 use crate::seams::derive;
 
 /// The state of a journal node's disk after a fault.
@@ -52,14 +41,17 @@ enum DiskLoss {
 
 /// A node, running or not.
 pub struct Node {
-    /// The service that it runs.
-    pub role: Role,
+    /// The services that it runs.
+    roles: Vec<Role>,
     /// Its name, and its first disk.
     pub identity: DiskIdentity,
     /// Its clock, which continues while the node is down.
     pub clock: Arc<SkewedClock>,
-    /// Its disk, which outlives the process.
+    /// The disk of its journal. Disks outlive the process.
     pub disk: Disk,
+    /// The disk of its store and checkpoints.
+    pub storage_disk: Disk,
+    archiver_disk: Disk,
     /// The sockets of its operating system.
     pub sockets: Sockets,
     shared: Rc<Shared>,
@@ -74,24 +66,27 @@ pub struct Node {
     starts: Cell<u64>,
     /// Asks the present process to stop.
     stop: RefCell<CancellationToken>,
-    /// The service of the present process.
-    service: RefCell<Option<Arc<dyn Service>>>,
+    /// The journal of the present process.
+    journal: RefCell<Option<Arc<dyn Service>>>,
 }
 
 impl Node {
     /// A node that is not started yet.
     pub fn new(
         shared: Rc<Shared>,
-        role: Role,
+        roles: Vec<Role>,
         identity: DiskIdentity,
         clock: Arc<SkewedClock>,
         disk: Disk,
+        versions: Versions,
     ) -> Self {
         Self {
-            role,
+            roles,
             identity,
             clock,
             disk,
+            storage_disk: Disk::new(false, versions),
+            archiver_disk: Disk::new(false, Versions::in_memory()),
             sockets: Sockets::default(),
             shared,
             process: RefCell::default(),
@@ -100,13 +95,34 @@ impl Node {
             has_lost_store: Cell::default(),
             starts: Cell::new(0),
             stop: RefCell::default(),
-            service: RefCell::default(),
+            journal: RefCell::default(),
         }
     }
 
     /// The name of the node and of its host.
     pub fn name(&self) -> &str {
         &self.identity.node.0
+    }
+
+    /// Whether it has the role.
+    pub fn has(&self, role: Role) -> bool {
+        self.roles.contains(&role)
+    }
+
+    /// The first of its roles, after which it is named.
+    pub fn role(&self) -> Role {
+        self.roles.first().copied().unwrap_or(Role::Journal)
+    }
+
+    fn disks(&self) -> impl Iterator<Item = &Disk> {
+        let all = [
+            (Role::Journal, &self.disk),
+            (Role::Storage, &self.storage_disk),
+            (Role::Archive, &self.archiver_disk),
+        ];
+        all.into_iter()
+            .filter(|(role, _)| self.has(*role))
+            .map(|(_, disk)| disk)
     }
 
     /// Asks the process to stop, as SIGTERM does.
@@ -117,7 +133,7 @@ impl Node {
     /// Starts a new process.
     pub fn start(self: &Rc<Self>) {
         self.is_paused.set(false);
-        self.disk.process_starts();
+        self.disks().for_each(Disk::process_starts);
         self.clock.process_starts();
         self.starts.set(self.starts.get() + 1);
         let stop = CancellationToken::new();
@@ -131,8 +147,29 @@ impl Node {
     /// Kills the process, paused or not.
     pub fn kill(&self) {
         self.sockets.close();
-        self.service.replace(None);
+        self.journal.replace(None);
         self.process.replace(None);
+    }
+
+    /// Kills the process. Its store may lose what it has not flushed.
+    pub fn crash(&self, rng: &mut StdRng) {
+        self.kill();
+        self.disks().for_each(|disk| disk.process_died(rng));
+    }
+
+    /// Call this when the process has ended by itself.
+    pub fn note_end(&self) {
+        self.disks().for_each(Disk::process_ended);
+    }
+
+    /// Call this when the machine has lost power. Each block that was not synced survives with
+    /// probability `survives`.
+    pub fn note_power_loss(&self, rng: &mut StdRng, survives: f64) -> TornBlocks {
+        let torn = self.disks().map(|disk| disk.power_failed(rng, survives));
+        torn.fold(TornBlocks::default(), |sum, torn| TornBlocks {
+            unsynced: sum.unsynced + torn.unsynced,
+            survived: sum.survived + torn.survived,
+        })
     }
 
     /// Pauses the process until [`Node::resume`]. It may be killed meanwhile.
@@ -176,13 +213,13 @@ impl Node {
 
     /// Replaces a storage node's disk by an older copy, while the node is down.
     pub fn put_back_store(&self, copy: DiskCopy) {
-        self.disk.put_back(copy);
+        self.storage_disk.put_back(copy);
         self.has_lost_store.set(true);
     }
 
     /// Replaces a storage node's disk by an empty one.
     pub fn lose_store(&self) {
-        self.disk.lose();
+        self.storage_disk.lose();
         self.has_lost_store.set(true);
     }
 
@@ -211,7 +248,7 @@ impl Node {
 
     /// What a journal node reports of each stream; nothing while it is down.
     pub fn streams(&self) -> BTreeMap<u64, StreamStatus> {
-        let status = self.service.borrow().as_ref().map(|service| service.status());
+        let status = self.journal.borrow().as_ref().map(|journal| journal.status());
         let streams = status.into_iter().flat_map(|status| status.streams);
         streams.map(|stream| (stream.stream, stream)).collect()
     }
@@ -252,17 +289,21 @@ impl Node {
     /// The main task of a process. It ends on request, or when the service fails.
     async fn run(self: Rc<Self>, stop: CancellationToken) {
         tracing::info!(start = self.starts.get(), "process starts");
-        match self.serve(stop).await {
+        let ended = self.serve(stop).await;
+        let is_journal = ended
+            .as_ref()
+            .is_err_and(|failure| failure.role == Role::Journal.name());
+        match ended {
             Ok(()) => tracing::info!("process ends"),
-            Err(failure) if self.is_on_older_copy() && self.disk.is_noted_as_outdated() => {
+            Err(failure) if is_journal && self.is_on_older_copy() && self.disk.is_noted_as_outdated() => {
                 tracing::info!(%failure, "stops on an older copy of its disk");
                 self.loss.set(DiskLoss::Expected);
             }
-            Err(failure) if self.loss.get() == DiskLoss::Expected => {
+            Err(failure) if is_journal && self.loss.get() == DiskLoss::Expected => {
                 tracing::info!(%failure, "refuses its disk");
                 self.loss.set(DiskLoss::Refused);
             }
-            Err(failure) if self.disk.excuses_failure() => {
+            Err(failure) if is_journal && self.disk.excuses_failure() => {
                 tracing::info!(%failure, "gives up because of its disk");
             }
             Err(failure) if self.is_to_be_filled(&failure) => {
@@ -276,267 +317,103 @@ impl Node {
         }
     }
 
+    /// Does what `meridian serve` does, without its files, sockets and signals.
     async fn serve(&self, stop: CancellationToken) -> Result<(), ServiceFailure> {
+        let Shared { file, plan, .. } = &*self.shared;
+        let section = file.node(self.name()).map_err(failure)?;
         let identity = Identity {
             cluster: self.identity.cluster,
-            node: self.identity.node.clone(),
-            region: self.region().name().to_owned(),
+            node: section.node_name(),
+            region: section.region.clone(),
         };
-        let seed = derive(
-            self.shared.plan.seed,
-            &format!("{} {}", self.name(), self.starts.get()),
-        );
+        let seed = derive(plan.seed, &format!("{} {}", self.name(), self.starts.get()));
         let dialer = Arc::new(self.shared.dialer_of(self.name(), Some(self.sockets.clone())));
-        let network = Network::new(&identity, LocalNodes::default(), dialer);
-        let env = Env::new(
-            identity.node.clone(),
-            self.region().name().to_owned(),
-            self.clock.clone(),
-            network.clone(),
+        let local = LocalNodes::default();
+        local.announce(identity.node.clone());
+        let start = NodeStart {
+            file,
+            node: section,
+            cluster: identity.cluster,
+            roles: &self.roles,
+            clock: self.clock.clone(),
+            network: Network::new(&identity, local.clone(), dialer),
+            access: None,
+            tls: None,
             seed,
-        )
-        .with_fault_points(self.shared.points.of(self.name()));
-        // Kept as long as the process runs, because services watch it. It starts with the
-        // configured map.
-        let (sender, map) = watch::channel(Arc::new(self.shared.map()));
-        let following = CancellationToken::new();
-        let _stops_following = following.clone().drop_guard();
-        if self.role != Role::Journal {
-            meta::follow(&env, &self.shared.names(Role::Journal), &sender, &following);
-        }
-        let owners = Owners::new(network, map.clone());
-        let mut learnt = map.clone();
-        let mut started = self.start_service(env, owners, map, stop.clone()).await?;
-        self.service.replace(Some(started.service.clone()));
-        let report = NodeReport::new(
-            identity.clone(),
-            self.region().name().to_owned(),
-            self.name().to_owned(),
-            self.clock.clone(),
-            vec![Arc::new(Repeatable(started.service.clone()))],
-        );
-        let mut routes = RoutesBuilder::default();
-        started.service.register(&mut routes);
-        routes.add_service(report.server());
-        let routes = guarded(routes.routes(), identity);
-        let routes = self
-            .shared
-            .messages
-            .before(routes, self.name(), self.starts.get());
-        let failed = |what: String| ServiceFailure {
-            role: "process",
-            what,
         };
+        let node = meridian::node::Node::start_simulated(start, self.machine(seed)?);
+        let node = node.await.map_err(failure)?;
+        self.journal.replace(node.service(Role::Journal));
+        local.register(identity.node.clone(), node.routes.clone());
+        let _registered = Registered(local, identity);
+        // Only messages from other processes are disturbed.
+        let messages = &self.shared.messages;
+        let routes = messages.before(node.routes.clone(), self.name(), self.starts.get());
         let incoming = wire::accept(self.name().into(), &self.sockets, self.shared.trace.clone());
-        // Serve until the service has stopped, because it still needs other nodes while it stops.
         let served = CancellationToken::new();
-        let server = tokio::spawn(meridian_rpc::serve(
-            Listener::Incoming(incoming),
-            routes,
-            served.clone(),
-        ));
+        let listener = Listener::Incoming(incoming);
+        let server = tokio::spawn(meridian_rpc::serve(listener, routes, served.clone()));
+        let mut map = node.range_map();
+        self.shared.learnt(self.name(), &map.borrow_and_update());
+        let mut failed = std::pin::pin!(node.failed());
+        let mut stopped = std::pin::pin!(stop.cancelled());
         let ended = loop {
             tokio::select! {
                 biased;
-                ended = &mut started.stopped => break ended,
-                Ok(()) = learnt.changed() => self.shared.learnt(self.name(), &learnt.borrow_and_update()),
+                () = &mut stopped => break Ok(()),
+                failure = &mut failed => break Err(ServiceFailure::clone(&failure)),
+                Ok(()) = map.changed() => self.shared.learnt(self.name(), &map.borrow_and_update()),
             }
         };
+        // Serve until the services have stopped, because they still need other nodes meanwhile.
+        node.stop().await;
         served.cancel();
         let _ = server.await;
-        match ended {
-            Ok(Ok(())) if !stop.is_cancelled() => Err(failed("ended without a request to stop".to_owned())),
-            Ok(result) => result,
-            Err(error) => Err(failed(format!("its task ended: {error}"))),
-        }
+        ended
     }
 
-    async fn start_service(
-        &self,
-        env: Env,
-        owners: Owners,
-        map: watch::Receiver<Arc<RangeMap>>,
-        stop: CancellationToken,
-    ) -> Result<Started, ServiceFailure> {
-        let journals = self.nearest(Role::Journal);
-        match self.role {
-            Role::Journal => {
-                let config = self.journal_config();
-                let files = self.disk.files();
-                // A disk that replaced another one has an id of its own.
-                let identity = match meridian_journal::disk::load_from(&self.disk.directory()) {
-                    Ok(present) => present,
-                    Err(_) => self.identity.clone(),
-                };
-                let replicas = self.shared.names(Role::Journal);
-                let started = meridian_journal::start(config, env, identity, replicas, files, stop);
-                started.await.map_err(ServiceFailure::from)
-            }
-            Role::Adjudicator => {
-                let committed = CommittedWatch::start(&env, journals.clone(), stop.clone());
-                let config = self.adjudicator_config();
-                meridian_adjudicator::start(config, env, map, journals, committed, stop).await
-            }
-            Role::Storage => {
-                let config = self.storage_config();
-                let store = self.disk.versions.store().map_err(|error| ServiceFailure {
-                    role: "storage",
-                    what: error.to_string(),
-                })?;
-                let files = self.disk.files();
-                meridian_storage::start_with_store(config, env, owners, journals, store, files, stop)
-            }
-            Role::Query => {
-                let (plan, default) = (&self.shared.plan, meridian_query::Config::default());
-                let mut far_storage = self.shared.names(Role::Storage);
-                far_storage.retain(|name| plan.regions.of_node(&name.0) != self.region());
-                let config = meridian_query::Config {
-                    page_bytes: plan.page_bytes,
-                    retention: plan.large.map_or(default.retention, |_| plan.retention()),
-                    far_storage,
-                    ..default
-                };
-                let storage = self.in_region(Role::Storage).into_iter().map(|name| StorageNode {
-                    keys: self.shared.plan.shards.of(&name.0),
-                    name,
-                });
-                let storage = storage.collect();
-                let committed = CommittedWatch::start(&env, journals, stop.clone());
-                meridian_query::start(config, env, owners, committed, storage, stop).await
-            }
-            Role::Router => {
-                let config = meridian_router::Config {
-                    raises_version: self.shared.plan.has_locks,
-                    ..meridian_router::Config::default()
-                };
-                let queries = self.in_region(Role::Query);
-                meridian_router::start(config, env, queries, all_nodes(&self.shared), map, stop).await
-            }
-            Role::Archive => {
-                let config = self.archiver_config(&env);
-                archiver::start(config, env, owners, stop)
-            }
-            Role::Sql => Err(ServiceFailure {
-                role: "sql",
-                what: "the simulated clients run the SQL engine themselves".to_owned(),
-            }),
-        }
-    }
-
-    fn region(&self) -> Region {
-        self.shared.plan.regions.of_node(self.name())
-    }
-
-    /// The nodes with this role, the nearest region's first.
-    fn nearest(&self, role: Role) -> Vec<NodeName> {
-        let mut names = self.shared.names(role);
-        let regions = &self.shared.plan.regions;
-        if let Some(distances) = regions.distances {
-            names.sort_by_key(|name| distances.between(self.region(), regions.of_node(&name.0)));
-        }
-        names
-    }
-
-    /// The nodes with this role in the same region.
-    fn in_region(&self, role: Role) -> Vec<NodeName> {
-        let regions = &self.shared.plan.regions;
-        let mut names = self.shared.names(role);
-        names.retain(|name| regions.of_node(&name.0) == self.region());
-        names
-    }
-
-    fn journal_config(&self) -> meridian_journal::Config {
-        let default = meridian_journal::Config::default();
-        let plan = &self.shared.plan;
-        meridian_journal::Config {
-            segment_bytes: plan.segment_bytes,
-            trim_min_age_ms: plan.trim_min_age_ms.unwrap_or(default.trim_min_age_ms),
-            storage_nodes: self.shared.names(Role::Storage),
-            archivers: self.shared.names(Role::Archive),
-            archive_hold_bytes: plan.archive.hold_bytes.unwrap_or(default.archive_hold_bytes),
-            batch_bytes: plan.archive.batch_bytes,
-            writer: Writer::Task,
-            replace_lost_disk: self.loss.get() == DiskLoss::MayReplace,
-            ..default
-        }
-    }
-
-    fn storage_config(&self) -> meridian_storage::Config {
-        let plan = &self.shared.plan;
-        let others = self.nearest(Role::Storage).into_iter();
-        let others = others.filter(|name| name.0 != self.name());
-        let (interval, chunk) = plan.checkpoints;
-        let default = meridian_storage::Config::default();
-        meridian_storage::Config {
-            cluster: Some(self.identity.cluster),
-            keys: plan.shards.of(self.name()),
-            peers: others
-                .map(|name| Peer {
-                    keys: plan.shards.of(&name.0),
-                    name,
-                })
-                .collect(),
-            newest_cache_bytes: plan.newest_cache_bytes,
-            checkpoint_interval_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
-            retention_ms: u64::try_from(plan.retention().as_millis()).unwrap_or(u64::MAX),
-            sweep_interval_ms: match (plan.large, plan.short_retention) {
-                (Some(_), _) => 200,
-                (None, Some(_)) => 3_600_000,
-                (None, None) => default.sweep_interval_ms,
-            },
-            checkpoint_chunk: chunk,
-            pin_lease_ms: plan
-                .large
-                .map_or(1, |_| u64::try_from(PIN_LEASE.as_millis()).unwrap_or(u64::MAX)),
-            checkpoint_writer: meridian_storage::Writer::Task,
-            programs: Some(meridian_sql_gateway::start_program),
-            ..default
-        }
-    }
-
-    fn archiver_config(&self, env: &Env) -> archiver::Config {
-        let plan = &self.shared.plan.archive;
-        archiver::Config {
-            cluster: self.identity.cluster,
-            configured: Some(plan.settings.clone()),
-            files: self.disk.files(),
-            archivers: self.shared.names(Role::Archive),
-            journals: self.nearest(Role::Journal),
-            queries: self.nearest(Role::Query),
-            sizes: plan.sizes,
-            simulated: Some(Arc::new(super::object_store::connect(&self.shared, env.rng()))),
-        }
-    }
-
-    fn adjudicator_config(&self) -> meridian_adjudicator::Config {
-        let plan = &self.shared.plan;
-        meridian_adjudicator::Config {
-            lease_length_ms: plan.lease_ms,
-            read_along_entries: plan.read_along_entries,
-            recent_bytes: plan.recent_bytes,
-            hand_over_bytes: plan.hand_over_bytes,
-            return_after_ms: plan.return_after_ms,
-            balance: plan.balance,
-            lead: match plan.lead_ms {
-                Some(ms) => Lead::Fixed { ms },
-                None => Lead::Auto {
-                    floor_ms: 0,
-                    ceiling_ms: 250,
-                },
-            },
-            ..meridian_adjudicator::Config::default()
-        }
+    fn machine(&self, seed: u64) -> Result<Simulated, ServiceFailure> {
+        let store = self
+            .storage_disk
+            .versions
+            .store()
+            .map_err(|error| ServiceFailure {
+                role: Role::Storage.name(),
+                what: error.to_string(),
+            })?;
+        // A disk that replaced another one has an id of its own.
+        let present = meridian_journal::disk::load_from(&self.disk.directory());
+        let rng = StdRng::seed_from_u64(derive(seed, "object store"));
+        Ok(Simulated {
+            fault_points: self.shared.points.of(self.name()),
+            disk: present.unwrap_or_else(|_| self.identity.clone()),
+            replaces_lost_disk: self.loss.get() == DiskLoss::MayReplace,
+            journal: self.disk.files(),
+            store: self.shared.stored.watch(store),
+            checkpoints: self.storage_disk.files(),
+            archiver: self.archiver_disk.files(),
+            objects: Arc::new(object_store::connect(&self.shared, rng)),
+            sizes: self.shared.plan.archive.sizes,
+        })
     }
 }
 
-fn all_nodes(shared: &Shared) -> Vec<NodeInfo> {
-    let nodes = Role::ALL.into_iter().flat_map(|role| {
-        shared.names(role).into_iter().map(move |name| NodeInfo {
-            address: name.to_string(),
-            region: shared.plan.regions.of_node(&name.0).name().to_owned(),
-            name,
-            roles: vec![role.to_string()],
-        })
-    });
-    nodes.collect()
+/// Ends the registration of a node's routes with its process. They hold its network, which holds
+/// them, so otherwise its store would never close.
+struct Registered(LocalNodes, Identity);
+
+impl Drop for Registered {
+    fn drop(&mut self) {
+        self.0.remove(&self.1.node);
+    }
+}
+
+fn failure(error: meridian::Error) -> ServiceFailure {
+    match error {
+        meridian::Error::Service(failure) => failure,
+        other => ServiceFailure {
+            role: "process",
+            what: other.to_string(),
+        },
+    }
 }

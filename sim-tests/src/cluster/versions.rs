@@ -1,19 +1,21 @@
 //! The versions of a storage node: in memory that loses unflushed changes in a crash, in fjall, or
 //! in sled.
 //!
-//! Both engines write from threads of their own, so a copy of their directory at a random moment
-//! would differ between two runs of a seed. A simulated crash therefore leaves either everything
-//! that was applied (the engine is closed and opened again), or the last flush: the simulation
-//! copies the directory right after each flush, when no write is under way. (A run never fills one
-//! of fjall's tables, so fjall writes none by itself.) This keeps such runs deterministic.
+//! fjall runs without its threads: the simulation says when it writes out and compacts its tables.
+//! sled writes from threads of its own, so a copy of its directory at a random moment would differ
+//! between two runs of a seed. A simulated crash therefore leaves either everything that was
+//! applied (the engine is closed and opened again), or the last flush: the simulation copies the
+//! directory right after each flush, when no write is under way.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use meridian_storage::store::{BufferLimits, FjallStore, MemoryStore, SledStore, VersionStore};
+use meridian_storage::store::{FjallStore, MemoryStore, SledStore, VersionStore};
 use meridian_storage::{Engine, StoreError};
+use meridian_types::mutation::PATHS;
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -31,6 +33,8 @@ pub enum Versions {
         engine: Engine,
         /// The directory.
         dir: PathBuf,
+        /// The period of fjall's superseded versions.
+        period: Duration,
         /// The open engine, while a process uses it.
         open: Mutex<Option<Open>>,
     },
@@ -53,12 +57,9 @@ pub enum VersionsCopy {
 }
 
 impl Open {
-    fn new(engine: Engine, dir: &Path) -> Result<Self, StoreError> {
+    fn new(engine: Engine, dir: &Path, period: Duration) -> Result<Self, StoreError> {
         Ok(match engine {
-            Engine::Fjall => {
-                let limits = BufferLimits::flushed_every(FLUSH_INTERVAL_MS);
-                Self::Fjall(Arc::new(FjallStore::open_with(dir, CACHE_BYTES, limits)?))
-            }
+            Engine::Fjall => Self::Fjall(Arc::new(FjallStore::open_stepped(dir, CACHE_BYTES, period)?)),
             Engine::Sled => Self::Sled(Arc::new(SledStore::open(dir, CACHE_BYTES, FLUSH_INTERVAL_MS)?)),
         })
     }
@@ -86,10 +87,11 @@ impl Versions {
     }
 
     /// A store in a directory.
-    pub fn in_dir(engine: Engine, dir: PathBuf) -> Self {
+    pub fn in_dir(engine: Engine, dir: PathBuf, period: Duration) -> Self {
         Self::OnDisk {
             engine,
             dir,
+            period,
             open: Mutex::default(),
         }
     }
@@ -98,15 +100,36 @@ impl Versions {
     pub fn store(&self) -> Result<Arc<dyn VersionStore>, StoreError> {
         match self {
             Self::Memory(store) => Ok(Arc::new(lock(store).clone())),
-            Self::OnDisk { engine, dir, open } => {
+            Self::OnDisk {
+                engine,
+                dir,
+                period,
+                open,
+            } => {
                 let mut open = lock(open);
                 let at_work = match open.take() {
                     Some(at_work) => at_work,
-                    None => Open::new(*engine, dir)?,
+                    None => Open::new(*engine, dir, *period)?,
                 };
                 Ok(open.insert(at_work).store())
             }
         }
+    }
+
+    /// Lets an open fjall write its table in memory to a file, compact its files, or both.
+    pub fn merge(&self, writes_out: bool, compacts: bool) -> Result<(), StoreError> {
+        if let Self::OnDisk { open, .. } = self
+            && let Some(Open::Fjall(store)) = &*lock(open)
+        {
+            if writes_out {
+                store.write_out()?;
+            }
+            if compacts {
+                store.compact()?;
+                tracing::trace!(target: PATHS, path = "compaction");
+            }
+        }
+        Ok(())
     }
 
     /// Flushes the store. A crash keeps at least this state.
@@ -223,11 +246,25 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             copy(&entry.path(), &target)?;
+        } else if target.extension().is_some_and(|extension| extension == "jnl") {
+            fs::write(target, without_padding(&entry.path())?)?;
         } else {
             fs::copy(entry.path(), target)?;
         }
     }
     Ok(())
+}
+
+/// A log of fjall without most of the 64 MiB of zeros at its end.
+fn without_padding(log: &Path) -> io::Result<Vec<u8>> {
+    let (file, mut content) = (fs::File::open(log)?, Vec::new());
+    loop {
+        let before = content.len();
+        (&file).take(32 << 10).read_to_end(&mut content)?;
+        if content.iter().skip(before).all(|byte| *byte == 0) {
+            return Ok(content);
+        }
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -266,7 +303,7 @@ mod tests {
 
     fn loses_unflushed_changes_or_nothing(engine: Engine) {
         let dir = std::env::temp_dir().join(format!("meridian-sim-{engine}-{}", std::process::id()));
-        let versions = Versions::in_dir(engine, dir.join("storage-1"));
+        let versions = Versions::in_dir(engine, dir.join("storage-1"), Duration::from_secs(1));
         let rng = &mut StdRng::seed_from_u64(1);
         let mut found = [0; 2];
         for round in 1..=20 {

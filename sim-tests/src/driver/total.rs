@@ -36,6 +36,9 @@ pub fn summary(report: &Report) -> String {
     for (what, count) in promises::sights(&report.txns) {
         line += &format!(" {}:{count}", what.replace(' ', "-"));
     }
+    for (path, count) in &report.paths {
+        line += &format!(" {path}:{count}");
+    }
     line
 }
 

@@ -15,7 +15,7 @@ impl Faults {
     /// The indexes of the journal nodes.
     pub(super) fn journals(&self, cluster: &Cluster) -> Vec<usize> {
         let nodes = cluster.nodes.iter().enumerate();
-        let journals = nodes.filter(|(_, node)| node.role == Role::Journal);
+        let journals = nodes.filter(|(_, node)| node.has(Role::Journal));
         journals.map(|(index, _)| index).collect()
     }
 
@@ -104,8 +104,7 @@ impl Faults {
             self.power_off(sim, cluster, index);
             node.disk.lose();
         } else {
-            node.kill();
-            node.disk.process_died(&mut self.rng);
+            node.crash(&mut self.rng);
             if node.disk.flip_bit(&mut self.rng) {
                 self.count("BitFlip".to_owned());
             }
@@ -118,7 +117,7 @@ impl Faults {
     pub(super) fn storage_held_elsewhere(&self, cluster: &Cluster) -> Vec<usize> {
         let storage = || {
             let nodes = cluster.nodes.iter().enumerate();
-            nodes.filter(|(_, node)| node.role == Role::Storage)
+            nodes.filter(|(_, node)| node.has(Role::Storage))
         };
         let shards = &self.shared.plan.shards;
         let is_held_elsewhere = |index: usize, name: &str| {
@@ -161,11 +160,11 @@ impl Faults {
             let has_lost_power = node.disk.has_lost_power();
             if has_lost_power {
                 self.power_off(sim, cluster, index);
-                self.count(format!("{} {}", FaultKind::PowerCut, node.role));
+                self.count(format!("{} {}", FaultKind::PowerCut, node.role()));
             } else if node.is_running() || is_down {
                 continue;
             } else {
-                self.count(format!("GaveUp {}", node.role));
+                self.count(format!("GaveUp {}", node.role()));
                 if node.allow_disk_replacement() {
                     self.count("RefusedDisk".to_owned());
                 }

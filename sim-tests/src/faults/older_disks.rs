@@ -220,16 +220,16 @@ impl Faults {
     /// witness and the node on the older copy.
     fn stop_all_but(&mut self, cluster: &Cluster, witness: Witness, copied: usize, now: Duration) {
         for (index, node) in cluster.nodes.iter().enumerate() {
-            let longest = match node.role {
-                Role::Journal if ![witness.node, copied].contains(&index) => 6_000,
-                Role::Adjudicator => 300,
+            let longest = match (node.has(Role::Journal), node.has(Role::Adjudicator)) {
+                (true, _) if ![witness.node, copied].contains(&index) => 6_000,
+                // One that shares its process with the witness must stay.
+                (false, true) => 300,
                 _ => continue,
             };
             if self.down.get(index).copied().unwrap_or(true) {
                 continue;
             }
-            node.kill();
-            node.disk.process_died(&mut self.older_disks.rng);
+            node.crash(&mut self.older_disks.rng);
             let away = Duration::from_millis(self.older_disks.rng.random_range(longest / 2..=longest));
             self.start_at(index, now + away);
         }
@@ -297,7 +297,7 @@ impl Faults {
             let chosen = candidates.choose(&mut older_disks.rng).copied();
             let node = chosen.and_then(|index| cluster.nodes.get(index));
             let survives = self.shared.plan.faults.unsynced_survives;
-            let copy = node.and_then(|node| node.disk.copy(&mut older_disks.rng, survives));
+            let copy = node.and_then(|node| node.storage_disk.copy(&mut older_disks.rng, survives));
             let until = now + Duration::from_millis(older_disks.rng.random_range(300..=6_000));
             older_disks.storage = chosen.zip(copy).map(|(index, copy)| (index, copy, until));
             older_disks.next_storage = None;

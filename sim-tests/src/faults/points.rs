@@ -49,8 +49,7 @@ impl Faults {
             }
             match hit.action {
                 Action::Crash => {
-                    node.kill();
-                    node.disk.process_died(&mut self.rng);
+                    node.crash(&mut self.rng);
                     self.restart_later(index);
                 }
                 Action::PowerLoss => {

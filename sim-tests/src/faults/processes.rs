@@ -33,15 +33,12 @@ impl Faults {
             let Some(node) = cluster.nodes.get(index) else {
                 continue;
             };
-            self.count(format!("{kind} {}", node.role));
+            self.count(format!("{kind} {}", node.role()));
             tracing::info!(node = node.name(), "fault: {kind}");
             match kind {
                 FaultKind::Restart => node.ask_to_stop(),
                 FaultKind::PowerLoss => self.power_off(sim, cluster, index),
-                _ => {
-                    node.kill();
-                    node.disk.process_died(&mut self.rng);
-                }
+                _ => node.crash(&mut self.rng),
             }
             if let Some(down) = self.down.get_mut(index) {
                 *down = true;
@@ -66,7 +63,7 @@ impl Faults {
         node.kill();
         sim.crash(node.name());
         let survives = self.shared.plan.faults.unsynced_survives;
-        let torn = node.disk.power_failed(&mut self.rng, survives);
+        let torn = node.note_power_loss(&mut self.rng, survives);
         if torn.survived > 0 && torn.survived < torn.unsynced {
             tracing::info!(node = node.name(), ?torn, "the power loss tore writes");
             self.count("Torn".to_owned());
@@ -81,10 +78,9 @@ impl Faults {
         };
         if node.is_running() {
             // It did not stop in time.
-            node.kill();
-            node.disk.process_died(&mut self.rng);
+            node.crash(&mut self.rng);
         } else {
-            node.disk.process_ended();
+            node.note_end();
         }
         if !sim.is_host_running(node.name()) {
             sim.bounce(node.name());
@@ -102,7 +98,7 @@ impl Faults {
         let fits = |index: &usize| {
             let node = cluster.nodes.get(*index);
             node.is_some_and(|node| {
-                let is_wanted = !wants_owner || node.role == Role::Adjudicator;
+                let is_wanted = !wants_owner || node.has(Role::Adjudicator);
                 is_wanted && node.is_running() && !node.is_paused()
             })
         };
@@ -115,7 +111,7 @@ impl Faults {
         };
         let longest = *[300, 2_000, 10_000].choose(&mut self.rng).unwrap_or(&2_000);
         let pause = Duration::from_millis(self.rng.random_range(50..=longest));
-        self.count(format!("{} {}", FaultKind::Pause, node.role));
+        self.count(format!("{} {}", FaultKind::Pause, node.role()));
         tracing::info!(node = node.name(), ?pause, "fault: {}", FaultKind::Pause);
         node.pause();
         self.repairs
@@ -125,6 +121,6 @@ impl Faults {
 
 /// Whether the host is a node with one of the roles. Without roles, any host fits.
 pub(super) fn is_one_of(cluster: &Cluster, host: usize, roles: &[Role]) -> bool {
-    let role = cluster.nodes.get(host).map(|node| node.role);
-    roles.is_empty() || role.is_some_and(|role| roles.contains(&role))
+    let node = cluster.nodes.get(host);
+    roles.is_empty() || node.is_some_and(|node| roles.iter().any(|role| node.has(*role)))
 }

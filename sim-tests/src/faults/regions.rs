@@ -42,10 +42,7 @@ impl Faults {
                 continue;
             }
             match has_power {
-                true => {
-                    node.kill();
-                    node.disk.process_died(&mut self.rng);
-                }
+                true => node.crash(&mut self.rng),
                 false => self.power_off(sim, cluster, index),
             }
             if let Some(down) = self.down.get_mut(index) {

@@ -1,5 +1,5 @@
 //! Guards the checkers against missing evidence: every event must be readable, and a complete run
-//! must contain the events that every such run has.
+//! must contain the events that every such run has. A series of runs must take every optional path.
 
 use std::collections::BTreeSet;
 
@@ -32,6 +32,29 @@ const EXPECTED: [&str; 19] = [
     "shown",
 ];
 
+/// The optional paths, each with the number of seeds among which some must take it.
+const PATHS: [(&str, u64); 11] = [
+    ("direct-call", 24),
+    ("shortcut", 24),
+    ("sweep", 24),
+    ("purge", 24),
+    ("compaction", 24),
+    ("run-written", 24),
+    ("run-read", 24),
+    ("run-deleted", 24),
+    ("thin-checkpoint", 24),
+    ("restore", 24),
+    ("notification", 200),
+];
+
+/// The paths that so many seeds should have taken, and have not.
+pub fn missing_paths(seeds: u64, is_taken: impl Fn(&str) -> bool) -> Vec<&'static str> {
+    let missing = PATHS
+        .iter()
+        .filter(|(path, least)| seeds >= *least && !is_taken(path));
+    missing.map(|(path, _)| *path).collect()
+}
+
 /// Reports unreadable events and missing kinds.
 pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
     let mut violations: Vec<Violation> = missing(evidence.events)
@@ -59,6 +82,12 @@ fn missing(events: &[LoggedEvent]) -> Vec<&'static str> {
 mod tests {
     use super::*;
     use crate::invariants::testing::{counted, logged, scanned};
+
+    #[test]
+    fn a_long_series_must_take_every_path() {
+        assert_eq!(missing_paths(3, |_| false), [""; 0]);
+        assert_eq!(missing_paths(400, |path| path != "sweep"), ["sweep"]);
+    }
 
     #[test]
     fn a_run_without_events_fails() {

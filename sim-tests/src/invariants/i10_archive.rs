@@ -5,12 +5,11 @@
 //! - a view of any restorable moment t has, for each key, the newest version at or below t;
 //! - within the retention there is no gap, unless the journal had reached its limit.
 //!
-//! Keys and timestamps come from the owners' decisions, values from the storage nodes.
+//! Keys and timestamps come from the owners' decisions, values from what storage nodes applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use meridian_archive::objects::MemoryObjects;
 use meridian_archive::{Archive, Kind, Span};
@@ -20,6 +19,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 use super::{Log, Violation};
+use crate::cluster::watched::Values;
 use crate::events::Decided;
 use crate::plan::Plan;
 use crate::seams::derive;
@@ -28,8 +28,6 @@ const NAME: &str = "I10 the archive is the past";
 /// How many random moments and commits of each window are restored, besides its ends.
 const MOMENTS: usize = 4;
 
-/// The value of each version at the storage nodes; `None` for a tombstone.
-pub type Values = BTreeMap<(Key, Timestamp), Option<Bytes>>;
 type Checked<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 /// Files in memory need no runtime, only polling.
@@ -99,7 +97,7 @@ async fn compare(plan: &Plan, committed: &[&Decided], values: &Values, files: &M
             "restoring the archive"
         );
         for at in moments {
-            compare_keys(plan, &archive, Timestamp(at), committed, values).await?;
+            compare_keys(&archive, Timestamp(at), committed, values).await?;
         }
     }
     Ok(())
@@ -122,13 +120,7 @@ async fn compare_transactions(archive: &Archive, span: Span, committed: &[&Decid
     )
 }
 
-async fn compare_keys(
-    plan: &Plan,
-    archive: &Archive,
-    at: Timestamp,
-    committed: &[&Decided],
-    values: &Values,
-) -> Checked {
+async fn compare_keys(archive: &Archive, at: Timestamp, committed: &[&Decided], values: &Values) -> Checked {
     let mut newest: BTreeMap<&Key, Timestamp> = BTreeMap::new();
     for decided in committed.iter().take_while(|decided| decided.commit <= at) {
         for range in &decided.deleted {
@@ -144,14 +136,8 @@ async fn compare_keys(
         .await?;
     let mut expected = Vec::new();
     for (key, commit) in newest {
-        let value = match values.get(&(key.clone(), commit)) {
-            Some(value) => value.clone(),
-            // All nodes were restored from thin checkpoints, so only the timestamp can be compared.
-            None if plan.short_retention.is_some() => {
-                let row = found.iter().find(|row| row.key == key.0);
-                row.and_then(|row| row.value.clone())
-            }
-            None => return Err(format!("no storage node has {key} as of {commit}").into()),
+        let Some(value) = values.get(&(key.clone(), commit)).cloned() else {
+            return Err(format!("no storage node has applied {key} as of {commit}").into());
         };
         expected.extend(value.is_some().then(|| (key.0.clone(), commit.0, value)));
     }

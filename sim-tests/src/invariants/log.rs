@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_types::{KeyRange, Lsn, Position, RangeId, RangeMap, StreamId, StreamOrigin, Timestamp};
+use meridian_types::{Key, KeyRange, Lsn, Position, RangeId, RangeMap, StreamId, StreamOrigin, Timestamp};
 
 use super::Violation;
 use super::stream_log::{DiskState, StreamLog};
@@ -30,6 +30,8 @@ pub struct Log<'a> {
     pub held: BTreeMap<String, KeyRange>,
     /// The names of all storage nodes.
     pub storage: Vec<String>,
+    /// The writes that delete their key.
+    pub tombstones: BTreeSet<(Key, Timestamp)>,
 }
 
 impl<'a> Log<'a> {
@@ -68,6 +70,7 @@ impl<'a> Log<'a> {
             ranges: BTreeMap::new(),
             held: BTreeMap::new(),
             storage: Vec::new(),
+            tombstones: BTreeSet::new(),
         };
         log.maps.extend(log.changes().map(|map| (map.version, map)));
         let ranges = log.maps.values().flat_map(|map| &map.entries);

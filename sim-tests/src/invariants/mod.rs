@@ -47,6 +47,7 @@ use std::collections::BTreeMap;
 use meridian_types::{Key, RangeMap, TxnId};
 
 use crate::cluster::Role;
+use crate::cluster::watched::Values;
 use crate::events::{LoggedEvent, Short};
 use crate::history::Txn;
 use crate::plan::{MAY_CROSS, Plan};
@@ -140,6 +141,8 @@ pub struct Evidence<'a> {
     pub audit: Option<&'a Txn>,
     /// What the storage nodes hold.
     pub stores: &'a [(String, Content)],
+    /// Every version that they ever held.
+    pub values: &'a Values,
     /// The protocol events that services logged.
     pub events: &'a [LoggedEvent],
     /// Errors of events that could not be read.
@@ -151,6 +154,8 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
     let mut log = Log::new(evidence.events, evidence.map);
     log.held = evidence.plan.shards.divided_nodes();
     log.storage = evidence.plan.node_counts.names(Role::Storage);
+    let tombstones = evidence.values.iter().filter(|(_, value)| value.is_none());
+    log.tombstones = tombstones.map(|(place, _)| place.clone()).collect();
     // These hold only while all clocks keep their bounds.
     let of_clocks = [
         i1_recency::check,
@@ -194,8 +199,8 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
         violations.extend(of_clocks.iter().flat_map(|check| check(&log)));
         violations.extend(checkpoint_horizon::check(&log, evidence.plan.retention()));
     }
-    if evidence.plan.large.is_some() {
-        violations.extend(r27_pins::check(&log, evidence.plan.retention()));
+    if let Some(retention) = evidence.plan.short_retention {
+        violations.extend(r27_pins::check(&log, retention, evidence.plan.pin_lease()));
     }
     // Report the first violation first: the others may follow from it.
     violations.sort_by_key(|violation| violation.seen_at);

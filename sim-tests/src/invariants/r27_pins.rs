@@ -9,7 +9,6 @@ use meridian_types::Timestamp;
 
 use super::{Log, Violation};
 use crate::events::{Event, Seconds};
-use crate::plan::PIN_LEASE;
 
 const NAME: &str = "R27 pins";
 /// Covers the error of a clock, and the steps of the simulation.
@@ -23,7 +22,7 @@ struct Pin {
 }
 
 /// Checks every move of a horizon.
-pub fn check(log: &Log<'_>, retention: Duration) -> Vec<Violation> {
+pub fn check(log: &Log<'_>, retention: Duration, lease: Duration) -> Vec<Violation> {
     let mut pins: BTreeMap<&str, BTreeMap<u64, Pin>> = BTreeMap::new();
     let mut started: BTreeMap<&str, Duration> = BTreeMap::new();
     let mut violations = Vec::new();
@@ -39,11 +38,8 @@ pub fn check(log: &Log<'_>, retention: Duration) -> Vec<Violation> {
                 ..
             } => {
                 let pins = pins.entry(node).or_default();
-                let since_start = |pin: &Pin| {
-                    started
-                        .get(node)
-                        .is_none_or(|start| *start + PIN_LEASE <= pin.ends)
-                };
+                let since_start =
+                    |pin: &Pin| started.get(node).is_none_or(|start| *start + lease <= pin.ends);
                 // A node that has restarted does not know the last sequence.
                 if pins
                     .get(&id)
@@ -79,7 +75,7 @@ pub fn check(log: &Log<'_>, retention: Duration) -> Vec<Violation> {
                 let is_held = taken().any(|pin| now < pin.ends + MARGIN)
                     || started
                         .get(node)
-                        .is_none_or(|start| now < *start + PIN_LEASE + MARGIN);
+                        .is_none_or(|start| now < *start + lease + MARGIN);
                 if !is_held && logged.now.since(horizon) > retention + MARGIN {
                     let what = format!("{node} keeps its horizon at {} without a pin", Seconds(horizon));
                     violations.push(Violation::shown(NAME, what, log.events, [index]));
@@ -117,7 +113,11 @@ mod tests {
             let horizon = Timestamp(horizon);
             let history = [pinned(2, 10), later, Event::Expired { horizon }].map(|event| ("s-1", event));
             assert_eq!(
-                judge(|log| check(log, Duration::from_secs(1)), history).len(),
+                judge(
+                    |log| check(log, Duration::from_secs(1), Duration::from_secs(3)),
+                    history
+                )
+                .len(),
                 violations
             );
         }

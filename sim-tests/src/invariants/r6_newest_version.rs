@@ -2,9 +2,12 @@
 //! with commit <= s. A scan finds no version after s, and finds the newest version of every key
 //! that it covers.
 //!
-//! No sweep of a run removes anything, so reads find tombstones too.
+//! Reads find deletions too, until a sweep may have removed them: when a horizon has reached them.
+//! A read below the horizon of its node is not judged, because it is refused afterwards.
 
-use meridian_types::Timestamp;
+use std::collections::BTreeMap;
+
+use meridian_types::{Key, Timestamp};
 
 use super::log::{newest_at, versions};
 use super::{Log, Violation};
@@ -12,26 +15,64 @@ use crate::events::{Event, Seconds};
 
 const NAME: &str = "R6 the newest version";
 
+/// Whether sweeps up to `horizon` may have removed all that a read of the key at `at` finds.
+fn may_be_swept(
+    log: &Log<'_>,
+    key: &[u8],
+    of_key: &[(Timestamp, usize)],
+    at: Timestamp,
+    horizon: Timestamp,
+) -> bool {
+    for (commit, index) in of_key.iter().rev().skip_while(|(commit, _)| *commit > at) {
+        let is_write = match log.event(*index) {
+            Some(Event::Decided(decided)) => decided.written.iter().any(|written| written.as_ref() == key),
+            _ => false,
+        };
+        if is_write {
+            return *commit <= horizon && log.tombstones.contains(&(Key::from(key), *commit));
+        }
+        // A younger deletion of a range is found only on a key that still has a version.
+        if *commit <= horizon {
+            return true;
+        }
+    }
+    false
+}
+
 /// Checks every read at every storage node.
 pub fn check(log: &Log<'_>) -> Vec<Violation> {
     let versions = versions(log);
+    let mut horizons: BTreeMap<&str, Timestamp> = BTreeMap::new();
+    // Of all nodes, because a store may be restored from another one.
+    let mut swept = Timestamp::ZERO;
     let mut violations = Vec::new();
     for (index, logged) in log.all() {
         let (at, found, expected) = match &logged.event {
+            Event::Expired { horizon } | Event::Checkpointed { horizon, .. } => {
+                let own = horizons.entry(&logged.node).or_default();
+                (*own, swept) = ((*own).max(*horizon), swept.max(*horizon));
+                continue;
+            }
+            Event::LookedUp { at, .. } | Event::Scanned { at, .. }
+                if horizons.get(&*logged.node).is_some_and(|horizon| at < horizon) =>
+            {
+                continue;
+            }
             Event::LookedUp { at, key, newest } => {
-                let of_key = versions.get(key.as_ref());
-                (at, newest, of_key.and_then(|of_key| newest_at(of_key, *at)))
+                let of_key = versions.get(key.as_ref()).map_or(&[][..], Vec::as_slice);
+                if *newest == Timestamp::ZERO && may_be_swept(log, key.as_ref(), of_key, *at, swept) {
+                    continue;
+                }
+                (at, newest, newest_at(of_key, *at))
             }
             Event::Scanned { at, keys, newest } => {
                 let of_keys = versions.range::<[u8], _>(keys.bounds());
-                let newest_of = of_keys.filter_map(|(_, of_key)| newest_at(of_key, *at));
-                let best = newest_of.max_by_key(|(commit, _)| *commit);
-                // Versions that the scan found earlier count as well.
-                (
-                    at,
-                    newest,
-                    best.filter(|(commit, _)| commit > newest || newest > at),
-                )
+                let missed = of_keys.filter_map(|(key, of_key)| {
+                    // Versions that the scan found earlier count as well.
+                    let version = newest_at(of_key, *at).filter(|(commit, _)| commit > newest || newest > at);
+                    version.filter(|_| !may_be_swept(log, key, of_key, *at, swept))
+                });
+                (at, newest, missed.max_by_key(|(commit, _)| *commit))
             }
             _ => continue,
         };
@@ -107,6 +148,26 @@ mod tests {
             ),
             (0, 1)
         );
+    }
+
+    #[test]
+    fn only_a_deletion_that_the_horizon_has_reached_may_be_missing() {
+        let missing = |horizon, at| {
+            let horizon = Timestamp(horizon);
+            let history = [
+                ("a-1", opening(1, 1, (0, 0), 0)),
+                ("a-1", decided(1, 2, 1, 5, 10, "x")),
+                ("a-1", deleting("w", "z", decided(1, 3, 2, 15, 20, ""))),
+                ("a-1", counted(1, 1, 3)),
+                ("s-1", Event::Expired { horizon }),
+                ("s-1", looked_up(at, "x", 0)),
+                ("s-1", scanned(at, "a", "z", 0)),
+            ];
+            judge(check, history).len()
+        };
+        assert_eq!((missing(20, 30), missing(19, 30)), (0, 2));
+        assert_eq!(missing(12, 15), 2, "a value stays");
+        assert_eq!(missing(16, 15), 0, "the read is refused");
     }
 
     #[test]

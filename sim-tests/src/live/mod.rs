@@ -161,6 +161,7 @@ fn judge(plan: &Plan, txns: &[Txn], is_done: bool) -> Vec<String> {
         plan,
         map: &meridian_types::RangeMap::single(Vec::new()),
         txns,
+        values: &std::collections::BTreeMap::new(),
         audit: audit.filter(|_| is_done),
         stores: &[],
         events: &[],

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meridian_storage::Engine;
 use meridian_types::mutation::Rule;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -41,7 +42,7 @@ impl Mutation {
             Self::Rule(Rule::TrimEarly | Rule::ArchiveHold) => ("trimming, in small segments", trimming),
             Self::Rule(Rule::IndexChecksum) => ("power losses that tear files, no trimming", torn_indexes),
             Self::Rule(Rule::ThinVisible | Rule::ThinWait) => {
-                ("thin checkpoints, power losses", thin_checkpoints)
+                ("thin checkpoints, trimming, a lost store", thin_checkpoints)
             }
             Self::Rule(Rule::HeldKeys) => ("storage nodes with different keys", shared_keys),
             Self::Rule(Rule::Pins) => ("an eager balancer, an operator who moves and pins", pins),
@@ -140,6 +141,20 @@ impl Mutation {
                 ("large and long SQL transactions, lost locks", large)
             }
             Self::Rule(Rule::LayerLease) => ("large SQL transactions whose leases end at once", short_leases),
+            Self::Rule(Rule::ReadHorizon | Rule::SweepVisible | Rule::SweepPurge) => {
+                ("a short retention, deletions, reads of the past", sweeping)
+            }
+            Self::Rule(Rule::MergeVisible | Rule::RunRead | Rule::RunExpiry | Rule::RunSweep) => (
+                "fjall, a short retention, deletions, reads of the past",
+                compacting,
+            ),
+            Self::Rule(Rule::ShortcutCut | Rule::DirectReplies) => ("nodes with all roles", together),
+            Self::Rule(Rule::ReplayTriggers | Rule::NotifyOrder) => {
+                ("SQL clients with triggers, no faults", triggering)
+            }
+            Self::Rule(Rule::DeferredUnique | Rule::ExclusionCheck) => {
+                ("SQL clients with constraints, no faults", seating)
+            }
             _ => return None,
         };
         Some(Bias { description, apply })
@@ -259,6 +274,26 @@ fn adding(plan: &mut Plan) {
     });
     plan.add_adders(&mut StdRng::seed_from_u64(plan.seed));
     plan.think = Duration::from_millis(5);
+}
+
+fn triggering(plan: &mut Plan) {
+    optimistic(plan, Work::Gauges);
+}
+
+fn seating(plan: &mut Plan) {
+    optimistic(plan, Work::Seats);
+}
+
+/// Sessions with one snapshot for each transaction, which commit within milliseconds of each other.
+fn optimistic(plan: &mut Plan, work: Work) {
+    plan.make_quiet(SqlClients {
+        hosts: vec![ClientHost::plain(); 4],
+        read_committed: Vec::new(),
+        ..SqlClients::waiting(&[work])
+    });
+    (plan.latency, plan.lead_ms) = ((Duration::ZERO, Duration::from_millis(2)), Some(0));
+    plan.clock_bound = Duration::from_micros(500);
+    plan.think = Duration::from_millis(30);
 }
 
 fn trimming(plan: &mut Plan) {
@@ -385,15 +420,40 @@ fn torn_indexes(plan: &mut Plan) {
     plan.faults.unsynced_survives = 0.7;
 }
 
-/// Few keys are overwritten often, and power losses leave stores behind their checkpoints.
+/// Few keys are overwritten often, and a lost store is restored from the checkpoint of another.
 fn thin_checkpoints(plan: &mut Plan) {
-    plan.checkpoints = (Duration::from_millis(400), 1_000);
-    plan.short_retention = Some(Duration::from_millis(100));
-    plan.clocks_beyond_bound = false;
-    plan.think = Duration::from_millis(5);
+    sweeping(plan);
+    trimming(plan);
+    plan.checkpoints = (plan.retention() * 3 / 2, 1_000);
     plan.keys = 3;
+    plan.faults.storage_loss = Some(Duration::from_secs(8));
+    plan.chaos = Duration::from_secs(16);
+}
+
+fn sweeping(plan: &mut Plan) {
+    plan.clients = Clients::paging();
+    (plan.sql, plan.clocks_beyond_bound) = (None, false);
+    plan.latency = (Duration::ZERO, Duration::from_millis(5));
+    plan.think = Duration::from_millis(30);
     plan.faults = Faults::default();
-    power_losses(plan);
+    plan.chaos = Duration::from_secs(8);
+    plan.shorten_retention(&mut StdRng::seed_from_u64(plan.seed));
+    plan.sweeps.0 = Duration::from_millis(100);
+}
+
+/// The cache of newest versions would hide the engine.
+fn compacting(plan: &mut Plan) {
+    sweeping(plan);
+    (plan.engine, plan.newest_cache_bytes) = (Some(Engine::Fjall), 0);
+    plan.period = Duration::from_secs(3);
+}
+
+/// Pages are large enough for more rows than the shortcut takes.
+fn together(plan: &mut Plan) {
+    plan.node_counts.share_all();
+    plan.page_bytes = 256 << 10;
+    plan.faults = Faults::default();
+    plan.chaos = Duration::from_secs(8);
 }
 
 fn clocks_apart(plan: &mut Plan) {

@@ -141,6 +141,11 @@ impl Clients {
         Self::many([WorkloadKind::Inserts, WorkloadKind::Counters])
     }
 
+    /// Only workloads that delete, scan and read the past, with many clients each.
+    pub fn paging() -> Self {
+        Self::many([WorkloadKind::Pages, WorkloadKind::Registers])
+    }
+
     fn many<const KINDS: usize>(kinds: [WorkloadKind; KINDS]) -> Self {
         let hosts = (1..=4).map(|host| ClientHost {
             workers: kinds.map(|kind| (kind, format!("{kind}-{host}"))).into(),

@@ -10,8 +10,6 @@ use super::{ClientHost, Faults, Plan, SqlClients, pick};
 use crate::sql::Work;
 
 const RETENTION: Duration = Duration::from_secs(2);
-/// The lease of pins in such a run.
-pub const PIN_LEASE: Duration = Duration::from_secs(3);
 
 /// Whether the seed has them. Not drawn at random, so that every short series of seeds has some.
 pub(super) fn is_large(seed: u64) -> bool {
@@ -49,6 +47,7 @@ impl Plan {
             has_faults,
         });
         (self.short_retention, self.checkpoints.0) = (Some(RETENTION), RETENTION * 3 / 2);
+        self.sweeps = (Duration::from_millis(200), *pick(rng, &[50, 1_000]));
         // A clock that is far ahead would move a horizon beyond the present.
         (self.clocks_beyond_bound, self.faults.clocks_ahead) = (false, None);
         if !has_faults {

@@ -11,6 +11,7 @@ mod locks;
 mod node_counts;
 mod ranges;
 mod regions;
+mod retention;
 mod shards;
 mod sql;
 
@@ -30,7 +31,7 @@ pub use archive::ArchivePlan;
 pub use changes::RangeChanges;
 pub use clients::{ClientHost, Clients, WorkloadKind};
 pub use faults::{Faults, MessageFaults};
-pub use large::{Large, PIN_LEASE};
+pub use large::Large;
 pub use node_counts::NodeCounts;
 pub use ranges::{MAY_CROSS, Ranges};
 pub use regions::{Distances, Region, Regions};
@@ -74,10 +75,13 @@ pub struct Plan {
     pub archive: ArchivePlan,
     /// How often storage nodes write checkpoints, and how many versions at a time.
     pub checkpoints: (Duration, usize),
-    /// A retention with which checkpoints become thin; `None` to use the default, which is longer
-    /// than a run.
+    /// A retention of seconds; `None` to use the default, which is longer than a run.
     pub short_retention: Option<Duration>,
-    /// Set if SQL transactions are large and long. Only then do storage nodes move their horizons.
+    /// The pause between two sweeps, and how many versions they examine at a time.
+    pub sweeps: (Duration, usize),
+    /// The period of fjall's superseded versions.
+    pub period: Duration,
+    /// Set if SQL transactions are large and long.
     pub large: Option<Large>,
     /// Clocks may exceed their bound by far during the faults. Then recency (I1) is not promised,
     /// but everything else is.
@@ -144,10 +148,13 @@ fn checkpoints(rng: &mut StdRng) -> (Duration, usize) {
     (Duration::from_millis(interval), *pick(rng, &[3, 10, 1_000]))
 }
 
-/// One seed in ten keeps its versions on the real disk.
+/// Four seeds in ten use the default engine. A store in memory loses more kinds of tails in a crash.
 fn engine(rng: &mut StdRng) -> Option<Engine> {
-    let is_on_disk = rng.random_bool(0.1);
-    is_on_disk.then(|| *pick(rng, &[Engine::Fjall, Engine::Sled]))
+    match rng.random_range(0..20) {
+        0 => Some(Engine::Sled),
+        1..=8 => Some(Engine::Fjall),
+        _ => None,
+    }
 }
 
 impl Plan {
@@ -167,11 +174,12 @@ impl Plan {
             ranges: Ranges::default(),
             changes: None,
             shards: Shards::default(),
-            // This name must stay, or the seeds would choose other engines.
-            engine: engine(&mut part("sled")),
+            engine: engine(&mut part("engine")),
             archive: ArchivePlan::new(&mut part("archive")),
             checkpoints: checkpoints(&mut part("checkpoints")),
             short_retention: None,
+            sweeps: (Duration::from_secs(60), 1_000),
+            period: Duration::from_millis(*pick(&mut part("period"), &[400, 1_000, 3_000])),
             large: None,
             clocks_beyond_bound: part("clocks").random_bool(0.12),
             clock_bound: Duration::from_micros(*pick(rng, &[10, 500, 2_000, 10_000, 50_000])),
@@ -247,16 +255,12 @@ impl Plan {
         }
         if plan.clocks_beyond_bound {
             plan.faults.clock_jump.get_or_insert(Duration::from_secs(2));
-        } else if part("retention").random_bool(0.5) {
-            plan.short_retention = Some(plan.checkpoints.0 / 4).filter(|time| *time < plan.chaos);
         }
         plan.add_locks(&mut part("locks"));
         if let Some(bias) = mutation.and_then(Mutation::bias) {
             (bias.apply)(&mut plan);
-        } else if locks::is_quiet(seed) {
-            plan.make_quiet(SqlClients::quiet(&mut part("quiet")));
-        } else if large::is_large(seed) {
-            plan.make_large(&mut part("large"), seed % 64 != 25);
+        } else {
+            plan.vary(&part);
         }
         // R22 holds while the journal keeps the first commit, which is minutes outside simulations.
         plan.resends &= plan.trim_min_age_ms.is_none();
@@ -267,6 +271,24 @@ impl Plan {
             plan.add_sql(&mut part("sql ranges"));
         }
         plan
+    }
+
+    /// Makes the choices that are left to the bias of a mutation, if there is one.
+    fn vary(&mut self, part: &impl Fn(&str) -> StdRng) {
+        let roles = &mut part("roles");
+        if roles.random_bool(0.5) {
+            self.node_counts.share(roles);
+        }
+        let retention = &mut part("retention");
+        // Without pins, SQL transactions may all take longer than the retention.
+        let may_be_short = !self.clocks_beyond_bound && (self.sql.is_none() || self.has_locks);
+        if locks::is_quiet(self.seed) {
+            self.make_quiet(SqlClients::quiet(&mut part("quiet")));
+        } else if large::is_large(self.seed) {
+            self.make_large(&mut part("large"), self.seed % 64 != 25);
+        } else if may_be_short && retention.random_bool(0.6) {
+            self.shorten_retention(retention);
+        }
     }
 
     /// Adapts the plan to its SQL clients.
@@ -298,12 +320,6 @@ impl Plan {
             host.move_to(*pick(rng, &Region::ACTIVE), rng);
         }
         self.faults.add_regions(rng);
-    }
-
-    /// How long storage nodes must answer reads of the past.
-    pub fn retention(&self) -> Duration {
-        self.short_retention
-            .unwrap_or(meridian_types::limits::DEFAULT_RETENTION)
     }
 
     /// The region of a node or of a client's host.
@@ -345,7 +361,7 @@ mod tests {
     #[test]
     fn seeds_keep_versions_in_memory_and_in_either_engine() {
         let engines: Vec<_> = (0..400).map(|seed| Plan::new(seed, None).engine).collect();
-        for (engine, least) in [(None, 320), (Some(Engine::Fjall), 8), (Some(Engine::Sled), 8)] {
+        for (engine, least) in [(None, 180), (Some(Engine::Fjall), 130), (Some(Engine::Sled), 8)] {
             let count = engines.iter().filter(|chosen| **chosen == engine).count();
             assert!(count >= least, "{engine:?}: {count}");
         }

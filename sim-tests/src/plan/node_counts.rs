@@ -1,20 +1,45 @@
-//! Chooses how many nodes of each role the cluster has.
+//! Chooses how many services of each role the cluster has, and which of them share a node.
 
 use rand::rngs::StdRng;
 
 use super::{Regions, pick};
 use crate::cluster::Role;
 
-/// The number of nodes by role. There are always three journal nodes.
+/// Roles whose services with the same number share a node.
+type Groups = &'static [&'static [Role]];
+
+/// The ways to share nodes.
+const LAYOUTS: [Groups; 4] = [
+    NodeCounts::TOGETHER,
+    NodeCounts::TOGETHER,
+    &[&[
+        Role::Adjudicator,
+        Role::Storage,
+        Role::Query,
+        Role::Router,
+        Role::Archive,
+    ]],
+    &[&[Role::Journal, Role::Adjudicator], &[Role::Storage, Role::Query]],
+];
+
+/// The number of services by role. There are always three journal nodes.
+///
+/// A service is named after its role and number, such as `query-2`. A node has the name of its
+/// first service.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeCounts {
     adjudicators: usize,
     storage: usize,
     queries: usize,
     routers: usize,
+    groups: Groups,
+    /// The third journal node is alone in its region.
+    has_witness: bool,
 }
 
 impl NodeCounts {
+    const TOGETHER: Groups = &[&Role::ALL];
+
     /// Chooses the numbers of a seed.
     pub(super) fn new(rng: &mut StdRng, regions: &Regions) -> Self {
         if regions.distances.is_some() {
@@ -24,6 +49,8 @@ impl NodeCounts {
                 storage: *pick(rng, &[2, 2, 3]),
                 queries: *pick(rng, &[2, 2, 3, 4]),
                 routers: 2,
+                groups: &[],
+                has_witness: true,
             };
         }
         Self {
@@ -31,10 +58,58 @@ impl NodeCounts {
             storage: *pick(rng, &[1, 2, 2, 2]),
             queries: *pick(rng, &[1, 2, 2, 3]),
             routers: *pick(rng, &[1, 1, 2]),
+            groups: &[],
+            has_witness: false,
         }
     }
 
-    /// The number of nodes with this role.
+    /// Gives nodes several roles.
+    pub(super) fn share(&mut self, rng: &mut StdRng) {
+        self.groups = *pick(rng, &LAYOUTS);
+    }
+
+    /// Gives nodes as many roles as possible.
+    pub fn share_all(&mut self) {
+        self.groups = Self::TOGETHER;
+    }
+
+    /// All nodes with their roles.
+    pub fn nodes(&self) -> Vec<(String, Vec<Role>)> {
+        let mut nodes: Vec<(String, Vec<Role>)> = Vec::new();
+        for role in Role::ALL {
+            for name in (1..=self.count(role)).map(|number| self.node(role, number)) {
+                match nodes.iter_mut().find(|(known, _)| *known == name) {
+                    Some((_, roles)) => roles.push(role),
+                    None => nodes.push((name, vec![role])),
+                }
+            }
+        }
+        nodes
+    }
+
+    /// The node of the service with this name, if there is one.
+    pub fn node_of(&self, service: &str) -> Option<String> {
+        let (role, number) = service.split_once('-')?;
+        let (role, number) = (role.parse::<Role>().ok()?, number.parse().ok()?);
+        (1..=self.count(role))
+            .contains(&number)
+            .then(|| self.node(role, number))
+    }
+
+    fn node(&self, role: Role, number: usize) -> String {
+        let can_share = |role: Role| {
+            let is_witness = self.has_witness && role == Role::Journal && number == 3;
+            number <= self.count(role) && !is_witness
+        };
+        let group = self
+            .groups
+            .iter()
+            .find(|group| group.contains(&role) && can_share(role));
+        let first = group.and_then(|group| group.iter().copied().find(|other| can_share(*other)));
+        format!("{}-{number}", first.unwrap_or(role))
+    }
+
+    /// The number of services with this role.
     pub fn count(&self, role: Role) -> usize {
         match role {
             Role::Journal => 3,
@@ -48,22 +123,16 @@ impl NodeCounts {
         }
     }
 
-    /// The names of the nodes with this role.
+    /// The names of the services with this role.
     pub fn names(&self, role: Role) -> Vec<String> {
         (1..=self.count(role))
             .map(|number| format!("{role}-{number}"))
             .collect()
     }
 
-    /// Whether there is a node of this name.
+    /// Whether there is a service of this name.
     pub fn has(&self, name: &str) -> bool {
-        Role::ALL.into_iter().any(|role| {
-            let number = name
-                .strip_prefix(&role.to_string())
-                .and_then(|rest| rest.strip_prefix('-'));
-            let number = number.and_then(|number| number.parse::<usize>().ok());
-            number.is_some_and(|number| (1..=self.count(role)).contains(&number))
-        })
+        self.node_of(name).is_some()
     }
 }
 
@@ -73,11 +142,13 @@ mod tests {
 
     #[test]
     fn nodes_are_known_by_name() {
-        let node_counts = NodeCounts {
+        let mut node_counts = NodeCounts {
             adjudicators: 2,
             storage: 1,
             queries: 3,
             routers: 1,
+            groups: &[],
+            has_witness: true,
         };
         assert!(node_counts.has("query-3") && node_counts.has("journal-3") && node_counts.has("router-1"));
         assert!(
@@ -86,5 +157,19 @@ mod tests {
                 && !node_counts.has("query-")
                 && !node_counts.has("x")
         );
+        assert_eq!(node_counts.nodes().len(), 12);
+        node_counts.share_all();
+        let nodes = node_counts.nodes();
+        let roles = Vec::from_iter(nodes.iter().map(|(name, roles)| (name.as_str(), roles.len())));
+        assert_eq!(
+            roles,
+            [
+                ("journal-1", 6),
+                ("journal-2", 4),
+                ("journal-3", 1),
+                ("query-3", 1)
+            ]
+        );
+        assert_eq!(node_counts.node_of("query-2").unwrap(), "journal-2");
     }
 }

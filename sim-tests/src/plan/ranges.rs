@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use meridian_types::{Key, NodeName, RangeMap, candidates};
+use meridian::config::RangeSection;
+use meridian_types::Key;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -81,17 +82,18 @@ impl Ranges {
         self.splits.len() + 1
     }
 
-    /// The range map of the configuration.
-    pub fn map(&self, adjudicators: &[NodeName], regions: &Regions) -> RangeMap {
-        let placed = adjudicators.iter().map(|name| {
-            let region = regions.of_node(&name.0);
-            (name.clone(), region.name().to_owned())
-        });
-        let placed: Vec<_> = placed.collect();
-        RangeMap::divided(self.splits.iter().cloned(), |index| {
+    /// The ranges as in a configuration file.
+    pub fn sections(&self, regions: &Regions) -> Vec<RangeSection> {
+        let starts = std::iter::once(String::new()).chain(self.splits.iter().map(Key::to_string));
+        let section = |(index, start): (usize, String)| {
             let preferred = self.preferred.get(index).copied().flatten();
-            candidates(index, preferred.map(Region::name), &placed)
-        })
+            let region = regions
+                .distances
+                .and(preferred)
+                .map(|region| region.name().to_owned());
+            RangeSection { start, region }
+        };
+        starts.enumerate().map(section).collect()
     }
 }
 

@@ -65,14 +65,14 @@ impl Shards {
         nodes.map(|node| (node.to_owned(), self.of(node))).collect()
     }
 
-    /// The keys of the storage node with this name.
+    /// The keys of the storage service with this name, or of its node. Both have one number.
     pub fn of(&self, node: &str) -> KeyRange {
-        match (&self.borders, node) {
-            (Some((_, end)), "storage-1") => KeyRange {
+        match (&self.borders, node.rsplit('-').next()) {
+            (Some((_, end)), Some("1")) => KeyRange {
                 start: Key::default(),
                 end: Some(end.clone()),
             },
-            (Some((start, _)), "storage-2") => KeyRange {
+            (Some((start, _)), Some("2")) => KeyRange {
                 start: start.clone(),
                 end: None,
             },

@@ -46,10 +46,14 @@ impl SqlClients {
         }
     }
 
-    /// In most seeds, adds a workload that is about locks, and sessions in READ COMMITTED.
+    /// In most seeds, adds workloads of later cluster versions, and sessions in READ COMMITTED.
     pub(super) fn add_read_committed(&mut self, rng: &mut StdRng) {
         if rng.random_bool(0.9) {
             self.works.truncate(2);
+            if rng.random_bool(0.5) {
+                self.works.truncate(1);
+                self.works.push(*pick(rng, &Work::DEFERRING));
+            }
             self.works.push(*pick(rng, &Work::LOCKING));
             self.read_committed.clone_from(&self.works);
             self.read_committed

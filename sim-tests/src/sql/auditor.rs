@@ -10,7 +10,7 @@ use meridian_sql::error::state;
 use rand::Rng;
 
 use super::session::{Level, Session};
-use super::{Process, Work, counters, forms, lots, stock, upkeep};
+use super::{Process, Work, counters, forms, gauges, lots, seats, stock, upkeep};
 use crate::plan::SQL_HOST;
 use crate::workload::{Connect, Connector, Phase};
 
@@ -120,6 +120,7 @@ async fn check_end(
             Work::Forms => forms::check_end(session, &process.notes).await?,
             Work::Stock => stock::check_end(session, &process.notes).await?,
             Work::Lots => lots::check_end(session, &process.notes).await?,
+            Work::Gauges => gauges::check_end(session, &process.notes).await?,
             _ => None,
         };
         if let Some(what) = what {
@@ -154,5 +155,7 @@ const fn rule(work: Work) -> &'static str {
         Work::Desks => "SQL: locks exclude each other at every level",
         Work::Stock => stock::RULE,
         Work::Lots => lots::RULE,
+        Work::Gauges => gauges::RULE,
+        Work::Seats => seats::RULE,
     }
 }

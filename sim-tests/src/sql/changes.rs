@@ -97,6 +97,20 @@ const fn changes(work: Work) -> &'static [&'static str] {
             "ALTER TABLE lot ALTER n TYPE bigint",
             "ALTER TABLE lot ALTER n TYPE int",
         ],
+        Work::Gauges => &[
+            "CREATE INDEX IF NOT EXISTS gauge_audit_n ON gauge_audit (gauge, n)",
+            "DROP INDEX IF EXISTS gauge_audit_n",
+            "ALTER TABLE gauge ADD COLUMN IF NOT EXISTS token uuid DEFAULT gen_random_uuid()",
+            "ALTER TABLE gauge DROP COLUMN IF EXISTS token",
+        ],
+        Work::Seats => &[
+            "ALTER TABLE guest DROP CONSTRAINT one_seat;
+             ALTER TABLE guest ADD CONSTRAINT one_seat UNIQUE (seat) DEFERRABLE INITIALLY DEFERRED",
+            "ALTER TABLE stay DROP CONSTRAINT one_stay;
+             ALTER TABLE stay ADD CONSTRAINT one_stay EXCLUDE USING gist (nights WITH &&)",
+            "ALTER TABLE stay DROP CONSTRAINT one_stay;
+             ALTER TABLE stay ADD CONSTRAINT one_stay EXCLUDE USING gist (nights WITH &&) INITIALLY DEFERRED",
+        ],
         Work::Forms => &[],
     }
 }

@@ -23,6 +23,8 @@
 //! | `desks` | row, table and advisory locks exclude each other, shared ones too |
 //! | `stock` | additions count once, keep their bounds, and serve as a mutex |
 //! | `lots` | large transactions are seen as a whole, and long ones read one snapshot |
+//! | `gauges` | triggers fire once, and notifications arrive once and in order |
+//! | `seats` | deferred and exclusion constraints hold |
 //!
 //! | module | what it does |
 //! |---|---|
@@ -39,6 +41,7 @@ mod crowd;
 mod desks;
 mod families;
 mod forms;
+mod gauges;
 mod jobs;
 mod loads;
 mod lots;
@@ -47,6 +50,7 @@ mod notes;
 mod payments;
 mod piles;
 mod rooms;
+mod seats;
 mod session;
 mod stock;
 mod transfers;
@@ -113,6 +117,10 @@ pub enum Work {
     Stock,
     /// Large, small and long transactions on one table.
     Lots,
+    /// Increments with triggers and notifications.
+    Gauges,
+    /// Rows under deferred and exclusion constraints.
+    Seats,
 }
 
 impl Work {
@@ -132,8 +140,11 @@ impl Work {
     /// Those that are about waiting for locks, or about additions.
     pub const LOCKING: [Self; 3] = [Self::Jobs, Self::Desks, Self::Stock];
 
+    /// Those that run code or checks at their commit.
+    pub const DEFERRING: [Self; 2] = [Self::Gauges, Self::Seats];
+
     /// Those that keep their rule in READ COMMITTED too.
-    pub const READ_COMMITTED: [Self; 8] = [
+    pub const READ_COMMITTED: [Self; 10] = [
         Self::Transfers,
         Self::Names,
         Self::Families,
@@ -142,6 +153,8 @@ impl Work {
         Self::Jobs,
         Self::Desks,
         Self::Stock,
+        Self::Gauges,
+        Self::Seats,
     ];
 
     const fn name(self) -> &'static str {
@@ -159,6 +172,8 @@ impl Work {
             Self::Desks => "desks",
             Self::Stock => "stock",
             Self::Lots => "lots",
+            Self::Gauges => "gauges",
+            Self::Seats => "seats",
         }
     }
 
@@ -178,6 +193,8 @@ impl Work {
             Self::Desks => desks::SETUP,
             Self::Stock => stock::SETUP,
             Self::Lots => lots::SETUP,
+            Self::Gauges => gauges::SETUP,
+            Self::Seats => seats::SETUP,
         }
     }
 
@@ -187,6 +204,7 @@ impl Work {
             Self::Transfers | Self::Stock => &[state::CHECK_VIOLATION],
             Self::Names => &[state::UNIQUE_VIOLATION],
             Self::Families => &[state::FOREIGN_KEY_VIOLATION, state::UNIQUE_VIOLATION],
+            Self::Seats => &[state::UNIQUE_VIOLATION, state::EXCLUSION_VIOLATION],
             _ => &[],
         }
     }
@@ -215,6 +233,8 @@ impl Work {
             Self::Desks => desks::step(session, rng).await,
             Self::Stock => stock::step(session, rng, notes).await,
             Self::Lots => lots::step(session, rng, notes).await,
+            Self::Gauges => gauges::step(session, rng, notes).await,
+            Self::Seats => seats::step(session, rng).await,
         }
     }
 
@@ -234,6 +254,8 @@ impl Work {
             Self::Desks => desks::check(session).await,
             Self::Stock => stock::check(session).await,
             Self::Lots => lots::check(session).await,
+            Self::Gauges => gauges::check(session).await,
+            Self::Seats => seats::check(session).await,
         }
     }
 }
@@ -268,6 +290,10 @@ pub fn start(
     notes.may_miss_commits.set(shared.plan.clocks_beyond_bound);
     notes.is_quiet.set(shared.plan.is_quiet);
     notes.large.set(shared.plan.large);
+    let has_faults = shared.plan.large.is_none_or(|large| large.has_faults);
+    notes
+        .may_lose_snapshots
+        .set(shared.plan.short_retention.is_some() && has_faults);
     for (host, number) in plan.hosts.iter().zip(1..) {
         let name = format!("{SQL_HOST}{number}");
         let connector = Connector::new(&name, shared, host).for_sql();
@@ -322,6 +348,10 @@ impl Process {
             let sessions = names.map(|name| Session::new(&name, &engine, Level::Snapshot, self.rng(&name)));
             let sessions = sessions.collect::<SqlResult<_>>()?;
             all.push(crowd::run(self, sessions, self.rng(&name)).boxed_local());
+        }
+        if self.plan.works.contains(&Work::Gauges) {
+            let listener = session(&format!("{SQL_HOST}{}-listener", self.number), Level::Snapshot)?;
+            all.push(gauges::listen(self, listener).boxed_local());
         }
         if self.notes.large.get().is_some() {
             all.push(upkeep::run_tasks(self, &engine).boxed_local());

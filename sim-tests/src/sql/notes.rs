@@ -21,6 +21,8 @@ pub struct Notes {
     pub(super) may_miss_commits: Cell<bool>,
     /// There are no faults, and neither ranges nor the schema change.
     pub(super) is_quiet: Cell<bool>,
+    /// The retention is short, and faults can end the pins that make up for that.
+    pub(super) may_lose_snapshots: Cell<bool>,
     /// Set if transactions are large and long.
     pub(super) large: Cell<Option<Large>>,
     /// The auditor has checked everything.
@@ -35,15 +37,19 @@ pub struct Notes {
     pub(super) stock: Tallies,
     /// The large transactions, by their receipts.
     pub(super) receipts: Tallies,
+    /// The increments of each gauge.
+    pub(super) gauges: Tallies,
+    /// How many sessions still wait for notifications.
+    pub(super) listeners: Cell<usize>,
     /// The jobs that a session has locked.
     pub(super) granted_jobs: RefCell<BTreeSet<i64>>,
     violation: RefCell<Option<Violation>>,
 }
 
 impl Notes {
-    /// Whether the auditor has checked everything.
+    /// Whether the auditor has checked everything, and listeners have all notifications.
     pub fn is_audited(&self) -> bool {
-        self.is_audited.get()
+        self.is_audited.get() && self.listeners.get() == 0
     }
 
     /// The first rule that was broken.
@@ -78,11 +84,9 @@ impl Notes {
         // Clocks may be wrong by more than they say.
         let is_clock = error.message.contains("after this node's time")
             || (error.code == state::UNDEFINED_TABLE && self.may_miss_commits.get());
-        // Faults can end a pin, and some processes do not renew the leases of their layers.
-        let is_expired = self.large.get().is_some_and(|large| {
-            (large.has_faults && error.code == state::SNAPSHOT_TOO_OLD)
-                || error.message.contains("as abandoned")
-        });
+        // Some processes do not renew the leases of their layers.
+        let is_expired = (self.may_lose_snapshots.get() && error.code == state::SNAPSHOT_TOO_OLD)
+            || (self.large.get().is_some() && error.message.contains("as abandoned"));
         if !expected.contains(&error.code) && !mistakes.contains(&error.code) && !is_clock && !is_expired {
             let what = format!("{who} got {}: {}", error.code, error.message);
             self.report("SQL: only expected errors", what);

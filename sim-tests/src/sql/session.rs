@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -93,6 +94,19 @@ impl Session {
         };
         self.session.expect_sync();
         self.execute(prepared, values, "").await
+    }
+
+    /// The payloads that have arrived. Fails if some are lost.
+    pub(super) fn notifications(&self) -> SqlResult<Vec<String>> {
+        let inbox = &self.session.context().objects.inbox;
+        if let Poll::Ready(Err(error)) = inbox.poll_arrival(Waker::noop()) {
+            return Err(error);
+        }
+        Ok(inbox
+            .take()
+            .iter()
+            .map(|arrived| arrived.payload.clone())
+            .collect())
     }
 
     /// Whether the last statement was a transaction of its own.

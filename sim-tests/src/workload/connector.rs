@@ -65,7 +65,8 @@ impl Connect for Connector {
             builder = builder.changes_tables();
         }
         for endpoint in &self.host.endpoints {
-            let channel = self.dialer.channel(endpoint);
+            let node = self.shared.plan.node_counts.node_of(endpoint);
+            let channel = node.and_then(|node| self.dialer.channel(&node));
             let channel = channel.ok_or_else(|| format!("{endpoint} has no address"))?;
             builder = builder.transport(*endpoint, channel);
         }

@@ -29,8 +29,8 @@ const PREFIXES: [&str; 3] = ["!resent/", "m/resent/", "~resent/"];
 pub async fn run(shared: Rc<Shared>, history: History, control: Rc<Control>) -> turmoil::Result {
     let client = Connector::new(RESENDER, &shared, &ClientHost::plain()).client()?;
     let dialer = shared.dialer(RESENDER);
-    let queries = shared.plan.node_counts.names(Role::Query);
-    let queries: Option<Vec<Channel>> = queries.iter().map(|node| dialer.channel(node)).collect();
+    let queries = shared.names(Role::Query);
+    let queries: Option<Vec<Channel>> = queries.iter().map(|node| dialer.channel(&node.0)).collect();
     let mut resender = Resender {
         recorder: Recorder::new(RESENDER, client, history, control.clone()),
         rng: StdRng::seed_from_u64(derive(shared.plan.seed, RESENDER)),

@@ -1,0 +1,86 @@
+//! The configuration file of a simulated cluster. No node has a `data_dir`.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use meridian::config::{AgreedSettings, File, KeysSection, Lead, ServiceSettings};
+use meridian_types::ClusterVersion;
+
+use super::sockets::PORT;
+use super::{MAX_CLOCK_ERROR, Role};
+use crate::plan::Plan;
+
+/// The file that all nodes of the plan start with.
+pub fn file(plan: &Plan) -> Result<File, String> {
+    let mut text = "[cluster]\n".to_owned();
+    for (name, roles) in plan.node_counts.nodes() {
+        let region = plan.regions.of_node(&name);
+        let roles: Vec<&str> = roles.into_iter().map(Role::name).collect();
+        // Writing to a string does not fail.
+        let _ = writeln!(text, "[[node]]\nname = '{name}'\nregion = '{region}'");
+        let _ = writeln!(text, "address = '{name}:{PORT}'\nroles = {roles:?}");
+    }
+    let mut file = File::parse(&text)?;
+    file.cluster.version = plan.has_locks.then_some(ClusterVersion::SUPPORTED.0);
+    file.cluster.ranges = plan.ranges.sections(&plan.regions);
+    file.cluster.archive = Some(plan.archive.settings.clone());
+    file.cluster.settings = agreed(plan);
+    for node in &mut file.nodes {
+        node.settings = settings(plan);
+        if node.has(Role::Storage) {
+            let keys = plan.shards.of(&node.name);
+            node.storage_keys = KeysSection {
+                from: keys.start.to_string(),
+                to: keys.end.unwrap_or_default().to_string(),
+            };
+        }
+    }
+    Ok(file)
+}
+
+fn agreed(plan: &Plan) -> AgreedSettings {
+    let measured = Lead::Auto {
+        floor_ms: 0,
+        ceiling_ms: 250,
+    };
+    AgreedSettings {
+        max_clock_error_ms: millis(MAX_CLOCK_ERROR),
+        lease_ms: plan.lease_ms,
+        lead: plan.lead_ms.map_or(measured, |ms| Lead::Fixed { ms }),
+        retention_s: plan.retention().as_secs(),
+        balance: plan.balance,
+    }
+}
+
+fn settings(plan: &Plan) -> ServiceSettings {
+    let mut settings = ServiceSettings::default();
+
+    let journal = &mut settings.journal;
+    journal.segment_bytes = plan.segment_bytes;
+    journal.trim_min_age_ms = plan.trim_min_age_ms.unwrap_or(journal.trim_min_age_ms);
+    journal.archive_hold_bytes = plan.archive.hold_bytes.unwrap_or(journal.archive_hold_bytes);
+    journal.batch_bytes = plan.archive.batch_bytes;
+    journal.writer = meridian_journal::Writer::Task;
+
+    let adjudicator = &mut settings.adjudicator;
+    adjudicator.read_along_entries = plan.read_along_entries;
+    adjudicator.recent_bytes = plan.recent_bytes;
+    adjudicator.hand_over_bytes = plan.hand_over_bytes;
+    adjudicator.return_after_ms = plan.return_after_ms;
+
+    let storage = &mut settings.storage;
+    storage.newest_cache_bytes = plan.newest_cache_bytes;
+    storage.checkpoint_interval_ms = millis(plan.checkpoints.0);
+    storage.checkpoint_chunk = plan.checkpoints.1;
+    storage.checkpoint_writer = meridian_storage::Writer::Task;
+    storage.sweep_interval_ms = millis(plan.sweeps.0);
+    storage.sweep_chunk = plan.sweeps.1;
+    storage.pin_lease_ms = millis(plan.pin_lease());
+
+    settings.query.page_bytes = plan.page_bytes;
+    settings
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -49,8 +49,22 @@ proptest! {
     }
 
     #[test]
-    fn broken_keys_are_refused(bytes in prop::collection::vec(any::<u8>(), 0..12), ty in types()) {
-        let _ = take(&mut bytes.as_slice(), ty, false);
+    fn truncated_keys_are_refused((columns, [row, _]) in rows()) {
+        let ((ty, descending), mut key) = (columns[0], Vec::new());
+        append(&row[0], descending, &mut key);
+        for len in 0..key.len() {
+            let read = take(&mut &key[..len], ty, descending);
+            prop_assert_eq!(read.err().map(|error| error.code), Some("XX001"), "{} of {:?}", len, key);
+        }
+    }
+
+    #[test]
+    fn random_keys_are_corrupt_or_hold_a_value(bytes in prop::collection::vec(any::<u8>(), 0..12), ty in types()) {
+        let mut rest = bytes.as_slice();
+        match take(&mut rest, ty, false) {
+            Ok(_) => prop_assert!(rest.len() < bytes.len()),
+            Err(error) => prop_assert_eq!((error.code, rest), ("XX001", bytes.as_slice())),
+        }
     }
 }
 

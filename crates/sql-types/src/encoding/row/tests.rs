@@ -19,9 +19,21 @@ proptest! {
     }
 
     #[test]
-    fn broken_rows_are_refused(bytes in prop::collection::vec(any::<u8>(), 0..20)) {
-        let _ = decode(&bytes);
-        let _ = decode_columns(&bytes, |_| false);
+    fn rows_that_end_within_a_value_are_refused(column in any::<u32>(), value in types().prop_flat_map(values)) {
+        let mut bytes = Vec::new();
+        encode(&[(column, &value)], &mut bytes);
+        for (len, is_wanted) in (1..bytes.len()).flat_map(|len| [(len, true), (len, false)]) {
+            let read = decode_columns(&bytes[..len], |_| is_wanted);
+            prop_assert_eq!(read.err().map(|error| error.code), Some("XX001"), "{} of {:?}", len, bytes);
+        }
+    }
+
+    #[test]
+    fn random_rows_are_corrupt_or_can_be_skipped_too(bytes in prop::collection::vec(any::<u8>(), 0..20)) {
+        match (decode(&bytes), decode_columns(&bytes, |_| false)) {
+            (Ok(_), skipped) => prop_assert!(skipped.is_ok_and(|values| values.is_empty())),
+            (Err(error), _) => prop_assert_eq!(error.code, "XX001"),
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::Context;
-use crate::encoding::samples::{types, values};
+use crate::encoding::samples::{ENUM, types, values};
 use crate::types::order::compare;
 
 proptest! {
@@ -21,8 +21,29 @@ proptest! {
     }
 
     #[test]
-    fn broken_values_are_refused(bytes in prop::collection::vec(prop_oneof![0..3u8, any::<u8>()], 0..40), ty in types()) {
-        let _ = parse(&bytes, ty.into());
+    fn values_of_the_wrong_length_are_refused((ty, value) in types().prop_flat_map(|ty| (Just(ty), values(ty)))) {
+        // These end where their message ends.
+        prop_assume!(!value.is_null() && !matches!(ty, Oid::TEXT | Oid::BYTEA | Oid::JSONB | ENUM));
+        let mut bytes = Vec::new();
+        write(&value, ty.into(), &mut bytes).unwrap();
+        let whole = bytes.len();
+        bytes.push(0);
+        for len in (0..=bytes.len()).filter(|len| *len != whole) {
+            prop_assert!(parse(&bytes[..len], ty.into()).is_err(), "{len} of {bytes:?}");
+        }
+    }
+
+    #[test]
+    fn random_values_are_refused_or_can_be_sent_again(bytes in prop::collection::vec(prop_oneof![0..3u8, any::<u8>()], 0..40), ty in types()) {
+        match parse(&bytes, ty.into()) {
+            Ok(value) => {
+                let mut sent = Vec::new();
+                write(&value, ty.into(), &mut sent).unwrap();
+                prop_assert_eq!(compare(&parse(&sent, ty.into()).unwrap(), &value), Ordering::Equal);
+            }
+            // PostgreSQL too reports an unknown version of jsonb as an internal error.
+            Err(error) => prop_assert!(!error.code.starts_with("XX") || ty == Oid::JSONB, "{error}"),
+        }
     }
 }
 

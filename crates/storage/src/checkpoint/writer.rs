@@ -3,7 +3,8 @@
 //! Invariants: the positions are read before the first version, so the checkpoint contains every
 //! write of the entries up to them that its horizon does not hide. The deletions of key ranges are
 //! read between both. No sweep runs until the last version is read. A thin checkpoint counts only
-//! when what it lacks has expired, and is not pinned.
+//! when what it lacks has expired, and is not pinned. A checkpoint is replaced only by one that
+//! the journal is known to continue.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -28,6 +29,9 @@ use crate::shared::{Figures, Shared};
 
 /// The file is synced after this many bytes, so that the last sync is short.
 const SYNC_BYTES: u64 = 8 << 20;
+
+/// How often a checkpoint that waits for a feed looks for one.
+const FEED_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why no checkpoint was written. The previous one still counts.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +78,7 @@ pub(crate) struct Written {
 }
 
 /// Writes and publishes a checkpoint. Returns `None` if there is nothing to write, the store is
-/// being restored, or a thin checkpoint was given up.
+/// being restored, or the checkpoint was given up.
 pub(crate) async fn write(
     shared: &Shared,
     env: &Env,
@@ -93,10 +97,11 @@ pub(crate) async fn write(
     let began = Instant::now();
     let checkpoint = prepare(shared, env, rng, &mut throttle, horizon).await?;
     let took = began.elapsed();
-    if !wait_until_expired(shared, horizon, &throttle).await || shared.pin_limit() < horizon {
+    let may_count = wait_until_expired(shared, horizon, &throttle).await && wait_for_feed(shared, &throttle).await;
+    if !may_count || shared.pin_limit() < horizon {
         tracing::info!(
             node = %shared.node,
-            "a thin checkpoint is discarded, because of a pin, a restore or a step of the clock: a full one follows"
+            "a checkpoint is discarded, because of a pin, a restore or a step of the clock: a full one follows"
         );
         discard(shared);
         return Ok(None);
@@ -145,6 +150,19 @@ async fn wait_until_expired(shared: &Shared, horizon: Timestamp, throttle: &Thro
             return false;
         }
     }
+}
+
+/// Waits until the node follows a feed, which shows that the journal holds what was applied. It may
+/// be an older copy, and then the present checkpoint may be the only one that fits. Returns `false`
+/// if a restore needs the lock meanwhile.
+async fn wait_for_feed(shared: &Shared, throttle: &Throttle) -> bool {
+    let checkpoints = &shared.checkpoints;
+    while checkpoints.verified().is_some() && !shared.figures.feed_connected.load(Ordering::Relaxed) {
+        if !throttle.idle(FEED_CHECK_INTERVAL, checkpoints).await {
+            return false;
+        }
+    }
+    true
 }
 
 /// Frees the space of `next`. If this fails, the next attempt or the next start deletes the file.

@@ -144,6 +144,37 @@ async fn with_a_trimmed_journal_the_node_restores_from_the_matching_checkpoint()
 }
 
 #[tokio::test]
+async fn the_matching_checkpoint_stays_while_an_older_journal_is_unreachable() {
+    let alone = Alone::new();
+    alone.commit_all("old", 1..=10, AGO);
+    alone.apply(10, true).await;
+    let older = alone.world.log.copy();
+    alone.commit_all("old", 11..=15, AGO);
+    alone.apply(15, false).await;
+    alone.trim(8);
+
+    alone.world.log.put_back(older);
+    alone.commit_all("new", 11..=12, AGO + 100);
+    let set_all = |mood| alone.world.journals.iter().for_each(|journal| _ = journal.mood.send_replace(mood));
+    set_all(Mood::Down);
+    let node = alone.start_with(Config {
+        checkpoint_interval_ms: 40,
+        ..alone.world.config()
+    });
+    let is_written = || alone.files.content("next").is_some();
+    eventually("a checkpoint is due", || is_written() || node.figure("checkpoints_written") > 0).await;
+    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    assert_eq!(node.figure("checkpoints_written"), 0);
+
+    set_all(Mood::Well);
+    eventually("restored", || node.figure("fills") > 0).await;
+    check(&node, "old", 1..=10, true).await;
+    check(&node, "new", 11..=12, true).await;
+    check(&node, "old", 11..=15, false).await;
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn without_a_matching_checkpoint_the_node_stops_and_its_advice_restores_the_data() {
     let alone = Alone::new();
     alone.commit_all("old", 1..=12, AGO);

@@ -53,7 +53,10 @@ impl Life {
             checkpoint_writer: Writer::Task,
             ..Config::default()
         };
-        Self::at(Timestamp(START), config, store, files)
+        let life = Self::at(Timestamp(START), config, store, files);
+        // These tests stand in for the applier.
+        life.shared.figures.feed_connected.store(true, Ordering::Relaxed);
+        life
     }
 
     async fn write(&self) -> Result<bool, WriteError> {

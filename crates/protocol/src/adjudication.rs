@@ -54,7 +54,7 @@ use crate::conflict::RecentWrites;
 use crate::outcomes::{Commits, Outcomes};
 
 /// The limits of one owner. `max_clock_error` must be the same in all nodes of a cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct AdjudicationLimits {
     /// Bytes of recent writes to remember. With more of them, older transactions can still commit.
     pub recent_writes_bytes: usize,
@@ -96,7 +96,7 @@ impl Default for AdjudicationLimits {
 }
 
 /// What a new owner has recovered when its `Opened` record is committed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Opening {
     /// The range.
     pub range: RangeId,
@@ -119,7 +119,7 @@ pub struct Opening {
 ///
 /// Invariants: `floor` is at least every commit timestamp handed out, every closure and
 /// `window_low` at the opening, and never decreases; lsns are handed out without gaps.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct Adjudication {
     opening: Opening,
     limits: AdjudicationLimits,

@@ -18,6 +18,7 @@ mod runs;
 mod summary;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::{Hash, Hasher};
 
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Attempt, Key, KeyRange, Timestamp, TxnId};
@@ -29,6 +30,8 @@ use entry::Entry;
 use holds::Holds;
 use runs::Runs;
 use summary::Summary;
+
+use crate::sorted::sorted;
 
 /// The newest write of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,6 +165,26 @@ pub struct RecentWrites {
     summary: Summary,
     /// Older starts are refused, whatever their keys.
     oldest_start: Timestamp,
+}
+
+impl Hash for RecentWrites {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let Self {
+            by_key,
+            in_order,
+            by_time,
+            created,
+            runs,
+            holds,
+            deletions,
+            size_bytes,
+            limit_bytes,
+            summary,
+            oldest_start,
+        } = self;
+        (sorted(by_key), in_order, by_time, created, runs, holds, deletions).hash(state);
+        (size_bytes, limit_bytes, summary, oldest_start).hash(state);
+    }
 }
 
 impl RecentWrites {

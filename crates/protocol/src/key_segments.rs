@@ -15,7 +15,7 @@ use meridian_types::{Key, KeyRange};
 ///
 /// Invariant: neighbouring segments have different values, and the first one has a value. So there
 /// are at most two segments per range.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct KeySegments<T> {
     /// Where each segment begins, and its value. Keys before the first one have none.
     begins: BTreeMap<Key, Option<T>>,

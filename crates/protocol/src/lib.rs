@@ -42,6 +42,7 @@ pub mod locks;
 pub mod outcomes;
 pub mod quorum;
 pub mod replication;
+mod sorted;
 pub mod takeover;
 pub mod visibility;
 

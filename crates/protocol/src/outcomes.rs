@@ -51,7 +51,7 @@ pub struct ForgottenOutcomes {
 ///
 /// Invariant: `bars_by_age` holds the transactions of `bars`, and their ages do not decrease from
 /// front to back.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct Outcomes {
     commits: Commits,
     bars: BTreeMap<TxnId, (Timestamp, Lsn)>,

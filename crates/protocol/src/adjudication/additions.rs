@@ -1,6 +1,7 @@
 //! R26: repeats additions on the newest values of their keys, instead of refusing the commit.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 use meridian_types::mutation::{Rule, is_broken};
@@ -8,6 +9,7 @@ use meridian_types::{Addition, Key, Timestamp, Write};
 
 use super::decide::{earlier_checks, refusal_of};
 use super::{Adjudication, CommitExtras, CommitRequest, EarlierCheck, Refusal};
+use crate::sorted::sorted;
 
 /// The memory for values. One that is written again before half of this is used up stays.
 const MAX_BYTES: usize = 8 << 20;
@@ -39,6 +41,17 @@ pub(super) struct AddedValues {
     newer: HashMap<Key, (Timestamp, Bytes)>,
     newer_bytes: usize,
     older: HashMap<Key, (Timestamp, Bytes)>,
+}
+
+impl Hash for AddedValues {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let Self {
+            newer,
+            newer_bytes,
+            older,
+        } = self;
+        (sorted(newer), newer_bytes, sorted(older)).hash(state);
+    }
 }
 
 impl AddedValues {

@@ -161,7 +161,7 @@ pub(super) fn has_attempt_of<T>(attempts: &BTreeMap<Attempt, T>, txn: TxnId) -> 
 /// The attempts that the owner of this epoch will never commit.
 ///
 /// Invariant: both hold the same attempts.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct BarredAttempts {
     starts: BTreeMap<Attempt, Timestamp>,
     by_start: BTreeSet<(Timestamp, Attempt)>,

@@ -147,7 +147,7 @@ impl Adjudication {
 }
 
 /// How far the other streams have raised their floors.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct RaisedFloors {
     /// Every attempt that a predecessor voted for commits at or below this.
     opening_floor: Timestamp,

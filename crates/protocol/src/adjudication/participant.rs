@@ -36,7 +36,7 @@ pub struct PrepareTerms {
 }
 
 /// A participant's vote.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Vote {
     /// The attempt may commit, at a timestamp from `lower` to `promise`.
     Yes {
@@ -71,7 +71,7 @@ pub enum AttemptEnd {
 }
 
 /// A yes vote whose outcome is not known yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OpenPrepare {
     /// The attempt.
     pub attempt: Attempt,

@@ -9,7 +9,7 @@ use super::{CommitRequest, OpenPrepare};
 
 /// The keys that an open attempt touches here. They are copies, so that the request's buffer is not
 /// kept alive.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct TouchedKeys {
     pub(super) written: Vec<Key>,
     pub(super) reads: Vec<KeyRange>,
@@ -52,7 +52,7 @@ impl TouchedKeys {
 }
 
 /// How an attempt ended that this owner had voted on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Ended {
     Aborted,
     PerhapsCommitted,
@@ -62,7 +62,7 @@ pub(super) enum Ended {
 ///
 /// Invariants: `by_lower` holds the open votes that write here. `bytes` is the size of all open
 /// ones. `ended` and `ended_order` hold the same attempts.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Prepares {
     pub(super) open: BTreeMap<Attempt, (OpenPrepare, TouchedKeys)>,
     pub(super) by_lower: BTreeSet<(Timestamp, Attempt)>,

@@ -5,7 +5,7 @@ use std::fmt;
 use meridian_types::{Epoch, Key, Lsn, StreamId, Timestamp};
 
 /// The limit that a transaction's checked reads exceed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReadLimit {
     /// The most key ranges that one transaction may have checked.
     Ranges(usize),
@@ -21,7 +21,7 @@ impl fmt::Display for ReadLimit {
 
 /// Why this request does not commit an attempt. [`Self::is_definite_abort`] says after which
 /// refusals the attempt can never commit. After the others it may have committed, or may still.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Refusal {
     /// The transaction is so old that its outcome may have been forgotten. This does not mean
     /// *aborted*.

@@ -9,7 +9,7 @@ use super::prepares::TouchedKeys;
 use super::{AdjudicationLimits, Refusal, Vote};
 
 /// An attempt that waits for votes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct PendingCommit {
     pub(super) start: Timestamp,
     pub(super) touched: TouchedKeys,
@@ -22,7 +22,7 @@ pub(super) struct PendingCommit {
 }
 
 /// Votes that arrived before their attempt.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 struct EarlyVotes {
     number: u64,
     votes: BTreeMap<StreamId, Vote>,
@@ -33,7 +33,7 @@ struct EarlyVotes {
 /// Invariants: `by_promise` holds exactly the attempts of `waiting`, and `due` some of them;
 /// `bytes` is their size. `early_order` and `early` hold the same attempts, and `early_votes`
 /// counts the votes in them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct PendingCommits {
     waiting: BTreeMap<Attempt, PendingCommit>,
     by_promise: BTreeSet<(Timestamp, Attempt)>,

@@ -8,7 +8,7 @@ use meridian_types::{Lsn, StreamId, Timestamp};
 ///
 /// Invariant: commits and lsns strictly increase from front to back (I3), and all lie above
 /// `before`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct OwnCommits {
     newest: VecDeque<(Timestamp, Lsn)>,
     /// The last commit before `newest`, or the end of the log that a new owner recovered.
@@ -61,7 +61,7 @@ impl OwnCommits {
 
 /// The entries of other streams that may write this range: records of homes, and those named in
 /// answers to `RaiseFloor` (R19).
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub struct Dependencies {
     highest: BTreeMap<StreamId, Lsn>,
 }

@@ -12,7 +12,7 @@ use crate::KeySegments;
 const MAX_SEGMENTS: usize = 4_096;
 
 /// The newest deletion of each key that was deleted with a range.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Deletions {
     committed: KeySegments<(Timestamp, TxnId)>,
     /// No committed deletion is above this.

@@ -8,7 +8,7 @@ use super::{Conflict, RecentWrite};
 ///
 /// Promises are stored beside the committed write, so that an abort restores exactly that, in
 /// whatever order the attempts end.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Entry {
     /// Tells it from other entries with the same timestamp.
     pub(super) number: u64,

@@ -11,7 +11,7 @@ use super::{Conflict, RecentWrite};
 /// The caller limits how many there are.
 ///
 /// Invariant: `points` and `ranges` hold reads of the attempts in `promises`, and of no others.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Holds {
     promises: BTreeMap<Attempt, Timestamp>,
     /// Single keys, by far the most common reads.

@@ -5,7 +5,7 @@
 
 use std::collections::hash_map::Entry as Slot;
 use std::collections::{HashMap, VecDeque};
-use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
+use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
 
 use meridian_types::{Key, KeyRange, Timestamp, TxnId};
 
@@ -99,6 +99,16 @@ pub(super) struct Runs {
     hashing: RandomState,
 }
 
+impl Hash for Runs {
+    /// The other fields only index the runs.
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        for run in &self.runs {
+            (run.at, run.txn, run.keys().collect::<Vec<_>>()).hash(state);
+        }
+        self.runs.len().hash(state);
+    }
+}
+
 impl Runs {
     /// The timestamp of the newest run.
     pub(super) fn newest_at(&self) -> Timestamp {
@@ -117,7 +127,7 @@ impl Runs {
         let place = |key: &Key| {
             let start = bytes.len();
             bytes.extend_from_slice(&key.0);
-            (start, bytes.len(), self.hash(&key.0))
+            (start, bytes.len(), self.hash_of(&key.0))
         };
         let places: Vec<_> = sorted.iter().map(place).collect();
         let position = self.runs.len();
@@ -154,14 +164,14 @@ impl Runs {
         if self.newest_at() <= since {
             return None;
         }
-        let position = self.newest.get(&self.hash(key))? - self.forgotten;
+        let position = self.newest.get(&self.hash_of(key))? - self.forgotten;
         // It is the first of these, unless two keys have the same hash.
         let runs = self.runs.range(..=position).rev();
         runs.take_while(|run| run.at > since)
             .find(|run| run.seek(key) == Some(key))
     }
 
-    fn hash(&self, key: &[u8]) -> u64 {
+    fn hash_of(&self, key: &[u8]) -> u64 {
         // Tests need keys with the same hash.
         self.hashing.hash_one(key) & if cfg!(test) { 7 } else { u64::MAX }
     }

@@ -13,14 +13,14 @@ use meridian_types::{Key, KeyRange, Timestamp, limits};
 /// One commit takes about this fraction of the spans at most.
 const SHARE_OF_A_COMMIT: usize = 4;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 struct Span {
     first: Key,
     newest: Timestamp,
 }
 
 /// Disjoint spans by their last keys.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct Summary {
     spans: BTreeMap<Key, Span>,
     max_spans: usize,

@@ -1,10 +1,13 @@
 //! The commits among the outcomes. In ten busy minutes there are millions of them.
 
 use std::collections::{HashMap, VecDeque};
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use meridian_types::limits::OUTCOME_RETENTION;
 use meridian_types::{Lsn, Timestamp, TxnId};
+
+use crate::sorted::sorted;
 
 /// The capacity of the first generation, about.
 const SMALLEST: usize = 256;
@@ -41,7 +44,7 @@ pub struct ForgottenCommits {
 /// to a larger one or searched for old entries.
 ///
 /// Invariant: every commit of a generation is later than those of the generations before it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub struct Commits {
     generations: VecDeque<Generation>,
     len: usize,
@@ -61,6 +64,18 @@ struct Generation {
     highest_txn: Option<TxnId>,
     newest: Timestamp,
     newest_lsn: Lsn,
+}
+
+impl Hash for Generation {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let Self {
+            by_txn,
+            highest_txn,
+            newest,
+            newest_lsn,
+        } = self;
+        (sorted(by_txn), highest_txn, newest, newest_lsn).hash(state);
+    }
 }
 
 impl Commits {

@@ -42,12 +42,12 @@ pub fn arm() {
 const DISKS: &str = "journal::a_replaced_disk_votes_only_in_younger_streams";
 
 /// The model's error about the broken rule, found in another process; `None` if it finds nothing.
-fn seen(model: &str, rule: Rule) -> Option<String> {
+pub fn seen(model: &str, rule: Rule, (variable, value): (&str, &str)) -> Option<String> {
     let this = std::env::current_exe().expect("the test's own file");
     let output = Command::new(this)
         .args([model, "--exact", "--nocapture"])
         .env("MERIDIAN_BREAK", rule.name())
-        .env("MERIDIAN_SEEDS", "5000")
+        .env(variable, value)
         .env("RUST_BACKTRACE", "0")
         .output()
         .expect("a process");
@@ -60,7 +60,7 @@ fn every_broken_rule_is_noticed() {
     let mut missed = Vec::new();
     let rules = RULES.map(|rule| (MODEL, rule));
     for (model, rule) in rules.into_iter().chain([(DISKS, Rule::YoungerStream)]) {
-        match seen(model, rule) {
+        match seen(model, rule, ("MERIDIAN_SEEDS", "5000")) {
             Some(said) => println!("{}: {said}", rule.name()),
             None => missed.push(rule),
         }

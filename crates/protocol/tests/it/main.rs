@@ -1,4 +1,4 @@
-//! Golden scripts and random models of the protocol's decisions.
+//! Golden scripts, random models and a formal model of the protocol's decisions.
 //!
 //! A random test prints its seed when it fails. `MERIDIAN_SEED=<n>` runs only that seed, and
 //! `MERIDIAN_SEEDS=<n>` runs that many.
@@ -8,6 +8,7 @@ mod additions;
 mod adjudication_model;
 mod broken_rules;
 mod conflict;
+mod formal_model;
 mod golden;
 mod in_flight;
 mod journal;

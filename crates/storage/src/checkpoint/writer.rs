@@ -97,7 +97,8 @@ pub(crate) async fn write(
     let began = Instant::now();
     let checkpoint = prepare(shared, env, rng, &mut throttle, horizon).await?;
     let took = began.elapsed();
-    let may_count = wait_until_expired(shared, horizon, &throttle).await && wait_for_feed(shared, &throttle).await;
+    let may_count =
+        wait_until_expired(shared, horizon, &throttle).await && wait_for_feed(shared, &throttle).await;
     if !may_count || shared.pin_limit() < horizon {
         tracing::info!(
             node = %shared.node,

@@ -155,14 +155,23 @@ async fn the_matching_checkpoint_stays_while_an_older_journal_is_unreachable() {
 
     alone.world.log.put_back(older);
     alone.commit_all("new", 11..=12, AGO + 100);
-    let set_all = |mood| alone.world.journals.iter().for_each(|journal| _ = journal.mood.send_replace(mood));
+    let set_all = |mood| {
+        alone
+            .world
+            .journals
+            .iter()
+            .for_each(|journal| _ = journal.mood.send_replace(mood))
+    };
     set_all(Mood::Down);
     let node = alone.start_with(Config {
         checkpoint_interval_ms: 40,
         ..alone.world.config()
     });
     let is_written = || alone.files.content("next").is_some();
-    eventually("a checkpoint is due", || is_written() || node.figure("checkpoints_written") > 0).await;
+    eventually("a checkpoint is due", || {
+        is_written() || node.figure("checkpoints_written") > 0
+    })
+    .await;
     tokio::time::sleep(std::time::Duration::from_millis(200)).await;
     assert_eq!(node.figure("checkpoints_written"), 0);
 

@@ -1,0 +1,135 @@
+//! What holds in every state, and what must happen in some state lest that be true for want of
+//! commits.
+//!
+//! Reads need no steps. By I6, a read at `s` returns the newest commit at or below `s`, now and
+//! for ever. So I2 and I2s are statements about timestamps.
+
+use meridian_types::Lsn;
+use stateright::Property;
+
+use super::scenarios::Scenario;
+use super::state::{Committed, Range, Record, State};
+use super::steps::snapshots;
+
+pub const CONFLICTS: &str = "I2, I2s: no key of a commit was written since its first snapshot";
+pub const ORDER: &str = "R2, I3: a commit is above its start, and above those before it in its log";
+pub const PROMISES: &str = "I5: a commit lies within a vote, and a promise within a durable lease";
+pub const CLOSURES: &str = "I4, I6: a closure names every commit of its range at or below it";
+pub const OUTCOMES: &str = "I9: a transaction commits at most once, and never by an aborted attempt";
+pub const ASSERTIONS: &str = "the assertions of the protocol's code hold";
+
+pub fn always() -> Vec<Property<Scenario>> {
+    vec![
+        Property::always(CONFLICTS, first_committer_wins),
+        Property::always(ORDER, commits_are_ordered),
+        Property::always(PROMISES, promises_hold),
+        Property::always(CLOSURES, closures_are_true),
+        Property::always(OUTCOMES, outcomes_agree),
+        Property::always(ASSERTIONS, |_, state: &State| !state.has_panicked),
+    ]
+}
+
+fn first_committer_wins(scenario: &Scenario, state: &State) -> bool {
+    all_pairs(state, |own, other| {
+        let (first, _) = snapshots(state, own.attempt.txn);
+        let mut keys = scenario.programs[own.attempt.txn].keys();
+        other.at <= first || own.at < other.at || !keys.any(|key| scenario.writes(other, key))
+    })
+}
+
+fn commits_are_ordered(_: &Scenario, state: &State) -> bool {
+    let is_above_start = |commit: &Committed| commit.at > snapshots(state, commit.attempt.txn).1;
+    state.commits().iter().all(is_above_start)
+        && all_pairs(state, |a, b| {
+            a.attempt.home.0 != b.attempt.home.0 || a.lsn > b.lsn || a.at < b.at
+        })
+}
+
+fn promises_hold(scenario: &Scenario, state: &State) -> bool {
+    let is_allowed = |commit: &Committed| {
+        let mut votes = state.votes.iter().filter(|vote| vote.attempt == commit.attempt);
+        !scenario.programs[commit.attempt.txn].crosses_ranges()
+            || votes.any(|vote| (vote.lower..=vote.promise).contains(&commit.at))
+    };
+    state.commits().iter().all(is_allowed)
+        && state.votes.iter().all(|vote| {
+            let mut log = state[vote.attempt.home.0.other()].log.iter();
+            log.any(|record| matches!(record, Record::Lease(end) if *end >= vote.promise))
+        })
+}
+
+fn closures_are_true(scenario: &Scenario, state: &State) -> bool {
+    state.commits().iter().all(|commit| {
+        let mut closures = state.closures.iter();
+        closures.all(|closed| {
+            !scenario.writes(commit, closed.range) || commit.at > closed.x || commit.is_within(closed.after)
+        })
+    })
+}
+
+fn outcomes_agree(_: &Scenario, state: &State) -> bool {
+    all_pairs(state, |a, b| a.attempt.txn != b.attempt.txn)
+        && !state
+            .commits()
+            .iter()
+            .any(|commit| state.aborted.contains(&commit.attempt))
+}
+
+/// Whether this holds for any two different commit records, in both orders.
+fn all_pairs(state: &State, holds: impl Fn(&Committed, &Committed) -> bool) -> bool {
+    let commits = state.commits();
+    let is_same = |a: &Committed, b: &Committed| (a.attempt.home.0, a.lsn) == (b.attempt.home.0, b.lsn);
+    commits
+        .iter()
+        .all(|a| commits.iter().all(|b| is_same(a, b) || holds(a, b)))
+}
+
+/// The name of something that must be reachable, and whether a state shows it.
+pub type Witness = (&'static str, fn(&Scenario, &State) -> bool);
+
+pub const ALL_COMMIT: Witness = ("all transactions commit", |scenario, state| {
+    state.commits().len() == scenario.programs.len()
+});
+
+pub const AN_ABORT: Witness = ("a voter learns of an abort", |_, state| !state.aborted.is_empty());
+
+pub const CLOSED_OVER_A_VOTE: Witness = ("B is closed over a commit in the log of A", |scenario, state| {
+    let is_covered = |commit: &Committed| {
+        let mut closures = state.closures.iter();
+        closures.any(|closed| closed.range == Range::B && closed.x >= commit.at)
+    };
+    let mut commits = state.commits().into_iter();
+    commits.any(|commit| {
+        commit.attempt.home.0 == Range::A && scenario.writes(&commit, Range::B) && is_covered(&commit)
+    })
+});
+
+pub const A_SUCCESSOR_CLOSES: Witness = ("a new owner of B closes over a commit of A", |_, state| {
+    // Its closures name its `Opened` record.
+    let opened = Lsn(2);
+    let mut closures = state
+        .closures
+        .iter()
+        .filter(|closed| closed.after[Range::B as usize] >= opened);
+    closures.any(|closed| state.commits().iter().any(|commit| commit.at <= closed.x))
+});
+
+pub const A_SUCCESSOR_COMMITS: Witness = ("a new owner commits", |_, state| {
+    state.commits().iter().any(|commit| commit.attempt.home.1 > 1)
+});
+
+pub const A_RECORD_IS_LOST: Witness = ("a replaced owner's record never commits", |_, state| {
+    let mut replaced = state
+        .streams
+        .iter()
+        .flat_map(|stream| stream.owners.iter().rev().skip(1));
+    replaced.any(|owner| owner.code.last_lsn() > owner.committed)
+});
+
+pub const A_REFRESH: Witness = ("a transaction commits with a later snapshot", |_, state| {
+    let mut snapshots = state
+        .commits()
+        .into_iter()
+        .map(|commit| snapshots(state, commit.attempt.txn));
+    snapshots.any(|(first, start)| first < start)
+});

@@ -1,0 +1,498 @@
+//! The steps of the protocol: when each can happen, and what it does. Every decision is made by
+//! the code that ships; this file only carries requests, answers and records.
+
+use std::time::Duration;
+
+use meridian_protocol::adjudication::{
+    Adjudication, AdjudicationLimits, AttemptAnswer, AttemptEnd, CommitExtras, CommitRequest, Decision,
+    EarlierCheck, HomeRequest, HomeStep, Opening, PrepareTerms, Vote,
+};
+use meridian_protocol::closing::{Closure, FeedGate};
+use meridian_protocol::lease::{Lease, LeasePolicy};
+use meridian_protocol::outcomes::Commits;
+use meridian_protocol::takeover::RecoveredLog;
+use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{Epoch, Interval, KeyRange, Lsn, Timestamp};
+
+use super::scenarios::{Refresh, Scenario};
+use super::state::{
+    AttemptId, Closed, Hashed, Owner, OwnerId, Raised, Range, Record, State, Stream, Txn, Yes,
+};
+
+const TICK: Duration = Duration::from_nanos(1);
+const LEASE: Duration = Duration::from_nanos(2);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Step {
+    Tick,
+    /// R1: a transaction reads its keys.
+    Begin(usize),
+    /// R25: it takes another snapshot, and leaves the time in between to the owners.
+    Refresh(usize),
+    /// R28: it takes another snapshot, if a storage node that has applied the streams up to these
+    /// positions finds no change in between.
+    Validate(usize, [Lsn; 2]),
+    /// R2: its request reaches the home.
+    Request(AttemptId),
+    /// R11, R12: its request reaches an owner of the other range, which votes.
+    Prepare(AttemptId, OwnerId),
+    /// A vote reaches the home, which decides.
+    Count(Yes),
+    /// The home stops waiting for the vote.
+    GiveUp(AttemptId),
+    /// A voter learns the outcome from an owner of the home's range.
+    Resolve {
+        attempt: AttemptId,
+        voter: OwnerId,
+        asked: OwnerId,
+    },
+    /// The oldest record in flight reaches a majority of the journal nodes.
+    Persist(Range),
+    Renew(Range),
+    /// R13.
+    Close(OwnerId),
+    /// R17, R18.
+    TakeOver(Range),
+    /// R19: the request of a new owner reaches an owner of the other range.
+    RaiseFloor {
+        asker: OwnerId,
+        asked: OwnerId,
+    },
+    /// R19: the answer arrives.
+    Raised(Raised),
+}
+
+impl Scenario {
+    pub fn first_state(&self) -> State {
+        let mut state = State {
+            now: Timestamp(1),
+            txns: vec![Txn::New; self.programs.len()],
+            streams: [Stream::default(), Stream::default()],
+            votes: Default::default(),
+            raises: Default::default(),
+            closures: Default::default(),
+            aborted: Default::default(),
+            renewals: 0,
+            has_panicked: false,
+        };
+        Range::BOTH
+            .into_iter()
+            .for_each(|range| take_over(&mut state, range));
+        state
+    }
+
+    /// The steps that can happen next, in any order.
+    pub fn enabled(&self, state: &State, steps: &mut Vec<Step>) {
+        if state.now.0 < self.until {
+            steps.push(Step::Tick);
+        }
+        for txn in 0..self.programs.len() {
+            self.steps_of_txn(state, txn, steps);
+        }
+        for vote in &state.votes {
+            if state[vote.attempt.home].code.is_waiting(&vote.attempt.name()) {
+                steps.push(Step::Count(*vote));
+            }
+        }
+        for answer in &state.raises {
+            if answer.lsn <= state[answer.from].committed {
+                steps.push(Step::Raised(*answer));
+            }
+        }
+        for range in Range::BOTH {
+            self.steps_of_range(state, range, steps);
+        }
+    }
+
+    fn steps_of_txn(&self, state: &State, txn: usize, steps: &mut Vec<Step>) {
+        let program = &self.programs[txn];
+        match (state.txns[txn], program.refresh) {
+            (Txn::New, _) => steps.push(Step::Begin(txn)),
+            (Txn::Reading { .. }, Some(Refresh::ByStorage)) => {
+                let [a, b] = Range::BOTH.map(|range| state[range].log.len() as u64);
+                let applied = (1..=a).flat_map(|a| (1..=b).map(move |b| [Lsn(a), Lsn(b)]));
+                steps.extend(applied.map(|applied| Step::Validate(txn, applied)));
+            }
+            (Txn::Reading { .. }, _) => steps.push(Step::Refresh(txn)),
+            // It tries every owner that its home has had, in any order and as often as it likes.
+            (Txn::Committing { .. }, _) => {
+                for home in state.owners(program.home()) {
+                    let attempt = AttemptId { txn, home };
+                    steps.push(Step::Request(attempt));
+                    if program.crosses_ranges() {
+                        steps_across_ranges(state, attempt, steps);
+                    }
+                }
+            }
+        }
+    }
+
+    fn steps_of_range(&self, state: &State, range: Range, steps: &mut Vec<Step>) {
+        if !state[range].in_flight.is_empty() {
+            steps.push(Step::Persist(range));
+        }
+        let is_due = state[state.last_owner(range)].lease < state.now.saturating_add(LEASE);
+        if is_due && state.renewals < self.renewals {
+            steps.push(Step::Renew(range));
+        }
+        let takeovers = self.takeovers.iter().filter(|taken| **taken == range);
+        if state[range].owners.len() <= takeovers.count() {
+            steps.push(Step::TakeOver(range));
+        }
+        if self.closes.contains(&range) {
+            for asker in state.owners(range) {
+                steps.push(Step::Close(asker));
+                if !state[asker]
+                    .code
+                    .wanted_raises(clock(state), self.lead())
+                    .is_empty()
+                {
+                    let others = state.owners(range.other());
+                    steps.extend(others.map(|asked| Step::RaiseFloor { asker, asked }));
+                }
+            }
+        }
+    }
+
+    /// Takes the step. `None` if it has to wait.
+    pub fn take(&self, state: &mut State, step: Step) -> Option<()> {
+        let now = clock(state);
+        match step {
+            Step::Tick => state.now = state.now.saturating_add(TICK),
+            Step::Begin(txn) => {
+                state.txns[txn] = Txn::Reading { first: state.now };
+                if self.programs[txn].refresh.is_none() {
+                    fix_start(state, txn);
+                }
+            }
+            Step::Refresh(txn) => fix_start(state, txn),
+            Step::Validate(txn, applied) => self
+                .is_unchanged(state, txn, applied)
+                .then(|| fix_start(state, txn))?,
+            Step::Request(attempt) => self.request(state, attempt),
+            Step::Prepare(attempt, voter) => {
+                let prepare = |code: &mut Adjudication, request: CommitRequest<'_>| {
+                    code.prepare(&request, now, &self.terms())
+                };
+                if let Vote::Yes { lower, promise } = self.deliver(state, attempt, voter, prepare) {
+                    state.votes.insert(Yes {
+                        attempt,
+                        lower,
+                        promise,
+                    });
+                }
+            }
+            Step::Count(Yes {
+                attempt,
+                lower,
+                promise,
+            }) => {
+                let (from, vote) = (attempt.home.0.other().stream(), Vote::Yes { lower, promise });
+                let step = state[attempt.home]
+                    .code
+                    .change(|code| code.on_vote(&attempt.name(), from, vote, now));
+                if let HomeStep::Commit { commit, .. } = step {
+                    append(state, attempt.home, Record::Commit(attempt, commit));
+                }
+            }
+            Step::GiveUp(attempt) => {
+                _ = state[attempt.home]
+                    .code
+                    .change(|code| code.give_up_home(&attempt.name()))
+            }
+            Step::Resolve {
+                attempt,
+                voter,
+                asked,
+            } => resolve(state, attempt, voter, asked)?,
+            Step::Persist(range) => persist(state, range),
+            Step::Renew(range) => {
+                let (owner, end) = (state.last_owner(range), state.now.saturating_add(LEASE));
+                state.renewals += 1;
+                extend_lease(state, owner, end);
+            }
+            Step::Close(owner) => {
+                let Closure { x, after, .. } =
+                    state[owner].code.change(|code| code.close(now, self.lead()))?;
+                let lsn_in = |range: Range| after.iter().find(|(stream, _)| *stream == range.stream());
+                let after = Range::BOTH.map(|range| lsn_in(range).map_or(Lsn(0), |(_, lsn)| *lsn));
+                note_closure(
+                    state,
+                    Closed {
+                        range: owner.0,
+                        x,
+                        after,
+                    },
+                );
+            }
+            Step::TakeOver(range) => take_over(state, range),
+            Step::RaiseFloor { asker, asked } => {
+                let (_, y) = state[asker].code.wanted_raises(now, self.lead()).pop()?;
+                let answer = state[asked]
+                    .code
+                    .change(|code| code.answer_raise_floor(y, now, self.lead()))?;
+                if let Some(end) = answer.lease {
+                    extend_lease(state, asked, end);
+                }
+                let lsn = state[asked].code.last_lsn();
+                state.raises.insert(Raised {
+                    from: asked,
+                    to: asker,
+                    floor: answer.floor,
+                    lsn,
+                });
+            }
+            Step::Raised(answer @ Raised { from, to, floor, lsn }) => {
+                state[to]
+                    .code
+                    .change(|code| code.on_raised(from.0.stream(), floor, lsn));
+                // Another copy of it would change nothing.
+                state.raises.remove(&answer);
+            }
+        }
+        Some(())
+    }
+
+    /// The home decides a transaction in one range at once. Otherwise it waits for the vote.
+    fn request(&self, state: &mut State, attempt: AttemptId) {
+        let (now, home) = (clock(state), attempt.home);
+        if self.programs[attempt.txn].crosses_ranges() {
+            let participants = &[home.0.other().stream()];
+            self.deliver(state, attempt, home, |code, prepare| {
+                code.begin_home(
+                    &HomeRequest {
+                        prepare,
+                        participants,
+                    },
+                    now,
+                    &self.terms(),
+                )
+            });
+        } else if let Decision::Commit { commit, .. } = self.deliver(state, attempt, home, |code, request| {
+            code.decide(&request, now, self.lead())
+        }) {
+            append(state, home, Record::Commit(attempt, commit));
+        }
+    }
+
+    /// Hands an owner the part of a transaction that touches its range.
+    fn deliver<R>(
+        &self,
+        state: &mut State,
+        attempt: AttemptId,
+        owner: OwnerId,
+        decide: impl FnOnce(&mut Adjudication, CommitRequest<'_>) -> R,
+    ) -> R {
+        let (program, range) = (&self.programs[attempt.txn], owner.0);
+        let (first, start) = snapshots(state, attempt.txn);
+        let written = Vec::from_iter(program.writes.contains(&range).then(|| range.key()));
+        let reads = Vec::from_iter(
+            program
+                .checks
+                .contains(&range)
+                .then(|| KeyRange::point(range.key())),
+        );
+        let earlier = Vec::from_iter(
+            (program.refresh == Some(Refresh::ByOwners)).then(|| EarlierCheck {
+                since: first,
+                keys: vec![range.key()],
+                ranges: Vec::new(),
+            }),
+        );
+        let request = CommitRequest {
+            attempt: attempt.name(),
+            start,
+            is_blind: false,
+            written: &written,
+            reads: &reads,
+            deleted: &[],
+            extras: CommitExtras {
+                locked: None,
+                earlier: &earlier,
+                first_start: earlier.first().map(|check| check.since),
+            },
+        };
+        state[owner].code.change(|code| decide(code, request))
+    }
+
+    /// R5, R14, R28: whether a storage node can say that no key of the transaction has changed.
+    fn is_unchanged(&self, state: &State, txn: usize, applied: [Lsn; 2]) -> bool {
+        let Txn::Reading { first } = state.txns[txn] else {
+            return false;
+        };
+        let by_stream = |lsns: [Lsn; 2]| Range::BOTH.map(|range| (range.stream(), lsns[range as usize]));
+        let counts = |closed: &Closed| {
+            let closure = Closure {
+                range: closed.range.id(),
+                epoch: Epoch(1),
+                x: closed.x,
+                after: by_stream(closed.after).to_vec(),
+            };
+            FeedGate::new(by_stream(applied)).offer(closure).is_some()
+        };
+        self.programs[txn].keys().all(|key| {
+            let mut closures = state.closures.iter();
+            let is_closed =
+                closures.any(|closed| closed.range == key && closed.x >= state.now && counts(closed));
+            let has_changed = state.commits().iter().any(|commit| {
+                commit.is_within(applied)
+                    && self.writes(commit, key)
+                    && first < commit.at
+                    && commit.at <= state.now
+            });
+            (is_closed || is_broken(Rule::ClosureWait)) && !has_changed
+        })
+    }
+
+    fn lead(&self) -> Duration {
+        TICK * self.lead
+    }
+
+    fn terms(&self) -> PrepareTerms {
+        PrepareTerms {
+            lead: self.lead(),
+            to_home: Duration::ZERO,
+            prepare_timeout: TICK,
+        }
+    }
+}
+
+fn steps_across_ranges(state: &State, attempt: AttemptId, steps: &mut Vec<Step>) {
+    let (name, home) = (attempt.name(), attempt.home);
+    if state[home].code.is_waiting(&name) {
+        steps.push(Step::GiveUp(attempt));
+    }
+    for voter in state.owners(home.0.other()) {
+        steps.push(Step::Prepare(attempt, voter));
+        if state[voter].code.open_prepare(&name).is_some() {
+            steps.extend(state.owners(home.0).map(|asked| Step::Resolve {
+                attempt,
+                voter,
+                asked,
+            }));
+        }
+    }
+}
+
+/// All clocks are exact. Messages take any time, so owners still see stale timestamps.
+fn clock(state: &State) -> Interval {
+    Interval {
+        earliest: state.now,
+        latest: state.now,
+    }
+}
+
+fn fix_start(state: &mut State, txn: usize) {
+    if let Txn::Reading { first } = state.txns[txn] {
+        let start = state.now;
+        state.txns[txn] = Txn::Committing { first, start };
+    }
+}
+
+/// The first and the last snapshot of a transaction that asks to commit.
+pub fn snapshots(state: &State, txn: usize) -> (Timestamp, Timestamp) {
+    match state.txns[txn] {
+        Txn::Committing { first, start } => (first, start),
+        other => panic!("{other:?} has sent no request"),
+    }
+}
+
+/// The journal refuses the records of a replaced owner.
+fn append(state: &mut State, owner: OwnerId, record: Record) {
+    if owner == state.last_owner(owner.0) {
+        state[owner.0].in_flight.push(record);
+    }
+}
+
+fn extend_lease(state: &mut State, owner: OwnerId, end: Timestamp) {
+    if state[owner].lease < end {
+        state[owner].lease = end;
+        state[owner].code.change(Adjudication::take_lsn);
+        append(state, owner, Record::Lease(end));
+    }
+}
+
+fn persist(state: &mut State, range: Range) {
+    let (owner, record) = (state.last_owner(range), state[range].in_flight.remove(0));
+    state[range].log.push(record);
+    state[owner].committed = Lsn(state[range].log.len() as u64);
+    if let Record::Lease(end) = record {
+        state[owner].code.change(|code| code.on_lease_durable(end));
+    }
+}
+
+fn resolve(state: &mut State, attempt: AttemptId, voter: OwnerId, asked: OwnerId) -> Option<()> {
+    let (name, (_, start), now) = (attempt.name(), snapshots(state, attempt.txn), clock(state));
+    let end = match state[asked]
+        .code
+        .change(|code| code.attempt_outcome(&name, start, now))
+    {
+        AttemptAnswer::Committed { commit, lsn } if lsn <= state[asked].committed => {
+            AttemptEnd::Committed { commit, lsn }
+        }
+        AttemptAnswer::Aborted => AttemptEnd::Aborted,
+        _ => return None,
+    };
+    if end == AttemptEnd::Aborted {
+        state.aborted.insert(attempt);
+    }
+    state[voter].code.change(|code| code.end_prepare(&name, end));
+    Some(())
+}
+
+/// Keeps only the closures that no other one implies.
+fn note_closure(state: &mut State, new: Closed) {
+    let implies = |a: &Closed, b: &Closed| {
+        a.range == b.range && a.x >= b.x && a.after[0] <= b.after[0] && a.after[1] <= b.after[1]
+    };
+    if !state.closures.iter().any(|old| implies(old, &new)) {
+        state.closures.retain(|old| !implies(&new, old));
+        state.closures.insert(new);
+    }
+}
+
+/// A new owner fences the stream, reads its log, and commits `Opened`.
+fn take_over(state: &mut State, range: Range) {
+    let (now, limits) = (
+        clock(state),
+        AdjudicationLimits {
+            max_clock_error: Duration::ZERO,
+            ..AdjudicationLimits::default()
+        },
+    );
+    let stream = &mut state[range];
+    let (mut recovered, mut commits) = (RecoveredLog::default(), Commits::new(limits.outcomes));
+    for (lsn, record) in (1..).map(Lsn).zip(&stream.log) {
+        match *record {
+            Record::Lease(end) => recovered.on_lease(lsn, end),
+            Record::Commit(attempt, commit) => {
+                recovered.on_commit(lsn, commit);
+                commits.push(attempt.name().txn, commit, lsn);
+            }
+        }
+    }
+    let policy = LeasePolicy {
+        length: LEASE,
+        idle_after: Duration::MAX,
+    };
+    let opening = Opening {
+        range: range.id(),
+        stream: range.stream(),
+        epoch: Epoch(stream.owners.len() as u64 + 1),
+        floor: recovered.floor(),
+        lease_end: Lease::opening_end(policy, recovered.floor(), now),
+        opened: recovered.last.next(),
+        outcome_low: Timestamp::ZERO,
+    };
+    let mut code = Adjudication::open(opening, limits).with_streams([range.other().stream()]);
+    if !is_broken(Rule::OutcomesRecovered) {
+        code.recover_commits(commits);
+    }
+    stream.in_flight.clear();
+    stream.log.push(Record::Lease(opening.lease_end));
+    stream.owners.push(Owner {
+        code: Hashed::new(code),
+        committed: opening.opened,
+        lease: opening.lease_end,
+    });
+}

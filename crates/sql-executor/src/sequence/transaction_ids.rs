@@ -2,9 +2,9 @@
 //!
 //! The numbers come from a sequence that each database has without a descriptor.
 
-use meridian_sql_ir::acl::Acl;
 use meridian_sql_ir::catalog::{PG_CATALOG, Sequence};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::privileges::Acl;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::blocks::{Next, Version};

@@ -81,13 +81,12 @@ impl Binder<'_> {
                 alias,
                 sample,
             } => {
+                let mut leaf =
+                    self.relation(name, alias.as_ref().map_or(&name.name, |alias| &alias.name.value))?;
                 if let Some(sample) = sample {
-                    return Err(self.at(SqlError::unsupported("TABLESAMPLE"), sample.method.location));
+                    leaf.plan = self.sampled(leaf.plan, &leaf.range, sample, name.location)?;
                 }
-                (
-                    self.relation(name, alias.as_ref().map_or(&name.name, |alias| &alias.name.value))?,
-                    alias,
-                )
+                (leaf, alias)
             }
             ast::FromItem::Subquery {
                 lateral,

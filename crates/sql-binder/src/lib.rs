@@ -17,7 +17,7 @@
 //! | `query`, `sets`, `values` | queries, set operations, VALUES |
 //! | `with` | common table expressions |
 //! | `select`, `select_list`, `grouping`, `order`, `set_functions` | SELECT |
-//! | `from`, `joins`, `table_functions` | FROM |
+//! | `from`, `joins`, `table_functions`, `sample` | FROM |
 //! | `locks` | FOR UPDATE, LOCK TABLE |
 //! | `modify` | INSERT, UPDATE, DELETE and MERGE, also through views |
 //! | `triggers` | WHEN conditions, transition tables |
@@ -56,6 +56,7 @@ mod records;
 mod resolve;
 mod routine_names;
 mod rules;
+mod sample;
 mod scope;
 mod select;
 mod select_list;

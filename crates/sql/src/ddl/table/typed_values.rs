@@ -14,6 +14,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::backfill::NewValues;
 use crate::ddl::Ddl;
+use crate::system::dependencies::{Dependency, Graph, Target, may_name_type};
 use crate::system::views::inspector;
 
 impl Ddl<'_> {
@@ -81,6 +82,7 @@ impl Ddl<'_> {
     pub(in crate::ddl) async fn reshape_values(&mut self) -> SqlResult<()> {
         let (before, mut reshaped) = (self.before.clone(), BTreeSet::new());
         for oid in &self.changed {
+            self.refuse_retyped_fields(*oid)?;
             if let Some((old, new)) = before.object(*oid).zip(self.catalog.object(*oid))
                 && !old.columns().map(shape).eq(new.columns().map(shape))
                 && (new.as_type().is_some() || self.catalog.is_used_as_type(*oid))
@@ -108,6 +110,39 @@ impl Ddl<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Refuses another type for a field if a constraint or an index casts to the row type. Their
+    /// results for the stored rows could change.
+    fn refuse_retyped_fields(&self, oid: Oid) -> SqlResult<()> {
+        let Some((old, new)) = self.before.object(oid).zip(self.catalog.object(oid)) else {
+            return Ok(());
+        };
+        let is_retyped = |column: &Column| {
+            old.columns()
+                .any(|known| known.id == column.id && shape(known) != shape(column))
+        };
+        if !new.columns().any(is_retyped) {
+            return Ok(());
+        }
+        let (env, whole) = (self.env(), Target::Object(oid));
+        let casts = |found: &Dependency| {
+            let holder = found
+                .dependent
+                .object(&env.catalog)
+                .filter(|holder| *holder != oid);
+            found.referenced == whole
+                && matches!(found.dependent, Target::Constraint(..) | Target::Index(_))
+                && holder
+                    .and_then(|holder| env.catalog.object(holder))
+                    .is_some_and(|holder| may_name_type(holder, new))
+        };
+        let dependents = Graph::new(&env).dependents(whole);
+        dependents.into_iter().find(casts).map_or(Ok(()), |found| {
+            let (kind, name, user) = (new.kind(), new.name(), found.dependent.describe(&env));
+            let what = format!("cannot alter {kind} \"{name}\" because {user} uses its row type");
+            Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what).hint("Drop that first."))
+        })
     }
 
     /// Stored values can lose fields, and gain some that are NULL.

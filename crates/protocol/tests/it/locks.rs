@@ -183,7 +183,7 @@ fn a_lock_that_is_not_firm_yields_only_to_brief_waits_and_commits() {
     range.pass(MOMENT);
     assert_eq!(range.holders("a"), [1, 3]);
     assert!(range.may_write(None, "b"));
-    assert_eq!(range.tries(5, "b", 1, None).taken, []);
+    assert_eq!(range.tries(5, "b", 1, None).taken, [0; 0]);
     range.pass(LOCK_YIELDS_AFTER);
     assert_eq!(range.holders("a"), [1, 3, 4]);
 }
@@ -225,7 +225,7 @@ fn a_try_takes_the_first_keys_that_are_free_and_unchanged() {
         (grant.taken, grant.newest_skipped),
         (vec![3, 4], Timestamp(b'y'.into()))
     );
-    assert_eq!(range.holders("y"), []);
+    assert_eq!(range.holders("y"), [0; 0]);
 }
 
 #[test]

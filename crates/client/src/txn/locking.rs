@@ -18,7 +18,8 @@ use meridian_types::{
 use rand::Rng;
 use tokio::time::{Instant, timeout};
 
-use super::{Txn, TxnState};
+use super::Txn;
+use super::open::TxnState;
 use crate::error::Result;
 use crate::locker::Locker;
 

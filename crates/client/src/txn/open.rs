@@ -1,0 +1,248 @@
+//! The state of an open transaction: how it begins, what it learns, and what ends it.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use meridian_rpc::KvError;
+use meridian_rpc::v1;
+use meridian_rpc::v1::session_op::Op;
+use meridian_rpc::v1::session_reply::Reply;
+use meridian_types::{CommitToken, Timestamp};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::locking::Locking;
+use crate::client::Inner;
+use crate::error::Result;
+use crate::options::{Isolation, TxnOptions};
+use crate::retries::Run;
+use crate::session::{Failure, Session};
+use crate::trace::Calls;
+
+/// The snapshot of a transaction that reads the past ([`TxnOptions::at`],
+/// [`TxnOptions::max_staleness`]).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Snapshot {
+    /// The transaction sees everything that was committed up to this timestamp, and nothing later.
+    pub timestamp: Timestamp,
+    /// How old the snapshot was by the server's clock when it answered, in whole milliseconds.
+    pub age: Duration,
+}
+
+/// The state of an open transaction, shared with its scans.
+pub(crate) struct OpenTxn {
+    pub(super) client: Weak<Inner>,
+    pub(crate) session: Arc<Session>,
+    pub(crate) number: u64,
+    pub(crate) read_only: bool,
+    pub(super) is_serializable: bool,
+    limit: TimeLimit,
+    state: Mutex<TxnState>,
+}
+
+/// How long the calls of a transaction may take.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TimeLimit {
+    /// All calls end at this time.
+    Until(Instant),
+    /// Each call may take this long.
+    Each(Duration),
+}
+
+impl TimeLimit {
+    pub(crate) fn deadline(self) -> Instant {
+        match self {
+            Self::Until(deadline) => deadline,
+            Self::Each(duration) => Instant::now() + duration,
+        }
+    }
+}
+
+/// The ages that the answer to `begin` names. Older servers name none.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Terms {
+    pub(crate) max_age: Option<Duration>,
+    pub(crate) pin_after: Option<Duration>,
+}
+
+pub(crate) struct TxnState {
+    pub(crate) token: CommitToken,
+    pub(crate) terms: Terms,
+    pub(super) snapshot: Option<Snapshot>,
+    pub(super) cluster_version: u32,
+    /// An operation was sent that may have fixed the snapshot.
+    pub(super) has_read: bool,
+    pub(crate) locking: Option<Box<Locking>>,
+    /// What its calls waited for, if it is traced.
+    pub(crate) calls: Option<Calls>,
+    /// `None` unless the library runs the transaction again after a conflict.
+    pub(crate) run: Option<Run>,
+    began: Option<oneshot::Receiver<Result<Reply, Failure>>>,
+    /// The last error after which the whole transaction may be run again.
+    pub(super) retryable: Option<KvError>,
+    /// The error that ended it. Every later call returns it.
+    pub(super) dead: Option<KvError>,
+    /// Its commit or rollback was sent.
+    pub(crate) ended: bool,
+}
+
+impl OpenTxn {
+    pub(crate) async fn begin(client: &Arc<Inner>, options: TxnOptions, limit: TimeLimit) -> Result<Self> {
+        let deadline = limit.deadline();
+        let session = client.pool.session(deadline).await?;
+        let txn = session.new_txn_id(&client.random);
+        let number = session.new_txn_number();
+        let begin = Op::Begin(v1::BeginRequest {
+            changes_tables: client.changes_tables,
+            ..options.to_begin(txn.to_bytes())
+        });
+        let token = CommitToken {
+            txn,
+            start: session.lower_bound(),
+            home: None,
+        };
+        let state = TxnState {
+            token,
+            terms: Terms::default(),
+            snapshot: None,
+            cluster_version: 0,
+            has_read: false,
+            locking: None,
+            calls: options.trace.then(Calls::default),
+            run: None,
+            began: None,
+            retryable: None,
+            dead: None,
+            ended: false,
+        };
+        let open = OpenTxn {
+            client: Arc::downgrade(client),
+            session,
+            number,
+            read_only: options.read_only,
+            is_serializable: options.isolation == Isolation::Serializable,
+            limit,
+            state: Mutex::new(state),
+        };
+        let began = open
+            .session
+            .start_call(number, deadline, begin)
+            .await
+            .map_err(|failure| open.failed(failure, "beginning a transaction"))?;
+        open.lock().began = Some(began);
+        Ok(open)
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, TxnState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn deadline(&self) -> Instant {
+        self.limit.deadline()
+    }
+
+    /// Fails if the transaction has ended. Also reads the reply to `begin` if it has arrived.
+    pub(crate) fn check(&self) -> Result<()> {
+        let answer = {
+            let mut state = self.lock();
+            if let Some(error) = &state.dead {
+                return Err(error.clone().into());
+            }
+            if state.ended {
+                return Err(KvError::invalid("the transaction has ended").into());
+            }
+            let answer = state.began.as_mut().and_then(|began| began.try_recv().ok());
+            if let Some(Ok(Reply::Began(began))) = &answer {
+                state.learn(began.token.as_ref());
+                state.cluster_version = began.cluster_version;
+                let age = |ms| (ms != 0).then(|| Duration::from_millis(ms));
+                state.terms = Terms {
+                    max_age: age(began.max_age_ms),
+                    pin_after: age(began.pin_after_ms),
+                };
+            }
+            if answer.is_some() {
+                state.began = None;
+            }
+            answer
+        };
+        match answer {
+            Some(Err(failure)) => {
+                let error = self.failed(failure, "beginning the transaction");
+                // The transaction did not begin, so nothing can be done in it.
+                self.lock().dead = error.kv().cloned();
+                Err(error)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Turns a failure before the commit into an error, and records whether the transaction has
+    /// ended and can be run again.
+    pub(crate) fn failed(&self, failure: Failure, doing: &str) -> crate::Error {
+        let error = match failure {
+            // A transaction ends with its session (R1).
+            Failure::Lost(why) => KvError::Aborted {
+                why: format!("the connection to {} was lost: {why}", self.session.endpoint),
+            },
+            Failure::Timeout | Failure::NotSent => KvError::DeadlineExceeded {
+                waiting_for: doing.to_owned(),
+            },
+            // Its commit was not sent yet, so it was certainly not applied.
+            Failure::Kv(KvError::TransactionNotFound { txn }) => KvError::Aborted {
+                why: format!("the server has ended transaction {txn}: it was idle for too long or too old"),
+            },
+            // The transaction is still open. Running it again would only add to the load.
+            Failure::Refused(error) => {
+                self.lock().retryable = None;
+                return crate::Error::Refused(error);
+            }
+            Failure::Kv(error) => error,
+        };
+        let mut state = self.lock();
+        if error.is_retryable() {
+            state.retryable = Some(error.clone());
+        }
+        if error.code() == tonic::Code::Aborted {
+            state.dead = Some(error.clone());
+        }
+        error.into()
+    }
+
+    /// Records the snapshot that a reply states, unless a later one is known.
+    pub(crate) fn note_snapshot(&self, snapshot: Option<&v1::Snapshot>) {
+        if let Some(snapshot) = snapshot {
+            let (timestamp, age) = (
+                Timestamp(snapshot.timestamp),
+                Duration::from_millis(snapshot.age_ms),
+            );
+            let mut state = self.lock();
+            if state.snapshot.is_none_or(|known| known.timestamp <= timestamp) {
+                state.snapshot = Some(Snapshot { timestamp, age });
+            }
+        }
+    }
+}
+
+impl TxnState {
+    /// Merges the token that the server sent into ours. The token only gets more exact.
+    pub(crate) fn learn(&mut self, token: Option<&v1::CommitToken>) {
+        let Some(Ok(token)) = token.map(CommitToken::try_from) else {
+            return;
+        };
+        if token.txn == self.token.txn {
+            self.token.start = self.token.start.max(token.start);
+            self.token.home = token.home.or(self.token.home);
+        }
+    }
+}
+
+impl std::fmt::Debug for OpenTxn {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let state = self.lock();
+        f.debug_struct("OpenTxn")
+            .field("txn", &state.token.txn)
+            .field("dead", &state.dead)
+            .finish_non_exhaustive()
+    }
+}

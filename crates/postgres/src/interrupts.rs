@@ -21,17 +21,32 @@ use crate::stop::Stop;
 /// The connections whose statements can be cancelled, by their numbers and secrets. Two sessions
 /// may have the same number.
 #[derive(Default)]
-pub(crate) struct Cancels(Mutex<BTreeMap<(i32, i32), Arc<Notify>>>);
+pub(crate) struct Cancels(Mutex<BTreeMap<(i32, i32), Arc<Wish>>>);
+
+/// A client's wish to cancel: for statements that wait, and for those that compute.
+struct Wish {
+    notify: Notify,
+    flag: Arc<AtomicBool>,
+}
+
+impl Wish {
+    /// Waits for it, and uses it up.
+    async fn notified(&self) {
+        self.notify.notified().await;
+        self.flag.store(false, Ordering::Relaxed);
+    }
+}
 
 impl Cancels {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(i32, i32), Arc<Notify>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(i32, i32), Arc<Wish>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Cancels the running statement of a connection, if the secret is its own.
     pub(crate) fn cancel(&self, process: i32, secret: i32) {
         if let Some(wanted) = self.lock().get(&(process, secret)) {
-            wanted.notify_one();
+            wanted.flag.store(true, Ordering::Relaxed);
+            wanted.notify.notify_one();
         }
     }
 }
@@ -41,7 +56,7 @@ pub(crate) struct Interrupts {
     /// The number of the connection, and its secret.
     pub(crate) key: (i32, i32),
     cancels: Arc<Cancels>,
-    cancelled: Arc<Notify>,
+    cancelled: Arc<Wish>,
     shutdown: Shutdown,
     /// The session's [flag](meridian_sql_types::session::Session::commit_flag).
     pub(crate) is_committing: Arc<AtomicBool>,
@@ -63,8 +78,16 @@ impl Drop for Interrupts {
 }
 
 impl Interrupts {
-    pub(crate) fn new(process: i32, cancels: Arc<Cancels>, shutdown: &Shutdown) -> io::Result<Self> {
-        let cancelled = Arc::new(Notify::new());
+    pub(crate) fn new(
+        process: i32,
+        flag: Arc<AtomicBool>,
+        cancels: Arc<Cancels>,
+        shutdown: &Shutdown,
+    ) -> io::Result<Self> {
+        let cancelled = Arc::new(Wish {
+            notify: Notify::new(),
+            flag,
+        });
         let secret = loop {
             let secret = getrandom::u32()?.cast_signed();
             if let Entry::Vacant(free) = cancels.lock().entry((process, secret)) {
@@ -103,7 +126,13 @@ impl Interrupts {
             () = self.shutdown.expired.cancelled() => return Err(Stop::shutdown()),
             () = self.cancelled.notified() => "user request",
             () = after(statement_timeout_ms) => "statement timeout",
-            done = &mut work => return done,
+            done = &mut work => {
+                // A function that has seen the flag has ended the statement.
+                if done.is_err() {
+                    self.forget();
+                }
+                return done;
+            }
         };
         tokio::select! {
             biased;

@@ -199,7 +199,8 @@ async fn enter(
     match log_in(&mut client, address, server).await {
         Ok(session) => {
             let process = backend_pid(session.context().session_id);
-            let interrupts = Interrupts::new(process, server.cancels.clone(), &server.shutdown)?;
+            let flag = session.context().is_cancelled.clone();
+            let interrupts = Interrupts::new(process, flag, server.cancels.clone(), &server.shutdown)?;
             let (_, secret) = interrupts.key;
             let mut io = client.io;
             io.responses.cancel_key(process, secret);

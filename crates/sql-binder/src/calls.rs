@@ -305,13 +305,29 @@ impl Binder<'_> {
         Ok(None)
     }
 
-    fn plain_call(&self, call: Resolved) -> SqlResult<Expr> {
+    fn plain_call(&mut self, call: Resolved) -> SqlResult<Expr> {
         let Resolved {
             function,
-            args,
+            mut args,
             ty,
             is_variadic,
         } = call;
+        // As an operator, it follows collations and can use indexes.
+        if let Some(symbol) = self.builtins.functions.symbol_of(function)
+            && let Some(right) = args.pop()
+        {
+            return self.operator(symbol, args.pop(), right);
+        }
+        if ["cmp", "larger", "smaller"]
+            .iter()
+            .any(|end| function.name.ends_with(end))
+            && self.sort_collation(&args)?.is_some()
+        {
+            return Err(SqlError::unsupported(format!(
+                "{} under a collation",
+                function.name
+            )));
+        }
         let function = self.collated_variant(function, &args)?;
         Ok(match is_variadic {
             true => Expr::new(Kind::VariadicCall { function, args }, ty),

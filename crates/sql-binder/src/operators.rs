@@ -16,7 +16,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 pub(crate) use rows::Operand;
 
 use crate::collation::{record_key, sort_key, unpadded};
-use crate::expr::{and, is_null, or};
+use crate::expr::{and, is_null, not, or};
 use crate::overloads::{Candidate, NoMatch};
 use crate::{BOOL, Binder};
 
@@ -250,7 +250,8 @@ impl Binder<'_> {
         };
         let ty = self.element_of(ty).unwrap_or(ty);
         // The catalog compares access control lists, whose items have no operators of their own.
-        if self.is_lenient() || ty == Oid::ACLITEM || self.find_operator(symbol, &[ty; 2]).is_ok() {
+        let has_operator = || !ty.is_geometric() && self.find_operator(symbol, &[ty; 2]).is_ok();
+        if self.is_lenient() || ty == Oid::ACLITEM || has_operator() {
             return Ok(());
         }
         let message = format!("could not identify {needed} for type {}", self.type_name(ty));
@@ -273,7 +274,14 @@ impl Binder<'_> {
             if self.is_lenient() && left.ty.oid == right.ty.oid {
                 return Ok(distinct(left, right));
             }
-            let (_, [left, right]) = self.binary_operands("=", left, right)?;
+            let (equal, [left, right]) = self.binary_operands("=", left, right)?;
+            if equal.left.is_geometric() {
+                return self.sharing(vec![left, right], &mut |_, shapes| {
+                    let is_equal = Expr::call(equal.function, shapes.to_vec(), BOOL);
+                    let are_null = and(shapes.iter().cloned().map(is_null).collect());
+                    Ok(not(Expr::new(Kind::Coalesce(vec![is_equal, are_null]), BOOL)))
+                });
+            }
             Ok(distinct(unpadded(left), unpadded(right)))
         });
         tests.collect::<SqlResult<_>>().map(or)

@@ -212,7 +212,8 @@ impl Binder<'_> {
         let nested = self.catalog.nested_types([ty]).into_iter();
         let attributes = nested.filter_map(|ty| self.catalog.attributes(ty)).flatten();
         let mut types = attributes.map(|column| column.ty.oid).chain([ty]);
-        !types.any(|ty| [Oid::JSON, Oid::JSONPATH, Oid::VOID].contains(&ty.element().unwrap_or(ty)))
+        let lacks = |ty: Oid| matches!(ty, Oid::JSON | Oid::JSONPATH | Oid::VOID) || ty.is_geometric();
+        !types.any(|ty| lacks(ty.element().unwrap_or(ty)))
     }
 
     fn require_comparable(&self, ty: Type, operator: &str) -> SqlResult<()> {

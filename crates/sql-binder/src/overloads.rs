@@ -32,6 +32,7 @@ pub(crate) struct Instance {
     array: Option<Oid>,
     range: Option<Oid>,
     compatible: Option<Oid>,
+    compatible_range: Option<Oid>,
 }
 
 impl Binder<'_> {
@@ -119,7 +120,9 @@ impl Binder<'_> {
             match self.relaxed(declared) {
                 _ if given == Oid::UNKNOWN => {}
                 Oid::ANY => {}
-                Oid::ANYNONARRAY if self.element_of(given).is_some() => return None,
+                Oid::ANYNONARRAY | Oid::ANYCOMPATIBLENONARRAY if self.element_of(given).is_some() => {
+                    return None;
+                }
                 Oid::ANYELEMENT | Oid::ANYNONARRAY | Oid::ANYENUM => agree(&mut instance.element, given)?,
                 Oid::ANYARRAY => {
                     agree(&mut instance.element, self.element_of(given)?)?;
@@ -133,7 +136,15 @@ impl Binder<'_> {
                     agree(&mut instance.range, range?)?;
                     agree(&mut instance.element, self.catalog.subtype(given)?)?;
                 }
-                Oid::ANYCOMPATIBLE => compatible.push(given),
+                Oid::ANYCOMPATIBLERANGE | Oid::ANYCOMPATIBLEMULTIRANGE => {
+                    let range = match declared {
+                        Oid::ANYCOMPATIBLERANGE => Some(given).filter(|ty| ty.is_range()),
+                        _ => given.range(),
+                    };
+                    agree(&mut instance.compatible_range, range?)?;
+                    compatible.push(self.catalog.subtype(given)?);
+                }
+                Oid::ANYCOMPATIBLE | Oid::ANYCOMPATIBLENONARRAY => compatible.push(given),
                 Oid::ANYCOMPATIBLEARRAY => compatible.push(self.element_of(given)?),
                 _ if self.is_implicit(given, declared) => {}
                 _ => return None,
@@ -148,7 +159,10 @@ impl Binder<'_> {
                 .ok()?
                 .oid;
             let all_convert = compatible.iter().all(|ty| self.is_implicit(*ty, common));
-            instance.compatible = Some(all_convert.then_some(common)?);
+            // A range cannot be converted to one of another subtype.
+            let fits = |range| self.catalog.subtype(range) == Some(common);
+            instance.compatible =
+                Some((all_convert && instance.compatible_range.is_none_or(fits)).then_some(common)?);
         }
         Some(instance)
     }
@@ -171,7 +185,12 @@ impl Binder<'_> {
             Oid::ANYARRAY => instance.array.map_or_else(|| self.array_type(element()?), Ok),
             Oid::ANYRANGE => instance.range.ok_or_else(undetermined),
             Oid::ANYMULTIRANGE => instance.range.and_then(Oid::multirange).ok_or_else(undetermined),
-            Oid::ANYCOMPATIBLE => Ok(compatible),
+            Oid::ANYCOMPATIBLERANGE => instance.compatible_range.ok_or_else(undetermined),
+            Oid::ANYCOMPATIBLEMULTIRANGE => instance
+                .compatible_range
+                .and_then(Oid::multirange)
+                .ok_or_else(undetermined),
+            Oid::ANYCOMPATIBLE | Oid::ANYCOMPATIBLENONARRAY => Ok(compatible),
             Oid::ANYCOMPATIBLEARRAY => self.array_type(compatible),
             concrete => Ok(concrete),
         }

@@ -1,6 +1,6 @@
 //! Subscripts of arrays and of `jsonb`, in expressions and as targets of assignments.
 
-use meridian_sql_functions::{hstore, json, set_element, set_slice};
+use meridian_sql_functions::{geometry, hstore, json, set_element, set_slice};
 use meridian_sql_ir::expr::{Expr, Kind, Subscript, check_dimensions};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_parser::ast::{self, Indirection};
@@ -17,6 +17,8 @@ static JSONB_SUBSCRIPT: Descriptor = Descriptor::of_function(&json::SUBSCRIPT);
 static JSONB_ASSIGN: Descriptor = Descriptor::of_function(&json::ASSIGN);
 static HSTORE_SUBSCRIPT: Descriptor = Descriptor::of_function(&hstore::SUBSCRIPT);
 static HSTORE_ASSIGN: Descriptor = Descriptor::of_function(&hstore::ASSIGN);
+static SHAPE_SUBSCRIPT: Descriptor = Descriptor::of_function(&geometry::SUBSCRIPT);
+static SHAPE_ASSIGN: Descriptor = Descriptor::of_function(&geometry::ASSIGN);
 static SET_ELEMENT: Descriptor =
     Descriptor::pure("array_set_element", &[Oid::ANY], Oid::ANYARRAY, set_element)
         .variadic()
@@ -50,6 +52,12 @@ impl Binder<'_> {
     }
 
     fn subscripted(&mut self, value: Expr, path: &[Indirection]) -> SqlResult<Expr> {
+        if let Some(element) = geometry::element_type(value.ty.oid) {
+            return Ok(match self.shape_subscript(path)? {
+                Some(index) => Expr::call(&SHAPE_SUBSCRIPT, vec![value, index], element),
+                None => Expr::null(element),
+            });
+        }
         match (value.ty.oid, path) {
             // The index entries of legacy definitions were computed with this operator.
             (Oid::JSONB, _) if self.is_lenient() => self
@@ -132,6 +140,18 @@ impl Binder<'_> {
         self.coerce(index, Oid::INT4.into(), CastContext::Assignment)
     }
 
+    /// `None` if there are several, which address nothing.
+    fn shape_subscript(&mut self, path: &[Indirection]) -> SqlResult<Option<Expr>> {
+        let mut indexes = Vec::new();
+        for step in path {
+            let Indirection::Index(index) = step else {
+                return Err(SqlError::unsupported("a slice of a geometric value"));
+            };
+            indexes.push(self.array_subscript(index)?);
+        }
+        Ok(indexes.pop().filter(|_| indexes.is_empty()))
+    }
+
     fn hstore_subscript(&mut self, path: &[Indirection]) -> SqlResult<Expr> {
         let [Indirection::Index(written)] = path else {
             return Err(SqlError::new(
@@ -206,6 +226,16 @@ impl Binder<'_> {
                 Oid::TEXT.into(),
             ),
             Oid::JSONB => (&JSONB_ASSIGN, self.jsonb_subscripts(path)?, ty),
+            shape if geometry::element_type(shape).is_some() => {
+                let index = self.shape_subscript(path)?.ok_or_else(|| {
+                    SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts")
+                })?;
+                (
+                    &SHAPE_ASSIGN,
+                    vec![index],
+                    geometry::element_type(shape).unwrap_or_default().into(),
+                )
+            }
             _ => {
                 let (subscripts, part) = self.array_subscripts(ty, path)?;
                 let element = self.element_of(ty.oid).unwrap_or_default();

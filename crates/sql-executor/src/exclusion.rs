@@ -49,7 +49,7 @@ fn equal_prefix(table: &Table, index: &Index, values: &[Datum]) -> Vec<u8> {
 
 /// The first column whose values conflict only if they meet.
 fn overlapping<'a>(index: &'a Index, values: &'a [Datum]) -> Option<(ItemKind, &'a str, &'a Datum)> {
-    parts(index, values).find(|(_, operator, _)| matches!(*operator, "&&" | "-|-"))
+    parts(index, values).find(|(_, operator, _)| matches!(*operator, "&&" | "-|-" | "~="))
 }
 
 /// The key of a row's entry for the constraint of an inverted index, without the row's own key.

@@ -70,15 +70,15 @@ pub fn check_float(result: f64, may_be_infinite: bool, may_be_zero: bool) -> Sql
 }
 
 /// The sum or difference, which the caller has computed.
-fn sum(a: f64, b: f64, result: f64) -> SqlResult<f64> {
+pub fn sum(a: f64, b: f64, result: f64) -> SqlResult<f64> {
     check_float(result, a.is_infinite() || b.is_infinite(), true)
 }
 
-fn product(a: f64, b: f64, result: f64) -> SqlResult<f64> {
+pub fn product(a: f64, b: f64, result: f64) -> SqlResult<f64> {
     check_float(result, a.is_infinite() || b.is_infinite(), a == 0.0 || b == 0.0)
 }
 
-fn ratio(a: f64, b: f64, result: f64) -> SqlResult<f64> {
+pub fn ratio(a: f64, b: f64, result: f64) -> SqlResult<f64> {
     if b == 0.0 && !a.is_nan() {
         return Err(division_by_zero());
     }

@@ -97,6 +97,8 @@ pub const OPERATORS: &[Operator] = comparisons! {
     UUID order,
     INET order,
     MACADDR order,
+    MONEY order,
+    PG_LSN order,
     JSONB order,
     OID order,
     TID order,

@@ -3,6 +3,7 @@
 //! A function cannot wait, so nothing outside can end it. It counts its steps instead.
 
 use std::cell::Cell;
+use std::sync::atomic::Ordering;
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Scratch;
@@ -35,7 +36,8 @@ impl<'a> Effort<'a> {
         self.context.memory.scratch()
     }
 
-    /// Counts steps. Fails after too many, and after `statement_timeout`.
+    /// Counts steps. Fails after too many, after `statement_timeout`, and on a request to
+    /// cancel.
     #[inline]
     pub fn spend(&self, steps: usize) -> SqlResult<()> {
         let before = self.steps.get();
@@ -48,6 +50,12 @@ impl<'a> Effort<'a> {
 
     #[cold]
     fn check(&self) -> SqlResult<()> {
+        if self.context.is_cancelled.load(Ordering::Relaxed) {
+            return Err(SqlError::new(
+                state::QUERY_CANCELED,
+                "canceling statement due to user request",
+            ));
+        }
         let timeout_ms = self.context.settings.integer("statement_timeout");
         let elapsed_ms = self
             .context
@@ -61,7 +69,7 @@ impl<'a> Effort<'a> {
         if self.steps.get() > MAX_STEPS {
             let message = format!("{} needs too many steps", self.what);
             return Err(SqlError::new(state::STATEMENT_TOO_COMPLEX, message)
-                .hint("Use a simpler pattern or a shorter text."));
+                .hint("Use simpler or shorter arguments."));
         }
         Ok(())
     }

@@ -23,6 +23,8 @@
 //! | `effort` | bounds the steps of a call |
 //! | `network` | addresses of networks |
 //! | [`ranges`], `citext` | ranges and multiranges; the extension `citext` |
+//! | [`geometry`], `money` | the geometric types; `money` and `pg_lsn` |
+//! | `support` | the steps of aggregates, as functions |
 //! | `sets` | functions that return rows |
 //! | `aggregates`, `statistics`, `collect` | aggregate functions |
 //! | [`datetime`], [`json`] | dates, times and intervals; json and jsonb |
@@ -44,6 +46,7 @@ mod degrees;
 mod effort;
 mod exact_sum;
 pub mod extensions;
+pub mod geometry;
 mod hashes;
 pub mod hstore;
 mod ids;
@@ -51,6 +54,7 @@ pub mod index_terms;
 mod like;
 mod logarithms;
 mod math;
+mod money;
 mod network;
 mod number_format;
 mod number_parse;
@@ -70,6 +74,7 @@ mod sets;
 mod similar;
 mod statistics;
 mod strings;
+mod support;
 pub mod text_search;
 mod trigrams;
 mod unaccent;
@@ -345,13 +350,19 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         ids::FUNCTIONS,
         extensions::FUNCTIONS,
         network::FUNCTIONS,
+        money::FUNCTIONS,
+        support::FUNCTIONS,
+        support::ORDERS,
         ranges::FUNCTIONS,
         ranges::CONSTRUCTORS,
         citext::FUNCTIONS,
         datetime::FUNCTIONS,
         json::FUNCTIONS,
     ];
-    let lists = math::FUNCTIONS.iter().chain(text_search::FUNCTIONS);
+    let lists = math::FUNCTIONS
+        .iter()
+        .chain(text_search::FUNCTIONS)
+        .chain(geometry::FUNCTIONS);
     lists.copied().chain(tables).flatten()
 }
 
@@ -378,8 +389,11 @@ pub fn operators() -> impl Iterator<Item = &'static Operator> {
         ranges::OPERATORS,
         citext::OPERATORS,
         network::TESTS,
+        money::OPERATORS,
+        money::SCALING,
     ];
-    arithmetic::OPERATORS.iter().copied().chain(tables).flatten()
+    let lists = arithmetic::OPERATORS.iter().chain(geometry::OPERATORS);
+    lists.copied().chain(tables).flatten()
 }
 
 /// All functions that return rows.
@@ -404,6 +418,7 @@ pub fn aggregates() -> impl Iterator<Item = &'static Aggregate> {
         collect::BITS,
         ranges::AGGREGATES,
         bits::AGGREGATES,
+        money::AGGREGATES,
         json::AGGREGATES,
     ]
     .into_iter()

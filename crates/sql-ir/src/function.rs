@@ -1,5 +1,6 @@
 //! The one description of everything that can be called: functions, operators and aggregates.
 
+mod operator_functions;
 mod registry;
 mod window;
 
@@ -248,7 +249,7 @@ impl Descriptor {
             is_strict: !args.contains(&Oid::ANYCOMPATIBLEARRAY),
             volatility: operator.volatility,
             comparison: Comparison::of_symbol(operator.symbol)
-                .filter(|_| operator.left == Some(operator.right)),
+                .filter(|_| operator.left == Some(operator.right) && !operator.right.is_geometric()),
             ..Self::pure(operator.symbol, args, operator.result, operator.call)
         }
     }

@@ -56,6 +56,8 @@ pub enum ItemKind {
     Network,
     /// The values that a range or a multirange covers.
     Range,
+    /// The stretch of the x-axis that a geometric value covers.
+    Shape,
 }
 
 /// Which items a row must have.
@@ -148,6 +150,7 @@ impl ItemKind {
             (Self::Trigrams, _) => index_terms::trigrams(&text_of(value)),
             (Self::Pairs, _) => index_terms::hstore_terms(value)?,
             (Self::Range, _) => vec![extent::item(extent::of_range(value))],
+            (Self::Shape, _) => vec![extent::item(extent::of_shape(value))],
             (Self::Network, _) => vec![extent::item(extent::of_network(value))],
         }))
     }
@@ -172,6 +175,7 @@ impl ItemKind {
             Self::Trigrams => &["=", "~~", "~~*", "~", "~*", "%", "%>", "%>>"],
             Self::Pairs => &["@>", "?", "?|", "?&"],
             Self::Range => &["&&", "=", "@>", "<@", "-|-", "<<", ">>", "&<", "&>"],
+            Self::Shape => &["&&", "@>", "<@", "~="],
             Self::Network => &["&&", "=", "<<", "<<=", ">>", ">>="],
         }
     }
@@ -195,6 +199,7 @@ impl ItemKind {
             (Self::Trigrams, _) => index_terms::of_similarity(context, operator, &text_of(value)).into(),
             (Self::Pairs, _) => index_terms::of_hstore(operator, value)?.into(),
             (Self::Range, _) => extent::range_query(operator, extent::of_range(value)),
+            (Self::Shape, _) => extent::overlapping(extent::of_shape(value)),
             (Self::Network, _) => extent::overlapping(extent::of_network(value)),
         })
     }

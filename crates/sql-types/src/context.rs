@@ -1,5 +1,6 @@
 //! What functions and conversions may know about the session and the transaction.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use jiff::tz::TimeZone;
@@ -95,6 +96,8 @@ pub struct Context {
     pub memory: Arc<Budget>,
     /// Where long statements show how far they have come.
     pub progress: Arc<Progress>,
+    /// Whether the client wants to cancel the statement. It is for functions, which cannot yield.
+    pub is_cancelled: Arc<AtomicBool>,
 }
 
 impl Context {
@@ -152,6 +155,7 @@ impl Default for Context {
             requests: Arc::default(),
             memory: Arc::default(),
             progress: Arc::default(),
+            is_cancelled: Arc::default(),
         }
     }
 }

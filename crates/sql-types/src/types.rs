@@ -13,6 +13,7 @@
 //! | [`inet`] | addresses of networks |
 //! | [`range`], [`record`] | ranges and multiranges; the input of composite values |
 //! | [`text_search`], [`jsonpath`], [`bits`], [`hstore`] | opaque types with a structure |
+//! | [`geometry`] | points, lines and areas |
 //! | [`opaque`] | types that need nothing but their input and output functions |
 
 pub mod array;
@@ -23,6 +24,7 @@ pub mod datetime;
 mod derived;
 mod descriptor;
 pub mod float;
+pub mod geometry;
 pub mod hstore;
 pub mod inet;
 pub mod json;
@@ -79,6 +81,8 @@ pub enum Category {
     DateTime,
     /// E
     Enum,
+    /// G
+    Geometric,
     /// I
     Network,
     /// N
@@ -168,6 +172,15 @@ built_in! {
     OIDVECTOR = 30 "oidvector" "oidvector" 1013 Array false -1;
     JSON = 114 "json" "json" 199 User false -1;
     PG_NODE_TREE = 194 "pg_node_tree" "pg_node_tree" 0 User false -1;
+    POINT = 600 "point" "point" 1017 Geometric false 16 geometry::POINT;
+    LSEG = 601 "lseg" "lseg" 1018 Geometric false 32 geometry::LSEG;
+    PATH = 602 "path" "path" 1019 Geometric false -1 geometry::PATH;
+    BOX = 603 "box" "box" 1020 Geometric false 32 geometry::BOX;
+    POLYGON = 604 "polygon" "polygon" 1027 Geometric false -1 geometry::POLYGON;
+    LINE = 628 "line" "line" 629 Geometric false 24 geometry::LINE;
+    CIRCLE = 718 "circle" "circle" 719 Geometric false 24 geometry::CIRCLE;
+    MONEY = 790 "money" "money" 791 Numeric false 8 opaque::money::CODEC;
+    PG_LSN = 3220 "pg_lsn" "pg_lsn" 3221 User false 8 opaque::lsn::CODEC;
     CIDR = 650 "cidr" "cidr" 651 Network false -1;
     FLOAT4 = 700 "float4" "real" 1021 Numeric false 4;
     FLOAT8 = 701 "float8" "double precision" 1022 Numeric true 8;
@@ -225,6 +238,9 @@ built_in! {
     ANYMULTIRANGE = 4537 "anymultirange" "anymultirange" 0 Pseudo false -1;
     ANYCOMPATIBLE = 5077 "anycompatible" "anycompatible" 0 Pseudo false 4;
     ANYCOMPATIBLEARRAY = 5078 "anycompatiblearray" "anycompatiblearray" 0 Pseudo false -1;
+    ANYCOMPATIBLENONARRAY = 5079 "anycompatiblenonarray" "anycompatiblenonarray" 0 Pseudo false 4;
+    ANYCOMPATIBLERANGE = 5080 "anycompatiblerange" "anycompatiblerange" 0 Pseudo false -1;
+    ANYCOMPATIBLEMULTIRANGE = 4538 "anycompatiblemultirange" "anycompatiblemultirange" 0 Pseudo false -1;
     CSTRING = 2275 "cstring" "cstring" 1263 Pseudo false -2;
     TRIGGER = 2279 "trigger" "trigger" 0 Pseudo false 4;
     EVENT_TRIGGER = 3838 "event_trigger" "event_trigger" 0 Pseudo false 4;
@@ -291,6 +307,17 @@ impl Oid {
             self,
             Self::TEXT | Self::VARCHAR | Self::BPCHAR | Self::NAME | Self::CHAR | Self::UNKNOWN
         )
+    }
+
+    /// Whether it is one of the [geometric types](geometry).
+    pub fn is_geometric(self) -> bool {
+        self.built_in()
+            .is_some_and(|found| found.category == Category::Geometric)
+    }
+
+    /// What separates values of the type in the text of an array.
+    pub fn delimiter(self) -> char {
+        if self == Self::BOX { ';' } else { ',' }
     }
 
     /// Whether `COLLATE` applies to the type.

@@ -128,6 +128,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         .flatten()
         .copied()
         .chain(inquiries::functions())
+        .chain(types::send_functions())
 }
 
 /// The system relations, and the functions of all layers.

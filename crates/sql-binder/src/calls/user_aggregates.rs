@@ -127,7 +127,10 @@ impl Binder<'_> {
                 callee.routine.is_strict,
             )),
             Kind::Call { function, args: _ } => Ok((
-                Support::BuiltIn(function.name.to_owned()),
+                Support::BuiltIn(match function.is_operator {
+                    true => name.name.clone(),
+                    false => function.name.to_owned(),
+                }),
                 call.ty.oid,
                 function.is_strict,
             )),

@@ -32,7 +32,11 @@ fn page() -> String {
     };
     let mut sections = vec![("Types", types())];
     for title in ["Functions", "Aggregates", "Window functions", "Operators"] {
-        let all = builtins().functions.all().iter();
+        let registry = &builtins().functions;
+        let all = registry
+            .all()
+            .iter()
+            .filter(|it| registry.symbol_of(it).is_none());
         sections.push((
             title,
             callables(all.filter(|it| !it.is_internal && kind(it) == title)),
@@ -42,7 +46,8 @@ fn page() -> String {
     let mut page = format!(
         "# SQL reference\n\n<!-- Generated: {COMMAND} -->\n\n\
          What is built in. PostgreSQL's manual says what each does, and [SQL](sql.md) what differs. Forms\n\
-         with a syntax of their own, such as `CASE` and `COALESCE`, are not listed.\n\n"
+         with a syntax of their own, such as `CASE` and `COALESCE`, are not listed. Nor are the functions\n\
+         behind the operators, such as `int4pl`: `pg_operator.oprcode` names them.\n\n"
     );
     for (title, _) in &sections {
         page += &format!("- [{title}](#{})\n", title.to_lowercase().replace(' ', "-"));

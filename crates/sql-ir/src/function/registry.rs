@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use meridian_sql_functions as built_in;
 use meridian_sql_types::Oid;
 
-use super::{Descriptor, FunctionId, window};
+use super::{Descriptor, FunctionId, operator_functions, window};
 
 /// Above the OIDs that PostgreSQL assigns by hand, and far below those of users' objects.
 const FIRST_ID: u32 = 7_000;
@@ -19,12 +19,19 @@ static OPERANDS: LazyLock<Vec<Vec<Oid>>> = LazyLock::new(|| {
     built_in::operators().map(operands).collect()
 });
 
+static OPERATOR_FUNCTIONS: LazyLock<Vec<operator_functions::OperatorFunction>> =
+    LazyLock::new(|| operator_functions::all().collect());
+
 /// All functions and operators. Expressions borrow from it, so it is kept in a static.
 #[derive(Debug)]
 pub struct Registry {
     /// In the order of their ids. Overloads are adjacent.
     descriptors: Vec<Descriptor>,
     by_name: HashMap<&'static str, Range<usize>>,
+    /// The symbols of the operators that functions are other names of.
+    symbols: HashMap<(&'static str, &'static [Oid]), &'static str>,
+    /// The names of the functions behind operators.
+    functions: HashMap<(&'static str, &'static [Oid]), &'static str>,
 }
 
 impl Registry {
@@ -37,6 +44,26 @@ impl Registry {
         descriptors.extend_from_slice(window::FUNCTIONS);
         let operators = built_in::operators().zip(OPERANDS.iter());
         descriptors.extend(operators.map(|(operator, args)| Descriptor::of_operator(operator, args)));
+
+        let mut known: HashMap<_, _> = descriptors.iter().map(|it| ((it.name, it.args), *it)).collect();
+        let (mut symbols, mut functions) = (HashMap::new(), HashMap::new());
+        for found in OPERATOR_FUNCTIONS.iter() {
+            let (name, args) = (found.name, found.args.as_slice());
+            let Some(operator) = known.get(&(found.symbol, args)).copied() else {
+                continue;
+            };
+            functions.insert((found.symbol, args), name);
+            known.entry((name, args)).or_insert_with(|| {
+                symbols.insert((name, args), found.symbol);
+                descriptors.push(Descriptor {
+                    name,
+                    is_operator: false,
+                    comparison: None,
+                    ..operator
+                });
+                operator
+            });
+        }
         descriptors.sort_by_key(|descriptor| descriptor.name);
 
         let mut by_name = HashMap::new();
@@ -44,7 +71,12 @@ impl Registry {
             descriptor.id = FunctionId(id);
             by_name.entry(descriptor.name).or_insert(index..index).end += 1;
         }
-        Self { descriptors, by_name }
+        Self {
+            descriptors,
+            by_name,
+            symbols,
+            functions,
+        }
     }
 
     /// All of them in the order of their ids, including operators and internal functions.
@@ -61,6 +93,19 @@ impl Registry {
     /// The one with exactly this signature.
     pub fn exact(&self, name: &str, args: &[Oid]) -> Option<&Descriptor> {
         self.named(name).iter().find(|descriptor| descriptor.args == args)
+    }
+
+    /// The symbol of the operator that a function, such as `int4pl`, is only another name of.
+    pub fn symbol_of(&self, function: &Descriptor) -> Option<&'static str> {
+        self.symbols.get(&(function.name, function.args)).copied()
+    }
+
+    /// The function behind an operator.
+    pub fn function_of(&self, operator: &Descriptor) -> Option<&Descriptor> {
+        self.exact(
+            self.functions.get(&(operator.name, operator.args))?,
+            operator.args,
+        )
     }
 
     /// The one with this id.

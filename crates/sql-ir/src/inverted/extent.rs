@@ -1,4 +1,4 @@
-//! The items of values that cover a stretch of a line: ranges and networks.
+//! The items of values that cover a stretch of a line: ranges, networks and shapes.
 //!
 //! Their bounds become numbers of 64 bits, in the same order. A value has one item: the number of
 //! hexadecimal digits of its length, and its start. Those of one such *level* that overlap a
@@ -7,6 +7,7 @@
 
 use std::ops::Bound;
 
+use meridian_sql_functions::geometry::horizontal_extent;
 use meridian_sql_types::Datum;
 use meridian_sql_types::types::inet::mask;
 use meridian_sql_types::types::numeric;
@@ -15,6 +16,7 @@ use meridian_sql_types::value::Numeric;
 use super::{EMPTY, Item, ItemQuery, encoded};
 
 const LEVEL_BITS: u32 = 4;
+const SIGN: u64 = 1 << 63;
 
 /// The first and the last point of a value. `None`: it is empty.
 pub(super) type Extent = Option<(u64, u64)>;
@@ -69,7 +71,6 @@ pub(super) fn of_range(value: &Datum) -> Extent {
 
 /// A number that never falls as the value grows.
 fn point(value: &Datum) -> u64 {
-    const SIGN: u64 = 1 << 63;
     let integer = |number: i64| number.cast_unsigned() ^ SIGN;
     match value {
         Datum::Int4(number) | Datum::Date(number) => integer((*number).into()),
@@ -80,17 +81,28 @@ fn point(value: &Datum) -> u64 {
                 let is_above = |other: i64| numeric::compare(number, &Numeric::Finite(other.into())).is_gt();
                 f64::MAX * f64::from(i8::from(is_above(1)) - i8::from(!is_above(-1)))
             };
-            match numeric::to_f64(number).unwrap_or_else(beyond) + 0.0 {
-                float if float.is_nan() => u64::MAX,
-                float if float < 0.0 => !float.to_bits(),
-                float => float.to_bits() | SIGN,
-            }
+            float_point(numeric::to_f64(number).unwrap_or_else(beyond))
         }
         _ => {
             let bytes = encoded(value).into_iter().chain([0; 8]).take(8);
             bytes.fold(0, |number, byte| number << 8 | u64::from(byte))
         }
     }
+}
+
+fn float_point(float: f64) -> u64 {
+    match float + 0.0 {
+        float if float.is_nan() => u64::MAX,
+        float if float < 0.0 => !float.to_bits(),
+        float => float.to_bits() | SIGN,
+    }
+}
+
+pub(super) fn of_shape(value: &Datum) -> Extent {
+    let extent = horizontal_extent(value);
+    Some(extent.map_or((0, u64::MAX), |(left, right)| {
+        (float_point(left), float_point(right))
+    }))
 }
 
 /// Of an address of IPv6, only the first half counts.

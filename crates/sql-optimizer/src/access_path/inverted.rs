@@ -27,7 +27,7 @@ fn commuted(operator: &str) -> Option<&str> {
         [own, other] | [other, own] if own == operator => Some(other),
         _ => None,
     });
-    swapped.or(matches!(operator, "=" | "&&" | "@@" | "@@@" | "%" | "-|-").then_some(operator))
+    swapped.or(matches!(operator, "=" | "&&" | "@@" | "@@@" | "%" | "-|-" | "~=").then_some(operator))
 }
 
 impl Planner<'_> {

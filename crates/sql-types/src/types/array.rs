@@ -26,7 +26,7 @@ pub fn parse_with(
         array_nulls,
         ..Scanner::default()
     };
-    scanner.scan(contents)?;
+    scanner.scan(contents, element.delimiter())?;
     let lengths = scanner.lengths();
     if !bounds.is_empty()
         && (bounds.len() != lengths.len() || bounds.iter().map(|bound| bound.1).ne(lengths.iter().copied()))
@@ -183,7 +183,7 @@ struct Scanner {
 }
 
 impl Scanner {
-    fn scan(&mut self, text: &str) -> SqlResult<()> {
+    fn scan(&mut self, text: &str, delimiter: char) -> SqlResult<()> {
         let malformed = |detail: String| malformed(text, detail);
         let unexpected = |c: char| malformed(format!("Unexpected \"{c}\" character."));
         let at_end = || malformed("Unexpected end of input.".into());
@@ -212,7 +212,7 @@ impl Scanner {
                         ));
                     }
                 }
-                ',' => {
+                c if c == delimiter => {
                     self.state = match self.state {
                         State::Element | State::Quoted => State::ElementComma,
                         State::Closed => State::ClosedComma,
@@ -354,13 +354,14 @@ fn write_dimension(
     context: &Context,
     out: &mut String,
 ) {
+    let delimiter = array.element.delimiter();
     out.push('{');
     match dimensions {
         [(_, length), inner @ ..] if !inner.is_empty() => {
             let size = (values.len() / (*length).max(1)).max(1);
             for (index, part) in values.chunks(size).enumerate() {
                 if index > 0 {
-                    out.push(',');
+                    out.push(delimiter);
                 }
                 write_dimension(array, inner, part, context, out);
             }
@@ -369,7 +370,7 @@ fn write_dimension(
             let mut element = String::new();
             for (index, value) in values.iter().enumerate() {
                 if index > 0 {
-                    out.push(',');
+                    out.push(delimiter);
                 }
                 if value.is_null() {
                     out.push_str("NULL");
@@ -377,7 +378,7 @@ fn write_dimension(
                 }
                 element.clear();
                 text::write(value, array.element.into(), context, &mut element);
-                let is_special = |c| matches!(c, '"' | '\\' | '{' | '}' | ',') || is_space(c);
+                let is_special = |c| matches!(c, '"' | '\\' | '{' | '}') || c == delimiter || is_space(c);
                 if element.is_empty() || element.eq_ignore_ascii_case("null") || element.contains(is_special)
                 {
                     write_quoted(&element, "\\", out);

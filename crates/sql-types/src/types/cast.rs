@@ -5,8 +5,8 @@ mod table;
 
 pub use table::{context, is_immutable, listed};
 
-use super::opaque::citext;
-use super::{bits, datetime, hstore, inet, json, numeric, text};
+use super::opaque::{citext, money};
+use super::{bits, datetime, geometry, hstore, inet, json, numeric, text};
 use crate::error::state;
 use crate::value::{Array, Range};
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
@@ -102,12 +102,14 @@ fn convert(value: Datum, from: Oid, to: Type, context: &Context) -> SqlResult<Da
         (Datum::Inet(value), Oid::INET) => return Ok(Datum::Inet(*value)),
         (Datum::Array(array), Oid::HSTORE) => return hstore::from_array(array),
         (Datum::Opaque(Oid::HSTORE, bytes), Oid::JSON | Oid::JSONB) => return hstore::to_json(bytes, to.oid),
+        (Datum::Opaque(..), to) if to.is_geometric() => return geometry::cast(&value, to),
         (Datum::Json(text), Oid::JSONB) => return json::parse_jsonb(text),
         (Datum::Jsonb(value), to) if !to.is_text() && to != Oid::JSON => return number::from_json(value, to),
         (Datum::Enum(value), to) if value.oid == to => return Ok(Datum::Enum(value.clone())),
         _ => {}
     }
-    if let Some(converted) = bits::cast(&value, to).or_else(|| number::convert(&value, to.oid)) {
+    let converted = bits::cast(&value, to).or_else(|| money::cast(&value, to.oid));
+    if let Some(converted) = converted.or_else(|| number::convert(&value, to.oid)) {
         return converted;
     }
     if to.oid.is_text() || (matches!(value, Datum::Jsonb(_)) && to.oid == Oid::JSON) {

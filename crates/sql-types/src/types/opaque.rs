@@ -4,7 +4,9 @@
 //! keys, arrays, JSON and casts through text follow from the bytes.
 
 pub mod citext;
+pub(super) mod lsn;
 pub(super) mod macaddr;
+pub mod money;
 #[cfg(test)]
 mod tests;
 pub(super) mod xid8;
@@ -12,7 +14,7 @@ pub(super) mod xid8;
 use crate::{Datum, Oid, SqlResult};
 
 /// The input and output functions of a type. The bytes of a value must be equal for equal values,
-/// and sort as the values do.
+/// and sort as the values do, unless the type has no order.
 #[derive(Debug)]
 pub struct Codec {
     /// The bytes for a text.

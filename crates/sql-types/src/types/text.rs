@@ -12,7 +12,7 @@ use std::fmt::Write;
 pub use string::{char_byte, fit_char, fit_varchar, truncate_name};
 
 use super::text_search::configurations;
-use super::{array, bits, datetime, float, inet, json, numeric, opaque, range};
+use super::{array, bits, datetime, float, geometry, inet, json, numeric, opaque, range};
 use crate::error::state;
 use crate::value::Array;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
@@ -179,6 +179,9 @@ pub fn write(value: &Datum, ty: Type, context: &Context, out: &mut String) {
         | Datum::Timestamp(_)
         | Datum::TimestampTz(_)
         | Datum::Interval(_) => datetime::write(value, context, out),
+        Datum::Opaque(ty, bytes) if ty.is_geometric() => {
+            geometry::write(*ty, bytes, context.extra_float_digits, out);
+        }
         Datum::Opaque(ty, bytes) => {
             if let Some(codec) = ty.codec() {
                 (codec.output)(bytes, out);

@@ -113,6 +113,15 @@ impl Ddl<'_> {
                     self.require_extended_sql(&format!("the type {}", self.binder().type_name(ty)))?;
                 }
             }
+            let in_signature = object
+                .as_routine()
+                .into_iter()
+                .flat_map(|routine| routine.types());
+            let mut types = object.used_types().chain(in_signature);
+            if let Some(ty) = types.find(|ty| is_of_version_7(ty.element().unwrap_or(*ty))) {
+                self.run
+                    .require_further_sql(&format!("the type {}", self.binder().type_name(ty)))?;
+            }
             self.check_nesting(object)?;
         }
         self.reshape_values().await
@@ -227,6 +236,15 @@ impl Ddl<'_> {
             SqlError::new(state::UNDEFINED_OBJECT, what)
         })
     }
+}
+
+fn is_of_version_7(ty: Oid) -> bool {
+    ty.is_geometric()
+        || matches!(ty, Oid::MONEY | Oid::PG_LSN)
+        || matches!(
+            ty,
+            Oid::ANYCOMPATIBLENONARRAY | Oid::ANYCOMPATIBLERANGE | Oid::ANYCOMPATIBLEMULTIRANGE
+        )
 }
 
 fn multirange_name(range: &str) -> String {

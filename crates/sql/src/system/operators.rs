@@ -24,7 +24,7 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
     oprresult: oid = operator.result,
     oprcom: oid = partner(operator, COMMUTATORS, &Vec::from_iter(operator.args.iter().copied().rev())),
     oprnegate: oid = partner(operator, NEGATORS, operator.args),
-    oprcode: regproc = NO_OID,
+    oprcode: regproc = builtins().functions.function_of(operator).map_or(NO_OID, |found| Oid(found.id.0)),
     oprrest: regproc = NO_OID,
     oprjoin: regproc = NO_OID,
 }];

@@ -184,6 +184,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Descriptor> {
         meridian_sql_functions::extensions::of_function(found.name)
             .is_none_or(|(_, is_always_there)| is_always_there)
     });
+    let listed = listed.filter(|found| !found.name.ends_with("send"));
     super::types::IO_FUNCTIONS.iter().chain(listed)
 }
 

@@ -14,7 +14,7 @@ use meridian_sql_types::types::text::truncate_name;
 use meridian_sql_types::types::{BUILT_IN, Category, TypeKind};
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
-pub(super) use self::io::IO_FUNCTIONS;
+pub(super) use self::io::{IO_FUNCTIONS, send_functions};
 use crate::system::arguments::{int_at, oid_at};
 use crate::system::collations::default_collation;
 use crate::system::declare::{NO_OID, relation};
@@ -42,10 +42,13 @@ pub(super) static RELATIONS: &[Relation] = &[
         typcategory: char = ty.category,
         typispreferred: bool = ty.oid.built_in().is_some_and(|found| found.is_preferred),
         typisdefined: bool = true,
-        typdelim: char = ",",
+        typdelim: char = if ty.element.unwrap_or(ty.oid) == Oid::BOX { ";" } else { "," },
         typrelid: oid = ty.object.filter(|_| ty.oid.is_composite()).map_or(NO_OID, Object::oid),
         typsubscript: regproc = NO_OID,
-        typelem: oid = if ty.oid == Oid::NAME { Oid::CHAR } else { ty.element.unwrap_or(NO_OID) },
+        typelem: oid = match ty.oid {
+            Oid::NAME => Oid::CHAR,
+            oid => ty.element.or(meridian_sql_functions::geometry::element_type(oid)).unwrap_or(NO_OID),
+        },
         typarray: oid = ty.array,
         typinput: regproc = ty.functions[0],
         typoutput: regproc = ty.functions[1],
@@ -139,6 +142,7 @@ impl Layout {
         };
         let alignment = match (ty, found.length) {
             (Oid::NAME | Oid::UUID, _) | (_, 1 | -2) => "c",
+            _ if ty.is_geometric() => "d",
             (_, 2 | 6) => "s",
             (Oid::INTERVAL | Oid::TIMETZ | Oid::RECORD | Oid::ANYARRAY | Oid::ANYCOMPATIBLEARRAY, _)
             | (_, 8) => "d",
@@ -206,6 +210,7 @@ impl<'a> Entry<'a> {
             Category::Composite => "C",
             Category::DateTime => "D",
             Category::Enum => "E",
+            Category::Geometric => "G",
             Category::Network => "I",
             Category::Numeric => "N",
             Category::Pseudo => "P",

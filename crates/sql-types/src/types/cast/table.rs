@@ -45,6 +45,9 @@ pub fn is_immutable(from: Oid, to: Oid) -> bool {
     if let (Some(from), Some(to)) = (from.element(), to.element()) {
         return is_immutable(from, to);
     }
+    if from == Oid::MONEY || to == Oid::MONEY {
+        return false;
+    }
     if listed(from, to).is_some() {
         let uses_time_zone = from == Oid::TIMESTAMPTZ || matches!(to, Oid::TIMESTAMPTZ | Oid::TIMETZ);
         return !(uses_time_zone || from.is_text() && to == Oid::REGCLASS);
@@ -102,6 +105,15 @@ pub fn listed(from: Oid, to: Oid) -> Option<CastContext> {
         (Oid::BIT, Oid::VARBIT) | (Oid::VARBIT, Oid::BIT) => Implicit,
         (Oid::BIT, Oid::INT4 | Oid::INT8) | (Oid::INT4 | Oid::INT8, Oid::BIT) => Explicit,
         (Oid::HSTORE, Oid::JSON | Oid::JSONB) | (Oid(1_009), Oid::HSTORE) => Explicit,
+
+        (Oid::INT4 | Oid::INT8 | Oid::NUMERIC, Oid::MONEY) | (Oid::MONEY, Oid::NUMERIC) => Assignment,
+
+        (Oid::POINT, Oid::BOX) | (Oid::PATH | Oid::BOX, Oid::POLYGON) | (Oid::POLYGON, Oid::PATH) => {
+            Assignment
+        }
+        (Oid::LSEG | Oid::BOX | Oid::POLYGON | Oid::CIRCLE, Oid::POINT) => Explicit,
+        (Oid::BOX, Oid::LSEG | Oid::CIRCLE) | (Oid::POLYGON, Oid::BOX | Oid::CIRCLE) => Explicit,
+        (Oid::CIRCLE, Oid::BOX | Oid::POLYGON) => Explicit,
 
         (Oid::CIDR, Oid::INET) => Implicit,
         (Oid::INET, Oid::CIDR) => Assignment,

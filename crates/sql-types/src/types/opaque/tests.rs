@@ -3,6 +3,12 @@
 use crate::types::{binary, text};
 use crate::{Context, Datum, Oid};
 
+const ONE_TWO: &str = "3ff00000000000004000000000000000";
+const ONE_TWO_ZERO: &str = "3ff000000000000040000000000000000000000000000000";
+const CORNERS: &str = "3ff0000000000000400000000000000000000000000000000000000000000000";
+const POLYGON: &str = "000000013ff00000000000004000000000000000";
+const CLOSED_PATH: &str = "01000000013ff00000000000004000000000000000";
+
 /// The type, a text, its stored bytes, and what PostgreSQL 15 sends for it.
 const SAMPLES: &[(Oid, &str, &str, &str)] = &[
     (
@@ -17,6 +23,15 @@ const SAMPLES: &[(Oid, &str, &str, &str)] = &[
         "00000004000000040004f14110f96200000003046848414361000401fffd",
         "0000000402040002010000620002010104016100",
     ),
+    (Oid::MONEY, "-$2.56", "7fffffffffffff00", "ffffffffffffff00"),
+    (Oid::PG_LSN, "1/A", "000000010000000a", "000000010000000a"),
+    (Oid::POINT, "1,2", ONE_TWO, ONE_TWO),
+    (Oid::CIRCLE, "1,2,0", ONE_TWO_ZERO, ONE_TWO_ZERO),
+    (Oid::LINE, "{1,2,0}", ONE_TWO_ZERO, ONE_TWO_ZERO),
+    (Oid::LSEG, "1,2,0,0", CORNERS, CORNERS),
+    (Oid::BOX, "0,2,1,0", CORNERS, CORNERS),
+    (Oid::POLYGON, "1,2", POLYGON, POLYGON),
+    (Oid::PATH, "1,2", CLOSED_PATH, CLOSED_PATH),
     (Oid::VARBIT, "101000001", "a541", "00000009a080"),
     (Oid::JSONPATH, "$.a", "242e61", "01242e226122"),
     (

@@ -160,7 +160,12 @@ impl Ddl<'_> {
 
     fn check_pseudo_types(&self, routine: &Routine) -> SqlResult<()> {
         // A subtype may have several range types.
-        let is_range = |ty: Oid| matches!(ty, Oid::ANYRANGE | Oid::ANYMULTIRANGE);
+        let is_range = |ty: Oid| {
+            matches!(
+                ty,
+                Oid::ANYRANGE | Oid::ANYMULTIRANGE | Oid::ANYCOMPATIBLERANGE | Oid::ANYCOMPATIBLEMULTIRANGE
+            )
+        };
         for ty in routine.types().filter(|ty| is_polymorphic(*ty)) {
             if !routine.inputs().any(|input| {
                 is_polymorphic(input.ty)

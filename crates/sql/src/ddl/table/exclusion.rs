@@ -84,8 +84,8 @@ impl Ddl<'_> {
         let is_member = match (operator, column.items) {
             ("=", None) => true,
             ("<>", Some(ItemKind::Value | ItemKind::Unpadded | ItemKind::Network)) => true,
-            ("=" | "&&" | "-|-", Some(kind)) => kind.operators().contains(&operator),
-            ("<>" | "&&" | "-|-" | "%" | "+" | "*", _) => false,
+            ("=" | "&&" | "-|-" | "~=", Some(kind)) => kind.operators().contains(&operator),
+            ("<>" | "&&" | "-|-" | "~=" | "%" | "+" | "*", _) => false,
             _ => {
                 return refuse(
                     "is not commutative",

@@ -1,6 +1,7 @@
 //! PRIMARY KEY and UNIQUE, and the hidden key of tables without a primary key.
 
 use meridian_sql_ir::catalog::{Column, Index, IndexColumn, Table};
+use meridian_sql_ir::inverted::ItemKind;
 use meridian_sql_parser::ast::{self, Ident};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -90,6 +91,13 @@ impl Ddl<'_> {
             self.require_extended_sql("an exclusion constraint")?;
         } else if index.is_inverted() {
             self.require_extended_sql(&format!("an index with the method {}", index.method()))?;
+        }
+        if index
+            .columns
+            .iter()
+            .any(|column| column.items == Some(ItemKind::Shape))
+        {
+            self.run.require_further_sql("an index of a geometric type")?;
         }
         if index.is_primary {
             prepare_primary_key(table, &index)?;

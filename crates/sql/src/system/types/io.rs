@@ -1,13 +1,14 @@
 //! The names of the functions that read and write the values of a type.
 //!
-//! Drivers choose their codecs by them. They are listed in `pg_proc`, but the registry lacks them.
+//! Drivers choose their codecs by them. They are listed in `pg_proc`, but of them the registry has
+//! only the send functions.
 
 use std::sync::LazyLock;
 
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::function::{Descriptor, FunctionId};
-use meridian_sql_types::types::{BUILT_IN, TypeKind};
-use meridian_sql_types::{Oid, SqlError};
+use meridian_sql_types::types::{BUILT_IN, Category, TypeKind, binary};
+use meridian_sql_types::{Datum, Oid, SqlError};
 
 use super::has_modifier;
 
@@ -70,8 +71,32 @@ pub(in crate::system) static IO_FUNCTIONS: LazyLock<Vec<Descriptor>> = LazyLock:
     .collect()
 });
 
+/// The send functions of the types that their values tell.
+pub(in crate::system) fn send_functions() -> impl Iterator<Item = Descriptor> {
+    let is_told = |ty: Oid| {
+        matches!(ty, Oid::TEXT | Oid::OID)
+            || !(ty.is_text() || ty.is_oid() || ty == Oid::CIDR || ty.extension().is_some())
+                && !matches!(ty.category(), Category::Pseudo | Category::Array)
+    };
+    let all = BY_TYPE.iter().filter(move |(ty, _)| is_told(*ty));
+    all.map(|(_, [.., (name, args, result)])| {
+        Descriptor::pure(name, args, *result, |_, args| {
+            let mut bytes = Vec::new();
+            for value in args {
+                binary::write(value, value.type_of().into(), &mut bytes)?;
+            }
+            Ok(Datum::Bytea(bytes.into()))
+        })
+    })
+}
+
 /// The oldest types have no underscore in these names.
 fn prefix(ty: Oid, name: &str) -> String {
+    let name = match ty {
+        Oid::MONEY => "cash",
+        Oid::POLYGON => "poly",
+        _ => name,
+    };
     let is_old = ty.0 < 100
         || ty.is_oid()
         || ty.is_text()

@@ -9,7 +9,7 @@ use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::progress::Activity;
-use meridian_sql_types::session::{Execution, Prepared, TransactionStatus};
+use meridian_sql_types::session::{Execution, Prepared, Statement, TransactionStatus};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;

@@ -1,5 +1,7 @@
 //! Casts, written or not, and the common type of several values.
 
+use std::sync::Arc;
+
 use meridian_sql_ir::catalog::FIRST_OID;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_parser::ast::Location;
@@ -10,8 +12,11 @@ use meridian_sql_types::types::cast::{self, CastContext};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
-use crate::expr::{cast_node, each, is_missing, let_in, null_when, oid_constant};
+use crate::expr::{Field, cast_node, each, is_missing, let_in, null_when, oid_constant};
 use crate::records::field;
+
+/// Nested composite types can have exponentially many.
+const MAX_PRINTED_RECORDS: usize = 20_000;
 
 impl Binder<'_> {
     /// Converts an expression to a type. Fails with 42846 if the context allows no such cast.
@@ -263,36 +268,62 @@ impl Binder<'_> {
         let ty = expr.ty;
         match names_objects(ty.oid) {
             true => self.internal_call("reg_out", vec![expr, oid_constant(ty.oid)], ty),
-            false if ty.oid.is_row() => Ok(self.with_field_types(self.printable(expr)?)),
+            false if ty.oid.element().unwrap_or(ty.oid).is_row() => {
+                Ok(self.with_field_types(self.printable(expr)?))
+            }
             false => Ok(self.with_field_types(expr)),
         }
     }
 
     /// The argument of a function that uses its text form and cannot read the catalog.
     pub(crate) fn printable(&self, expr: Expr) -> SqlResult<Expr> {
-        if let Some(fields) = self.fields_of(&expr)
-            && fields.iter().any(|field| names_objects(field.ty.oid))
-            && !self.is_lenient()
-        {
-            let ty = expr.ty;
-            let record = || Expr::new(Kind::Operand, ty);
-            let values =
-                fields
-                    .iter()
-                    .enumerate()
-                    .map(|(index, found)| match field(record(), index, found.ty) {
-                        value if names_objects(found.ty.oid) => self.printable(value),
-                        value => Ok(value),
-                    });
-            let names = fields.iter().map(|field| field.name.clone()).collect();
-            let printed = Expr::new(Kind::NamedRow(values.collect::<SqlResult<_>>()?, names), ty);
-            return Ok(let_in(expr, null_when(is_missing(record()), printed)));
+        let fields = self.properties(&expr).fields.filter(|_| !self.is_lenient());
+        self.printed(expr, fields, &mut 0)
+    }
+
+    /// `fields`: those of the value, or of its elements. `count`: the records so far.
+    fn printed(&self, expr: Expr, fields: Option<Arc<[Field]>>, count: &mut usize) -> SqlResult<Expr> {
+        let ty = expr.ty;
+        let Some(fields) = fields.filter(|fields| fields.iter().any(|found| self.holds_names(found))) else {
+            return match self.category(ty.oid) {
+                _ if !names_objects(ty.oid) => Ok(expr),
+                Category::Array => self.cast(expr, self.array_type(Oid::TEXT)?.into(), true),
+                _ => self.cast(expr, Oid::TEXT.into(), true),
+            };
+        };
+        *count += 1;
+        if *count > MAX_PRINTED_RECORDS {
+            let what = format!("a value can have names of objects in at most {MAX_PRINTED_RECORDS} records");
+            return Err(SqlError::new(state::STATEMENT_TOO_COMPLEX, what));
         }
-        match self.category(expr.ty.oid) {
-            _ if !names_objects(expr.ty.oid) => Ok(expr),
-            Category::Array => self.cast(expr, self.array_type(Oid::TEXT)?.into(), true),
-            _ => self.cast(expr, Oid::TEXT.into(), true),
+        if let Some(element) = ty.oid.element() {
+            let record = Expr::new(Kind::Operand, Type::from(element));
+            return Ok(each(expr, self.printed(record, Some(fields), count)?, ty));
         }
+        let record = || Expr::new(Kind::Operand, ty);
+        let mut values = Vec::new();
+        for (index, found) in fields.iter().enumerate() {
+            let inner = found.properties.fields.clone();
+            let inner = inner.or_else(|| self.properties(&Expr::null(found.ty)).fields);
+            values.push(with_stack(|| {
+                self.printed(field(record(), index, found.ty), inner, count)
+            })?);
+        }
+        let names = fields.iter().map(|field| field.name.clone()).collect();
+        let printed = Expr::new(Kind::NamedRow(values, names), ty);
+        Ok(let_in(expr, null_when(is_missing(record()), printed)))
+    }
+
+    /// Whether a field, or a part of it, has a type such as `regclass`.
+    fn holds_names(&self, field: &Field) -> bool {
+        let nested = self.catalog.nested_types([field.ty.oid]).into_iter();
+        let mut attributes = nested.filter_map(|ty| self.catalog.attributes(ty)).flatten();
+        let anonymous = field.properties.fields.as_deref().unwrap_or_default();
+        names_objects(field.ty.oid)
+            || attributes.any(|column| names_objects(column.ty.oid))
+            || anonymous
+                .iter()
+                .any(|inner| with_stack(|| self.holds_names(inner)))
     }
 }
 

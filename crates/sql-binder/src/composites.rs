@@ -162,10 +162,25 @@ impl<'a> Binder<'a> {
     pub(crate) fn with_field_types(&self, value: Expr) -> Expr {
         let ty = value.ty;
         match ty.oid.element().unwrap_or(ty.oid).is_composite() {
-            true => Expr::call(&WITH_TYPES, vec![value, oid_constant(ty.oid)], ty),
+            true => with_declared_type(value, ty.oid),
             false => value,
         }
     }
+
+    /// Whether clients see this domain or array of one. They see only arrays, and not those whose
+    /// elements need their base type to be written.
+    pub(crate) fn is_sent_as_declared(&self, ty: Oid) -> bool {
+        self.catalog.element_type(ty).is_some_and(|domain| {
+            let base = self.catalog.base_type(domain.into()).oid;
+            !matches!(base, Oid::CIDR | Oid::CHAR | Oid::BOX) && !crate::names_objects(base)
+        })
+    }
+}
+
+/// A value whose parts know the types that they were declared with.
+pub(crate) fn with_declared_type(value: Expr, declared: Oid) -> Expr {
+    let ty = value.ty;
+    Expr::call(&WITH_TYPES, vec![value, oid_constant(declared)], ty)
 }
 
 fn named_row(fields: Vec<Expr>, attributes: &[&Column], ty: Type) -> Expr {

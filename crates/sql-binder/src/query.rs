@@ -71,11 +71,22 @@ impl Binder<'_> {
         self.in_level(|binder| Ok(binder.query_level(query, None)?.0))
     }
 
+    /// Gives columns the types that clients are told: an array of a domain is one.
+    pub fn show_columns(&self, columns: &mut [QueryColumn]) {
+        for column in columns {
+            let declared = column.domain.filter(|ty| self.is_sent_as_declared(*ty));
+            column.ty = declared.map_or(column.ty, Into::into);
+        }
+    }
+
     /// Replaces the values that clients see as names, such as those of `regclass`, by their text.
     pub fn shown_query(&mut self, mut query: Query) -> SqlResult<Query> {
         let mut names = Vec::new();
         for column in &mut query.columns {
-            let shown = self.shown(value_of(column))?;
+            let mut shown = self.shown(value_of(column))?;
+            if let Some(declared) = column.domain.filter(|ty| self.is_sent_as_declared(*ty)) {
+                shown = crate::composites::with_declared_type(shown, declared);
+            }
             if !matches!(shown.kind, Kind::Var(_)) {
                 column.id = self.new_column();
                 names.push((column.id, shown));

@@ -4,6 +4,7 @@
 use num_bigint::{BigInt, Sign};
 use num_traits::{One, Signed, ToPrimitive, Zero};
 
+use super::effort::Effort;
 use super::numeric::{
     Digits, MAX_DISPLAY_SCALE, MAX_INTEGER_DIGITS, SIGNIFICANT_DIGITS, divide, divide_rounded,
     division_by_zero, from_int, infinity, overflow, sign, ten_to,
@@ -75,13 +76,18 @@ pub fn sqrt(value: &Numeric) -> SqlResult<Numeric> {
     root(&number, scale).finish()
 }
 
+/// What one term of a series with numbers of this length counts as.
+fn steps(number: &BigInt) -> usize {
+    (number.bits() / 32) as usize
+}
+
 /// The product with this many digits after the point.
 fn multiply(a: &Digits, b: &Digits, scale: i64) -> Digits {
     a.multiply(b).round(scale)
 }
 
 /// e to the power of a number below 6000.
-fn exponential(number: &Digits, scale: i64) -> SqlResult<Digits> {
+fn exponential(number: &Digits, scale: i64, effort: &Effort<'_>) -> SqlResult<Digits> {
     let estimate = number.to_f64();
     if estimate.abs() >= MAX_RESULT_SCALE * 3.0 {
         return if estimate > 0.0 {
@@ -105,6 +111,7 @@ fn exponential(number: &Digits, scale: i64) -> SqlResult<Digits> {
     let mut term = number.clone();
     let mut index = 1;
     while !term.value.is_zero() {
+        effort.spend(steps(&sum.value))?;
         index += 1;
         term = multiply(&term, &number, work).divide(&Digits::from(index), work);
         sum = sum.add(&term);
@@ -124,14 +131,14 @@ fn result_scale(weight: f64, least: i64) -> i64 {
 }
 
 /// `exp(value)`
-pub fn exp(value: &Numeric) -> SqlResult<Numeric> {
+pub fn exp(value: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
     match value {
         Numeric::NegativeInfinity => Ok(from_int(0)),
         Numeric::Infinity | Numeric::NaN => Ok(value.clone()),
         Numeric::Finite(number) => {
             let number = Digits::from(number);
             let scale = result_scale(number.to_f64() * LOG10_E, number.scale);
-            exponential(&number, scale)?.finish()
+            exponential(&number, scale, effort)?.finish()
         }
     }
 }
@@ -146,7 +153,7 @@ fn is_near_one(number: &Digits) -> bool {
 }
 
 /// The natural logarithm of a number from 0.9 to 10.
-fn short_logarithm(number: Digits, work: i64) -> Digits {
+fn short_logarithm(number: Digits, work: i64, effort: &Effort<'_>) -> SqlResult<Digits> {
     let one = Digits::from(1);
     let mut number = number;
     let mut factor = BigInt::from(2);
@@ -159,35 +166,36 @@ fn short_logarithm(number: Digits, work: i64) -> Digits {
     let square = multiply(&z, &z, work);
     let (mut power, mut sum, mut index) = (z.clone(), z, 1);
     while !power.value.is_zero() {
+        effort.spend(steps(&sum.value))?;
         index += 2;
         power = multiply(&power, &square, work);
         sum = sum.add(&power.divide(&Digits::from(index), work));
     }
-    Digits {
+    Ok(Digits {
         value: sum.value * factor,
         scale: work,
-    }
+    })
 }
 
 /// The natural logarithm of a positive number.
-fn logarithm(number: &Digits, scale: i64) -> Digits {
+fn logarithm(number: &Digits, scale: i64, effort: &Effort<'_>) -> SqlResult<Digits> {
     let work = scale + GUARD_DIGITS + 6;
     if is_near_one(number) {
-        return short_logarithm(number.clone(), work).round(scale);
+        return Ok(short_logarithm(number.clone(), work, effort)?.round(scale));
     }
     let exponent = number.leading();
     let between_one_and_ten = Digits {
         value: number.value.clone(),
         scale: number.scale + exponent,
     };
-    let mantissa = short_logarithm(between_one_and_ten.round(work), work);
+    let mantissa = short_logarithm(between_one_and_ten.round(work), work, effort)?;
     if exponent == 0 {
-        return mantissa.round(scale);
+        return Ok(mantissa.round(scale));
     }
-    short_logarithm(Digits::from(10), work)
+    Ok(short_logarithm(Digits::from(10), work, effort)?
         .multiply(&Digits::from(exponent))
         .add(&mantissa)
-        .round(scale)
+        .round(scale))
 }
 
 /// About the natural logarithm of a positive number of any size.
@@ -225,7 +233,7 @@ fn check_logarithm(value: &Numeric) -> SqlResult<()> {
 }
 
 /// `ln(value)`
-pub fn ln(value: &Numeric) -> SqlResult<Numeric> {
+pub fn ln(value: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
     check_logarithm(value)?;
     let Numeric::Finite(number) = value else {
         return Ok(value.clone());
@@ -234,11 +242,11 @@ pub fn ln(value: &Numeric) -> SqlResult<Numeric> {
     let scale = (SIGNIFICANT_DIGITS - logarithm_weight(&number))
         .max(number.scale)
         .clamp(0, MAX_DISPLAY_SCALE);
-    logarithm(&number, scale).finish()
+    logarithm(&number, scale, effort)?.finish()
 }
 
 /// `log(base, value)`
-pub fn log(base: &Numeric, value: &Numeric) -> SqlResult<Numeric> {
+pub fn log(base: &Numeric, value: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
     if matches!(base, Numeric::NaN) || matches!(value, Numeric::NaN) {
         return Ok(Numeric::NaN);
     }
@@ -262,11 +270,16 @@ pub fn log(base: &Numeric, value: &Numeric) -> SqlResult<Numeric> {
         .max(value.scale)
         .clamp(0, MAX_DISPLAY_SCALE);
     let work = scale + (value_weight - base_weight).abs() + base_weight.abs() + GUARD_DIGITS;
-    let divisor = logarithm(&base, work);
+    let divisor = logarithm(&base, work, effort)?;
     if divisor.value.is_zero() {
         return Err(division_by_zero());
     }
-    logarithm(&value, work).divide(&divisor, scale).finish()
+    logarithm(&value, work, effort)?.divide(&divisor, scale).finish()
+}
+
+/// `log10(value)`
+pub fn log10(value: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
+    log(&from_int(10), value, effort)
 }
 
 /// The value of a number without digits after the point.
@@ -341,7 +354,7 @@ fn whole_power(base: &Digits, exponent: i32, scale: i64) -> SqlResult<Digits> {
 }
 
 /// A finite number to a finite power.
-fn finite_power(base: &Digits, exponent: &Digits) -> SqlResult<Digits> {
+fn finite_power(base: &Digits, exponent: &Digits, effort: &Effort<'_>) -> SqlResult<Digits> {
     let whole_exponent = whole(exponent);
     if let Some(exponent) = whole_exponent.as_ref().and_then(ToPrimitive::to_i32) {
         let scale = SIGNIFICANT_DIGITS.max(base.scale).min(MAX_DISPLAY_SCALE);
@@ -362,7 +375,12 @@ fn finite_power(base: &Digits, exponent: &Digits) -> SqlResult<Digits> {
     };
     let weight = logarithm_weight(&base);
     let estimate_scale = (8 - weight).max(0);
-    let estimate = multiply(&logarithm(&base, estimate_scale), exponent, estimate_scale).to_f64();
+    let estimate = multiply(
+        &logarithm(&base, estimate_scale, effort)?,
+        exponent,
+        estimate_scale,
+    )
+    .to_f64();
     if estimate.abs() > MAX_RESULT_SCALE * 3.01 {
         return if estimate > 0.0 {
             Err(overflow())
@@ -374,8 +392,8 @@ fn finite_power(base: &Digits, exponent: &Digits) -> SqlResult<Digits> {
     let scale = result_scale(result_weight, base.scale.max(exponent.scale));
     let digits = (scale + result_weight as i64).max(0);
     let work = (digits - weight).max(0) + exponent.leading().max(0) + GUARD_DIGITS;
-    let product = multiply(&logarithm(&base, work), exponent, work);
-    let result = exponential(&product, scale)?;
+    let product = multiply(&logarithm(&base, work, effort)?, exponent, work);
+    let result = exponential(&product, scale, effort)?;
     if is_negative && is_odd {
         return Ok(Digits {
             value: -result.value,
@@ -386,7 +404,7 @@ fn finite_power(base: &Digits, exponent: &Digits) -> SqlResult<Digits> {
 }
 
 /// `power(base, exponent)`
-pub fn power(base: &Numeric, exponent: &Numeric) -> SqlResult<Numeric> {
+pub fn power(base: &Numeric, exponent: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
     let is_one = |value: &Numeric| matches!(value, Numeric::Finite(number) if number.is_one());
     let (base_sign, exponent_sign) = (sign(base), sign(exponent));
     match (base, exponent) {
@@ -395,7 +413,7 @@ pub fn power(base: &Numeric, exponent: &Numeric) -> SqlResult<Numeric> {
         (Numeric::NaN, _) | (_, Numeric::NaN) => return Ok(Numeric::NaN),
         _ if base_sign == 0 && exponent_sign < 0 => return Err(zero_to_negative()),
         (Numeric::Finite(base), Numeric::Finite(exponent)) => {
-            return finite_power(&base.into(), &exponent.into())?.finish();
+            return finite_power(&base.into(), &exponent.into(), effort)?.finish();
         }
         _ => {}
     }
@@ -445,8 +463,18 @@ pub fn factorial(value: i64) -> SqlResult<Numeric> {
     ))
 }
 
+/// `gcd(a, b)`
+pub fn gcd(a: &Numeric, b: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
+    common(a, b, false, effort)
+}
+
+/// `lcm(a, b)`
+pub fn lcm(a: &Numeric, b: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
+    common(a, b, true, effort)
+}
+
 /// The greatest common divisor, or the least common multiple.
-pub fn common(a: &Numeric, b: &Numeric, wants_multiple: bool) -> SqlResult<Numeric> {
+fn common(a: &Numeric, b: &Numeric, wants_multiple: bool, effort: &Effort<'_>) -> SqlResult<Numeric> {
     let (Numeric::Finite(a), Numeric::Finite(b)) = (a, b) else {
         return Ok(Numeric::NaN);
     };
@@ -455,6 +483,7 @@ pub fn common(a: &Numeric, b: &Numeric, wants_multiple: bool) -> SqlResult<Numer
     let (a, b) = (a.round(scale).value.abs(), b.round(scale).value.abs());
     let (mut divisor, mut rest) = (a.clone(), b.clone());
     while rest.sign() != Sign::NoSign {
+        effort.spend(steps(&rest) / 16)?;
         (divisor, rest) = (rest.clone(), divisor % rest);
     }
     let value = if !wants_multiple {

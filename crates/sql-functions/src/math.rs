@@ -4,6 +4,7 @@ use std::f64::consts::LN_2;
 
 use super::args::{float, float4, int, int4, numeric};
 use super::arithmetic::{absolute, check_float, remainder, to_int2, to_int4, to_int8};
+use super::effort::Effort;
 use super::numeric::{self as exact, Digits, from_int, sign};
 use super::{Call, Function, Operator, Volatility, logarithms};
 use meridian_sql_types::error::state;
@@ -76,6 +77,15 @@ macro_rules! numerics_function {
     };
 }
 
+/// A function of numerics that iterates, with the positions of its arguments.
+macro_rules! iterating {
+    ($name:literal, $types:ident, $($position:literal)*, $compute:expr) => {
+        Function::new($name, $types, Oid::NUMERIC, |context, args| {
+            $compute($(numeric(args, $position)?,)* &effort(context)).map(Datum::Numeric)
+        })
+    };
+}
+
 /// A function of integers of one size.
 macro_rules! integer_function {
     ($name:literal, $type:ident $convert:ident, 1, $compute:expr) => {
@@ -136,8 +146,12 @@ fn power(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     check_float(base.powf(exponent), is_infinite, is_infinite || base == 0.0).map(Datum::Float8)
 }
 
-fn numeric_power(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    logarithms::power(numeric(args, 0)?, numeric(args, 1)?).map(Datum::Numeric)
+fn effort(context: &Context) -> Effort<'_> {
+    Effort::new(context, "the computation with numerics")
+}
+
+fn numeric_power(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    logarithms::power(numeric(args, 0)?, numeric(args, 1)?, &effort(context)).map(Datum::Numeric)
 }
 
 /// The greatest common divisor of two integers; `None` if it does not fit.
@@ -435,15 +449,15 @@ const NUMERIC_FUNCTIONS: &[Function] = &[
     Function::new("trunc", NUMERIC, Oid::NUMERIC, TRUNCATE),
     Function::new("trunc", NUMERIC_INT, Oid::NUMERIC, TRUNCATE),
     numeric_function!("sqrt", logarithms::sqrt),
-    numeric_function!("exp", logarithms::exp),
-    numeric_function!("ln", logarithms::ln),
-    numeric_function!("log", |value| logarithms::log(&from_int(10), value)),
-    numeric_function!("log10", |value| logarithms::log(&from_int(10), value)),
-    numerics_function!("log", logarithms::log),
+    iterating!("exp", NUMERIC, 0, logarithms::exp),
+    iterating!("ln", NUMERIC, 0, logarithms::ln),
+    iterating!("log", NUMERIC, 0, logarithms::log10),
+    iterating!("log10", NUMERIC, 0, logarithms::log10),
+    iterating!("log", NUMERICS, 0 1, logarithms::log),
     numerics_function!("mod", exact::remainder),
     numerics_function!("div", logarithms::whole_quotient),
-    numerics_function!("gcd", |a, b| logarithms::common(a, b, false)),
-    numerics_function!("lcm", |a, b| logarithms::common(a, b, true)),
+    iterating!("gcd", NUMERICS, 0 1, logarithms::gcd),
+    iterating!("lcm", NUMERICS, 0 1, logarithms::lcm),
     Function::new("power", NUMERICS, Oid::NUMERIC, numeric_power),
     Function::new("pow", NUMERICS, Oid::NUMERIC, numeric_power),
     Function::new("factorial", &[Oid::INT8], Oid::NUMERIC, |_, args| {

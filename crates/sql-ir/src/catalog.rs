@@ -215,7 +215,7 @@ impl Catalog {
             Object::Type(found) => {
                 let names = found
                     .names()
-                    .map(|(name, ty)| ((found.schema, name.to_owned()), ty));
+                    .map(|((schema, name), ty)| ((schema, name.to_owned()), ty));
                 self.types.extend(names);
                 match &found.definition {
                     TypeDefinition::Composite(_) => {

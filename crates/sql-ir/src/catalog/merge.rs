@@ -83,8 +83,8 @@ fn claims(object: &Object) -> Vec<Claim<'_>> {
         return all;
     }
     all.push(Claim::Name(object.schema(), object.name()));
-    let range = object.as_type().and_then(|found| found.as_range());
-    all.extend(range.map(|range| Claim::Name(object.schema(), &range.multirange)));
+    let range = object.as_type().and_then(|found| found.multirange());
+    all.extend(range.map(|(schema, name)| Claim::Name(schema, name)));
     if let Object::Table(table) = object {
         let is_hidden = table.columns.iter().any(|column| column.is_hidden);
         let named = table.indexes.iter().skip(is_hidden.into());

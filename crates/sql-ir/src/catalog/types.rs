@@ -103,12 +103,10 @@ impl Catalog {
             return Some((schema?, found.name));
         }
         let object = self.type_object(ty)?;
-        let range = object.as_type().and_then(UserType::as_range);
-        let multirange = range.filter(|_| ty.is_multirange());
-        Some((
-            object.schema(),
-            multirange.map_or(object.name(), |found| &found.multirange),
-        ))
+        let multirange = object.as_type().and_then(UserType::multirange);
+        multirange
+            .filter(|_| ty.is_multirange())
+            .or(Some((object.schema(), object.name())))
     }
 
     /// The type of any kind with this name in a schema. `_name` is the array of `name`.

@@ -3,6 +3,7 @@
 use meridian_sql_types::{Oid, Type};
 use serde::{Deserialize, Serialize};
 
+use super::routine::Support;
 use super::stored::{is_false, type_as_numbers};
 use super::{Column, Table};
 use crate::acl::Acl;
@@ -93,8 +94,14 @@ pub struct DomainCheck {
 pub struct RangeType {
     /// The built-in type of its bounds.
     pub subtype: Oid,
-    /// The name of its multirange type, which is in the same schema.
+    /// The name of its multirange type.
     pub multirange: String,
+    /// The schema of that, if it is another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub multirange_schema: Option<Oid>,
+    /// The function `subtype_diff`. Only the page splits of PostgreSQL's GiST need it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub difference: Option<Support>,
 }
 
 impl UserType {
@@ -107,10 +114,16 @@ impl UserType {
         }
     }
 
-    /// The names and numbers of the types that it defines, without those of arrays.
-    pub fn names(&self) -> impl Iterator<Item = (&str, Oid)> {
-        let multirange = self.as_range().map(|range| range.multirange.as_str());
-        std::iter::once((self.name.as_str(), self.ty())).chain(multirange.zip(self.ty().multirange()))
+    /// The schemas, names and numbers of the types that it defines, without those of arrays.
+    pub fn names(&self) -> impl Iterator<Item = ((Oid, &str), Oid)> {
+        let own = ((self.schema, self.name.as_str()), self.ty());
+        std::iter::once(own).chain(self.multirange().zip(self.ty().multirange()))
+    }
+
+    /// The schema and the name of the multirange type, if it is a range type.
+    pub fn multirange(&self) -> Option<(Oid, &str)> {
+        let range = self.as_range()?;
+        Some((range.multirange_schema.unwrap_or(self.schema), &range.multirange))
     }
 
     /// Its attributes. Only a composite type has any.
@@ -170,6 +183,7 @@ mod tests {
             r#"{"composite":{"attributes":[{"id":2,"name":"a","ty":[23,-1],"not_null":false,"is_hidden":false,"domain":16390}],"next_attribute":3}}"#,
             r#"{"domain":{"array":16401,"over":[1043,9],"not_null":true,"default":"'a'","collation":"C","checks":[{"oid":16402,"name":"c","condition":"true","is_unchecked":true}]}}"#,
             r#"{"range":{"subtype":701,"multirange":"m"}}"#,
+            r#"{"range":{"subtype":701,"multirange":"m","multirange_schema":16390,"difference":{"built_in":"float8mi"}}}"#,
         ];
         for definition in definitions {
             let stored = format!(

@@ -216,7 +216,9 @@ impl Ddl<'_> {
                 continue;
             };
             self.check_free(&moved, schema, moved.name())?;
-            if let Some(range) = moved.as_type().and_then(|found| found.as_range()) {
+            if let Some(range) = moved.as_type().and_then(|found| found.as_range())
+                && range.multirange_schema.is_none()
+            {
                 self.check_type_name(schema, &range.multirange)?;
             }
             let table = moved.as_table();

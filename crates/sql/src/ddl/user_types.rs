@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
+use meridian_sql_ir::catalog::routine::Support;
 use meridian_sql_ir::catalog::{FIRST_OID, Object, RangeType, TypeDefinition, UserType};
+use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::privileges::Acl;
 use meridian_sql_parser::ast::{Ident, ObjectKind, QualifiedName, TypeAction, TypeName, TypeStatement};
 use meridian_sql_types::error::state;
@@ -12,6 +14,7 @@ use meridian_sql_types::types::{Category, MAX_RANGE_OBJECTS};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
+use crate::system::builtins;
 
 /// Values are read and written recursively.
 const MAX_NESTING: usize = 100;
@@ -169,9 +172,7 @@ impl Ddl<'_> {
                 option if !seen.insert(option) => {
                     return syntax("conflicting or redundant options".to_owned());
                 }
-                "subtype" | "multirange_type_name" => true,
-                // Only the splits of PostgreSQL's GiST pages use it.
-                "subtype_diff" => true,
+                "subtype" | "multirange_type_name" | "subtype_diff" => true,
                 "subtype_opclass" => name.name == class.name,
                 "collation" => self.binder().collation_for(name, subtype)?.is_bytewise(),
                 "canonical" => false,
@@ -186,27 +187,39 @@ impl Ddl<'_> {
         }
         let written = given("multirange_type_name").map(|value| &value.name);
         let multirange = written.map_or_else(|| multirange_name(&name.name), |name| name.name.clone());
+        let difference = given("subtype_diff").map(|value| self.subtype_diff(&value.name, subtype));
+        let difference = difference.transpose()?;
+        let own = self.placed(name, false).await?.0;
+        let schema = match written.filter(|name| name.schema.is_some()) {
+            Some(written) => self.placed(written, false).await?.0,
+            None => own,
+        };
+        if schema != own {
+            if [schema, own]
+                .iter()
+                .any(|schema| self.catalog.is_temporary_schema(*schema))
+            {
+                return Err(SqlError::unsupported(
+                    "a temporary range or multirange type without the other",
+                ));
+            }
+            self.run
+                .require_further_sql("a multirange type in another schema than its range type")?;
+        }
         let definition = RangeType {
             subtype,
             multirange: multirange.clone(),
+            multirange_schema: (schema != own).then_some(schema),
+            difference,
         };
         let new = self.new_type(name, TypeDefinition::Range(definition)).await?;
-        let (oid, schema) = (new.oid, new.schema);
-        if oid.0 >= MAX_RANGE_OBJECTS {
+        if new.oid.0 >= MAX_RANGE_OBJECTS {
             return Err(SqlError::new(
                 state::PROGRAM_LIMIT_EXCEEDED,
                 "too many objects were created",
             ));
         }
-        if written
-            .and_then(|name| name.schema.as_deref())
-            .is_some_and(|other| other != self.catalog.schema_name(schema))
-        {
-            return Err(SqlError::unsupported(
-                "a multirange type in another schema than its range type",
-            ));
-        }
-        if multirange == new.name {
+        if schema == own && multirange == new.name {
             return Err(SqlError::new(
                 state::DUPLICATE_OBJECT,
                 format!("type \"{multirange}\" already exists"),
@@ -215,6 +228,38 @@ impl Ddl<'_> {
         self.check_type_name(schema, &multirange)?;
         self.put(Object::Type(new));
         Ok(())
+    }
+
+    fn subtype_diff(&self, name: &QualifiedName, subtype: Oid) -> SqlResult<Support> {
+        let mut binder = self.binder();
+        binder.text = "";
+        let (function, result, _) = binder.find_support(name, &[subtype; 2])?;
+        let (takes_subtype, volatility) = match &function {
+            Support::Routine(oid) => self
+                .catalog
+                .routine(*oid)
+                .map(|it| (it.input_types() == [subtype; 2], it.volatility)),
+            Support::BuiltIn(name) => builtins()
+                .functions
+                .exact(name, &[subtype; 2])
+                .map(|it| (true, it.volatility)),
+        }
+        .unwrap_or((false, Volatility::Volatile));
+        let (code, fault) = match () {
+            () if !takes_subtype => (state::UNDEFINED_FUNCTION, "does not exist for the subtype"),
+            () if result != Oid::FLOAT8 => (
+                state::INVALID_OBJECT_DEFINITION,
+                "must return type double precision",
+            ),
+            () if volatility != Volatility::Immutable => {
+                (state::INVALID_OBJECT_DEFINITION, "must be immutable")
+            }
+            () => return Ok(function),
+        };
+        Err(SqlError::new(
+            code,
+            format!("range subtype diff function {} {fault}", name.dotted()),
+        ))
     }
 
     /// The operator class that orders the bounds of a range type.

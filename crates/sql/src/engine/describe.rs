@@ -80,7 +80,8 @@ impl EngineSession {
         )
         .checking(Checks::Names);
         if let Some(body) = body {
-            let columns = body.bind(&mut binder)?.columns;
+            let mut columns = body.bind(&mut binder)?.columns;
+            binder.show_columns(&mut columns);
             if matches!(tree, Tree::Dml(ast::Dml::Query(_)))
                 || matches!(tree, Tree::Dml(_) | Tree::Call(_)) && !columns.is_empty()
             {

@@ -212,11 +212,12 @@ impl Frame {
         let mut binder = self.binder(text);
         let mut query = body.bind(&mut binder)?;
         self.check_parameters(&binder)?;
-        let columns = query.columns.clone();
+        let mut columns = query.columns.clone();
         let mut properties = Properties::of(&query.plan, body.command(), &self.env.context);
         properties.shown = Shown::by(&mut query);
         if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {
             query = binder.shown_query(query)?;
+            binder.show_columns(&mut columns);
         }
         if to == Destination::RoutineCursor && properties.command == Command::Select {
             properties.keys = Some(Arc::new(RowKeys::add_to(&mut query, &mut binder)));

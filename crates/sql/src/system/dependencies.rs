@@ -5,6 +5,7 @@
 mod graph;
 mod target;
 
+use meridian_sql_ir::catalog::routine::Support;
 use meridian_sql_ir::catalog::{Column, Index, Object, PG_CATALOG, Table, Trigger, UserType, View};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
@@ -274,6 +275,15 @@ impl Collector<'_> {
 
     fn domain(&mut self, found: &UserType) {
         let (catalog, own) = (&self.env.catalog, Target::Object(found.oid));
+        if let Some(range) = found.as_range() {
+            let function = range.difference.as_ref().and_then(|function| match function {
+                Support::Routine(oid) => Some(*oid),
+                Support::BuiltIn(_) => None,
+            });
+            for needed in range.multirange_schema.into_iter().chain(function) {
+                self.add(own, Target::Object(needed), Kind::Normal);
+            }
+        }
         let Some(domain) = found.as_domain() else { return };
         self.uses_type(own, domain.over.oid);
         if let Some(text) = &domain.default {

@@ -233,7 +233,7 @@ fn letter(mode: Mode) -> &'static str {
     }
 }
 
-fn support(function: Option<&Support>) -> Oid {
+pub(super) fn support(function: Option<&Support>) -> Oid {
     match function {
         Some(Support::BuiltIn(name)) => all()
             .find(|found| found.name == name)

@@ -3,7 +3,7 @@
 mod io;
 
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
-use meridian_sql_ir::catalog::{Catalog, Domain, EnumType, Object, PG_CATALOG, UserType};
+use meridian_sql_ir::catalog::{Catalog, Domain, EnumType, FIRST_OID, Object, PG_CATALOG, UserType};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::Class;
@@ -81,7 +81,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         rngcollation: oid = default_collation(subtype),
         rngsubopc: oid = OperatorClass::default_for(&env.catalog, "btree", subtype).map(|class| class.oid),
         rngcanonical: regproc = NO_OID,
-        rngsubdiff: regproc = NO_OID,
+        rngsubdiff: regproc = difference(&env.catalog, range),
     },
     relation! {
         PG_CATALOG.pg_enum = 3501, keys = &[keys::oid("enumtypid")];
@@ -109,6 +109,19 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         Ok(Datum::text(all.collect::<Vec<_>>().join(", ")))
     }),
 ];
+
+/// The `subtype_diff` of a range type. A node of an earlier version may have dropped the function.
+fn difference(catalog: &Catalog, range: Oid) -> Oid {
+    let defined = catalog
+        .type_object(range)
+        .and_then(|object| object.as_type()?.as_range());
+    let function = super::procedures::support(defined.and_then(|found| found.difference.as_ref()));
+    if function.0 < FIRST_OID || catalog.routine(function).is_some() {
+        function
+    } else {
+        NO_OID
+    }
+}
 
 /// How PostgreSQL stores the values of a type. Dumps compare the storage of a column with it.
 pub(super) struct Layout {

@@ -122,7 +122,7 @@ pub(crate) fn may_depend(object: &Object, on: &Object) -> bool {
         return true;
     }
     match (object, on) {
-        (_, Object::Schema(_)) => object.schema() == oid,
+        (_, Object::Schema(_)) => object.schema() == oid || object.as_type().is_some(),
         (_, Object::Enum(_) | Object::Type(_)) | (Object::Type(_) | Object::Routine(_), _) => true,
         (Object::Schema(_) | Object::Enum(_), _) => false,
         (Object::Sequence(sequence), _) => sequence.owned_by.is_some_and(|(table, _)| table == oid),

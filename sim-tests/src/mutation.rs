@@ -155,6 +155,8 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::SyncBeforeAck => "journal: entries are acknowledged without a sync",
         Rule::YoungerStream => "journal: a replaced disk votes on older streams",
         Rule::ForgottenPromise => "journal: a disk that lacks what it acknowledged votes",
+        Rule::JoinedStorage => "R30: the journal keeps nothing for storage nodes that have joined",
+        Rule::Successors => "R31: a node is decommissioned although no other can do its work",
         Rule::TrimEarly => "journal: entries are trimmed that no checkpoint holds yet",
         Rule::CacheNewest => {
             "storage: the cache takes the newest version of a snapshot for the newest of all"

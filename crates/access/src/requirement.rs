@@ -33,6 +33,7 @@ const RPCS: &[(&str, Requirement)] = &[
     ("/meridian.v1.Access/ChangeAccess", Requirement::User),
     ("/meridian.v1.Admin/ClusterStatus", Requirement::Status),
     ("/meridian.v1.Admin/ChangeRanges", Requirement::Admin),
+    ("/meridian.v1.Admin/DecommissionNode", Requirement::Admin),
     ("/meridian.v1.Admin/RaiseVersion", Requirement::Admin),
     ("/meridian.v1.Archive/GetArchive", Requirement::Archive),
     ("/meridian.v1.Archive/SetArchive", Requirement::Archive),

@@ -37,7 +37,7 @@ impl NewKey {
 #[derive(Clone)]
 pub(crate) struct Store {
     network: Network,
-    /// The query processors, the nearest first.
+    /// The configured query processors, the nearest first.
     queries: Vec<NodeName>,
 }
 
@@ -115,7 +115,7 @@ impl Store {
     /// certainly not applied is tried again.
     async fn execute(&self, request: ExecuteRequest, patience: Duration) -> KvResult<ExecuteResponse> {
         let mut last = KvError::unavailable("no query processor is configured");
-        for query in &self.queries {
+        for query in &self.network.nearest(meridian_types::Role::Query, &self.queries) {
             let mut client = KvClient::new(self.network.transport(query))
                 .max_decoding_message_size(meridian_types::limits::MAX_MESSAGE_BYTES);
             let status = match timeout(patience, client.execute(request.clone())).await {

@@ -4,11 +4,12 @@ use meridian_rpc::error::KvError;
 use meridian_rpc::internal::balancer_change::Change as Chosen;
 use meridian_rpc::internal::change_request::Change as Wanted;
 use meridian_rpc::internal::{BalancerChange, ChangeRequest};
+use meridian_rpc::members::change_from_wire;
 use meridian_rpc::meta::{adjudicators_from_wire, sealed_from_wire};
 use meridian_rpc::v1::BalancerNote;
 use meridian_types::{
-    Adjudicators, ChangeRefused, ClusterVersion, Key, NodeName, RangeId, RangeMap, Rebalance, StreamEnd,
-    StreamId, Timestamp, limits,
+    Adjudicators, ChangeRefused, ClusterVersion, Key, MemberChange, Members, NodeName, RangeId, RangeMap,
+    Rebalance, StreamEnd, StreamId, Timestamp, limits,
 };
 
 /// A change of the range map.
@@ -24,6 +25,8 @@ pub(crate) enum Change {
     Settled(StreamId),
     Pin(RangeId, bool),
     RaiseVersion(ClusterVersion),
+    /// With the members of the router's configuration.
+    Members(Box<(Members, MemberChange)>),
     /// The balancer's choice for this version of the map.
     Balance(u64, Rebalance, BalancerNote),
 }
@@ -50,6 +53,7 @@ impl Change {
             Self::Adopt(adjudicators) => map.with_adjudicators(adjudicators),
             Self::Settled(stream) => Ok(map.settled(*stream)),
             Self::Pin(range, is_pinned) => map.with_pin(*range, *is_pinned),
+            Self::Members(change) => map.with_members(&change.0, &change.1),
             Self::RaiseVersion(version) => map.with_cluster_version(*version),
             Self::Balance(version, change, note) => {
                 map.rebalanced(*version, change, Timestamp(note.at), &note.reason)
@@ -83,6 +87,7 @@ impl Change {
             Some(Wanted::Settled(stream)) => Ok(Self::Settled(StreamId(stream))),
             Some(Wanted::Pin(range)) => Ok(Self::Pin(RangeId(range), true)),
             Some(Wanted::Unpin(range)) => Ok(Self::Pin(RangeId(range), false)),
+            Some(Wanted::Members(change)) => Ok(Self::Members(Box::new(change_from_wire(change)?))),
             Some(Wanted::RaiseVersion(version)) => Ok(Self::RaiseVersion(ClusterVersion(version))),
             Some(Wanted::Balance(BalancerChange {
                 note,

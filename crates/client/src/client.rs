@@ -476,7 +476,8 @@ impl Client {
         ask: impl AsyncFn(BoxTransport) -> Result<tonic::Response<T>, Status>,
     ) -> Result<T> {
         let mut last = Error::from(KvError::unavailable("there is no endpoint"));
-        for target in self.inner.pool.targets.iter() {
+        let targets = self.inner.pool.targets();
+        for target in targets.iter() {
             last = match timeout(self.inner.deadline, ask(target.transport())).await {
                 Ok(Ok(answer)) => return Ok(answer.into_inner()),
                 Ok(Err(status)) => {
@@ -507,7 +508,8 @@ impl Client {
 
 impl std::fmt::Debug for Inner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let endpoints: Vec<_> = self.pool.targets.iter().map(|target| &target.name).collect();
+        let targets = self.pool.targets();
+        let endpoints: Vec<_> = targets.iter().map(|target| &target.name).collect();
         f.debug_struct("Client")
             .field("endpoints", &endpoints)
             .field("deadline", &self.deadline)

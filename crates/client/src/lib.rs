@@ -89,6 +89,7 @@ pub mod fake;
 mod health;
 mod locker;
 mod login;
+mod members;
 mod options;
 mod outcome;
 mod pool;

@@ -60,7 +60,7 @@ pub(crate) struct Sessions {
 }
 
 pub(crate) struct Pool {
-    pub(crate) targets: Arc<Targets>,
+    pub(crate) targets: watch::Sender<Arc<Targets>>,
     pub(crate) health: Arc<Health>,
     state: watch::Receiver<OpenSessions>,
     _stop: DropGuard,
@@ -90,7 +90,7 @@ impl OpenSessions {
 impl Pool {
     /// Starts connecting. Must be called within a tokio runtime.
     pub(crate) fn start(targets: Targets, sessions: Sessions, random: &Random) -> Self {
-        let targets = Arc::new(targets);
+        let targets = watch::Sender::new(Arc::new(targets));
         let health = Arc::new(Health::new());
         let stop = CancellationToken::new();
         let (publish, state) = watch::channel(OpenSessions {
@@ -100,7 +100,7 @@ impl Pool {
         for slot in 0..sessions.count {
             let task = SessionTask {
                 slot,
-                targets: targets.clone(),
+                targets: targets.subscribe(),
                 health: health.clone(),
                 publish: publish.clone(),
                 sessions,
@@ -121,6 +121,11 @@ impl Pool {
             state,
             _stop: stop.drop_guard(),
         }
+    }
+
+    /// The endpoints at present.
+    pub(crate) fn targets(&self) -> Arc<Targets> {
+        self.targets.borrow().clone()
     }
 
     /// An open session. Waits for one until the deadline.
@@ -170,7 +175,8 @@ impl Pool {
         if let Some(error) = self.state.borrow().last_error.clone() {
             return error;
         }
-        let names: Vec<_> = self.targets.iter().map(|target| target.name.as_str()).collect();
+        let targets = self.targets();
+        let names: Vec<_> = targets.iter().map(|target| target.name.as_str()).collect();
         KvError::unavailable(format!(
             "no endpoint answered in time (tried {})",
             names.join(", ")
@@ -181,7 +187,7 @@ impl Pool {
 /// Keeps one session open.
 struct SessionTask {
     slot: usize,
-    targets: Arc<Targets>,
+    targets: watch::Receiver<Arc<Targets>>,
     health: Arc<Health>,
     publish: watch::Sender<OpenSessions>,
     sessions: Sessions,
@@ -197,13 +203,17 @@ struct Opened {
 }
 
 impl SessionTask {
-    async fn run(self) {
+    async fn run(mut self) {
         // The first session starts with the first endpoint, the others with the following ones.
         let (mut near, mut far) = (self.slot, self.slot);
         let mut backoff = Backoff::full_jitter(FIRST_DELAY, MAX_DELAY);
         let mut next = None;
         let (mut next_near_pause, mut near_pause) = (MIN_NEAR_PAUSE, Duration::ZERO);
         loop {
+            if self.targets.has_changed().unwrap_or(false) {
+                self.targets.mark_unchanged();
+                (near, far, next) = (self.slot, self.slot, None);
+            }
             let opened = match next.take() {
                 Some(opened) => opened,
                 None => match self.open_near_or_far(near, far).await {
@@ -247,7 +257,7 @@ impl SessionTask {
     /// index on.
     async fn open_near_or_far(&self, near: usize, far: usize) -> Result<Opened, KvError> {
         match self.open_in_group(false, near).await {
-            Err(error) if self.targets.far.is_empty() => Err(error),
+            Err(error) if self.targets.borrow().far.is_empty() => Err(error),
             Err(_) => self.open_in_group(true, far).await,
             opened => opened,
         }
@@ -255,11 +265,8 @@ impl SessionTask {
 
     /// Tries each near endpoint once, or each far one.
     async fn open_in_group(&self, is_far: bool, first: usize) -> Result<Opened, KvError> {
-        let group = if is_far {
-            &self.targets.far
-        } else {
-            &self.targets.near
-        };
+        let targets = self.targets.borrow().clone();
+        let group = if is_far { &targets.far } else { &targets.near };
         let mut last = KvError::unavailable("there is no endpoint");
         for offset in 0..group.len() {
             let index = (first + offset) % group.len();
@@ -302,11 +309,13 @@ impl SessionTask {
             }
         });
         let jitter = self.random.with(|rng| rng.random_range(0.8..1.0));
-        let can_go_far = !opened.is_far && !self.targets.far.is_empty();
+        let can_go_far = !opened.is_far && !self.targets.borrow().far.is_empty();
+        let mut targets = self.targets.clone();
         let ended = tokio::select! {
             biased;
             () = session.lost() => Ended::Lost,
             () = session.closing() => Ended::Expired,
+            Ok(()) = targets.changed() => Ended::Expired,
             opened = self.wait_for_near(near, near_pause), if opened.is_far => Ended::NearAgain(opened),
             () = self.health.failing(), if can_go_far => Ended::Unhealthy(None),
             () = self.health.silent(&session), if can_go_far => Ended::Unhealthy(Some(session.clone())),
@@ -350,7 +359,7 @@ impl SessionTask {
 enum Ended {
     /// The connection broke.
     Lost,
-    /// It has reached its lifetime, or its server wants to close it.
+    /// It has reached its lifetime, its server wants to close it, or the endpoints have changed.
     Expired,
     /// It is far, and a near endpoint answers again.
     NearAgain(Opened),

@@ -49,7 +49,7 @@ pub struct Config {
     pub trim_min_age_ms: u64,
     /// The storage nodes of all regions. An entry is trimmed only when each of them has it in a
     /// checkpoint; without storage nodes nothing is trimmed. Follows from the cluster's
-    /// configuration.
+    /// configuration, and counts until the meta stream lists the members.
     #[serde(skip)]
     pub storage_nodes: Vec<NodeName>,
     /// The nodes that write the archive, if the cluster has one. Follows from the cluster's

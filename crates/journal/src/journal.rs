@@ -15,6 +15,7 @@ mod closures;
 mod commits;
 mod complete;
 mod fetch;
+mod members;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -92,6 +93,7 @@ struct JournalState {
     commits: CommittedStreams,
     checkpoints: Checkpoints,
     holds: archive::Holds,
+    members: members::KnownMembers,
     /// The segment that is being written.
     active_segment: u32,
     phase: Phase,
@@ -204,6 +206,7 @@ impl Journal {
                 commits,
                 checkpoints: Checkpoints::new(&config.storage_nodes),
                 holds: archive::Holds::default(),
+                members: members::KnownMembers::default(),
                 active_segment,
                 phase: Phase::Serving,
                 figures: Figures::default(),

@@ -124,8 +124,7 @@ impl JournalRpc for JournalService {
         &self,
         request: Request<CheckpointedRequest>,
     ) -> Result<Response<CheckpointedResponse>, Status> {
-        self.journal.checkpointed(request.into_inner())?;
-        Ok(Response::new(CheckpointedResponse {}))
+        Ok(Response::new(self.journal.checkpointed(request.into_inner())?))
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {

@@ -181,6 +181,7 @@ impl Trimmer {
         if segments.sizes.is_empty() {
             return Err(TrimError::NothingToDo);
         }
+        self.journal.learn_members();
         let config = self.journal.config();
         let horizon = self
             .journal

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
-pub use self::cluster::{Dev, Fault, FaultAction, RegionAction, Wait};
+pub use self::cluster::{Dev, Fault, FaultAction, NodeAction, RegionAction, Wait};
 pub use self::data::{Atomic, Bench, Put, RangeArgs, Trace, Traced};
 use crate::access::{RoleAction, UserAction};
 use crate::address;
@@ -205,6 +205,9 @@ pub enum Action {
     /// Move all ranges and clients out of a region before maintenance, and back afterwards.
     #[command(subcommand)]
     Region(RegionAction),
+    /// Remove nodes. `meridian serve --join` adds them.
+    #[command(subcommand)]
+    Node(NodeAction),
     /// Let exactly the adjudicators of the configuration own ranges, after you have added or
     /// removed some.
     ///

@@ -98,6 +98,8 @@ pub enum Command {
     ChangeRanges(RangeChange),
     /// Change the key ranges, and wait until the change is complete.
     CompleteChange(RangeChange),
+    /// Remove a node, and wait until it is gone.
+    Decommission(String),
     /// Raise the cluster version.
     RaiseVersion,
     /// Show where the time of transactions goes.
@@ -153,6 +155,7 @@ pub const NAMES: &[&str] = &[
     "merge",
     "min",
     "move",
+    "node",
     "outcome",
     "pin",
     "put",
@@ -217,6 +220,10 @@ pub fn parse(words: &[Word]) -> Result<Command, Failure> {
             Some("drain") => drain(rest.text("a region")?),
             Some("undrain") => undrain(rest.text("a region")?),
             region => Command::Region(region.map(str::to_owned)),
+        },
+        Some("node") => match rest.text("what to do")?.as_str() {
+            "decommission" => Command::Decommission(rest.text("a node")?),
+            _ => return Err(Failure::usage("write: node decommission NAME")),
         },
         Some("adopt") => adopt(),
         Some("raise-version") => Command::RaiseVersion,

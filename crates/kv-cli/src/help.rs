@@ -38,6 +38,7 @@ Cluster
   region drain | undrain NAME        move ranges and clients out of a region, or back
   move RANGE NODE                    move a range to another adjudicator
   pin RANGE | unpin RANGE            keep a range as it is, or let it follow its load
+  node decommission NAME             remove a node for good
   adopt                              let the adjudicators of the configuration own ranges
   raise-version                      finish an upgrade: older programs cannot run afterwards
   split KEY | merge KEY              start a new range at KEY, or undo that

@@ -12,6 +12,7 @@ pub mod archive;
 pub mod args;
 mod bench;
 pub mod command;
+mod decommission;
 #[cfg(feature = "embedded")]
 mod dev;
 pub mod doctor;

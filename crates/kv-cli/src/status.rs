@@ -20,6 +20,9 @@ pub fn print_status(printer: &mut Printer, mut status: ClusterStatusResponse) ->
         Format::Csv => printer.columns(None, &NODE_COLUMNS, &node_rows(nodes)),
         Format::Table | Format::Raw => {
             printer.columns(None, &NODE_COLUMNS, &node_rows(nodes))?;
+            if nodes.iter().any(|node| node.members_version > 0) {
+                printer.columns(Some("\nmembers"), &MEMBER_COLUMNS, &member_rows(nodes))?;
+            }
             printer.columns(Some("\nranges"), &RANGE_COLUMNS, &range_rows(nodes))?;
             printer.columns(Some("\njournal"), &STREAM_COLUMNS, &stream_rows(nodes))?;
             printer.columns(Some("\nstorage"), &APPLIED_COLUMNS, &applied_rows(nodes))?;
@@ -55,6 +58,7 @@ fn alarms(printer: &mut Printer, nodes: &[NodeStatus]) -> io::Result<()> {
 }
 
 const NODE_COLUMNS: [&str; 7] = ["node", "region", "address", "role", "state", "clock", "version"];
+const MEMBER_COLUMNS: [&str; 4] = ["node", "region", "roles", "state"];
 const RANGE_COLUMNS: [&str; 11] = [
     "range",
     "stream",
@@ -130,6 +134,18 @@ fn node_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
         }
     }
     rows
+}
+
+fn member_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
+    let row = |node: &NodeStatus| {
+        vec![
+            node.node.clone(),
+            node.region.clone(),
+            node.roles.join(","),
+            node.member_state.clone(),
+        ]
+    };
+    nodes.iter().map(row).collect()
 }
 
 fn range_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
@@ -253,6 +269,12 @@ fn node_json(node: &NodeStatus) -> Map<String, Value> {
             "supported_version": node.supported_version,
             "voters": node.voters,
         })));
+    }
+    // Routers before cluster version 7 do not report these.
+    if !node.member_state.is_empty() {
+        fields.extend(object(
+            json!({"member_state": node.member_state, "roles": node.roles}),
+        ));
     }
     fields
 }

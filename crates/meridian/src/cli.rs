@@ -76,6 +76,10 @@ pub enum CertCommand {
         /// Further names and addresses at which it is reached, besides that in the configuration.
         #[arg(long, value_delimiter = ',')]
         host: Vec<String>,
+        /// For a node that joins a running cluster: the others accept this certificate from any
+        /// address.
+        #[arg(long)]
+        join: bool,
         /// Leave out the names and addresses of its last certificate, which otherwise stay.
         #[arg(long)]
         forget_hosts: bool,
@@ -124,6 +128,10 @@ pub struct ServeArgs {
     /// The name of the node to run.
     #[arg(long, env = "MERIDIAN_NODE")]
     pub node: String,
+    /// Add the node to a running cluster, through the router at this address. The configuration is
+    /// a copy of the cluster's, with a section for this node. Ignored once the node has joined.
+    #[arg(long, env = "MERIDIAN_JOIN", value_name = "HOST:PORT")]
+    pub join: Option<String>,
     /// Run only some of the node's roles, for example `journal,storage`.
     #[arg(long, env = "MERIDIAN_ROLE", value_delimiter = ',')]
     pub role: Option<Vec<Role>>,

@@ -21,7 +21,7 @@ pub(crate) fn write_durably(path: &Path, text: &str) -> Result<(), Error> {
 }
 
 /// `mode` applies to a file that does not exist yet.
-pub(crate) fn write_as(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
+pub(crate) fn write_as(path: &Path, text: impl AsRef<[u8]>, mode: u32) -> Result<(), Error> {
     let io_error = |source| Error::Io {
         what: "write a file",
         path: path.to_owned(),
@@ -43,7 +43,7 @@ pub(crate) fn write_as(path: &Path, text: &str, mode: u32) -> Result<(), Error> 
         let _ = fchown(&file, Some(found.uid()), Some(found.gid()));
         file.set_permissions(found.permissions()).map_err(io_error)?;
     }
-    file.write_all(text.as_bytes()).map_err(io_error)?;
+    file.write_all(text.as_ref()).map_err(io_error)?;
     file.sync_all().map_err(io_error)?;
     std::fs::rename(&new, path).map_err(io_error)?;
     let parent = path

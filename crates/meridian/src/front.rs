@@ -24,7 +24,7 @@ use tower::{BoxError, Layer, Service};
 /// Implemented by routers and query processors.
 pub(crate) const KV: &str = "/meridian.v1.Kv/";
 /// Implemented by routers only.
-const ADMIN: &str = "/meridian.v1.Admin/";
+const OF_ROUTERS: [&str; 2] = ["/meridian.v1.Admin/", "/meridian.internal.v1.Joining/"];
 
 /// Sends clients' calls of the public interface to `front`, all others to `back`.
 pub(crate) fn combine(front: Routes, back: Routes) -> Routes {
@@ -38,7 +38,8 @@ pub(crate) fn combine(front: Routes, back: Routes) -> Routes {
 
 fn is_for_front<B>(request: &Request<B>) -> bool {
     let path = request.uri().path();
-    path.starts_with(ADMIN) || (path.starts_with(KV) && !is_from_node(request.headers()))
+    OF_ROUTERS.iter().any(|service| path.starts_with(service))
+        || (path.starts_with(KV) && !is_from_node(request.headers()))
 }
 
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 //! | service | SERVING when |
 //! |---|---|
 //! | `""` and `live` | the process answers |
-//! | `ready` | all of its services are ready, it knows the cluster version, and it is not draining |
+//! | `ready` | all of its services are ready, it knows the cluster version, is an active member, and is not draining |
 //! | a role, such as `storage` | that service is ready |
 //!
 //! The services are checked when a request arrives, not in the background.
@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use meridian_rpc::Service;
+use meridian_types::{MemberState, NodeName, RangeMap};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -35,6 +37,7 @@ pub struct NodeHealth {
     services: Arc<[Arc<dyn Service>]>,
     draining: CancellationToken,
     gate: Option<VersionGate>,
+    member: Option<(NodeName, watch::Receiver<Arc<RangeMap>>)>,
 }
 
 impl NodeHealth {
@@ -44,6 +47,7 @@ impl NodeHealth {
             services: services.into(),
             draining,
             gate: None,
+            member: None,
         }
     }
 
@@ -51,6 +55,22 @@ impl NodeHealth {
     pub(crate) fn behind(self, gate: VersionGate) -> Self {
         let gate = Some(gate);
         Self { gate, ..self }
+    }
+
+    /// The node is not ready while the map lists members, and it is not an active one.
+    pub(crate) fn with_members(self, node: NodeName, map: watch::Receiver<Arc<RangeMap>>) -> Self {
+        let member = Some((node, map));
+        Self { member, ..self }
+    }
+
+    fn lacks_membership(&self) -> Option<String> {
+        let (node, map) = self.member.as_ref()?;
+        let state = map.borrow().members.stored()?.state(node);
+        match state {
+            Some(MemberState::Active) => None,
+            Some(state) => Some(format!("its membership ({})", state.name())),
+            None => Some("its membership (no other node calls it: start it with --join)".to_owned()),
+        }
     }
 
     fn waits_for_version(&self) -> bool {
@@ -66,6 +86,7 @@ impl NodeHealth {
     pub fn is_ready(&self) -> bool {
         !self.draining.is_cancelled()
             && !self.waits_for_version()
+            && self.lacks_membership().is_none()
             && self.services.iter().all(|service| service.is_ready())
     }
 
@@ -76,6 +97,7 @@ impl NodeHealth {
             .filter(|service| !service.is_ready())
             .map(|service| format!("{} ({})", service.role(), service.status().state))
             .chain(self.waits_for_version().then(|| "the cluster version".to_owned()))
+            .chain(self.lacks_membership())
             .collect()
     }
 

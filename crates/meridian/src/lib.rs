@@ -20,6 +20,7 @@
 //! - [`new_identity`]: gives a copy of a cluster its own identity.
 //! - [`restore`]: creates a cluster from an [`archive`].
 //! - [`node`]: starts and stops the services of one node, in any process.
+//! - [`join`], [`members`]: how a node becomes a member of a running cluster, and ceases to be one.
 //! - [`simulated`]: what a simulation gives a node in place of its machine.
 //! - [`security`]: the encryption and access control of a node.
 //! - [`serve`]: runs one node as a process, with health checks, reflection and a clean shutdown.
@@ -40,9 +41,11 @@ mod files;
 mod front;
 pub mod health;
 pub mod init;
+pub mod join;
 mod lock;
 pub mod logging;
 mod mark;
+pub mod members;
 pub mod memory;
 pub mod metrics;
 pub mod new_identity;

@@ -62,6 +62,7 @@ fn serve(args: ServeArgs) -> Result<(), Error> {
         listen: args.listen,
         data_dir: args.data_dir,
         metrics: args.metrics,
+        join: args.join,
         seed: args.seed.unwrap_or_else(rand::random),
     };
     let shutdown = CancellationToken::new();
@@ -120,11 +121,20 @@ fn certificate(command: CertCommand) -> Result<(), Error> {
             name,
             place,
             mut host,
+            join,
             forget_hosts,
             days,
         } => {
             let loaded = Loaded::read(&place.config)?;
             let (node, chosen) = (loaded.file.node(&name)?, certificates(&place));
+            if join {
+                let missing = || {
+                    Error::Usage(
+                        "the configuration has no cluster id: copy that of the running cluster".to_owned(),
+                    )
+                };
+                host.push(loaded.file.cluster.certificate_name().ok_or_else(missing)?);
+            }
             if forget_hosts {
                 chosen.create_node_for(node, &host, days)?
             } else {

@@ -14,7 +14,7 @@ use meridian_archive::archiver::public_service;
 use meridian_clock::SharedClock;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{DESCRIPTORS, Env, Identity, Network, Service, ServiceFailure, Started, guard, meta};
-use meridian_types::{ClusterId, ClusterVersion, RangeMap};
+use meridian_types::{ClusterId, ClusterVersion, Member, Members, RangeMap};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -25,6 +25,7 @@ use crate::config::{File, NodeSection, Role};
 use crate::error::Error;
 use crate::front;
 use crate::health::NodeHealth;
+use crate::members::{self, Dismissal};
 use crate::services::{self, SharedParts};
 use crate::simulated::Simulated;
 use crate::status::{NodeReport, TlsStatus};
@@ -76,6 +77,7 @@ pub struct Node {
     /// Reports the node's status.
     pub report: NodeReport,
     membership: Arc<guard::Membership>,
+    configured: Member,
     draining: CancellationToken,
     services: Vec<RunningService>,
     /// Must live as long as the node: the services watch it.
@@ -95,39 +97,50 @@ struct RunningService {
 impl Node {
     /// Starts the services. If one fails to start, stops those that did start.
     pub fn start(start: NodeStart<'_>) -> BoxFuture<'_, Result<Self, Error>> {
-        Self::start_from(start, None)
+        Self::start_from(start, None, Members::default())
     }
 
-    /// [`Self::start`] for a node whose configuration is in the file `config`.
+    /// [`Self::start`] for a node whose configuration is in the file `config`, and which knows
+    /// these members.
     pub(crate) fn start_from(
         start: NodeStart<'_>,
         config: Option<PathBuf>,
+        members: Members,
     ) -> BoxFuture<'_, Result<Self, Error>> {
-        Box::pin(Self::launch(start, config, None))
+        Box::pin(Self::launch(start, config, members, None))
     }
 
     /// [`Self::start`] on a simulated machine.
     pub fn start_simulated(start: NodeStart<'_>, machine: Simulated) -> BoxFuture<'_, Result<Self, Error>> {
-        Box::pin(Self::launch(start, None, Some(machine)))
+        Box::pin(Self::launch(start, None, Members::default(), Some(machine)))
     }
 
     async fn launch(
         start: NodeStart<'_>,
         config: Option<PathBuf>,
+        members: Members,
         simulated: Option<Simulated>,
     ) -> Result<Self, Error> {
+        let is_process = config.is_some() || simulated.is_some();
+        // `start.node` may have only some of the roles.
+        let configured = start.file.node(&start.node.name).unwrap_or(start.node).member();
+        let (map, map_receiver) = watch::channel(Arc::new(RangeMap {
+            members,
+            ..start.file.range_map()
+        }));
         let keeps_files = start.roles.iter().any(|role| role.keeps_files());
         let data_dir = start.node.data_dir.clone().filter(|_| keeps_files);
         let records = Records { data_dir, config };
         let journals = start.file.with_role(Role::Journal);
-        let membership = Arc::new(guard::Membership::new(journals.clone(), records.read()?));
+        let membership = guard::Membership::new(journals.clone(), records.read()?);
+        let membership = Arc::new(membership.with_members(map.subscribe()));
         let identity = Identity {
             cluster: start.cluster,
             node: start.node.node_name(),
             region: start.node.region.clone(),
         };
-        let network = start
-            .network
+        let without_address = start.network.with_members(map.subscribe());
+        let network = without_address
             .with_caller_address(&start.node.address)
             .with_voters(&journals);
         let mut env = Env::new(
@@ -140,13 +153,12 @@ impl Node {
         if let Some(machine) = &simulated {
             env = env.with_fault_points(machine.fault_points.clone());
         }
-        let (map, map_receiver) = watch::channel(Arc::new(start.file.range_map()));
         let following = CancellationToken::new();
         let stops_following = following.clone().drop_guard();
         if start.roles.iter().any(|role| *role != Role::Journal) {
             meta::follow(&env, &journals, &map, &following);
         } else {
-            // It needs only the cluster version, and has the stream itself.
+            // It needs only the cluster version and the members, and has the stream itself.
             meta::follow(&env, std::slice::from_ref(&env.node), &map, &following);
         }
         let common = SharedParts {
@@ -154,6 +166,7 @@ impl Node {
             map: map_receiver,
             committed: services::follow_committed(&start, &env, following.clone()),
             env,
+            is_process,
             simulated,
         };
         let queries = start.file.nearest(Role::Query, start.node);
@@ -194,6 +207,7 @@ impl Node {
             ));
             health = health.behind(gate.clone());
         }
+        let health = health.with_members(identity.node.clone(), map.subscribe());
         let address = start.node.address.clone();
         let report = NodeReport::new(
             identity.clone(),
@@ -220,7 +234,7 @@ impl Node {
         }
         let nodes = start.file.nodes.iter();
         let addresses = nodes.map(|node| (node.node_name(), node.address.clone()));
-        let copy_detector = guard::CopyDetector::new(start.network.clone(), addresses.collect());
+        let copy_detector = guard::CopyDetector::new(without_address, addresses.collect());
         let routes = guard::guarded_for_members(routes, identity, copy_detector, membership.clone());
         tokio::spawn(records.follow(common.map.clone(), membership.clone()));
         Ok(Self {
@@ -231,6 +245,7 @@ impl Node {
             health,
             report,
             membership,
+            configured,
             draining,
             services,
             map,
@@ -252,6 +267,23 @@ impl Node {
     pub fn service(&self, role: Role) -> Option<Arc<dyn Service>> {
         let running = self.services.iter().find(|running| running.role == role)?;
         Some(running.service.clone())
+    }
+
+    /// Returns when the members say that this node has to stop. The returned future does not keep
+    /// the node alive.
+    pub fn dismissed(&self) -> impl Future<Output = Dismissal> + Send + use<> {
+        let (mut map, configured) = (self.map.subscribe(), self.configured.clone());
+        async move {
+            loop {
+                let dismissal = members::dismissal(&map.borrow_and_update().members, &configured);
+                if let Some(dismissal) = dismissal {
+                    return dismissal;
+                }
+                if map.changed().await.is_err() {
+                    return pending().await;
+                }
+            }
+        }
     }
 
     /// Returns when a service fails. The returned future does not keep the node alive.

@@ -106,6 +106,7 @@ pub(crate) fn node_tls(file: &File, section: &TlsSection, node: &str) -> Result<
             .nodes
             .iter()
             .map(|node| host(&node.address).to_owned())
+            .chain(file.cluster.certificate_name())
             .collect(),
     };
     NodeTls::new(files).map_err(|error| {
@@ -113,6 +114,22 @@ pub(crate) fn node_tls(file: &File, section: &TlsSection, node: &str) -> Result<
             "{node} cannot use TLS: {error}. `meridian cert node {node}` creates its certificate, `meridian cert ca` an authority"
         ))
     })
+}
+
+/// Refuses to let a node join whose certificate only some of the others might accept: their files
+/// do not name its host.
+pub(crate) fn check_may_join(file: &File, node: &str) -> Result<(), Error> {
+    let (Some(section), Some(name)) = (&file.cluster.tls, file.cluster.certificate_name()) else {
+        return Ok(());
+    };
+    let path = section.dir.join(format!("{node}.crt"));
+    if meridian_tls::issue::hosts_of(&path).is_ok_and(|hosts| hosts.contains(&name)) {
+        return Ok(());
+    }
+    Err(Error::Usage(format!(
+        "{node} cannot join: {} is not valid for {name}. `meridian cert node {node} --join` creates one that is",
+        path.display()
+    )))
 }
 
 /// The host of `host:port`.

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use meridian_clock::{Clock, SharedClock, SystemClock, TimeService};
 use meridian_rpc::metered::metered;
 use meridian_rpc::{Identity, Listener, LocalNodes, Network, TcpDialer};
+use meridian_types::{Members, NodeName};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sd_notify::NotifyState;
@@ -17,7 +18,9 @@ use tokio_util::sync::CancellationToken;
 use crate::config::{AgreedSettings, ClockSource, File, Loaded, NodeSection, Role};
 use crate::error::Error;
 use crate::init;
+use crate::join;
 use crate::lock::DirectoryLock;
+use crate::members::{self, Dismissal, MembersFile};
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::new_identity;
@@ -26,6 +29,8 @@ use crate::security::{self, Security};
 
 /// How often a process that is not ready yet logs what it waits for.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a process that stops waits until the members are recorded.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What to serve. A `None` means: as in the configuration file.
 #[derive(Clone, Debug)]
@@ -42,19 +47,29 @@ pub struct ServeOptions {
     pub data_dir: Option<PathBuf>,
     /// Publish metrics here.
     pub metrics: Option<String>,
+    /// Join the running cluster through the router at this address, unless the node has done so.
+    pub join: Option<String>,
     /// Seed for all randomness of the process.
     pub seed: u64,
 }
 
-/// Runs the node until `shutdown` is cancelled or a service fails. In the first case it stops
-/// cleanly and returns `Ok`. In the second it cancels `shutdown` itself, so that the caller's
-/// timeout for stopping starts to run.
+/// Runs the node until `shutdown` is cancelled, it is decommissioned, or a service fails. In the
+/// first two cases it stops cleanly and returns `Ok`. In the last two it cancels `shutdown` itself,
+/// so that the caller's timeout for stopping starts to run.
 pub fn serve(options: ServeOptions, shutdown: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
     Box::pin(run_node(options, shutdown))
 }
 
 async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<(), Error> {
-    let loaded = Loaded::read_checked(&options.config)?;
+    let loaded = Loaded::read(&options.config)?;
+    if options.join.is_some() && loaded.file.node(&options.node)?.has(Role::Journal) {
+        return Err(Error::Usage(format!(
+            "{} cannot join, because it has the role journal: the journal nodes of a cluster are fixed. Start those \
+             without --join",
+            options.node
+        )));
+    }
+    let loaded = loaded.checked()?;
     let Loaded { file, path, .. } = &loaded;
     let mut section = file.node(&options.node)?.clone();
     section.data_dir = options.data_dir.clone().or(section.data_dir);
@@ -69,6 +84,9 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
     crate::voters::require_own_disk(&section, file)?;
     let _lock = lock_directory(&section)?;
     new_identity::check_directory(&section, &file.cluster)?;
+    let members_file = MembersFile::of(&section, path, cluster);
+    let mut members = members_file.read();
+    members::check(&members, &file.node(&options.node)?.member())?;
     fit_memory(&mut section, &loaded);
 
     let listen = options.listen.as_deref().unwrap_or(&section.address);
@@ -100,6 +118,19 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
     if let Some(postgres) = section.postgres.as_deref().filter(|_| roles.contains(&Role::Sql)) {
         security::warn_if_open(path, &section, postgres, mode);
     }
+    if let Some(router) = options
+        .join
+        .as_deref()
+        .filter(|_| members.state(&identity.node).is_none())
+    {
+        let joining = join_through(router, &identity, file, security.as_ref());
+        let Some(joined) = shutdown.run_until_cancelled(joining).await else {
+            return Ok(());
+        };
+        members = joined?;
+        members_file.write(&members);
+    }
+    let recorded = members.version;
     let local = LocalNodes::default();
     local.announce(identity.node.clone());
     let network = Network::new(
@@ -118,7 +149,7 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
         tls: security.as_ref().map(Security::status),
         seed: options.seed,
     };
-    let starting = Node::start_from(start, Some(path.clone()));
+    let starting = Node::start_from(start, Some(path.clone()), members);
     let node = tokio::select! {
         biased;
         // Nothing relies on the node yet, so it may stop at any point, as if it had been killed.
@@ -128,6 +159,7 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
         }
         started = starting => started?,
     };
+    let recording = tokio::spawn(members_file.follow(node.range_map(), recorded));
     let routes = match &metrics {
         Some(_) => metered(node.routes.clone(), &role_names(&roles)),
         None => node.routes.clone(),
@@ -146,6 +178,13 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
     let ended = tokio::select! {
         biased;
         () = shutdown.cancelled() => Ok(()),
+        dismissal = node.dismissed() => match dismissal {
+            Dismissal::Decommissioned => {
+                tracing::info!(node = %section.name, "decommissioned");
+                Ok(())
+            }
+            Dismissal::Differs(_) => Err(Error::Usage(format!("{} stops: {dismissal}", section.name))),
+        },
         failure = node.failed() => Err(Error::Usage(failure.to_string())),
         end = &mut served => Err(listening_ended(&address, end)),
         never = announce(&node, &section.name, &address) => match never {},
@@ -167,10 +206,37 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
         // An error here only means that a connection did not end in time.
         let _ = served.await;
     }
+    // The last change may be this node's decommission, which its next start has to know.
+    drop(node);
+    let _ = tokio::time::timeout(RECORD_TIMEOUT, recording).await;
     if ended.is_ok() {
         tracing::info!(node = %section.name, "stopped");
     }
     ended
+}
+
+async fn join_through(
+    router: &str,
+    identity: &Identity,
+    file: &File,
+    security: Option<&Security>,
+) -> Result<Members, Error> {
+    let has_port = router
+        .rsplit_once(':')
+        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    if !has_port || router.parse::<http::uri::Authority>().is_err() {
+        return Err(Error::Usage(format!(
+            "--join {router}: name a router as HOST:PORT"
+        )));
+    }
+    security::check_may_join(file, &identity.node.0)?;
+    let name = NodeName(router.to_owned());
+    let dialer = TcpDialer::new([(name.clone(), router.to_owned())].into());
+    let dialer = Arc::new(dialer.encrypted(security.map(Security::encryption)));
+    let network = Network::new(identity, LocalNodes::default(), dialer);
+    let members = join::register(&network, &name, file, file.node(&identity.node.0)?).await?;
+    tracing::info!(node = %identity.node, router, "joined");
+    Ok(members)
 }
 
 /// The maximum age of a client's connection: a random 75 to 100 % of the configured age, so that

@@ -12,7 +12,7 @@ use meridian_types::{ClusterId, NodeName, RangeMap};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Role;
+use crate::config::{NodeSection, Role};
 use crate::error::Error;
 use crate::init;
 use crate::node::NodeStart;
@@ -25,6 +25,8 @@ pub(crate) struct SharedParts {
     pub(crate) map: watch::Receiver<Arc<RangeMap>>,
     /// The committed positions of the streams, as reported by the nearest journal node.
     pub(crate) committed: CommittedWatch,
+    /// Whether the node has a process of its own, which ends when it is decommissioned.
+    pub(crate) is_process: bool,
     /// `None` on a real machine.
     pub(crate) simulated: Option<Simulated>,
 }
@@ -190,6 +192,7 @@ async fn router(
 ) -> Result<Started, Error> {
     let config = meridian_router::Config {
         raises_version: node.file.cluster.has_supported_version(),
+        changes_members: common.is_process,
         ..node.node.settings.router.clone()
     };
     let queries = in_region(node, Role::Query);
@@ -200,12 +203,7 @@ async fn router(
         // router gets another name.
         env.node = NodeName(format!("{}.router", env.node));
     }
-    let nodes = node.file.nodes.iter().map(|node| meridian_router::NodeInfo {
-        name: node.node_name(),
-        region: node.region.clone(),
-        address: node.address.clone(),
-        roles: node.roles.iter().map(|role| role.name().to_owned()).collect(),
-    });
+    let nodes = node.file.nodes.iter().map(NodeSection::member);
     Ok(meridian_router::start(
         config,
         env,

@@ -111,6 +111,7 @@ impl NodeReport {
         let voters = membership.map(Membership::voters).unwrap_or_default();
         NodeStatus {
             cluster_version: membership.map(Membership::version).unwrap_or_default().0,
+            members_version: membership.map(Membership::members_version).unwrap_or_default(),
             supported_version: ClusterVersion::SUPPORTED.0,
             voters: voters.iter().map(ToString::to_string).collect(),
             node: self.identity.node.to_string(),

@@ -146,7 +146,8 @@ impl Cursor {
             ScannedPage::default()
         } else {
             let request = self.request(&mut part.keys, reading);
-            let page = (processor.storage).scan(reading.at, request, reading.deadline, reading.span);
+            let storage = processor.storage();
+            let page = storage.scan(reading.at, request, reading.deadline, reading.span);
             page.await.map_err(|error| reading.txn.explain_staleness(error))?
         };
         self.page_rows = self.page_rows.saturating_mul(PAGE_GROWTH);

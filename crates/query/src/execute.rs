@@ -212,7 +212,8 @@ impl Processor {
         }
         let before = Timestamp(committed.commit.0 - 1);
         let span = Span::new(None, Kind::Get);
-        let found = Box::pin(self.storage.get(before, keys, deadline, &span)).await;
+        let storage = self.storage();
+        let found = Box::pin(storage.get(before, keys, deadline, &span)).await;
         found.is_ok_and(|found| found.iter().map(|found| &found.value).eq(seen))
     }
 

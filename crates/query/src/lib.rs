@@ -73,9 +73,10 @@ use unary::KvService;
 
 /// Starts a query processor and returns at once.
 ///
-/// `committed`: which journal entries are committed. `storage`: the storage nodes of this region;
-/// any that holds a key may be asked for it. After `shutdown`, the query processor refuses new
-/// transactions, lets open ones end within `drain_ms`, and rolls back the rest.
+/// `committed`: which journal entries are committed. `storage`: the storage nodes of this region,
+/// until the range map lists the members; any that holds a key may be asked for it. After
+/// `shutdown`, the query processor refuses new transactions, lets open ones end within `drain_ms`,
+/// and rolls back the rest.
 pub fn start(
     config: Config,
     env: Env,
@@ -109,12 +110,15 @@ async fn launch(
         processor: processor.clone(),
     };
     let stopped = tokio::spawn(async move {
+        let serve = async {
+            shutdown.run_until_cancelled(processor.reap()).await;
+            processor.drain().await;
+        };
         tokio::select! {
             biased;
-            () = shutdown.cancelled() => {}
-            () = processor.reap() => {}
+            never = processor.follow_members() => match never {},
+            () = serve => {}
         }
-        processor.drain().await;
         processor.closed.cancel();
         Ok(())
     });

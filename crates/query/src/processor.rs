@@ -43,7 +43,7 @@ pub(crate) struct Processor {
     pub(crate) config: Config,
     pub(crate) env: Env,
     pub(crate) owners: Owners,
-    pub(crate) storage: StorageNodes,
+    storage: tokio::sync::watch::Sender<Arc<StorageNodes>>,
     pub(crate) adjudicators: Arc<Adjudicators>,
     /// Which journal entries are committed.
     pub(crate) committed: CommittedWatch,
@@ -89,10 +89,11 @@ impl Processor {
         let read_attempt = Duration::from_millis(config.read_attempt_ms);
         let outcome_attempt = Duration::from_millis(config.outcome_attempt_ms);
         let network = env.network.clone();
+        let storage = StorageNodes::new(&network, storage, limits, &retry, &closed, read_attempt, spread)
+            .with_far(&config.far_storage);
         Self {
             owners,
-            storage: StorageNodes::new(&network, storage, limits, &retry, &closed, read_attempt, spread)
-                .with_far(&network, &config.far_storage, limits, &closed),
+            storage: tokio::sync::watch::Sender::new(Arc::new(storage)),
             adjudicators: Arc::new(Adjudicators::new(
                 network,
                 limits,
@@ -117,6 +118,20 @@ impl Processor {
             env,
             config,
         }
+    }
+
+    /// The storage nodes at present.
+    pub(crate) fn storage(&self) -> Arc<StorageNodes> {
+        self.storage.borrow().clone()
+    }
+
+    /// Reads from the storage nodes among the members, whenever they change.
+    pub(crate) async fn follow_members(&self) -> std::convert::Infallible {
+        let replace = |members: &meridian_types::Members| {
+            let storage = self.storage().among(members, &self.env.region);
+            self.storage.send_replace(Arc::new(storage));
+        };
+        meridian_rpc::members::follow(self.owners.map_changes(), replace).await
     }
 
     /// Refuses an operation if too many are in progress, before any work is done for it.

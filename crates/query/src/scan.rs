@@ -236,8 +236,8 @@ impl Scan {
         }
         loop {
             while self.ahead.len() < MAX_AHEAD
-                && let Some(next) =
-                    (self.ahead.back_mut().unwrap_or(&mut self.cursor)).split_off(processor.storage.shards())
+                && let Some(next) = (self.ahead.back_mut().unwrap_or(&mut self.cursor))
+                    .split_off(processor.storage().shards())
             {
                 self.ahead.push_back(next);
             }

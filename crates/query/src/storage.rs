@@ -5,6 +5,7 @@
 //! ([`crate::shards`]).
 
 mod changes;
+mod members;
 mod pins;
 
 use std::sync::Arc;
@@ -103,16 +104,21 @@ struct Measured<'a> {
     beside: bool,
 }
 
-/// The storage nodes of the region.
+/// Makes the stream to a storage node.
+type Connect = Arc<dyn Fn(&NodeName) -> Arc<Mux<Read>> + Send + Sync>;
+
+/// The storage nodes of the region at one moment. A read uses the same ones from start to end.
 pub(crate) struct StorageNodes {
     nodes: Vec<Node>,
-    /// The nodes of other regions. They get only pins.
-    far: Vec<Arc<Mux<Read>>>,
+    /// The nodes of other regions, and those that join or leave. They get only pins.
+    far: Vec<(NodeName, Arc<Mux<Read>>)>,
     shards: Shards,
     /// The node that is asked first; it changes when another one answers instead.
     preferred: AtomicUsize,
+    spread: usize,
     attempt: Duration,
     retry: Retry,
+    connect: Connect,
 }
 
 impl StorageNodes {
@@ -126,23 +132,24 @@ impl StorageNodes {
         attempt: Duration,
         spread: usize,
     ) -> Self {
+        let (network, retries, shutdown) = (network.clone(), retry.clone(), shutdown.clone());
+        let connect: Connect = Arc::new(move |name: &NodeName| {
+            Mux::new(network.transport(name), limits, retries.clone(), shutdown.clone())
+        });
         let stream = |node: &StorageNode| Node {
             name: node.name.clone(),
             keys: node.keys.clone(),
-            reads: Mux::new(
-                network.transport(&node.name),
-                limits,
-                retry.clone(),
-                shutdown.clone(),
-            ),
+            reads: connect(&node.name),
         };
         Self {
             nodes: nodes.iter().map(stream).collect(),
             far: Vec::new(),
             shards: Shards::new(nodes),
             preferred: AtomicUsize::new(spread % nodes.len().max(1)),
+            spread,
             attempt,
             retry: retry.clone(),
+            connect,
         }
     }
 

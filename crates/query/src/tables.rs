@@ -20,7 +20,7 @@ impl Processor {
     ) -> KvResult<KeyRange> {
         let catalog = bytes::Bytes::from_static(TABLES_CATALOG);
         let found = self
-            .storage
+            .storage()
             .get(start, vec![catalog.clone()], deadline, span)
             .await?;
         if found.iter().any(|found| found.value.is_some()) {

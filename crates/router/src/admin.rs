@@ -1,29 +1,32 @@
-//! Serves the status of the whole cluster, collected from every node, and changes of its ranges and
-//! its version.
+//! Serves the status of the whole cluster, collected from every node, and changes of its ranges, its
+//! members and its version.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use meridian_rpc::KvError;
+use meridian_rpc::internal::joining_server::Joining;
+use meridian_rpc::internal::{MapMember, MapMembers};
 use meridian_rpc::v1::admin_server::Admin;
 use meridian_rpc::v1::node_client::NodeClient;
 use meridian_rpc::v1::{
-    ChangeRangesRequest, ChangeRangesResponse, ClusterStatusRequest, ClusterStatusResponse, NodeStatus,
-    NodeStatusRequest, RaiseVersionRequest, RaiseVersionResponse,
+    ChangeRangesRequest, ChangeRangesResponse, ClusterStatusRequest, ClusterStatusResponse,
+    DecommissionNodeRequest, DecommissionNodeResponse, NodeStatus, NodeStatusRequest, RaiseVersionRequest,
+    RaiseVersionResponse,
 };
+use meridian_types::{Member, NodeName};
 use tonic::{Request, Response, Status};
 
-use crate::NodeInfo;
-use crate::ranges;
 use crate::router::Router;
 use crate::status::SafeTransport;
 use crate::version;
+use crate::{members, ranges};
 
 /// How many nodes are asked at the same time.
 const CONCURRENCY: usize = 32;
 
-/// The Admin service.
+/// The services Admin and Joining.
 pub(crate) struct AdminService(pub(crate) Arc<Router>);
 
 #[tonic::async_trait]
@@ -44,6 +47,14 @@ impl Admin for AdminService {
         Ok(Response::new(ChangeRangesResponse { version }))
     }
 
+    async fn decommission_node(
+        &self,
+        request: Request<DecommissionNodeRequest>,
+    ) -> Result<Response<DecommissionNodeResponse>, Status> {
+        let removed = members::decommission(&self.0, NodeName(request.into_inner().node)).await?;
+        Ok(Response::new(DecommissionNodeResponse { removed }))
+    }
+
     async fn raise_version(
         &self,
         _: Request<RaiseVersionRequest>,
@@ -56,15 +67,25 @@ impl Admin for AdminService {
     }
 }
 
-/// The status of every configured node.
+#[tonic::async_trait]
+impl Joining for AdminService {
+    async fn join(&self, request: Request<MapMember>) -> Result<Response<MapMembers>, Status> {
+        let members = members::join(&self.0, request.into_inner().try_into()?).await?;
+        Ok(Response::new((&members).into()))
+    }
+}
+
+/// The status of every member.
 pub(crate) async fn ask_all(router: &Arc<Router>) -> Vec<NodeStatus> {
-    let nodes = router.nodes.iter();
-    let asked: Vec<_> = nodes.map(|node| ask(router.clone(), node.clone())).collect();
+    let nodes = router.nodes().into_iter();
+    let asked: Vec<_> = nodes.map(|node| ask(router.clone(), node)).collect();
     stream::iter(asked).buffered(CONCURRENCY).collect().await
 }
 
 /// Asks one node for its status; if it does not answer, returns the reason.
-async fn ask(router: Arc<Router>, node: NodeInfo) -> NodeStatus {
+pub(crate) async fn ask(router: Arc<Router>, node: Member) -> NodeStatus {
+    let member_state = node.state.name().to_owned();
+    let roles: Vec<String> = node.roles.iter().map(ToString::to_string).collect();
     let timeout = Duration::from_millis(router.config.status_timeout_ms);
     let mut client = NodeClient::new(SafeTransport(router.env.network.transport(&node.name)));
     let asked = router.env.clock.now().earliest.0;
@@ -72,6 +93,8 @@ async fn ask(router: Arc<Router>, node: NodeInfo) -> NodeStatus {
         Ok(Ok(status)) => {
             return NodeStatus {
                 address: node.address,
+                member_state,
+                roles,
                 asked,
                 answered: router.env.clock.now().latest.0,
                 ..status.into_inner()
@@ -88,6 +111,8 @@ async fn ask(router: Arc<Router>, node: NodeInfo) -> NodeStatus {
         region: node.region,
         address: node.address,
         unreachable,
+        member_state,
+        roles,
         ..NodeStatus::default()
     }
 }

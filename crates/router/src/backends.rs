@@ -8,9 +8,10 @@ use std::time::Duration;
 use meridian_rpc::v1::NodeStatusRequest;
 use meridian_rpc::v1::node_client::NodeClient;
 use meridian_rpc::{Connection, Network, Transport};
-use meridian_types::NodeName;
+use meridian_types::{Members, NodeName, Role};
 use rand::Rng;
 use rand::rngs::StdRng;
+use tokio::sync::watch;
 use tonic::Code;
 
 use crate::status::SafeTransport;
@@ -78,40 +79,69 @@ impl Backend {
     }
 }
 
+/// The query processors at one moment.
+#[derive(Default)]
+struct Listed {
+    /// Those that get new work.
+    serving: Vec<Arc<Backend>>,
+    /// Also those that join or leave, which may have open transactions.
+    by_name: BTreeMap<NodeName, Arc<Backend>>,
+}
+
 /// All query processors that the router may use.
 pub(crate) struct Backends {
-    all: Vec<Arc<Backend>>,
-    by_name: BTreeMap<NodeName, Arc<Backend>>,
+    network: Network,
+    listed: watch::Sender<Listed>,
     turn: AtomicUsize,
     rng: Mutex<StdRng>,
 }
 
 impl Backends {
     pub(crate) fn new(network: &Network, nodes: &[NodeName], mut rng: StdRng) -> Self {
-        let backend = |node: &NodeName| {
-            Arc::new(Backend {
-                node: node.clone(),
-                transport: network.transport(node),
-                // Assumed until the first probe or call.
-                ready: AtomicBool::new(true),
-                sessions: AtomicUsize::new(0),
-            })
-        };
-        let all: Vec<_> = nodes.iter().map(backend).collect();
-        Self {
-            by_name: all
-                .iter()
-                .map(|backend| (backend.node.clone(), backend.clone()))
-                .collect(),
+        let backends = Self {
+            network: network.clone(),
+            listed: watch::Sender::default(),
             turn: AtomicUsize::new(rng.random_range(0..nodes.len().max(1))),
-            all,
             rng: Mutex::new(rng),
+        };
+        backends.list(nodes.iter().map(|node| (node, true)));
+        backends
+    }
+
+    /// Uses the query processors of this region from now on.
+    pub(crate) fn set_members(&self, members: &Members, region: &str) {
+        let near = members
+            .present()
+            .filter(|node| node.has(Role::Query) && node.region == region);
+        self.list(near.map(|node| (&node.name, node.serves(Role::Query))));
+    }
+
+    /// Replaces the nodes, each given with whether it gets new work.
+    fn list<'a>(&self, nodes: impl Iterator<Item = (&'a NodeName, bool)>) {
+        let mut listed = Listed::default();
+        for (node, serves) in nodes {
+            let backend = self.named(node).unwrap_or_else(|| {
+                Arc::new(Backend {
+                    node: node.clone(),
+                    transport: self.network.transport(node),
+                    // Assumed until the first probe or call.
+                    ready: AtomicBool::new(true),
+                    sessions: AtomicUsize::new(0),
+                })
+            });
+            listed.serving.extend(serves.then(|| backend.clone()));
+            listed.by_name.insert(node.clone(), backend);
         }
+        self.listed.send_replace(listed);
+    }
+
+    fn serving(&self) -> Vec<Arc<Backend>> {
+        self.listed.borrow().serving.clone()
     }
 
     /// The query processor that a transaction's handle names.
-    pub(crate) fn named(&self, node: &NodeName) -> Option<&Arc<Backend>> {
-        self.by_name.get(node)
+    pub(crate) fn named(&self, node: &NodeName) -> Option<Arc<Backend>> {
+        self.listed.borrow().by_name.get(node).cloned()
     }
 
     /// All query processors in the order in which to try them for new work: ready ones first, among
@@ -119,23 +149,22 @@ impl Backends {
     /// their own refusal says more than the router's.
     pub(crate) fn by_preference(&self) -> Vec<Arc<Backend>> {
         let first = self.turn.fetch_add(1, Ordering::Relaxed);
-        let count = self.all.len();
-        let turned = (0..count).filter_map(|step| self.all.get(first.wrapping_add(step) % count.max(1)));
-        let mut order: Vec<_> = turned.cloned().collect();
+        let mut order = self.serving();
+        let by = first.checked_rem(order.len()).unwrap_or_default();
+        order.rotate_left(by);
         order.sort_by_key(|backend| (!backend.is_ready(), backend.sessions.load(Ordering::Relaxed)));
         order
     }
 
     /// The number of ready query processors.
     pub(crate) fn ready(&self) -> usize {
-        self.all.iter().filter(|backend| backend.is_ready()).count()
+        self.serving().iter().filter(|backend| backend.is_ready()).count()
     }
 
     /// The number of sessions of each query processor.
-    pub(crate) fn sessions(&self) -> impl Iterator<Item = (&NodeName, usize)> {
-        self.all
-            .iter()
-            .map(|backend| (&backend.node, backend.sessions.load(Ordering::Relaxed)))
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = (NodeName, usize)> {
+        let serving = self.serving().into_iter();
+        serving.map(|backend| (backend.node.clone(), backend.sessions.load(Ordering::Relaxed)))
     }
 
     /// A random duration between one and two times `duration`, so that refused clients do not all
@@ -148,7 +177,8 @@ impl Backends {
     /// Probes all query processors periodically.
     pub(crate) async fn probe(&self, interval: Duration, timeout: Duration) {
         loop {
-            futures::future::join_all(self.all.iter().map(|backend| backend.probe(timeout))).await;
+            let serving = self.serving();
+            futures::future::join_all(serving.iter().map(|backend| backend.probe(timeout))).await;
             let pause = self.jitter(interval / 2);
             tokio::time::sleep(pause.max(Duration::from_millis(1))).await;
         }

@@ -38,6 +38,10 @@ pub struct Config {
     /// was created by this program. Not read from the file.
     #[serde(skip)]
     pub raises_version: bool,
+    /// Whether nodes may join and be decommissioned: each is a process of its own. Not read from
+    /// the file.
+    #[serde(skip)]
+    pub changes_members: bool,
 }
 
 impl Default for Config {
@@ -54,6 +58,7 @@ impl Default for Config {
             drain_ms: 4_000,
             max_connection_age_ms: 20 * 60 * 1_000,
             raises_version: false,
+            changes_members: false,
         }
     }
 }

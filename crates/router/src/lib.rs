@@ -12,6 +12,7 @@
 //! | `status` | makes statuses of other nodes safe to read |
 //! | `backends` | tracks which query processors are ready |
 //! | `admin`, `ranges`, `figures` | the status of the cluster and the router, changes of ranges |
+//! | `members` | lets nodes join, and decommissions them |
 //! | `version` | raises the cluster version |
 //!
 //! Invariant: the router does not know what a transaction means, and holds nothing that must
@@ -28,6 +29,7 @@ mod error;
 mod figures;
 mod frames;
 mod head;
+mod members;
 mod peek;
 mod proxy;
 mod ranges;
@@ -41,10 +43,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use meridian_rpc::internal::joining_server::JoiningServer;
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::v1::admin_server::AdminServer;
 use meridian_rpc::{Env, Listener, Service, ServiceFailure, Started};
-use meridian_types::{NodeName, RangeMap};
+use meridian_types::{Member, NodeName, RangeMap};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::service::{Routes, RoutesBuilder};
@@ -60,30 +63,17 @@ use router::Router;
 /// How long connections may take to close after all calls have ended.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A node of the cluster's configuration.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeInfo {
-    /// Its name.
-    pub name: NodeName,
-    /// Its region.
-    pub region: String,
-    /// `host:port` as shown in the status.
-    pub address: String,
-    /// The roles that it runs.
-    pub roles: Vec<String>,
-}
-
 /// Starts a router and returns at once.
 ///
-/// `queries`: the query processors that it may use. `nodes`: all nodes of the cluster, for the
-/// status. `map`: the range map, which lists drained regions; a router in a drained region sends
+/// `queries`: the query processors that it may use. `nodes`: all nodes of the cluster. Both count
+/// until the range map lists the members. `map` also lists drained regions; a router in one sends
 /// its clients to others. After `shutdown`, it refuses new sessions and transactions, and cuts what
 /// is still open after `drain_ms`.
 pub fn start(
     config: Config,
     env: Env,
     queries: Vec<NodeName>,
-    nodes: Vec<NodeInfo>,
+    nodes: Vec<Member>,
     map: watch::Receiver<Arc<RangeMap>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
@@ -94,7 +84,7 @@ async fn launch(
     config: Config,
     env: Env,
     queries: Vec<NodeName>,
-    nodes: Vec<NodeInfo>,
+    nodes: Vec<Member>,
     map: watch::Receiver<Arc<RangeMap>>,
     shutdown: CancellationToken,
 ) -> Result<Started, ServiceFailure> {
@@ -109,7 +99,9 @@ async fn launch(
     let stopped = tokio::spawn(async move {
         tokio::select! {
             biased;
+            never = members::follow(&router) => match never {},
             () = router.run() => {}
+            never = members::complete_changes(&router) => match never {},
             never = version::raise_when_possible(&router) => match never {},
         }
         Ok(())
@@ -127,7 +119,7 @@ pub async fn run(
     env: Env,
     listener: Listener,
     queries: Vec<NodeName>,
-    nodes: Vec<NodeInfo>,
+    nodes: Vec<Member>,
     map: watch::Receiver<Arc<RangeMap>>,
     shutdown: CancellationToken,
 ) -> Result<(), ServiceFailure> {
@@ -165,6 +157,7 @@ impl Service for RouterService {
 
     fn register(&self, routes: &mut RoutesBuilder) {
         routes.add_service(Proxy(self.router.clone()));
+        routes.add_service(JoiningServer::new(AdminService(self.router.clone())));
         routes.add_service(AdminServer::new(AdminService(self.router.clone())));
     }
 

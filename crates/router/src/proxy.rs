@@ -259,7 +259,7 @@ impl Proxy {
             .await
             .map_err(|_| too_slow())?
             .unwrap_or_else(|| Err(invalid("the request ended in the middle of its message")))?;
-        self.0.backends.named(&handle.node).cloned().ok_or_else(|| {
+        self.0.backends.named(&handle.node).ok_or_else(|| {
             tracing::debug!(txn = %handle.txn, node = %handle.node, "the handle names an unknown query processor");
             let txn = handle.txn.to_string();
             KvError::TransactionNotFound { txn }.into()

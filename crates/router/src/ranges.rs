@@ -19,8 +19,6 @@ use crate::status::SafeTransport;
 
 /// How long one adjudicator may take. It may have to take over the map's stream first.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The role of adjudicators in the configuration.
-const ADJUDICATOR: &str = "adjudicator";
 
 /// Changes the range map and returns its new version.
 ///
@@ -90,15 +88,9 @@ pub(crate) async fn send(
     Err(KvError::unavailable(unconfirmed(last)))
 }
 
-/// The configured adjudicators, sorted by name.
+/// The adjudicators, sorted by name.
 fn adjudicators(router: &Router) -> Adjudicators {
-    let is_one = |node: &&crate::NodeInfo| node.roles.iter().any(|role| role == ADJUDICATOR);
-    let nodes = router.nodes.iter().filter(is_one);
-    let mut found: Adjudicators = nodes
-        .map(|node| (node.name.clone(), node.region.clone()))
-        .collect();
-    found.sort();
-    found
+    router.members().adjudicators()
 }
 
 fn to_internal(router: &Router, request: ChangeRangesRequest) -> KvResult<Change> {
@@ -114,7 +106,7 @@ fn to_internal(router: &Router, request: ChangeRangesRequest) -> KvResult<Change
             adjudicators: Some(adjudicators_to_wire(&adjudicators(router))),
         })),
         Some(Wanted::Undrain(region)) => {
-            if !router.nodes.iter().any(|node| node.region == region) {
+            if !router.members().present().any(|node| node.region == region) {
                 return Err(KvError::invalid(format!("there is no region {region}")));
             }
             Ok(Change::Undrain(region))

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::Env;
-use meridian_types::{NodeName, RangeMap};
+use meridian_types::{Member, Members, NodeName, RangeMap};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::NodeInfo;
 use crate::backends::Backends;
 use crate::config::Config;
 use crate::figures::Figures;
@@ -24,7 +23,8 @@ pub(crate) struct Router {
     pub(crate) config: Config,
     pub(crate) env: Env,
     pub(crate) backends: Backends,
-    pub(crate) nodes: Vec<NodeInfo>,
+    /// The nodes of the configuration, in its order.
+    pub(crate) configured: Vec<Member>,
     pub(crate) map: watch::Receiver<Arc<RangeMap>>,
     pub(crate) sessions: Arc<Semaphore>,
     pub(crate) requests: Arc<Semaphore>,
@@ -40,7 +40,7 @@ impl Router {
         mut config: Config,
         env: Env,
         queries: &[NodeName],
-        nodes: Vec<NodeInfo>,
+        configured: Vec<Member>,
         map: watch::Receiver<Arc<RangeMap>>,
         shutdown: CancellationToken,
     ) -> Self {
@@ -54,11 +54,31 @@ impl Router {
             figures: Figures::default(),
             cut: CancellationToken::new(),
             shutdown,
-            nodes,
+            configured,
             map,
             env,
             config,
         }
+    }
+
+    /// The stored members; without those, the configured ones.
+    pub(crate) fn members(&self) -> Members {
+        let stored = self.map.borrow().members.stored().cloned();
+        stored.unwrap_or_else(|| Members::configured(self.configured.iter().cloned()))
+    }
+
+    /// The members that are not removed, each with the address at which this router calls it. Those
+    /// of the configuration come first, in its order.
+    pub(crate) fn nodes(&self) -> Vec<Member> {
+        let mut nodes: Vec<Member> = self.members().present().cloned().collect();
+        let place = |node: &Member| self.configured.iter().position(|other| other.name == node.name);
+        nodes.sort_by_cached_key(|node| place(node).unwrap_or(usize::MAX));
+        for node in &mut nodes {
+            if let Some(configured) = place(node).and_then(|place| self.configured.get(place)) {
+                node.address.clone_from(&configured.address);
+            }
+        }
+        nodes
     }
 
     /// Whether this router's region is drained.

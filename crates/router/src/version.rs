@@ -69,7 +69,7 @@ fn obstacles(
         (
             "there is no answer from",
             named(&|node| is_silent(node) && !is_configured),
-            "start them, or remove them from the configuration",
+            "start them, or remove them",
         ),
         (
             "other journal nodes are configured at",

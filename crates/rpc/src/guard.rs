@@ -3,7 +3,8 @@
 //!
 //! These names are in the call's metadata, so a long-lived stream is checked once, when it opens.
 //! `copy_detector` finds callers that belong to a copy of the cluster with the same id.
-//! `membership` finds those that count other voters, or are too old for the cluster version.
+//! `membership` finds those that count other voters, are too old for the cluster version, or were
+//! decommissioned.
 
 mod copy_detector;
 mod membership;
@@ -200,7 +201,8 @@ where
         let is_member = || match &self.membership {
             // The status stays open to all nodes, so that `doctor` can show who differs.
             Some(membership) if path.starts_with(INTERNAL_PATH) => {
-                membership.check(&self.identity.node, headers)
+                membership.check(&self.identity.node, headers)?;
+                membership.check_not_removed(path, headers)
             }
             _ => Ok(()),
         };

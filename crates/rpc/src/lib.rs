@@ -20,6 +20,7 @@ pub mod guard;
 pub mod handle;
 pub mod listen;
 pub mod locks;
+pub mod members;
 pub mod meta;
 pub mod metered;
 pub mod network;

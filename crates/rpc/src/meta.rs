@@ -196,6 +196,7 @@ pub fn encode(map: &RangeMap) -> Bytes {
             .collect(),
         balancer_borders: map.balance.borders.iter().map(|key| key.0.clone()).collect(),
         balancer_log: balancer_log(map),
+        members: map.members.stored().map(Into::into),
     };
     let prefix = if is_raised { VERSIONED } else { &[] };
     [prefix, &record.encode_to_vec()].concat().into()
@@ -250,6 +251,7 @@ pub fn decode(payload: &[u8]) -> KvResult<RangeMap> {
     let map = RangeMap {
         version: record.version,
         cluster_version: ClusterVersion::from_wire(record.cluster_version),
+        members: record.members.unwrap_or_default().try_into()?,
         entries: record.ranges.into_iter().map(range_from_wire).collect(),
         reshaping: Reshaping {
             retired: retired.collect(),

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response};
-use meridian_types::NodeName;
+use meridian_types::{NodeName, RangeMap, Role};
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
@@ -25,6 +25,7 @@ use tower::Service;
 use crate::error::KvError;
 use crate::guard::{ADDRESS, Identity, VOTERS, listed};
 use crate::listen::Connection;
+use crate::members;
 
 pub use connector::Encryption;
 
@@ -51,6 +52,11 @@ pub trait Dialer: Send + Sync + 'static {
     /// A channel that carries only one client's calls.
     fn dial_for_client(&self, node: &NodeName) -> Option<Channel> {
         self.dial(node)
+    }
+
+    /// A dialer that reaches a node, which this one does not know, at this address.
+    fn with_address(&self, _node: &NodeName, _address: &str) -> Option<Box<dyn Dialer>> {
+        None
     }
 }
 
@@ -101,6 +107,11 @@ impl Dialer for TcpDialer {
             .initial_connection_window_size(CLIENT_CONNECTION_WINDOW_BYTES);
         Some(self.connect(&endpoint))
     }
+
+    fn with_address(&self, node: &NodeName, address: &str) -> Option<Box<dyn Dialer>> {
+        let addresses = BTreeMap::from([(node.clone(), address.to_owned())]);
+        Some(Box::new(Self::new(addresses).encrypted(self.encryption.clone())))
+    }
 }
 
 /// Applies the settings that all connections share.
@@ -126,7 +137,10 @@ pub struct Network {
 }
 
 struct Inner {
+    identity: Identity,
     headers: HeaderMap,
+    /// Has the members, and so the addresses of nodes that have joined.
+    map: watch::Receiver<Arc<RangeMap>>,
     local: LocalNodes,
     dialer: Arc<dyn Dialer>,
     channels: Mutex<BTreeMap<NodeName, Channel>>,
@@ -138,7 +152,9 @@ impl Network {
         let headers = identity.headers();
         Self {
             inner: Arc::new(Inner {
+                identity: identity.clone(),
                 headers,
+                map: watch::channel(Arc::default()).1,
                 local,
                 dialer,
                 channels: Mutex::default(),
@@ -166,14 +182,59 @@ impl Network {
         if let Ok(value) = HeaderValue::from_str(value) {
             headers.insert(name, value);
         }
+        self.with(headers, self.map())
+    }
+
+    /// The same network, but it also reaches the members in this map that the dialer does not know.
+    #[must_use]
+    pub fn with_members(&self, map: watch::Receiver<Arc<RangeMap>>) -> Self {
+        self.with(self.inner.headers.clone(), map)
+    }
+
+    fn with(&self, headers: HeaderMap, map: watch::Receiver<Arc<RangeMap>>) -> Self {
         Self {
             inner: Arc::new(Inner {
+                identity: self.inner.identity.clone(),
                 headers,
+                map,
                 local: self.inner.local.clone(),
                 dialer: self.inner.dialer.clone(),
                 channels: Mutex::default(),
             }),
         }
+    }
+
+    /// The node that calls.
+    pub fn node(&self) -> &NodeName {
+        &self.inner.identity.node
+    }
+
+    /// The range map that has the members.
+    pub fn map(&self) -> watch::Receiver<Arc<RangeMap>> {
+        self.inner.map.clone()
+    }
+
+    /// The active members with the role, the nearest first. `configured` until members are stored.
+    pub fn nearest(&self, role: Role, configured: &[NodeName]) -> Vec<NodeName> {
+        let (map, own) = (self.inner.map.borrow(), &self.inner.identity);
+        let Some(stored) = map.members.stored() else {
+            return configured.to_vec();
+        };
+        let (near, far) = stored.near_and_far(role, &own.node, &own.region);
+        members::names(near.into_iter().chain(far))
+    }
+
+    /// The members that write the archive. `configured` until members are stored.
+    pub fn archivers(&self, configured: &[NodeName]) -> Vec<NodeName> {
+        match self.inner.map.borrow().members.stored() {
+            Some(stored) => stored.with_role(stored.archiving_role()),
+            None => configured.to_vec(),
+        }
+    }
+
+    /// The address with which a node is a member.
+    pub(crate) fn stored_address(&self, node: &NodeName) -> Option<String> {
+        self.inner.stored_address(node)
     }
 
     /// The transport for clients of a service of `node`. Always succeeds: a node that cannot be
@@ -188,12 +249,22 @@ impl Network {
 }
 
 impl Inner {
+    fn stored_address(&self, node: &NodeName) -> Option<String> {
+        let map = self.map.borrow();
+        map.members.nodes.get(node).map(|member| member.address.clone())
+    }
+
+    /// The configuration comes first, so that a node can be moved, and a cluster copied.
+    fn dial(&self, node: &NodeName, dial: impl Fn(&dyn Dialer) -> Option<Channel>) -> Option<Channel> {
+        dial(&*self.dialer).or_else(|| dial(&*self.dialer.with_address(node, &self.stored_address(node)?)?))
+    }
+
     fn channel(&self, node: &NodeName) -> Option<Channel> {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels.get(node) {
             return Some(channel.clone());
         }
-        let channel = self.dialer.dial(node)?;
+        let channel = self.dial(node, |dialer| dialer.dial(node))?;
         channels.insert(node.clone(), channel.clone());
         Some(channel)
     }
@@ -282,7 +353,8 @@ impl Transport {
     }
 
     fn channel(&self) -> Option<Channel> {
-        let dial = || self.network.dialer.dial_for_client(&self.target);
+        let target = &self.target;
+        let dial = || self.network.dial(target, |dialer| dialer.dial_for_client(target));
         let apart = self
             .client
             .as_ref()

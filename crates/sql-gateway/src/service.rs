@@ -8,11 +8,11 @@ use futures::future::BoxFuture;
 use meridian_access::Access;
 use meridian_client::Client;
 use meridian_rpc::v1::ServiceStatus;
-use meridian_rpc::{Env, Service, ServiceFailure, Started};
+use meridian_rpc::{Env, Service, ServiceFailure, Started, members};
 use meridian_sql::engine::Engines;
 use meridian_sql::memory::Budget;
 use meridian_tls::NodeTls;
-use meridian_types::NodeName;
+use meridian_types::{Members, NodeName, Role};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
@@ -122,6 +122,7 @@ async fn launch(
         ))
     })?;
     let client = client(&config, &env).map_err(|error| failed(error.to_string()))?;
+    let following = follow_members(client.clone(), config, env.clone());
     let clock = env.clock.clone();
     let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
     let engines = super::engines(client, access.as_ref(), Arc::new(clock), options);
@@ -135,7 +136,11 @@ async fn launch(
     Ok(Started {
         service: Arc::new(service),
         stopped: tokio::spawn(async move {
-            let ended = served.await;
+            let ended = tokio::select! {
+                biased;
+                never = following => match never {},
+                ended = served => ended,
+            };
             ended.map_err(|error| failed(format!("connections can no longer be accepted: {error}")))
         }),
     })
@@ -153,4 +158,20 @@ fn client(config: &Config, env: &Env) -> Result<Client, meridian_client::Error> 
         builder = builder.far_transport(node.0.clone(), env.network.transport(node));
     }
     builder.connect_lazy()
+}
+
+/// Lets the client call the query processors among the members, whenever these change.
+async fn follow_members(client: Client, config: Config, env: Env) -> std::convert::Infallible {
+    let mut used = (config.near, config.far);
+    let transports =
+        |nodes: &[NodeName]| -> Vec<_> { nodes.iter().map(|node| env.network.transport(node)).collect() };
+    let apply = |stored: &Members| {
+        let (near, far) = stored.near_and_far(Role::Query, &env.node, &env.region);
+        let wanted = (members::names(near), members::names(far));
+        if wanted != used {
+            client.set_nodes(transports(&wanted.0), transports(&wanted.1));
+            used = wanted;
+        }
+    };
+    members::follow(env.network.map(), apply).await
 }

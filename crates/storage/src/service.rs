@@ -286,6 +286,7 @@ impl Service for StorageService {
             ("checkpoints_written", &figures.checkpoints_written),
             ("checkpoints_failed", &figures.checkpoints_failed),
             ("checkpoint_failing", &figures.checkpoint_failing),
+            ("recoverable", &figures.recoverable),
             ("fills", &figures.fills),
             ("newest_hits", &figures.lookups.hits),
             ("newest_misses", &figures.lookups.misses),

@@ -94,6 +94,8 @@ pub(crate) struct Figures {
     pub checkpoints_failed: AtomicU64,
     /// 1 if the last attempt to write a checkpoint failed.
     pub checkpoint_failing: AtomicU64,
+    /// 1 if the store can be rebuilt from its own checkpoint and any journal node (R31).
+    pub recoverable: AtomicU64,
     /// How often the store was restored from a checkpoint.
     pub fills: AtomicU64,
     /// Lookups of keys, in memory and in the engine.

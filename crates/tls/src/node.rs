@@ -29,7 +29,8 @@ pub struct NodeFiles {
     pub node_authorities: PathBuf,
     /// The authorities that sign the certificates of users.
     pub user_authorities: PathBuf,
-    /// The hosts of all nodes in the configuration.
+    /// A certificate for one of these is a node's: the hosts of the configuration, and the name
+    /// that nodes have which join.
     pub hosts: Vec<String>,
 }
 

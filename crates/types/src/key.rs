@@ -207,6 +207,19 @@ impl KeyRange {
         other.is_empty() || (self.start <= other.start && self.end.as_ref().is_none_or(ends_within))
     }
 
+    /// The first of these keys that lies in none of the other ranges.
+    pub fn first_outside(&self, mut others: Vec<&Self>) -> Option<Key> {
+        others.sort();
+        let mut next = self.start.clone();
+        for other in others {
+            if other.start > next {
+                break;
+            }
+            next = next.max(other.end.clone()?);
+        }
+        self.contains(next.as_ref()).then_some(next)
+    }
+
     /// Whether the ranges share a key.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.intersection(other).is_some()

@@ -11,9 +11,11 @@ mod id;
 mod key;
 pub mod limits;
 mod lock;
+mod members;
 pub mod mutation;
 mod program;
 mod range_map;
+mod role;
 mod tables;
 mod time;
 
@@ -28,10 +30,12 @@ pub use lock::{
     Grant, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait,
     LockWaiting, LockerId,
 };
+pub use members::{Member, MemberChange, MemberState, Members};
 pub use program::{Program, StartProgram};
 pub use range_map::{
     Adjudicators, Balance, ChangeRefused, MAX_CARRIED_BARS, RangeMap, RangeMapEntry, Rebalance, Reshape,
     Reshaping, RetiredStream, StreamEnd, StreamOrigin, candidates,
 };
+pub use role::Role;
 pub use tables::{TABLES_CATALOG, TABLES_PREFIX, is_table_key};
 pub use time::{Interval, Timestamp, TimestampOverflow};

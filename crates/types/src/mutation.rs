@@ -129,6 +129,10 @@ pub enum Rule {
     ForgottenPromise,
     /// A journal node trims only entries that every storage node has in a checkpoint.
     TrimEarly,
+    /// R30: that includes the storage nodes that have joined.
+    JoinedStorage,
+    /// R31: only members that are able to do its work replace a decommissioned node.
+    Successors,
     /// A storage node caches only the newest version of a key (broken: the newest at a start,
     /// whatever was applied meanwhile).
     CacheNewest,
@@ -247,7 +251,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 107] = [
+    pub const ALL: [Self; 109] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -301,6 +305,8 @@ impl Rule {
         Self::YoungerStream,
         Self::ForgottenPromise,
         Self::TrimEarly,
+        Self::JoinedStorage,
+        Self::Successors,
         Self::CacheNewest,
         Self::InFlight,
         Self::BlindPromise,
@@ -413,6 +419,8 @@ impl Rule {
             Self::YoungerStream => "younger-stream",
             Self::ForgottenPromise => "forgotten-promise",
             Self::TrimEarly => "trim-early",
+            Self::JoinedStorage => "joined-storage",
+            Self::Successors => "successors",
             Self::CacheNewest => "cache-newest",
             Self::InFlight => "in-flight",
             Self::BlindPromise => "blind-promise",

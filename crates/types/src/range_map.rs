@@ -13,7 +13,7 @@ pub use changes::{
 };
 pub use members::Adjudicators;
 
-use crate::{ClusterVersion, Key, KeyRange, NodeName, RangeId, StreamId};
+use crate::{ClusterVersion, Key, KeyRange, Members, NodeName, RangeId, StreamId};
 
 /// One range of the map.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +47,8 @@ pub struct RangeMap {
     pub balance: Balance,
     /// The cluster version. A node learns it with a delay, so it may see a lower one than others.
     pub cluster_version: ClusterVersion,
+    /// The nodes of the cluster, from the first time that one joins or is decommissioned.
+    pub members: Members,
 }
 
 impl RangeMap {
@@ -86,6 +88,7 @@ impl RangeMap {
             drained: BTreeMap::new(),
             balance: Balance::default(),
             cluster_version: ClusterVersion::FIRST,
+            members: Members::default(),
         }
     }
 

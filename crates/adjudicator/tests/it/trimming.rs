@@ -85,6 +85,7 @@ async fn trim(cluster: &Cluster, nodes: &[&str]) -> LogBase {
                 position: last,
             }],
             deletes_ranges: true,
+            ..CheckpointedRequest::default()
         };
         client(cluster, node).checkpointed(request).await.unwrap();
     }

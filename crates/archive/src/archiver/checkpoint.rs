@@ -5,8 +5,9 @@
 
 use meridian_client::{Client, ScanOptions, TxnOptions};
 use meridian_protocol::deletions::Deleted;
+use meridian_rpc::Env;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyRange, Timestamp};
+use meridian_types::{Key, KeyRange, NodeName, Role, Timestamp};
 use rand::Rng;
 use tokio::time::{Instant, sleep};
 
@@ -24,6 +25,8 @@ const PARTS_PER_READ: usize = 4;
 struct Copy<'a> {
     session: &'a Session,
     client: Client,
+    /// The query processors that `client` calls.
+    queries: Vec<NodeName>,
     writer: LayerWriter<'a>,
     span: Span,
     /// The first key that is not read yet. `None` after the last one.
@@ -33,13 +36,11 @@ struct Copy<'a> {
 /// Writes a checkpoint that continues the transactions archived up to `from`.
 pub(super) async fn write(session: &Session, from: Timestamp) -> Result<()> {
     let (env, config) = (&session.archiver.env, &session.archiver.config);
-    let builder = Client::builder().sessions(1).seed(env.rng().random());
-    let builder = config.queries.iter().fold(builder, |builder, node| {
-        builder.transport(node.0.clone(), env.network.transport(node))
-    });
+    let queries = env.network.nearest(Role::Query, &config.queries);
     let mut copy = Copy {
         session,
-        client: builder.connect_lazy().map_err(unreadable)?,
+        client: connect(env, &queries)?,
+        queries,
         writer: LayerWriter::new(
             &session.archive,
             session.new_tag(),
@@ -71,6 +72,14 @@ pub(super) async fn write(session: &Session, from: Timestamp) -> Result<()> {
     ))
 }
 
+fn connect(env: &Env, queries: &[NodeName]) -> Result<Client> {
+    let builder = Client::builder().sessions(1).seed(env.rng().random());
+    let builder = queries.iter().fold(builder, |builder, node| {
+        builder.transport(node.0.clone(), env.network.transport(node))
+    });
+    builder.connect_lazy().map_err(unreadable)
+}
+
 fn unreadable(error: meridian_client::Error) -> Error {
     Error::Unavailable(format!("the keys cannot be read for a checkpoint: {error}"))
 }
@@ -99,6 +108,13 @@ impl Copy<'_> {
             // Closures, and with them the archive, can be ahead of the clocks.
             sleep(self.span.from.since(snapshot).min(self.session.retry_pause())).await;
             return Ok(true);
+        }
+        let queries = archiver
+            .env
+            .network
+            .nearest(Role::Query, &archiver.config.queries);
+        if queries != self.queries {
+            (self.client, self.queries) = (connect(&archiver.env, &queries)?, queries);
         }
         let (rows, is_end) = self.read(start, snapshot).await.map_err(unreadable)?;
         if !is_broken(Rule::CheckpointEnd) {

@@ -148,7 +148,7 @@ impl Archiver {
         if own.changed == 0 {
             return;
         }
-        let mut others = self.config.archivers.clone();
+        let mut others = self.env.network.archivers(&self.config.archivers);
         others.retain(|node| *node != self.env.node);
         for (_, state) in exchange(&self.env.network, &others, &own).await {
             if let Err(error) = self.adopt(state) {
@@ -203,13 +203,14 @@ struct Relay {
 
 impl Relay {
     /// The archiver with the latest settings.
-    async fn latest(&self) -> Result<(&NodeName, ArchiveState), KvError> {
-        let answers = exchange(&self.network, &self.archivers, &ArchiveState::default()).await;
+    async fn latest(&self) -> Result<(NodeName, ArchiveState), KvError> {
+        let archivers = self.network.archivers(&self.archivers);
+        let answers = exchange(&self.network, &archivers, &ArchiveState::default()).await;
         let latest = answers
             .into_iter()
             .max_by_key(|(_, state)| (state.changed, state.settings.is_some()));
-        latest.ok_or_else(|| {
-            let names: Vec<&str> = self.archivers.iter().map(|node| node.0.as_str()).collect();
+        latest.map(|(node, state)| (node.clone(), state)).ok_or_else(|| {
+            let names: Vec<&str> = archivers.iter().map(|node| node.0.as_str()).collect();
             KvError::unavailable(format!(
                 "no archiver answers: start or upgrade one of {}",
                 names.join(", ")
@@ -225,7 +226,7 @@ impl Archive for Relay {
     }
 
     async fn set_archive(&self, request: Request<SetArchiveRequest>) -> Answer {
-        let mut archiver = ArchiverClient::new(self.network.transport(self.latest().await?.0));
+        let mut archiver = ArchiverClient::new(self.network.transport(&self.latest().await?.0));
         Ok(Response::new(
             archiver.set(request.into_inner()).await?.into_inner(),
         ))

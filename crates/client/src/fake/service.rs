@@ -186,6 +186,13 @@ impl Admin for FakeCluster {
         Err(only_sessions())
     }
 
+    async fn decommission_node(
+        &self,
+        _: Request<meridian_rpc::v1::DecommissionNodeRequest>,
+    ) -> Result<Response<meridian_rpc::v1::DecommissionNodeResponse>, Status> {
+        Err(only_sessions())
+    }
+
     async fn raise_version(
         &self,
         _: Request<RaiseVersionRequest>,

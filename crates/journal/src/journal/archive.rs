@@ -24,6 +24,11 @@ impl Holds {
     pub fn archived(&self) -> Option<Timestamp> {
         self.0.values().max()?.1
     }
+
+    /// Forgets what these archivers have said.
+    pub fn forget(&mut self, is_gone: impl Fn(&NodeName) -> bool) {
+        self.0.retain(|node, _| !is_gone(node));
+    }
 }
 
 impl Journal {
@@ -64,12 +69,14 @@ impl Journal {
     /// Handles an archiver's report.
     pub fn hold(&self, request: HoldRequest) -> Result<(), KvError> {
         let node = NodeName(request.node);
-        if !self.config.archivers.contains(&node) {
+        self.learn_members();
+        let mut state = self.lock();
+        if !self.archivers(&state).contains(&node) {
             return Err(KvError::invalid(
-                "the node that reports on the archive is no archiver in this journal node's configuration",
+                "the node that reports on the archive is no archiver, as far as this journal node knows",
             ));
         }
-        self.lock()
+        state
             .holds
             .0
             .insert(node, (request.changed, request.archived.map(Timestamp)));

@@ -4,19 +4,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_rpc::KvError;
-use meridian_rpc::internal::CheckpointedRequest;
+use meridian_rpc::convert::range_from_bytes;
+use meridian_rpc::internal::{CheckpointedRequest, CheckpointedResponse};
 use meridian_types::{Lsn, NodeName, Position, StreamId};
 
 use super::Journal;
 use crate::stream::Stream;
 
-/// For each configured storage node, the last entry of each stream in its checkpoint, as far as
-/// this log confirms it.
+/// For each storage node, the last entry of each stream in its checkpoint, as far as this log
+/// confirms it.
 #[derive(Default)]
 pub struct Checkpoints {
     by_node: BTreeMap<NodeName, BTreeMap<StreamId, Lsn>>,
     /// The storage nodes that do not understand deletions of key ranges.
     outdated: BTreeSet<NodeName>,
+    /// The last entry of each stream that a pass of the trimmer was allowed to remove. A pass under
+    /// way does not wait for a node that joins meanwhile.
+    released: BTreeMap<StreamId, Lsn>,
 }
 
 impl Checkpoints {
@@ -25,8 +29,37 @@ impl Checkpoints {
         let none = |node: &NodeName| (node.clone(), BTreeMap::new());
         Self {
             by_node: storage.iter().map(none).collect(),
-            outdated: BTreeSet::new(),
+            ..Self::default()
         }
+    }
+
+    /// Whether entries are kept for this node.
+    pub fn counts(&self, node: &NodeName) -> bool {
+        self.by_node.contains_key(node)
+    }
+
+    /// Keeps entries for exactly these storage nodes from now on.
+    pub fn count_only(&mut self, storage: &[NodeName]) {
+        self.by_node.retain(|node, _| storage.contains(node));
+        self.outdated.retain(|node| storage.contains(node));
+        for node in storage {
+            self.by_node.entry(node.clone()).or_default();
+        }
+    }
+
+    /// Notes that the trimmer may remove a stream's entries up to this one.
+    pub fn release(&mut self, stream: StreamId, lsn: Lsn) {
+        let released = self.released.entry(stream).or_default();
+        *released = lsn.max(*released);
+    }
+
+    /// The last entry that may be trimmed without another report of this node.
+    fn unprotected(&self, node: &NodeName, stream: StreamId) -> Lsn {
+        let reported = self.by_node.get(node).and_then(|held| held.get(&stream));
+        reported
+            .max(self.released.get(&stream))
+            .copied()
+            .unwrap_or_default()
     }
 
     /// The last entry that all storage nodes have. `None` until all have reported, or if there are
@@ -63,7 +96,7 @@ impl Checkpoints {
 impl Journal {
     /// Handles a storage node's report of its checkpoint. Ignores positions that this log does not
     /// confirm; the storage node reports them again.
-    pub fn checkpointed(&self, request: CheckpointedRequest) -> Result<(), KvError> {
+    pub fn checkpointed(&self, request: CheckpointedRequest) -> Result<CheckpointedResponse, KvError> {
         let limit = self.config.max_streams;
         if request.positions.len() > limit {
             return Err(KvError::LimitExceeded {
@@ -73,15 +106,30 @@ impl Journal {
             });
         }
         let node = NodeName(request.node);
-        if !self.config.storage_nodes.contains(&node) {
-            return Err(KvError::invalid(
-                "the node that reports its checkpoint is not one of the storage nodes in this journal node's \
-                 configuration",
-            ));
-        }
+        self.learn_members();
         let mut guard = self.lock();
         let state = &mut *guard;
         state.check_serving()?;
+        if !state.checkpoints.counts(&node) {
+            return Err(KvError::invalid(
+                "the node that reports its checkpoint is not one of the storage nodes that this journal node knows",
+            ));
+        }
+        let (keys, members) = (
+            range_from_bytes(request.start, request.end),
+            &state.members.members,
+        );
+        if members
+            .nodes
+            .get(&node)
+            .is_some_and(|member| !keys.includes(&member.keys))
+        {
+            return Err(KvError::invalid(format!(
+                "{node} holds fewer keys than it is a member with: undo the change of its `storage_keys`"
+            )));
+        }
+        let is_current = self.knows_members(state) && members.version >= request.members_version;
+        let mut positions = BTreeMap::new();
         match request.deletes_ranges {
             true => state.checkpoints.outdated.remove(&node),
             false => state.checkpoints.outdated.insert(node.clone()),
@@ -91,6 +139,7 @@ impl Journal {
             let Some(position) = reported.position.map(Position::from) else {
                 continue;
             };
+            positions.insert(id, position.lsn);
             let is_held = state
                 .streams
                 .get(&id)
@@ -99,7 +148,17 @@ impl Journal {
                 state.checkpoints.note(&node, id, position.lsn);
             }
         }
-        Ok(())
+        let mut streams = state.streams.iter().filter(|(id, _)| **id != StreamId::META);
+        let reaches = streams.all(|(id, stream)| {
+            let gone = state
+                .checkpoints
+                .unprotected(&node, *id)
+                .max(stream.index.base().position.lsn);
+            positions.get(id).copied().unwrap_or_default() >= gone
+        });
+        Ok(CheckpointedResponse {
+            continues: is_current && reaches,
+        })
     }
 }
 

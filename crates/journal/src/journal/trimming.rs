@@ -43,14 +43,18 @@ impl Journal {
         horizon: Timestamp,
         segments: &mut TrimCandidates,
     ) -> Lsn {
-        let state = self.lock();
+        let mut state = self.lock();
         let Some(stream) = state.streams.get(&id) else {
             return Lsn(0);
         };
-        let limit = trim_policy::trim_limit(&trim_state(&state, id, stream, horizon))
-            .max(stream.index.base().position.lsn);
+        let mut known = trim_state(&state, id, stream, horizon);
+        if !self.knows_members(&state) {
+            known.checkpointed = None;
+        }
+        let limit = trim_policy::trim_limit(&known).max(stream.index.base().position.lsn);
         segments.spans.extend(stream.replaced.spans(&stream.index));
         segments.add_needed(stream.index.from(limit.next()).map(|(_, slot)| slot.location));
+        state.checkpoints.release(id, limit);
         limit
     }
 

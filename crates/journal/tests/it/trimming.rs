@@ -14,6 +14,7 @@ use meridian_rpc::internal::{
     AppendRequest, CheckpointedRequest, CommittedPosition, Entry, FeedRequest, FeedStart, FetchRequest,
     HoldRequest, LogBase, ReadRequest, ReadResponse,
 };
+use meridian_types::{KeyRange, Member, MemberState, Members, RangeMap, Role};
 use tonic::Code;
 
 use crate::support::*;
@@ -97,6 +98,7 @@ async fn try_report(world: &World, storage: &str, epoch: u64, lsn: u64) -> Resul
         node: storage.to_owned(),
         positions: vec![told],
         deletes_ranges: true,
+        ..CheckpointedRequest::default()
     };
     world.client("j1").checkpointed(request).await.map(drop)
 }
@@ -262,6 +264,7 @@ async fn entries_of_quiet_and_uncommitted_streams_are_copied() {
             node: storage.to_owned(),
             positions: vec![told],
             deletes_ranges: true,
+            ..CheckpointedRequest::default()
         };
         world.client("j1").checkpointed(request).await.unwrap();
     }
@@ -291,11 +294,19 @@ async fn entries_of_quiet_and_uncommitted_streams_are_copied() {
 }
 
 fn map(lsn: u64) -> Entry {
+    map_with(lsn, Members::default())
+}
+
+fn map_with(lsn: u64, members: Members) -> Entry {
+    let map = RangeMap {
+        members,
+        ..RangeMap::single(vec!["a".repeat(680).as_str().into()])
+    };
     Entry {
         kind: Kind::Map.into(),
         timestamp: 0,
         txn: bytes::Bytes::new(),
-        ..commit(1, lsn, &[7; 700])
+        ..commit(1, lsn, &meridian_rpc::meta::encode(&map))
     }
 }
 

@@ -90,6 +90,19 @@ pub enum RegionAction {
     },
 }
 
+/// `node`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum NodeAction {
+    /// Remove a node for good, whether it runs or not. It finishes its work and stops.
+    ///
+    /// It is refused unless other nodes of its region are ready to take over. The name cannot be
+    /// used again.
+    Decommission {
+        /// The node, as `status` shows it.
+        name: String,
+    },
+}
+
 /// What `fault` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum FaultAction {

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use meridian_client::{AtomicOperation, Key, RangeChange};
 
-use super::{Action, Atomic, Put, RangeArgs, RegionAction, Traced, Wait};
+use super::{Action, Atomic, NodeAction, Put, RangeArgs, RegionAction, Traced, Wait};
 use crate::command::{self, Command, Scan};
 use crate::failure::Failure;
 use crate::text::parse_token;
@@ -58,6 +58,7 @@ impl Action {
             Self::Merge { key: at, wait } => vec![wait.command(RangeChange::Merge(key(at)?.0))],
             Self::Region(RegionAction::Drain { region }) => vec![command::drain(region.clone())],
             Self::Region(RegionAction::Undrain { region }) => vec![command::undrain(region.clone())],
+            Self::Node(NodeAction::Decommission { name }) => vec![Command::Decommission(name.clone())],
             Self::Adopt => vec![command::adopt()],
             Self::RaiseVersion => vec![Command::RaiseVersion],
             Self::Pin { range } => vec![command::pin(range, RangeChange::Pin)?],

@@ -138,6 +138,11 @@ impl Shell {
                 let version = self.client.change_ranges(change).await?;
                 Ok(self.printer.number("version", version)?)
             }
+            Command::Decommission(node) => {
+                crate::decommission::complete(&self.client, &node, self.timeout).await?;
+                remark(&format!("{node} is removed"));
+                Ok(())
+            }
             Command::RaiseVersion => {
                 let version = self.client.raise_cluster_version().await?;
                 Ok(self.printer.number("cluster_version", version.into())?)

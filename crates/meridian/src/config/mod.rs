@@ -16,94 +16,17 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use meridian_types::{ClusterId, DiskId, Key, KeyRange, NodeName};
+use meridian_types::{ClusterId, DiskId, Key, KeyRange, Member, MemberState, NodeName};
 use serde::{Deserialize, Deserializer};
 
 pub use archive::RestoredSection;
+pub use meridian_types::Role;
 pub use regions::{RangeSection, RegionKind, RegionSection};
 pub(crate) use security::default_dir;
 pub use security::{AuditSection, TlsMode, TlsSection};
 pub use settings::{AgreedSettings, Balance, ClockSource, Lead, ServiceSettings};
 
 use crate::error::Error;
-
-/// What a node does. One process can have any set of roles.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Role {
-    /// Keeps a durable replica of every stream.
-    Journal,
-    /// Decides commits and their order.
-    Adjudicator,
-    /// Keeps the versions of keys and answers reads. Rebuilt from the journal.
-    Storage,
-    /// Runs the open transactions.
-    Query,
-    /// Accepts the connections of clients.
-    Router,
-    /// Serves PostgreSQL clients. Optional.
-    Sql,
-    /// Writes the archive. If no node has this role, the storage nodes do it.
-    Archive,
-}
-
-impl Role {
-    /// All roles, in the order in which a process starts them.
-    pub const ALL: [Self; 7] = [
-        Self::Journal,
-        Self::Adjudicator,
-        Self::Storage,
-        Self::Query,
-        Self::Router,
-        Self::Sql,
-        Self::Archive,
-    ];
-    /// The roles without which a cluster or an active region does not work.
-    pub const NEEDED: [Self; 5] = [
-        Self::Journal,
-        Self::Adjudicator,
-        Self::Storage,
-        Self::Query,
-        Self::Router,
-    ];
-
-    /// The role's name as in the configuration, in health checks and in `kv-cli status`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Journal => "journal",
-            Self::Adjudicator => "adjudicator",
-            Self::Storage => "storage",
-            Self::Query => "query",
-            Self::Router => "router",
-            Self::Sql => "sql",
-            Self::Archive => "archive",
-        }
-    }
-
-    /// Whether the role keeps files, and so needs a `data_dir`.
-    pub fn keeps_files(self) -> bool {
-        matches!(self, Self::Journal | Self::Storage | Self::Archive)
-    }
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl FromStr for Role {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        Self::ALL
-            .into_iter()
-            .find(|role| role.name() == text)
-            .ok_or_else(|| {
-                format!("unknown role {text:?}: journal, adjudicator, storage, query, router, sql and archive exist")
-            })
-    }
-}
 
 /// The configuration file.
 #[derive(Clone, Debug, Deserialize)]
@@ -174,6 +97,11 @@ impl ClusterSection {
         self.data_id.or(self.id)
     }
 
+    /// The DNS name that makes a certificate that of a node, wherever it runs.
+    pub fn certificate_name(&self) -> Option<String> {
+        self.stored_id().map(|id| format!("{id}.meridian.internal"))
+    }
+
     /// Whether it names this program's cluster version. Older programs refuse such a file, so none
     /// of them is meant to run any more.
     pub(crate) fn has_supported_version(&self) -> bool {
@@ -199,6 +127,7 @@ pub struct NodeSection {
     #[serde(default)]
     pub postgres: Option<String>,
     /// What the node does.
+    #[serde(deserialize_with = "roles")]
     pub roles: Vec<Role>,
     /// Where the journal and storage services keep their files. Relative to the configuration file.
     #[serde(default)]
@@ -251,6 +180,12 @@ fn parsed<'de, D: Deserializer<'de>, T: FromStr<Err: fmt::Display>>(input: D) ->
         .map_err(|error| serde::de::Error::custom(format!("{text:?} is not an id (a UUID): {error}")))
 }
 
+fn roles<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Role>, D::Error> {
+    let names = Vec::<String>::deserialize(input)?;
+    let roles: Result<_, String> = names.iter().map(|name| name.parse()).collect();
+    roles.map_err(serde::de::Error::custom)
+}
+
 fn cluster_id<'de, D: Deserializer<'de>>(input: D) -> Result<Option<ClusterId>, D::Error> {
     parsed(input)
 }
@@ -263,6 +198,18 @@ impl NodeSection {
     /// The node's name, as other nodes use it.
     pub fn node_name(&self) -> NodeName {
         NodeName(self.name.clone())
+    }
+
+    /// The node as an active member.
+    pub fn member(&self) -> Member {
+        Member {
+            name: self.node_name(),
+            region: self.region.clone(),
+            address: self.address.clone(),
+            roles: self.roles.iter().copied().collect(),
+            keys: self.storage_keys.range().unwrap_or_default(),
+            state: MemberState::Active,
+        }
     }
 
     /// Whether the node has the role.

@@ -4,34 +4,20 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::{StorageRead, UserPin, storage_read, storage_read_reply};
 use meridian_rpc::v1::PinResponse;
-use meridian_rpc::{KvError, Network};
 use meridian_types::NodeName;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::{Read, StorageNodes, unexpected};
-use crate::mux::{Mux, MuxLimits};
+use crate::mux::Mux;
 
 impl StorageNodes {
     /// Adds the nodes of the other regions.
-    pub(crate) fn with_far(
-        mut self,
-        network: &Network,
-        names: &[NodeName],
-        limits: MuxLimits,
-        shutdown: &CancellationToken,
-    ) -> Self {
-        let stream = |name| {
-            Mux::new(
-                network.transport(name),
-                limits,
-                self.retry.clone(),
-                shutdown.clone(),
-            )
-        };
+    pub(crate) fn with_far(mut self, names: &[NodeName]) -> Self {
+        let stream = |name: &NodeName| (name.clone(), (self.connect)(name));
         self.far = names.iter().map(stream).collect();
         self
     }
@@ -39,7 +25,8 @@ impl StorageNodes {
     /// Fails only if no node accepts the pin. The others get it with a renewal.
     pub(crate) async fn pin(&self, pin: UserPin, deadline: Instant) -> KvResult<PinResponse> {
         let until = deadline.min(Instant::now() + self.attempt);
-        let nodes = self.nodes.iter().map(|node| &node.reads).chain(&self.far);
+        let far = self.far.iter().map(|far| &far.1);
+        let nodes = self.nodes.iter().map(|node| &node.reads).chain(far);
         let answers = join_all(nodes.map(|node| pin_at(node, pin.clone(), until))).await;
         let lowest = answers.into_iter().reduce(|one, other| match (one, other) {
             (Ok(one), Ok(other)) => Ok(PinResponse {

@@ -123,7 +123,7 @@ impl Txn {
                 let mut closed = Timestamp::ZERO;
                 for keys in [&KeyRange::all(), keys] {
                     if closed < oldest {
-                        closed = processor.storage.closed(keys, deadline).await.unwrap_or(oldest);
+                        closed = processor.storage().closed(keys, deadline).await.unwrap_or(oldest);
                     }
                 }
                 let _ = self.closed.set(closed);

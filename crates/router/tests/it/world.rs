@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::StreamBody;
 use meridian_clock::SystemClock;
-use meridian_router::{Config, NodeInfo};
+use meridian_router::Config;
 use meridian_rpc::handle::TxnHandle;
 use meridian_rpc::v1::kv_client::KvClient;
 use meridian_rpc::v1::{BeginRequest, GetRequest};
@@ -17,7 +17,7 @@ use meridian_rpc::{
     Dialer, Env, Identity, KvError, Listener, LocalNodes, Network, Service, ServiceFailure, TcpDialer,
     Transport,
 };
-use meridian_types::{ClusterId, NodeName, RangeMap, TxnId};
+use meridian_types::{ClusterId, KeyRange, Member, MemberState, NodeName, RangeMap, Role, TxnId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -159,11 +159,13 @@ impl World {
     /// Starts a router, and returns how clients reach it.
     pub async fn router(&self, name: &str, config: Config) -> RouterNode {
         let shutdown = CancellationToken::new();
-        let nodes = self.queries().into_iter().map(|name| NodeInfo {
+        let nodes = self.queries().into_iter().map(|name| Member {
             address: format!("{name}:1"),
             name,
             region: "here".to_owned(),
-            roles: vec!["query".to_owned()],
+            roles: [Role::Query].into(),
+            keys: KeyRange::all(),
+            state: MemberState::Active,
         });
         let started = meridian_router::start(
             config,

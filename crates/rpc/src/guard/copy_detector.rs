@@ -83,13 +83,17 @@ impl CopyDetector {
         }
     }
 
+    fn address(&self, node: &NodeName) -> Option<String> {
+        let configured = self.addresses.get(node).cloned();
+        configured.or_else(|| self.network.stored_address(node))
+    }
+
     /// The caller, if it is a known node that calls from another address than configured.
     pub(super) fn moved_caller(&self, headers: &HeaderMap) -> Option<Caller> {
         let text = |name| headers.get(name)?.to_str().ok();
         let (name, address) = (text(NODE)?, text(ADDRESS)?);
         let name = NodeName::from(name);
-        let configured = self.addresses.get(&name)?;
-        (configured != address).then(|| Caller {
+        (self.address(&name)? != address).then(|| Caller {
             name,
             address: address.to_owned(),
         })
@@ -99,7 +103,7 @@ impl CopyDetector {
     pub(super) async fn check(&self, ours: &Identity, caller: Caller) -> Result<(), KvError> {
         let verdict = self.verdict(ours, &caller).await;
         let Caller { name, address } = caller;
-        let configured = self.addresses.get(&name).cloned().unwrap_or_default();
+        let configured = self.address(&name).unwrap_or_default();
         match verdict {
             Verdict::Genuine => Ok(()),
             Verdict::Copy => Err(KvError::WrongCluster {

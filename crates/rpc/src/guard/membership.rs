@@ -2,15 +2,20 @@
 //!
 //! Majorities of different sets of voters need not overlap, so nodes that count different journal
 //! nodes could commit two histories. A program that does not support the cluster version could
-//! misread what the others write.
+//! misread what the others write. A node that was decommissioned must not return.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use http::HeaderMap;
-use meridian_types::{ClusterVersion, NodeName};
+use meridian_types::{ClusterVersion, MemberState, NodeName, RangeMap};
+use tokio::sync::watch;
 
 use super::{NODE, SUPPORTED, VOTERS};
 use crate::error::KvError;
+
+/// A removed node may still read the range map, from which it learns that it has to stop.
+const FEED: &str = "/meridian.internal.v1.Journal/Feed";
 
 /// What a node demands of the nodes that call it.
 #[derive(Debug)]
@@ -19,6 +24,7 @@ pub struct Membership {
     /// `voters` as in the metadata of a call.
     listed: String,
     version: AtomicU32,
+    map: watch::Receiver<Arc<RangeMap>>,
 }
 
 /// Names as in the metadata of a call. No name contains a comma.
@@ -34,7 +40,32 @@ impl Membership {
             listed: listed(&voters),
             voters,
             version: AtomicU32::new(version.0),
+            map: watch::channel(Arc::default()).1,
         }
+    }
+
+    /// Also refuses the nodes that this map lists as removed.
+    #[must_use]
+    pub fn with_members(self, map: watch::Receiver<Arc<RangeMap>>) -> Self {
+        Self { map, ..self }
+    }
+
+    /// The version of the members, as far as this node knows.
+    pub fn members_version(&self) -> u64 {
+        self.map.borrow().members.version
+    }
+
+    /// Refuses the calls of a node that was decommissioned.
+    pub(super) fn check_not_removed(&self, path: &str, headers: &HeaderMap) -> Result<(), KvError> {
+        let Some(caller) = headers.get(NODE).and_then(|name| name.to_str().ok()) else {
+            return Ok(());
+        };
+        if self.map.borrow().members.state(&caller.into()) != Some(MemberState::Removed) || path == FEED {
+            return Ok(());
+        }
+        Err(KvError::invalid(format!(
+            "{caller} was decommissioned, and a name is never used again: stop it, or let it join under another name"
+        )))
     }
 
     /// The journal nodes.

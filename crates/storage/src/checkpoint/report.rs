@@ -1,17 +1,19 @@
 //! Reports the positions in the checkpoint to the journal nodes, which trim only what all storage
-//! nodes have in theirs.
+//! nodes have in theirs. Their answers say whether this node could be the only one with its keys.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_rpc::Network;
+use meridian_rpc::convert::range_to_bytes;
 use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{CheckpointedRequest, CommittedPosition};
 use meridian_types::NodeName;
 use tokio::time::{sleep, timeout};
 
-use super::Header;
+use crate::config::Origin;
 use crate::shared::Shared;
 
 /// The pause between two reports. They repeat because a journal node forgets them when it restarts.
@@ -22,13 +24,16 @@ pub(crate) async fn report_to_journals(shared: Arc<Shared>, network: Network, jo
     let shutdown = shared.shutdown.clone();
     let work = async {
         loop {
-            if let Some(checkpoint) = shared.checkpoints.verified() {
-                let request = request(&shared.node, &checkpoint.header);
-                let reports = journals
-                    .iter()
-                    .map(|journal| report_to(&shared, &network, journal, &request));
-                join_all(reports).await;
-            }
+            let request = request(&shared);
+            // The journal lacks the data that a restored cluster began with.
+            let lacks_origin =
+                matches!(shared.config.origin, Origin::Restored) && shared.checkpoints.verified().is_none();
+            let reports = journals
+                .iter()
+                .map(|journal| report_to(&shared, &network, journal, &request));
+            let is_continued = join_all(reports).await.into_iter().all(|continues| continues);
+            let recoverable = u64::from(is_continued && !lacks_origin);
+            shared.figures.recoverable.store(recoverable, Ordering::Relaxed);
             sleep(PAUSE).await;
         }
     };
@@ -39,28 +44,41 @@ pub(crate) async fn report_to_journals(shared: Arc<Shared>, network: Network, jo
     }
 }
 
-fn request(node: &NodeName, header: &Header) -> CheckpointedRequest {
-    let positions = header
-        .progress
+/// Without a checkpoint, it names no positions.
+fn request(shared: &Shared) -> CheckpointedRequest {
+    let checkpoint = shared.checkpoints.verified();
+    let progress = checkpoint
         .iter()
-        .map(|(stream, progress)| CommittedPosition {
-            stream: stream.0,
-            position: Some(progress.position.into()),
-        });
+        .flat_map(|checkpoint| &checkpoint.header.progress);
+    let positions = progress.map(|(stream, progress)| CommittedPosition {
+        stream: stream.0,
+        position: Some(progress.position.into()),
+    });
+    let (start, end) = range_to_bytes(shared.config.keys.clone());
     CheckpointedRequest {
-        node: node.0.clone(),
+        node: shared.node.0.clone(),
         positions: positions.collect(),
         deletes_ranges: true,
+        start,
+        end,
+        members_version: shared.owners.map().members.version,
     }
 }
 
-async fn report_to(shared: &Shared, network: &Network, journal: &NodeName, request: &CheckpointedRequest) {
+/// Returns whether the journal node keeps all entries after the checkpoint.
+async fn report_to(
+    shared: &Shared,
+    network: &Network,
+    journal: &NodeName,
+    request: &CheckpointedRequest,
+) -> bool {
     let mut client = JournalClient::new(network.transport(journal));
     let answer = timeout(PAUSE, client.checkpointed(request.clone())).await;
     let why = match answer {
-        Ok(Ok(_)) => return,
+        Ok(Ok(answer)) => return answer.get_ref().continues,
         Ok(Err(status)) => status.to_string(),
         Err(_) => format!("no answer in {PAUSE:?}"),
     };
     tracing::debug!(node = %shared.node, %journal, why, "cannot report the checkpoint to a journal node");
+    false
 }

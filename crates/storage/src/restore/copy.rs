@@ -8,7 +8,7 @@ use meridian_files::{File, is_full};
 use meridian_rpc::internal::storage_client::StorageClient;
 use meridian_rpc::internal::{CheckpointPart, CheckpointRequest};
 use meridian_rpc::{Env, KvError};
-use meridian_types::NodeName;
+use meridian_types::{NodeName, Role};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
@@ -73,17 +73,11 @@ pub(super) async fn from_peers(
     history: &JournalHistory,
     trimmed: TrimmedStream,
 ) -> Result<Arc<Checkpoint>, RestoreError> {
-    let peers = shared.config.peers.iter();
-    let peers: Vec<&NodeName> = peers
-        .filter(|peer| peer.keys.includes(&shared.config.keys))
-        .map(|peer| &peer.name)
-        .collect();
-    let mut peers = peers.iter().cycle();
-    let mut peer = *peers
-        .next()
-        .ok_or_else(|| RestoreError::NoPeer(no_peer(shared, trimmed)))?;
-    let mut copy = None;
+    let (mut copy, mut turn) = (None, 0_usize);
     loop {
+        let peers = peers(shared, env);
+        let peer = turn.checked_rem(peers.len()).and_then(|place| peers.get(place));
+        let peer = peer.ok_or_else(|| RestoreError::NoPeer(no_peer(shared, trimmed)))?;
         let before = copy.as_ref().map(Copy::key);
         let copied = match fetch(shared, env, history, peer, trimmed, &mut copy).await {
             Ok(()) => finish(shared, history, trimmed, &mut copy).await,
@@ -108,10 +102,22 @@ pub(super) async fn from_peers(
             shared.set_restore_status(Some(format!(
                 "asking for a checkpoint; {peer} answers: {why}{advice}"
             )));
-            peer = peers.next().copied().unwrap_or(peer);
+            turn += 1;
             sleep(PAUSE).await;
         }
     }
+}
+
+/// The other storage nodes that hold all keys of this one, the nearest first.
+fn peers(shared: &Shared, env: &Env) -> Vec<NodeName> {
+    let (map, keys) = (shared.owners.map(), &shared.config.keys);
+    let Some(members) = map.members.stored() else {
+        let peers = shared.config.peers.iter().filter(|peer| peer.keys.includes(keys));
+        return peers.map(|peer| peer.name.clone()).collect();
+    };
+    let (near, far) = members.near_and_far(Role::Storage, &env.node, &env.region);
+    let peers = near.into_iter().chain(far);
+    meridian_rpc::members::names(peers.filter(|peer| peer.name != env.node && peer.keys.includes(keys)))
 }
 
 fn no_peer(shared: &Shared, trimmed: TrimmedStream) -> String {

@@ -124,7 +124,8 @@ async fn a_new_node_restores_from_a_peer_and_serves_and_reports() {
         world.journals.iter().all(|journal| {
             let reported = journal.reported.lock().unwrap().clone();
             ["st1", "st2"].iter().all(|node| {
-                reported.iter().any(|request| {
+                let mut reported = reported.iter().filter(|request| !request.positions.is_empty());
+                reported.any(|request| {
                     let position = request.positions[0].position.unwrap();
                     request.node == *node
                         && (request.positions[0].stream, position.epoch, position.lsn) == (1, 1, 20)

@@ -320,7 +320,7 @@ impl Journal for FakeJournal {
         request: Request<CheckpointedRequest>,
     ) -> Result<Response<CheckpointedResponse>, Status> {
         self.reported.lock().unwrap().push(request.into_inner());
-        Ok(Response::new(CheckpointedResponse {}))
+        Ok(Response::new(CheckpointedResponse::default()))
     }
 
     async fn append(

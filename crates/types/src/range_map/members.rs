@@ -1,11 +1,11 @@
-//! Changes of the adjudicators, the drained regions and the cluster version, as operators request
+//! Changes of the members, the drained regions and the cluster version, as operators request
 //! them. Each is a pure function that returns the next map.
 
 use std::collections::BTreeSet;
 
 use super::changes::refused;
 use super::{ChangeRefused, RangeMap};
-use crate::{ClusterVersion, NodeName};
+use crate::{ClusterVersion, MemberChange, Members, NodeName};
 
 /// Adjudicators with their regions, in an order that is the same for all nodes with the same
 /// configuration.
@@ -35,10 +35,43 @@ impl RangeMap {
         };
         let cluster_version = self.cluster_version.max(record.cluster_version);
         let is_new = newer.version > self.version || cluster_version > self.cluster_version;
+        // A node starts with the members that it has recorded, and may then read older records.
+        let members = std::cmp::max_by_key(&self.members, &newer.members, |members| members.version);
         is_new.then(|| Self {
             cluster_version,
+            members: members.clone(),
             ..newer.clone()
         })
+    }
+
+    /// Changes the members, and with them the adjudicators that may own ranges. The first change
+    /// begins with those of the sender's configuration.
+    pub fn with_members(&self, configured: &Members, change: &MemberChange) -> Result<Self, ChangeRefused> {
+        if self.cluster_version < ClusterVersion::STORED_MEMBERS {
+            return refused(format!(
+                "nodes can join and be decommissioned from cluster version {} on: upgrade all nodes, then run `kv-cli raise-version`",
+                ClusterVersion::STORED_MEMBERS
+            ));
+        }
+        let mut members = self.members.stored().unwrap_or(configured).changed(change)?;
+        members.version = members.version.max(1);
+        if members == self.members {
+            return Ok(self.clone());
+        }
+        let next = Self {
+            members,
+            ..self.next()
+        };
+        Ok(Self {
+            version: next.version,
+            ..next.with_adjudicators(&next.members.adjudicators())?
+        })
+    }
+
+    /// The adjudicators among the stored members; without those, the configured ones.
+    fn adjudicators_or(&self, configured: &Adjudicators) -> Adjudicators {
+        let stored = self.members.stored();
+        stored.map_or_else(|| configured.clone(), Members::adjudicators)
     }
 
     /// Whether the adjudicator is in a drained region.
@@ -49,6 +82,7 @@ impl RangeMap {
     /// Drains the region until [`Self::with_undrained`]. Returns the same map if it is already
     /// drained.
     pub fn with_drained(&self, region: &str, adjudicators: &Adjudicators) -> Result<Self, ChangeRefused> {
+        let adjudicators = &self.adjudicators_or(adjudicators);
         let of_region = adjudicators.iter().filter(|(_, of)| of == region);
         let nodes: BTreeSet<NodeName> = of_region.map(|(node, _)| node.clone()).collect();
         if nodes.is_empty() {
@@ -83,6 +117,7 @@ impl RangeMap {
     /// follow the map and not their own configurations, which may differ while adjudicators are
     /// added.
     pub fn with_adjudicators(&self, adjudicators: &Adjudicators) -> Result<Self, ChangeRefused> {
+        let adjudicators = &self.adjudicators_or(adjudicators);
         if adjudicators.is_empty() {
             return refused("a cluster needs an adjudicator");
         }
@@ -109,7 +144,7 @@ impl RangeMap {
         }
         next.drained.retain(|_, nodes| !nodes.is_empty());
         if adjudicators.iter().all(|(node, _)| next.is_drained(node)) {
-            return refused("all that are left are in drained regions");
+            return refused("all adjudicators that would be left are in drained regions");
         }
         let is_written = self.version > Self::CONFIGURED;
         if is_written

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_types::{Key, KeyRange};
+use meridian_types::KeyRange;
 
 use super::Checker;
 use crate::config::{KeysSection, NodeSection, Role};
@@ -21,10 +21,11 @@ pub(super) fn check(checker: &mut Checker<'_>) {
             let nodes = file.nodes.iter().enumerate();
             nodes.filter(move |(_, node)| node.has(Role::Storage) && node.region == region)
         };
-        let held = storage()
+        let held: Vec<KeyRange> = storage()
             .filter_map(|(_, node)| node.storage_keys.range())
             .collect();
-        if let (Some(key), Some((index, _))) = (first_missing(held), storage().next()) {
+        let missing = KeyRange::all().first_outside(held.iter().collect());
+        if let (Some(key), Some((index, _))) = (missing, storage().next()) {
             let what = format!(
                 "no storage node of region {region:?} holds key {key}: together they must hold all keys"
             );
@@ -41,17 +42,4 @@ fn problem(node: &NodeSection) -> Option<&'static str> {
         Some(_) if is_set && !node.has(Role::Storage) => Some("only storage nodes hold keys: remove it"),
         Some(_) => None,
     }
-}
-
-/// The first key that is in none of the ranges.
-fn first_missing(mut held: Vec<KeyRange>) -> Option<Key> {
-    held.sort();
-    let mut covered = Key::default();
-    for keys in held {
-        if keys.start > covered {
-            break;
-        }
-        covered = covered.max(keys.end?);
-    }
-    Some(covered)
 }

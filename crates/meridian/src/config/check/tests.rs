@@ -37,7 +37,7 @@ fn unknown_fields_and_wrong_types_are_refused_with_their_line() {
     );
     let error = File::parse(&GOOD.replace("\"query\"", "\"queries\"")).unwrap_err();
     assert!(
-        error.contains("unknown variant `queries`") && error.contains("line 14"),
+        error.contains(r#"unknown role "queries""#) && error.contains("line 14"),
         "{error}"
     );
     let error = File::parse(&GOOD.replace("0197c2a0-", "")).unwrap_err();

@@ -1,0 +1,186 @@
+//! Lets nodes join, and decommissions them.
+//!
+//! A request only begins a change. Every router then watches the nodes that are joining or leaving,
+//! and completes it. So no change depends on one router, or on the operator's connection.
+
+mod ability;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use meridian_rpc::error::KvResult;
+use meridian_rpc::internal::change_request::Change;
+use meridian_rpc::members::change_to_wire;
+use meridian_rpc::{KvError, v1::NodeStatus};
+use meridian_types::{ChangeRefused, Member, MemberChange, MemberState, Members, NodeName, RangeMap};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::admin::ask;
+use crate::router::Router;
+use crate::{ranges, version};
+
+/// How often the nodes of a change are asked for their status.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a decommission waits for other nodes to be able to take over. Storage nodes find that
+/// out every 2 s.
+const PATIENCE: Duration = Duration::from_secs(4);
+/// How long the range map may take from its owner to a node.
+const MAP_DELAY: Duration = Duration::from_secs(1);
+/// A leaving node that still answers after this time is removed anyway. By default, a process stops
+/// within 25 s.
+const LONGEST_LEAVE: Duration = Duration::from_secs(30);
+
+fn refusal(refused: ChangeRefused) -> KvError {
+    KvError::invalid(refused.0)
+}
+
+/// Uses the query processors among the members, whenever these change.
+pub(crate) async fn follow(router: &Router) -> Infallible {
+    let apply = |members: &Members| router.backends.set_members(members, &router.env.region);
+    meridian_rpc::members::follow(router.map.clone(), apply).await
+}
+
+/// Registers a node, and returns members that include it.
+pub(crate) async fn join(router: &Arc<Router>, node: Member) -> KvResult<Members> {
+    prepare(router).await?;
+    send(router, &MemberChange::Join(node)).await?;
+    Ok(router.members())
+}
+
+/// Lets a node leave, if others can do its work. Returns whether it is removed already.
+pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResult<bool> {
+    prepare(router).await?;
+    let end = Instant::now() + PATIENCE;
+    loop {
+        let members = router.members();
+        if let Some(state) = members
+            .state(&node)
+            .filter(|state| *state >= MemberState::Leaving)
+        {
+            return Ok(state == MemberState::Removed);
+        }
+        let change = MemberChange::Leave(node.clone(), members.version);
+        members.changed(&change).map_err(refusal)?;
+        if node == *router.env.network.node() {
+            // Not `Invalid`, so that a client tries its other endpoints.
+            return Err(KvError::unavailable(format!(
+                "{node} cannot decommission itself: send the command to another router"
+            )));
+        }
+        let others = survey(router, &node).await;
+        let is_late = Instant::now() >= end;
+        let is_informed =
+            |other: &NodeStatus| !other.unreachable.is_empty() || other.members_version >= members.version;
+        match members.check_removal(&node, |member, role| ability::check(&others, member, role)) {
+            Err(refused) if is_late => return Err(refusal(refused)),
+            // Otherwise a node might know none of the successors yet.
+            Ok(()) if is_late || others.iter().all(is_informed) => match send(router, &change).await {
+                Ok(()) => return Ok(false),
+                Err(error)
+                    if is_late || !learns(router, |map| map.members.version != members.version).await =>
+                {
+                    return Err(error);
+                }
+                Err(_) => {}
+            },
+            _ => sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+/// The status of the members. It does not wait for `leaving`, which is often dead.
+async fn survey(router: &Arc<Router>, leaving: &NodeName) -> Vec<NodeStatus> {
+    let nodes = router.nodes().into_iter();
+    let mut asked: FuturesUnordered<_> = nodes.map(|node| ask(router.clone(), node)).collect();
+    let (mut answers, mut has_answered) = (Vec::new(), false);
+    while (has_answered || asked.len() > 1)
+        && let Some(status) = asked.next().await
+    {
+        has_answered |= status.node == leaving.0;
+        answers.push(status);
+    }
+    answers
+}
+
+async fn prepare(router: &Arc<Router>) -> KvResult<()> {
+    if !router.config.changes_members {
+        return Err(KvError::invalid(
+            "this cluster runs in one process, so its nodes are fixed: nodes of `meridian serve` can join and leave",
+        ));
+    }
+    // A new cluster may not have raised its version yet.
+    if router.config.raises_version {
+        version::raise(router).await?;
+    }
+    Ok(())
+}
+
+/// Makes a change, and waits until this router has learnt it.
+async fn send(router: &Router, change: &MemberChange) -> KvResult<()> {
+    let configured = Members::configured(router.configured.iter().cloned());
+    let unconfirmed =
+        |last| format!("no adjudicator confirmed the change of the members ({last}); try again");
+    let version = ranges::send(
+        router,
+        Change::Members(change_to_wire(&configured, change)),
+        unconfirmed,
+    )
+    .await?;
+    match learns(router, |map| map.version >= version).await {
+        true => Ok(()),
+        false => Err(KvError::unavailable(
+            "the router has not learnt the new members yet; try again",
+        )),
+    }
+}
+
+/// Whether the range map soon is as wanted.
+async fn learns(router: &Router, is_wanted: impl Fn(&RangeMap) -> bool) -> bool {
+    let mut map = router.map.clone();
+    let learnt = async { map.wait_for(|map| is_wanted(map)).await.is_ok() };
+    timeout(MAP_DELAY, learnt).await.unwrap_or(false)
+}
+
+/// Activates joining nodes when they are ready, and removes leaving ones when they have stopped.
+pub(crate) async fn complete_changes(router: &Arc<Router>) -> Infallible {
+    let is_changing = |node: &Member| matches!(node.state, MemberState::Joining | MemberState::Leaving);
+    let mut map = router.map.clone();
+    let mut leaving_since = std::collections::BTreeMap::new();
+    while map
+        .wait_for(|map| map.members.present().any(is_changing))
+        .await
+        .is_ok()
+    {
+        sleep(POLL_INTERVAL).await;
+        let mut steps = Vec::new();
+        for node in router.nodes().into_iter().filter(is_changing) {
+            let is_overdue = node.state == MemberState::Leaving
+                && leaving_since
+                    .entry(node.name.clone())
+                    .or_insert_with(Instant::now)
+                    .elapsed()
+                    > LONGEST_LEAVE;
+            steps.push(step(router.clone(), node, is_overdue));
+        }
+        join_all(steps).await;
+    }
+    std::future::pending().await
+}
+
+async fn step(router: Arc<Router>, node: Member, is_overdue: bool) {
+    let status = ask(router.clone(), node.clone()).await;
+    let change = match node.state {
+        MemberState::Joining if ability::is_ready(&status, &node) => MemberChange::Activate(node.name),
+        MemberState::Leaving if is_overdue || !status.unreachable.is_empty() => {
+            MemberChange::Remove(node.name)
+        }
+        _ => return,
+    };
+    if let Err(error) = send(&router, &change).await {
+        tracing::debug!(?change, %error, "the members are not changed yet");
+    }
+}

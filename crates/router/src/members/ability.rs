@@ -1,0 +1,85 @@
+//! Tells from the status of a node whether it can be relied on (R31). No I/O.
+
+use meridian_rpc::v1::{NodeStatus, ServiceStatus};
+use meridian_types::{Member, Role};
+
+const READY: &str = "ready";
+
+fn service(status: &NodeStatus, role: Role) -> Option<&ServiceStatus> {
+    status.services.iter().find(|service| service.role == role.name())
+}
+
+/// Whether a joining node can get work in all of its roles. Without an archive, an archiver has no
+/// status.
+pub(super) fn is_ready(status: &NodeStatus, member: &Member) -> bool {
+    let mut roles = member.roles.iter().filter(|role| **role != Role::Archive);
+    status.unreachable.is_empty()
+        && status.node == member.name.0
+        && roles.all(|role| service(status, *role).is_some_and(|service| service.state == READY))
+}
+
+/// Says why a member cannot take over the work of another one in this role.
+pub(super) fn check(nodes: &[NodeStatus], member: &Member, role: Role) -> Result<(), String> {
+    let mut answered = nodes.iter().filter(|status| status.unreachable.is_empty());
+    let Some(status) = answered.find(|status| status.node == member.name.0) else {
+        return Err("does not answer".to_owned());
+    };
+    let is_archived = || {
+        nodes
+            .iter()
+            .any(|status| service(status, Role::Archive).is_some())
+    };
+    match (role, service(status, role)) {
+        (Role::Archive, None) if is_archived() => Err("does not have the settings of the archive yet".to_owned()),
+        (Role::Archive, _) => Ok(()),
+        (_, None) => Err(format!("does not run the role {role}")),
+        (_, Some(service)) if service.state != READY => Err(format!("is not ready ({})", service.state)),
+        (Role::Storage, Some(service)) if service.figures.get("recoverable") != Some(&1) => Err(
+            "could not rebuild its store yet (it needs a recent checkpoint, which every journal node must confirm)"
+                .to_owned(),
+        ),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_types::{KeyRange, MemberState};
+
+    use super::*;
+
+    #[test]
+    fn a_successor_of_a_storage_node_is_ready_recoverable_and_knows_the_archive() {
+        let member = Member {
+            name: "s".into(),
+            region: String::new(),
+            address: String::new(),
+            roles: [Role::Storage].into(),
+            keys: KeyRange::all(),
+            state: MemberState::Active,
+        };
+        let status = |node: &str, role: &str, state: &str, recoverable: u64| NodeStatus {
+            node: node.to_owned(),
+            services: vec![ServiceStatus {
+                role: role.to_owned(),
+                state: state.to_owned(),
+                figures: [("recoverable".to_owned(), recoverable)].into(),
+                ..ServiceStatus::default()
+            }],
+            ..NodeStatus::default()
+        };
+        let able = status("s", "storage", READY, 1);
+        assert_eq!(check(std::slice::from_ref(&able), &member, Role::Storage), Ok(()));
+        assert_eq!(check(std::slice::from_ref(&able), &member, Role::Archive), Ok(()));
+        assert!(check(&[able, status("t", "archive", READY, 0)], &member, Role::Archive).is_err());
+        for (other, reason) in [
+            (status("t", "storage", READY, 1), "does not answer"),
+            (status("s", "query", READY, 1), "does not run"),
+            (status("s", "storage", "filling", 1), "is not ready (filling)"),
+            (status("s", "storage", READY, 0), "could not rebuild"),
+        ] {
+            let said = check(&[other], &member, Role::Storage).unwrap_err();
+            assert!(said.starts_with(reason), "{said}");
+        }
+    }
+}

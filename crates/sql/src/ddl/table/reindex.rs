@@ -48,6 +48,12 @@ impl Ddl<'_> {
             return Ok("REINDEX");
         }
         let (tables, only) = self.reindex_targets(*target, name)?;
+        let named = only.and_then(|oid| self.catalog.index(oid));
+        if is_concurrent && named.is_some_and(|(_, index)| !index.exclusion.is_empty()) {
+            return Err(SqlError::unsupported(
+                "concurrent index creation for exclusion constraints",
+            ));
+        }
         for table in tables {
             self.rebuild(table, only, is_verbose).await?;
         }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+mod user;
+
 use meridian_sql_ir::catalog::FIRST_OID;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_parser::ast::Location;
@@ -35,7 +37,10 @@ impl Binder<'_> {
         to: Type,
         context: CastContext,
     ) -> SqlResult<Expr> {
-        let from = expr.ty;
+        let (from, catalog) = (expr.ty, self.catalog);
+        if let Some((routine, cast)) = catalog.cast(from.oid, to.oid) {
+            return self.apply_cast((&**routine, cast), expr, to, context);
+        }
         if from.oid == Oid::RECORD {
             if to.oid.is_composite() {
                 return self.record_as(expr, to, context);
@@ -140,15 +145,20 @@ impl Binder<'_> {
     /// The weakest context in which a cast is applied; `None` if there is no such cast.
     pub fn cast_context(&self, from: Oid, to: Oid) -> Option<CastContext> {
         let (from, to) = (self.base_of(from), self.base_of(to));
-        cast::context(from, to).or_else(|| {
+        self.direct_context(from, to).or_else(|| {
             let elements = cast::context(self.element_of(from)?, self.element_of(to)?);
             elements.filter(|_| self.is_true_array(to))
         })
     }
 
     pub(crate) fn is_implicit(&self, from: Oid, to: Oid) -> bool {
-        cast::context(self.base_of(from), self.base_of(to)) == Some(CastContext::Implicit)
+        self.direct_context(self.base_of(from), self.base_of(to)) == Some(CastContext::Implicit)
             || self.is_typed_row(from, to)
+    }
+
+    fn direct_context(&self, from: Oid, to: Oid) -> Option<CastContext> {
+        let defined = self.catalog.cast(from, to).map(|(_, cast)| cast.context);
+        defined.or_else(|| cast::context(from, to))
     }
 
     /// Whether these are the row type of a typed table, and the type of that table.

@@ -13,6 +13,7 @@ mod expr;
 mod from;
 mod literals;
 mod names;
+mod operators;
 mod precedence;
 mod predicates;
 mod query;

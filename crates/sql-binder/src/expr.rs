@@ -147,15 +147,7 @@ impl Binder<'_> {
                 operator,
                 quantifier,
                 array,
-            } => {
-                let (left, array) = (self.expr(left)?, self.expr(array)?);
-                self.any(
-                    left,
-                    &self.symbol(operator)?,
-                    array,
-                    *quantifier == Quantifier::All,
-                )
-            }
+            } => self.quantified(left, operator, array, *quantifier == Quantifier::All),
             ExprKind::QuantifiedSubquery {
                 left,
                 operator,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::{Discriminant, discriminant};
 use std::sync::{Arc, PoisonError};
 
-use meridian_sql_ir::catalog::stored_name;
+use meridian_sql_ir::catalog::{Routine, stored_name};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_parser::ast::{self, ExprKind, FromItem, JoinCondition, JoinKind, Location};
 use meridian_sql_types::types::text;
@@ -48,7 +48,9 @@ pub(crate) struct Mentions {
     pub(crate) join_columns: BTreeSet<RangeColumn>,
     /// The ranges whose whole rows are used as values.
     pub(crate) whole_rows: BTreeSet<usize>,
-    /// The primary keys that GROUP BY relies on.
+    /// The operators of users, by their last operands.
+    pub(crate) operators: HashMap<ExprKey, Arc<Routine>>,
+    /// What it needs without naming it: the primary keys that GROUP BY relies on, and casts.
     pub(crate) keys: BTreeSet<Oid>,
 }
 
@@ -141,6 +143,11 @@ impl Mentions {
     /// The bound form of a node that contains its operands.
     pub(crate) fn operation(&self, expr: &ast::Expr) -> Option<&Expr> {
         self.calls.get(&expr_key(expr)).or_else(|| self.bound(expr))
+    }
+
+    /// The operator of a user that has this as its last operand.
+    pub(crate) fn operator(&self, last: &ast::Expr) -> Option<&Routine> {
+        Some(self.operators.get(&expr_key(last))?)
     }
 
     pub(crate) fn reference(&self, expr: &ast::Expr) -> Option<Reference> {
@@ -453,6 +460,10 @@ impl Binder<'_> {
         self.note(|mentions| mentions.objects.extend([(location, oid)]));
     }
 
+    pub(crate) fn mention_operator(&self, last: &ast::Expr, operator: &Arc<Routine>) {
+        self.note(|mentions| mentions.operators.extend([(expr_key(last), operator.clone())]));
+    }
+
     pub(crate) fn mention_variable(&self, Location(location): Location, slot: usize, parts: usize) {
         self.note(|mentions| mentions.variables.extend([(location, (slot, parts))]));
     }
@@ -472,7 +483,7 @@ impl Binder<'_> {
         });
     }
 
-    /// Records the index of a primary key that GROUP BY relies on.
+    /// Records a cast, or the index of a primary key that GROUP BY relies on.
     pub(crate) fn mention_key(&self, index: Oid) {
         self.note(|mentions| mentions.keys.extend([index]));
     }

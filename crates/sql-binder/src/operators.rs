@@ -4,6 +4,7 @@ mod datetimes;
 mod lists;
 mod records;
 mod rows;
+mod user;
 
 use std::borrow::Cow;
 
@@ -31,7 +32,7 @@ pub(crate) struct Resolved {
 
 impl Binder<'_> {
     /// The name under which an operator is looked up. Only `pg_catalog` and the schemas of
-    /// extensions have operators.
+    /// extensions have built-in operators.
     pub(crate) fn symbol<'o>(&self, operator: &'o ast::Operator) -> SqlResult<Cow<'o, str>> {
         let ast::Operator { schema, name } = operator;
         match schema {
@@ -57,8 +58,11 @@ impl Binder<'_> {
         self.catalog.extension_schema(name)
     }
 
-    pub(crate) fn unary(&mut self, operator: &ast::Operator, operand: &ast::Expr) -> SqlResult<Expr> {
-        let operand = self.expr(operand)?;
+    pub(crate) fn unary(&mut self, operator: &ast::Operator, written: &ast::Expr) -> SqlResult<Expr> {
+        let operand = self.expr(written)?;
+        if let Some(found) = self.written_operator(operator, written, &[&operand])? {
+            return self.apply_operator(&found, vec![operand]);
+        }
         match &*self.symbol(operator)? {
             "+" if self.is_lenient() => Ok(operand),
             symbol => self.operator(symbol, None, operand),
@@ -84,7 +88,12 @@ impl Binder<'_> {
         {
             return self.compare_subquery(left, &symbol, None, query);
         }
-        let (mut left, mut right) = (self.operand(left)?, self.operand(right)?);
+        let (last, mut left, mut right) = (right, self.operand(left)?, self.operand(right)?);
+        if let (Operand::Value(left), Operand::Value(right)) = (&mut left, &mut right)
+            && let Some(found) = self.written_operator(operator, last, &[&*left, &*right])?
+        {
+            return self.apply_operator(&found, vec![left.take(), right.take()]);
+        }
         if let ("#=", Operand::Value(base), Operand::Value(fields)) = (&*symbol, &mut left, &mut right)
             && let Some(value) = self.with_hstore(base, fields)?
         {
@@ -100,6 +109,9 @@ impl Binder<'_> {
             let operand = self.implicitly(right, operator.right)?;
             return Ok(Expr::call(operator.function, vec![operand], operator.result));
         };
+        if let Some(found) = self.implied_operator(symbol, &[&left, &right])? {
+            return self.apply_operator(&found, vec![left, right]);
+        }
         let (operator, operands) = self.binary_operands(symbol, left, right)?;
         let call = |operands| Expr::call(operator.function, operands, operator.result);
         match self.dissimilarity(&operands) {
@@ -159,6 +171,12 @@ impl Binder<'_> {
             &[Oid::DATE, Oid::TIMESTAMP, Oid::TIMESTAMPTZ],
             &[Oid::NAME, Oid::TEXT],
         ];
+        if self
+            .implied_operator(symbol, &[&left, &Expr::null(right)])?
+            .is_some()
+        {
+            return Ok(left);
+        }
         let ty = self.find_operator(symbol, &[left.ty.oid, right])?.left;
         match FAMILIES
             .iter()
@@ -273,6 +291,9 @@ impl Binder<'_> {
         let tests = pairs.into_iter().map(|(left, right)| {
             if self.is_lenient() && left.ty.oid == right.ty.oid {
                 return Ok(distinct(left, right));
+            }
+            if let Some(equality) = self.implied_operator("=", &[&left, &right])? {
+                return self.distinct_by(&equality, left, right);
             }
             let (equal, [left, right]) = self.binary_operands("=", left, right)?;
             if equal.left.is_geometric() {

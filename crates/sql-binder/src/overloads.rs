@@ -46,6 +46,10 @@ impl Binder<'_> {
             return Ok(candidates.swap_remove(exact));
         }
         candidates.retain(|candidate| self.instance(&candidate.args, given).is_some());
+        // A new cast must not change what stored definitions call.
+        keep_best(&mut candidates, given, &|declared, given| {
+            !self.needs_user_cast(given, declared)
+        });
         keep_best(&mut candidates, given, &|declared, given| declared == given);
         keep_best(&mut candidates, given, &|declared, given| {
             declared == given

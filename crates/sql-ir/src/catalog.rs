@@ -15,6 +15,7 @@ pub mod keys;
 mod load;
 mod materialized;
 mod merge;
+pub mod notation;
 mod object;
 pub mod operator_classes;
 pub mod owned;

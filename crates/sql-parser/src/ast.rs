@@ -11,6 +11,7 @@
 mod dml;
 mod expr;
 mod names;
+mod notations;
 mod objects;
 mod policies;
 mod query;
@@ -28,6 +29,7 @@ use meridian_sql_types::stack::with_stack;
 pub use dml::*;
 pub use expr::*;
 pub use names::*;
+pub use notations::*;
 pub use objects::*;
 pub use policies::*;
 pub use query::*;

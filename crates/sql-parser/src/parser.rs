@@ -12,6 +12,7 @@ mod dml;
 mod expr;
 mod from;
 mod names;
+mod notations;
 mod objects;
 mod options;
 mod plpgsql;

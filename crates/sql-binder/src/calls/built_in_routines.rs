@@ -65,6 +65,7 @@ fn routine(
         body,
         standard_body: None,
         aggregate: None,
+        notation: None,
         volatility: Volatility::Volatile,
         is_strict: true,
         is_security_definer: false,

@@ -95,13 +95,13 @@ impl Binder<'_> {
         })
     }
 
-    fn support(&mut self, support: &Support, args: Vec<Expr>) -> SqlResult<Expr> {
+    pub(crate) fn support(&mut self, support: &Support, args: Vec<Expr>) -> SqlResult<Expr> {
         match support {
             Support::BuiltIn(name) => self.function(name, args),
             Support::Routine(oid) => {
                 let routine = self.catalog.routine(*oid);
                 let routine =
-                    routine.ok_or_else(|| SqlError::internal("a function of an aggregate is missing"))?;
+                    routine.ok_or_else(|| SqlError::internal("a function that an object uses is missing"))?;
                 self.positional_call(routine, args)
             }
         }

@@ -40,6 +40,12 @@ impl<'a> Binder<'a> {
         self.variables = Some(inputs);
         let tree = tree.unwrap_or_else(|| Tree::Change(text.to_owned()));
         let (mut definition, query) = self.define(|binder| Ok((tree, binder.statement(&statement)?)))?;
+        if matches!(definition.tree, Tree::Change(_)) && !definition.mentions.operators.is_empty() {
+            return Err(
+                SqlError::unsupported("a user's operator in a change within BEGIN ATOMIC")
+                    .hint("Call its function, or give the body as a string."),
+            );
+        }
         definition.routine = Some(routine);
         Ok((definition, query))
     }

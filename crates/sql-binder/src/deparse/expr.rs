@@ -38,6 +38,9 @@ impl Deparser<'_> {
     }
 
     fn node(&mut self, expr: &ast::Expr) -> Fragment {
+        if let Some(printed) = self.user_operation(expr) {
+            return printed;
+        }
         let style = self.names.style;
         match &expr.kind {
             ExprKind::Literal(literal) => self.literal(expr, literal, None),

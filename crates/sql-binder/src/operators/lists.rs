@@ -50,9 +50,14 @@ impl Binder<'_> {
             .iter()
             .map(|item| self.operand(item))
             .collect::<SqlResult<Vec<_>>>()?;
-        let mut array = match &value {
-            Operand::Value(value) => self.extract_array(value, &mut items)?,
-            Operand::Row(_) => None,
+        let mut array = match (&value, items.first()) {
+            (Operand::Value(value), Some(Operand::Value(first)))
+                if self.implied_operator(symbol, &[value, first])?.is_some() =>
+            {
+                None
+            }
+            (Operand::Value(value), _) => self.extract_array(value, &mut items)?,
+            (Operand::Row(_), _) => None,
         };
         let uses = items.len() + usize::from(array.is_some());
         let mut body = |binder: &mut Self, [value]: &[Operand; 1]| {

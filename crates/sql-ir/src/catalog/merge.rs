@@ -75,11 +75,9 @@ fn claims(object: &Object) -> Vec<Claim<'_>> {
         return all;
     }
     if let Object::Routine(routine) = object {
-        all.push(Claim::Routine(
-            routine.schema,
-            &routine.name,
-            routine.input_types(),
-        ));
+        let mut types = routine.input_types();
+        types.extend(routine.as_cast().map(|_| routine.result));
+        all.push(Claim::Routine(routine.schema, &routine.name, types));
         return all;
     }
     all.push(Claim::Name(object.schema(), object.name()));

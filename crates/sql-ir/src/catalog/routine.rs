@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
+use super::notation::Notation;
 use super::role_settings::Assignments;
 use super::stored::is_false;
 use super::{Catalog, Object, PG_CATALOG};
@@ -48,6 +49,9 @@ pub struct Routine {
     /// What takes the place of the body if it is an aggregate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aggregate: Option<Aggregate>,
+    /// The same if it is an operator or a cast.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notation: Option<Notation>,
     /// What it declares about its results.
     #[serde(with = "StoredVolatility")]
     pub volatility: Volatility,
@@ -107,7 +111,7 @@ pub struct Aggregate {
     pub combine: Option<Support>,
 }
 
-/// A function that an aggregate uses.
+/// A function that an aggregate, an operator or a cast uses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Support {
@@ -208,6 +212,7 @@ impl Routine {
             body,
             standard_body: None,
             aggregate: None,
+            notation: None,
             volatility: Volatility::Volatile,
             is_strict: false,
             is_security_definer: false,
@@ -221,10 +226,11 @@ impl Routine {
 
     /// What messages call it.
     pub fn kind(&self) -> &'static str {
-        if self.is_procedure {
-            "procedure"
-        } else {
-            "function"
+        match self.notation {
+            Some(Notation::Operator(_)) => "operator",
+            Some(Notation::Cast(_)) => "cast",
+            None if self.is_procedure => "procedure",
+            None => "function",
         }
     }
 
@@ -258,12 +264,13 @@ impl Routine {
             .chain(state)
     }
 
-    /// The functions of users that it needs as an aggregate.
+    /// The functions of users that it needs as an aggregate, an operator or a cast.
     pub fn supports(&self) -> impl Iterator<Item = Oid> {
         let all = self
             .aggregate
             .iter()
             .flat_map(|it| it.finish.iter().chain(&it.combine).chain([&it.transition]));
+        let all = all.chain(self.notation.as_ref().and_then(Notation::function));
         all.filter_map(|support| match support {
             Support::BuiltIn(_) => None,
             Support::Routine(oid) => Some(*oid),
@@ -294,8 +301,12 @@ impl Catalog {
         self.objects.get(&oid)?.as_routine()
     }
 
-    /// The routines of all schemas that have this name.
+    /// The functions and procedures of all schemas that have this name.
     pub fn routines_named(&self, name: &str) -> impl Iterator<Item = &Arc<Routine>> + use<'_> {
+        self.all_named(name).filter(|found| found.notation.is_none())
+    }
+
+    pub(super) fn all_named(&self, name: &str) -> impl Iterator<Item = &Arc<Routine>> + use<'_> {
         let all = self.routines.get(name).into_iter().flatten();
         all.filter_map(|oid| self.routine(*oid))
     }

@@ -7,6 +7,7 @@ use super::*;
 pub enum RoutineStatement {
     Create(Box<CreateRoutine>),
     CreateAggregate(Box<CreateAggregate>),
+    Notation(Box<NotationStatement>),
     /// `ALTER` with options.
     Alter {
         kind: RoutineKind,
@@ -39,6 +40,7 @@ impl RoutineStatement {
             Self::Create(create) if create.is_procedure => return "CREATE PROCEDURE",
             Self::Create(_) => return "CREATE FUNCTION",
             Self::CreateAggregate(_) => return "CREATE AGGREGATE",
+            Self::Notation(statement) => return statement.tag(),
             Self::Comment { .. } => return "COMMENT",
             Self::Alter { kind, .. } | Self::Relocate { kind, .. } => (
                 kind,

@@ -197,6 +197,9 @@ impl Parser<'_> {
         if let Some(kind) = self.routine_kind() {
             return self.alter_routine(kind);
         }
+        if self.at_notation() {
+            return self.alter_notation();
+        }
         if self.at_role() {
             return self.change_role();
         }
@@ -329,6 +332,9 @@ impl Parser<'_> {
         if let Some(kind) = self.routine_kind() {
             return self.drop_routines(kind);
         }
+        if self.at_notation() {
+            return self.drop_notations();
+        }
         let Some(kind) = self.object_kind() else {
             return self.drop_unsupported();
         };
@@ -360,6 +366,9 @@ impl Parser<'_> {
         self.expect("comment on")?;
         if let Some(kind) = self.routine_kind() {
             return self.comment_on_routine(kind);
+        }
+        if self.at_notation() {
+            return self.comment_on_notation();
         }
         if self.eat("role") {
             return self.comment_on_role();

@@ -193,7 +193,7 @@ impl Parser<'_> {
         Ok(Some(GrantTarget::AllRoutines { kind, schemas }))
     }
 
-    fn routine_signature(&mut self) -> SqlResult<Signature> {
+    pub(super) fn routine_signature(&mut self) -> SqlResult<Signature> {
         let first = self.word(self.at_non_reserved())?;
         Ok(Signature {
             name: self.qualified_from(first)?,

@@ -109,6 +109,7 @@ impl Parser<'_> {
             "schema" => self.create_schema().map(ddl),
             "extension" => self.create_extension().map(ddl),
             "database" => self.create_database(),
+            _ if self.at_notation() => self.create_notation(),
             _ if self.eat("policy") => self.create_policy(),
             _ if self.at_role() => self.create_role(),
             _ => self.create_unsupported(),

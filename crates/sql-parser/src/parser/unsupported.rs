@@ -17,10 +17,6 @@ enum Naming {
     OnTable,
     /// `name USING method`
     WithMethod,
-    /// `+ (type, type)`
-    Operator,
-    /// `(type AS type)`
-    Cast,
     /// The statement is refused whatever it names.
     Unread,
 }
@@ -28,7 +24,6 @@ enum Naming {
 /// Longer phrases come before their beginnings.
 const KINDS: &[(&str, Naming)] = &[
     ("access method", Naming::Plain),
-    ("cast", Naming::Cast),
     ("collation", Naming::Qualified),
     ("conversion", Naming::Qualified),
     ("event trigger", Naming::Plain),
@@ -38,7 +33,6 @@ const KINDS: &[(&str, Naming)] = &[
     ("large object", Naming::Unread),
     ("operator class", Naming::WithMethod),
     ("operator family", Naming::WithMethod),
-    ("operator", Naming::Operator),
     ("publication", Naming::Plain),
     ("rule", Naming::OnTable),
     ("server", Naming::Plain),
@@ -122,7 +116,7 @@ impl Parser<'_> {
         let tag = tag("CREATE", kind);
         self.eat_phrase("if not exists");
         let name = match naming {
-            Naming::Unread | Naming::Operator | Naming::Cast => return self.unread(&tag),
+            Naming::Unread => return self.unread(&tag),
             Naming::Plain | Naming::OnTable => self.name()?.value,
             Naming::Qualified | Naming::WithMethod => self.qualified_name()?.dotted(),
         };
@@ -136,7 +130,7 @@ impl Parser<'_> {
             return self.unread("ALTER SYSTEM");
         }
         let (kind, naming) = self.unsupported_kind()?;
-        if matches!(naming, Naming::Unread | Naming::Operator) || kind == "language" || self.at("all") {
+        if naming == Naming::Unread || kind == "language" || self.at("all") {
             return self.unread(&tag("ALTER", kind));
         }
         let if_exists = self.eat_phrase("if exists");
@@ -152,7 +146,7 @@ impl Parser<'_> {
         }
         let if_exists = self.eat_phrase("if exists");
         let object = self.unsupported_object(kind, naming, if_exists)?;
-        while !matches!(naming, Naming::OnTable | Naming::WithMethod | Naming::Cast) && self.eat(",") {
+        while !matches!(naming, Naming::OnTable | Naming::WithMethod) && self.eat(",") {
             self.unsupported_object(kind, naming, if_exists)?;
         }
         self.cascade();
@@ -161,7 +155,7 @@ impl Parser<'_> {
 
     pub(super) fn comment_on_unsupported(&mut self) -> SqlResult<Statement> {
         let (kind, naming) = self.unsupported_kind()?;
-        if matches!(naming, Naming::Unread | Naming::Operator | Naming::Cast) || kind == "language" {
+        if naming == Naming::Unread || kind == "language" {
             return self.unread(&tag("COMMENT ON", kind));
         }
         let object = self.unsupported_object(kind, naming, false)?;
@@ -176,16 +170,9 @@ impl Parser<'_> {
         naming: Naming,
         if_exists: bool,
     ) -> SqlResult<UnsupportedObject> {
-        let start = self.index;
         let name = match naming {
             Naming::Plain | Naming::OnTable | Naming::Unread => self.name()?.value,
             Naming::Qualified | Naming::WithMethod => self.qualified_name()?.dotted(),
-            Naming::Operator => {
-                self.operator_name()?;
-                self.type_pair(",")?;
-                self.normalized_since(start)
-            }
-            Naming::Cast => self.type_pair("as").map(|()| self.normalized_since(start))?,
         };
         let mut table = None;
         if naming == Naming::OnTable {
@@ -210,28 +197,6 @@ impl Parser<'_> {
             table,
             if_exists,
         })
-    }
-
-    fn type_pair(&mut self, separator: &str) -> SqlResult<()> {
-        for before in ["(", separator] {
-            self.expect(before)?;
-            if !self.eat("none") {
-                self.type_name()?;
-            }
-        }
-        self.expect(")")
-    }
-
-    /// The tokens from an index up to here, with the usual spaces.
-    fn normalized_since(&self, start: usize) -> String {
-        let mut text = String::new();
-        for token in self.tokens.list.get(start..self.index).unwrap_or_default() {
-            if !text.is_empty() && !text.ends_with(['(', '.', '[']) && token.kind != Kind::Punctuation {
-                text.push(' ');
-            }
-            text += token.source(self.tokens.text);
-        }
-        text
     }
 
     fn skip_token(&mut self) -> SqlResult<&str> {

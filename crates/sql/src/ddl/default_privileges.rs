@@ -83,6 +83,9 @@ impl Ddl<'_> {
         if class == Class::Schema && self.catalog.is_temporary_schema(object.oid()) {
             return;
         }
+        if object.as_routine().is_some_and(|found| found.notation.is_some()) {
+            return;
+        }
         let Some(mut listed) = of(PG_CATALOG) else { return };
         let added = of(object.schema()).unwrap_or_default();
         added.0.into_iter().for_each(|entry| listed.grant(entry));

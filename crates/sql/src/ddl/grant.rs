@@ -135,7 +135,7 @@ impl Ddl<'_> {
                 let is_meant = |object: &Object| {
                     object
                         .as_routine()
-                        .is_some_and(|found| kind.includes(found.is_procedure))
+                        .is_some_and(|found| found.notation.is_none() && kind.includes(found.is_procedure))
                 };
                 for oid in self.all_in_schemas(schemas, is_meant)? {
                     self.change_object(oid, &change, false)?;

@@ -1,6 +1,7 @@
 //! CREATE, ALTER, DROP and COMMENT for functions and procedures.
 
 mod aggregate;
+mod notations;
 mod options;
 mod signature;
 
@@ -42,6 +43,7 @@ impl Ddl<'_> {
         match statement {
             RoutineStatement::Create(create) => self.create_routine(create).await?,
             RoutineStatement::CreateAggregate(create) => self.create_aggregate(create).await?,
+            RoutineStatement::Notation(statement) => self.notation(statement).await?,
             RoutineStatement::Alter {
                 kind,
                 signature,
@@ -122,6 +124,11 @@ impl Ddl<'_> {
     /// Refuses a name under which a schema has another routine with the same inputs.
     pub(super) fn check_routine_name(&self, routine: &Routine, schema: Oid, name: &str) -> SqlResult<()> {
         let inputs = routine.input_types();
+        if routine.notation.is_some() {
+            let what = format!("operator {name} already exists");
+            let taken = self.catalog.operator_in(schema, name, &inputs);
+            return taken.map_or(Ok(()), |_| Err(SqlError::new(state::DUPLICATE_FUNCTION, what)));
+        }
         if self.catalog.routine_in(schema, name, &inputs).is_none() {
             return Ok(());
         }

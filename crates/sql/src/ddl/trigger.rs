@@ -182,6 +182,12 @@ impl Ddl<'_> {
     fn trigger_condition(&self, when: &ast::Expr, trigger: &Trigger, table: &Table) -> SqlResult<String> {
         let mut binder = self.binder().checking(Checks::Names);
         let (definition, value) = binder.define_condition(when, table)?;
+        // `tableoid` is bound to a constant.
+        let has_table_oid = definition.system_columns().iter().any(|name| name == "tableoid")
+            && definition.stored().contains("new.tableoid");
+        if has_table_oid && trigger.timing == Timing::Before {
+            return Err(binder.at(clauses::system_column_of_new(), when.start()));
+        }
         clauses::check_condition(trigger, table, &value.columns())
             .map_err(|error| binder.at(error, when.start()))?;
         // The stored form has more parentheses, and must not exceed the parser's depth.

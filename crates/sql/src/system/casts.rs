@@ -1,6 +1,6 @@
-//! The casts between built-in types, other than those through the text form.
+//! The casts of users, and the built-in ones other than those through the text form.
 
-use meridian_sql_ir::catalog::PG_CATALOG;
+use meridian_sql_ir::catalog::{Catalog, PG_CATALOG};
 use meridian_sql_ir::system::Relation;
 use meridian_sql_types::Oid;
 use meridian_sql_types::types::BUILT_IN;
@@ -10,16 +10,38 @@ use crate::system::declare::{NO_OID, relation};
 
 pub(super) static RELATIONS: &[Relation] = &[relation! {
     PG_CATALOG.pg_cast = 2605;
-    |_| for ((from, to, context), oid) in all().zip(10_000..);
-    oid: oid = Oid(oid),
+    |env| for (oid, (from, to, context), function, method) in all(&env.catalog);
+    oid: oid = oid,
     castsource: oid = from,
     casttarget: oid = to,
-    castfunc: oid = NO_OID,
-    castcontext: char = context,
-    castmethod: char = if is_binary_coercible(from, to) { "b" } else { "f" },
+    castfunc: oid = function,
+    castcontext: char = match context {
+        CastContext::Implicit => "i",
+        CastContext::Assignment => "a",
+        CastContext::Explicit => "e",
+    },
+    castmethod: char = method,
 }];
 
-fn all() -> impl Iterator<Item = (Oid, Oid, &'static str)> {
+type Conversion = (Oid, Oid, CastContext);
+
+fn all(catalog: &Catalog) -> impl Iterator<Item = (Oid, Conversion, Oid, &'static str)> {
+    let built_in = built_in().zip(10_000..).map(|(found, oid)| {
+        let method = if is_binary_coercible(found.0, found.1) {
+            "b"
+        } else {
+            "f"
+        };
+        (Oid(oid), found, NO_OID, method)
+    });
+    built_in.chain(catalog.casts().map(|(from, found, cast)| {
+        let method = if cast.function.is_some() { "f" } else { "i" };
+        let function = super::procedures::implementation(found);
+        (found.oid, (from, found.result, cast.context), function, method)
+    }))
+}
+
+fn built_in() -> impl Iterator<Item = Conversion> {
     let pairs = BUILT_IN
         .iter()
         .flat_map(|from| BUILT_IN.iter().map(|to| (from.oid, to.oid)));
@@ -28,15 +50,7 @@ fn all() -> impl Iterator<Item = (Oid, Oid, &'static str)> {
             true => super::types::has_modifier(from).then_some(CastContext::Implicit)?,
             false => cast::listed(from, to)?,
         };
-        Some((
-            from,
-            to,
-            match context {
-                CastContext::Implicit => "i",
-                CastContext::Assignment => "a",
-                CastContext::Explicit => "e",
-            },
-        ))
+        Some((from, to, context))
     })
 }
 

@@ -148,9 +148,19 @@ fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> 
     let is_wanted = |args: &[Oid]| wanted.as_ref().is_none_or(|wanted| wanted == args);
     let built_in =
         callables(ty).filter(|(_, known, args)| is_searched && *known == name.name && is_wanted(args));
-    let mut routines = names::binder(lookup).visible_routines(&name)?;
-    routines
-        .retain(|found| matches!(ty, Oid::REGPROC | Oid::REGPROCEDURE) && is_wanted(&found.input_types()));
+    let mut routines = match ty {
+        Oid::REGPROC | Oid::REGPROCEDURE => names::binder(lookup).visible_routines(&name)?,
+        _ => {
+            let (schemas, all) = (
+                names::schemas(lookup, &name)?,
+                lookup.catalog.operators_named(&name.name),
+            );
+            all.filter(|found| schemas.contains(&found.schema))
+                .cloned()
+                .collect()
+        }
+    };
+    routines.retain(|found| is_wanted(&found.input_types()));
     let mut found = built_in
         .map(|(oid, ..)| oid)
         .chain(routines.iter().map(|found| found.oid));
@@ -245,6 +255,13 @@ pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
         Oid::REGROLE => role_name(&env.context, &env.catalog, oid).map(|name| quoted(env, name)),
         Oid::REGPROCEDURE if oid.0 >= FIRST_OID => {
             Some(routines::signature_text(env, env.catalog.routine(oid)?))
+        }
+        Oid::REGOPER | Oid::REGOPERATOR if oid.0 >= FIRST_OID => {
+            let operator = env
+                .catalog
+                .routine(oid)
+                .filter(|found| found.as_operator().is_some())?;
+            Some(super::operators::text(env, operator, ty == Oid::REGOPERATOR))
         }
         Oid::REGPROC if oid.0 >= FIRST_OID => {
             let routine = env.catalog.routine(oid)?;

@@ -109,6 +109,7 @@ fn key_column(env: &Env, table: &Table, key: &IndexColumn) -> Column {
         }
     };
     Column {
+        domain: table.column(key.column).and_then(|column| column.domain),
         collation: key.collation.clone().or(collation),
         statistics_target: key.statistics_target,
         storage: table.column(key.column).and_then(|column| column.storage),

@@ -151,10 +151,12 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
             Ok(text_or_null(found.and_then(|found| found.default_text(env))))
         },
     ),
-    Descriptor::catalog("pg_operator_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
-        Ok(visibility(
-            super::operators::all().any(|found| found.id.0 == oid_at(args, 0).0),
-        ))
+    Descriptor::catalog("pg_operator_is_visible", &[Oid::OID], Oid::BOOL, |env, args| {
+        let oid = oid_at(args, 0);
+        Ok(match env.catalog.routine(oid) {
+            Some(found) => Datum::Bool(super::operators::is_visible(env, found)),
+            None => visibility(super::operators::all().any(|found| found.id.0 == oid.0)),
+        })
     }),
     Descriptor::catalog("pg_collation_is_visible", &[Oid::OID], Oid::BOOL, |_, args| {
         Ok(visibility(Collation::from_oid(oid_at(args, 0)).is_some()))
@@ -191,6 +193,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Descriptor> {
 /// Those and the routines of users.
 pub(super) fn listed(env: &Env) -> impl Iterator<Item = Listed<'_>> {
     let routines = env.catalog.objects().filter_map(|object| object.as_routine());
+    let routines = routines.filter(|found| found.notation.is_none());
     all()
         .map(Listed::of_built_in)
         .chain(routines.map(|found| Listed::of_routine(found)))
@@ -231,6 +234,19 @@ fn letter(mode: Mode) -> &'static str {
         Mode::Variadic => "v",
         Mode::Table => "t",
     }
+}
+
+/// The function of an operator or a cast.
+pub(super) fn implementation(routine: &Routine) -> Oid {
+    let (function, types) = (
+        routine.notation.as_ref().and_then(|it| it.function()),
+        routine.input_types(),
+    );
+    let exact = match function {
+        Some(Support::BuiltIn(name)) => all().find(|found| found.name == name && found.args == types),
+        _ => None,
+    };
+    exact.map_or_else(|| support(function), |found| Oid(found.id.0))
 }
 
 pub(super) fn support(function: Option<&Support>) -> Oid {

@@ -163,6 +163,7 @@ impl Layout {
         };
         let storage = match ty {
             Oid::NUMERIC | Oid::INET | Oid::CIDR => "m",
+            Oid::TSQUERY => "p",
             _ if found.length == -1 && found.category != Category::Array => "x",
             _ => "p",
         };

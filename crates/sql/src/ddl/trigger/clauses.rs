@@ -140,6 +140,11 @@ pub(super) fn name_transition(
     Ok(())
 }
 
+pub(super) fn system_column_of_new() -> SqlError {
+    let what = "BEFORE trigger's WHEN condition cannot reference NEW system columns";
+    SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
+}
+
 /// Checks what WHEN reads: positions in the old row followed by the new one.
 pub(super) fn check_condition(trigger: &Trigger, table: &Table, read: &[usize]) -> SqlResult<()> {
     let width = table.columns.len();
@@ -166,12 +171,11 @@ pub(super) fn check_condition(trigger: &Trigger, table: &Table, read: &[usize]) 
                 reads_new && trigger.events.contains(&Event::Delete),
                 "DELETE trigger's WHEN condition cannot reference NEW values",
             ),
-            (
-                trigger.timing == Timing::Before && new.clone().any(|column| column.is_hidden),
-                "BEFORE trigger's WHEN condition cannot reference NEW system columns",
-            ),
         ],
     )?;
+    if trigger.timing == Timing::Before && new.clone().any(|column| column.is_hidden) {
+        return Err(system_column_of_new());
+    }
     match new.find(|column| column.generated.is_some() && trigger.timing == Timing::Before) {
         Some(column) => {
             let what = "BEFORE trigger's WHEN condition cannot reference NEW generated columns";

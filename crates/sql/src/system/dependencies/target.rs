@@ -5,14 +5,16 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_types::Oid;
 
 use crate::system::extensions::installed;
-use crate::system::{builtins, names, routines, triggers};
+use crate::system::{builtins, names, operators, routines, triggers};
 
 pub(in crate::system) const PG_TYPE: Oid = Oid(1247);
 const PG_PROC: Oid = Oid(1255);
 pub(in crate::system) const PG_CLASS: Oid = Oid(1259);
 const PG_ATTRDEF: Oid = Oid(2604);
+const PG_CAST: Oid = Oid(2605);
 const PG_CONSTRAINT: Oid = Oid(2606);
 const PG_NAMESPACE: Oid = Oid(2615);
+const PG_OPERATOR: Oid = Oid(2617);
 const PG_REWRITE: Oid = Oid(2618);
 const PG_TRIGGER: Oid = Oid(2620);
 const PG_EXTENSION: Oid = Oid(3079);
@@ -111,6 +113,8 @@ impl Target {
         match self {
             Self::Object(oid) => match catalog.object(oid).map(|object| &**object) {
                 Some(Object::Schema(_)) => (PG_NAMESPACE, oid, 0),
+                Some(Object::Routine(found)) if found.as_operator().is_some() => (PG_OPERATOR, oid, 0),
+                Some(Object::Routine(found)) if found.as_cast().is_some() => (PG_CAST, oid, 0),
                 Some(Object::Routine(_)) => (PG_PROC, oid, 0),
                 Some(Object::Enum(_)) => (PG_TYPE, oid, 0),
                 Some(Object::Type(found)) => (PG_TYPE, found.ty(), 0),
@@ -176,6 +180,13 @@ impl Target {
         match self {
             Self::Object(oid) => match env.catalog.object(oid).map(|object| &**object) {
                 Some(Object::Schema(schema)) => format!("schema {}", schema.name),
+                Some(Object::Routine(found)) if found.as_operator().is_some() => {
+                    format!("operator {}", operators::text(env, found, true))
+                }
+                Some(Object::Routine(found)) if found.as_cast().is_some() => {
+                    let types: Vec<String> = found.types().map(|ty| names::type_name(env, ty)).collect();
+                    format!("cast from {}", types.join(" to "))
+                }
                 Some(Object::Routine(routine)) => {
                     format!("function {}", routines::signature_text(env, routine))
                 }

@@ -1,0 +1,52 @@
+//! The casts of users.
+
+use meridian_sql_ir::catalog::Routine;
+use meridian_sql_ir::catalog::notation::Cast;
+use meridian_sql_ir::catalog::routine::Support;
+use meridian_sql_ir::expr::Expr;
+use meridian_sql_types::types::cast::{self, CastContext};
+use meridian_sql_types::{Datum, Oid, SqlResult, Type};
+
+use crate::Binder;
+
+impl Binder<'_> {
+    pub(super) fn apply_cast(
+        &mut self,
+        (routine, cast): (&Routine, &Cast),
+        value: Expr,
+        to: Type,
+        context: CastContext,
+    ) -> SqlResult<Expr> {
+        let (from, is_explicit) = (value.ty.oid, context == CastContext::Explicit);
+        if cast.context > context {
+            return Err(self.no_cast(from, to.oid, context));
+        }
+        let is_built_in = cast::context(from, to.oid).is_some_and(|needed| needed <= context);
+        if cast.function.is_some() || !is_built_in {
+            self.mention_key(routine.oid);
+        }
+        let Some(function) = &cast.function else {
+            let text = self.cast(value, Oid::TEXT.into(), true)?;
+            return self.cast(text, to, is_explicit);
+        };
+        let count = match function {
+            Support::Routine(oid) => self
+                .catalog
+                .routine(*oid)
+                .map_or(1, |found| found.inputs().count()),
+            Support::BuiltIn(_) => 1,
+        };
+        let modifier = Expr::constant(Datum::Int4(to.modifier), Oid::INT4);
+        let args = [value, modifier, Expr::boolean(is_explicit)];
+        let result = self.support(function, args.into_iter().take(count).collect())?;
+        match result.ty.oid == to.oid {
+            true => self.convert_to_base(result, to, context),
+            false => self.cast(result, to, is_explicit),
+        }
+    }
+
+    /// Whether only the cast of a user lets a value be passed as another type.
+    pub(crate) fn needs_user_cast(&self, from: Oid, to: Oid) -> bool {
+        self.catalog.cast(self.base_of(from), self.base_of(to)).is_some()
+    }
+}

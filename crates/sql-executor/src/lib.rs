@@ -18,6 +18,7 @@
 //! | `spill` | temporary files, for rows beyond `work_mem` |
 //! | `eval`, `subquery`, `hash_lookup`, `cache` | expressions that can wait |
 //! | `waiting`, `sequence`, `advisory` | functions that wait |
+//! | `sample`, `sizes` | draws rows, at a bounded cost; the sizes of tables and databases |
 //! | `signals` | what LISTEN and NOTIFY will do at the commit |
 //! | `routines` | calls of the functions and procedures of users |
 //! | `modify`, `chunks`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
@@ -74,10 +75,12 @@ mod referring;
 mod routines;
 mod rows;
 mod run;
+pub mod sample;
 mod scan;
 mod sequence;
 mod set;
 mod signals;
+mod sizes;
 mod snapshot;
 mod sort;
 mod spill;

@@ -36,6 +36,7 @@ fn all() -> impl Iterator<Item = &'static WaitingFunction> {
         crate::triggers::FUNCTIONS,
         crate::signals::FUNCTIONS,
         crate::passwords::FUNCTIONS,
+        crate::sizes::FUNCTIONS,
         crate::locks::view::FUNCTIONS,
         crate::locks::exports::FUNCTIONS,
         FUNCTIONS,

@@ -106,7 +106,7 @@ impl Run {
         Ok(sessions.reports().into_iter().chain(others.flatten()).collect())
     }
 
-    async fn databases(&self, env: &Env) -> SqlResult<Vec<Database>> {
+    pub(crate) async fn databases(&self, env: &Env) -> SqlResult<Vec<Database>> {
         Database::listed(&*self.txn, env.catalog.database.number).await
     }
 

@@ -94,6 +94,25 @@ async fn a_dropped_database_leaves_nothing() {
 }
 
 #[tokio::test]
+async fn each_database_knows_the_size_of_the_others() {
+    let server = Server::open().await;
+    let first = server.connect().await;
+    first.batch_execute("CREATE DATABASE shop").await.unwrap();
+    let shop = server.try_connect("shop").await.unwrap();
+    for (client, rows) in [(&first, 10), (&shop, 20)] {
+        for name in ["a", "b"] {
+            let create =
+                format!("CREATE TABLE {name} AS SELECT repeat('x', 50000) FROM generate_series(1, {rows})");
+            client.batch_execute(&create).await.unwrap();
+        }
+    }
+    let megabytes = "SELECT datname || ' ' || pg_database_size(oid) / 1000000 FROM pg_database ORDER BY 1";
+    for client in [&first, &shop] {
+        assert_eq!(rows(client, megabytes).await, ["meridian 1", "shop 2"]);
+    }
+}
+
+#[tokio::test]
 async fn the_locale_and_the_settings_of_a_database_apply_to_its_sessions() {
     let server = Server::open().await;
     let first = server.connect().await;

@@ -7,8 +7,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `sample` | draws rows, at a bounded cost |
-//! | `analyze`, `distribution` | the statistics of a table from these rows; those of a column |
+//! | `analyze`, `distribution` | the statistics of a table from a sample; those of a column |
 //! | `policy` | the parameters of a table, and when its sample is too old |
 //! | `record`, `stored` | the stored format; reads and writes it |
 //! | `cache` | what a process knows, with the rows that it has changed since |
@@ -29,7 +28,6 @@ mod planning;
 mod policy;
 mod record;
 mod refresh;
-mod sample;
 mod shown;
 mod stored;
 mod transaction;

@@ -1,4 +1,4 @@
-//! Counters and sizes. None are collected, so the objects are listed with NULL for each figure.
+//! Counters. None are collected, so the objects are listed with NULL for each figure.
 
 use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::expr::Env;
@@ -238,20 +238,6 @@ pub(super) static RELATIONS: &[Relation] = &[
 ];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
-    Descriptor::catalog("pg_table_size", &[Oid::REGCLASS], Oid::INT8, unknown),
-    Descriptor::catalog("pg_total_relation_size", &[Oid::REGCLASS], Oid::INT8, unknown),
-    Descriptor::catalog("pg_relation_size", &[Oid::REGCLASS], Oid::INT8, unknown),
-    Descriptor::catalog(
-        "pg_relation_size",
-        &[Oid::REGCLASS, Oid::TEXT],
-        Oid::INT8,
-        unknown,
-    ),
-    Descriptor::catalog("pg_indexes_size", &[Oid::REGCLASS], Oid::INT8, unknown),
-    Descriptor::catalog("pg_database_size", &[Oid::NAME], Oid::INT8, unknown),
-    Descriptor::catalog("pg_database_size", &[Oid::OID], Oid::INT8, unknown),
-    Descriptor::catalog("pg_tablespace_size", &[Oid::NAME], Oid::INT8, unknown),
-    Descriptor::catalog("pg_tablespace_size", &[Oid::OID], Oid::INT8, unknown),
     Descriptor::catalog("pg_stat_get_numscans", &[Oid::OID], Oid::INT8, unknown),
     Descriptor::catalog("pg_stat_get_live_tuples", &[Oid::OID], Oid::INT8, unknown),
     Descriptor::catalog("pg_stat_get_dead_tuples", &[Oid::OID], Oid::INT8, unknown),

@@ -124,9 +124,16 @@ impl Transaction for DatabaseTransaction {
 
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
         let (start, end) = self.outer_range(&scan.start, &scan.end);
+        let is_of_first = scan
+            .start
+            .get(keys::PREFIX.len()..)
+            .is_some_and(|rest| rest.starts_with(b"d\0\0\0\0"));
         let pages = self.inner.scan(Scan { start, end, ..scan });
         async move {
             let pages = pages.await.map_err(|error| self.inner_error(error))?;
+            if is_of_first {
+                return Ok(Box::new(PagesOfFirst(pages)) as Box<dyn Pages>);
+            }
             let number = self.database.number;
             Ok(Box::new(DatabasePages { pages, number }) as Box<dyn Pages>)
         }
@@ -342,6 +349,23 @@ impl ProgramPages for DatabasePages<dyn ProgramPages> {
             let mut page = self.pages.next().await?;
             for (key, _) in page.iter_mut().flat_map(|page| &mut page.entries) {
                 *key = keys::inner(self.number, key);
+            }
+            Ok(page)
+        }
+        .boxed()
+    }
+}
+
+/// Keys of the first database, as the others name them.
+struct PagesOfFirst(Box<dyn Pages>);
+
+impl Pages for PagesOfFirst {
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
+        async move {
+            let (mut page, prefix) = (self.0.next().await?, keys::within_database(0));
+            for (key, _) in &mut page {
+                let rest = key.strip_prefix(keys::PREFIX).unwrap_or_default();
+                *key = [prefix.as_slice(), rest].concat().into();
             }
             Ok(page)
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_executor::decode;
+use meridian_sql_executor::sample::{Limits, Sample, draw};
 use meridian_sql_ir::catalog::{Catalog, Column, Index, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::statistics::{ColumnStatistics, IndexStatistics, TableStatistics};
@@ -12,7 +13,6 @@ use meridian_sql_types::memory::{Held, Memory};
 use meridian_sql_types::{Context, Datum, SqlResult};
 
 use super::distribution::Values;
-use super::sample::{Limits, Sample, draw};
 use super::{policy, record};
 
 /// The rows of a sample for each bucket of a histogram, after Chaudhuri, Motwani and Narasayya.

@@ -31,34 +31,40 @@ const MAX_DEPTH: usize = 96;
 
 /// What a sample may cost.
 #[derive(Clone, Copy)]
-pub(super) struct Limits {
+pub struct Limits {
     /// How many rows it has at most.
-    pub(super) rows: usize,
-    /// The memory for them, and what each takes beside its stored form.
-    pub(super) bytes: usize,
-    pub(super) row_overhead: usize,
-    /// How many rows, or bytes, are read one after the other.
-    pub(super) scanned_rows: u64,
-    pub(super) scanned_bytes: usize,
+    pub rows: usize,
+    /// The memory for them.
+    pub bytes: usize,
+    /// What each takes beside its stored form.
+    pub row_overhead: usize,
+    /// How many rows are read one after the other.
+    pub scanned_rows: u64,
+    /// The same for their bytes.
+    pub scanned_bytes: usize,
     /// How many ranges are kept after that.
-    pub(super) ranges: usize,
+    pub ranges: usize,
 }
 
 /// Rows of a table, each of which was as likely to be drawn.
-pub(super) struct Sample {
-    pub(super) rows: Vec<Drawn>,
+pub struct Sample {
+    /// In no order.
+    pub rows: Vec<Drawn>,
     /// How many rows the table has.
-    pub(super) total: f64,
+    pub total: f64,
+    /// How many bytes the keys and values of these have.
+    pub total_bytes: f64,
 }
 
 /// A row of a sample.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Drawn {
+pub struct Drawn {
     /// The bits of a positive random number, which sort as it does. The rows with the least stay.
     priority: u64,
     /// Rows with the same number were drawn together, because they are neighbours.
-    pub(super) block: u32,
-    pub(super) stored: Bytes,
+    pub block: u32,
+    /// Its value in the store.
+    pub stored: Bytes,
 }
 
 /// The rows with the least priorities so far.
@@ -69,6 +75,7 @@ struct Reservoir<'a> {
     /// Invariant: `rows` has all rows whose priority is below this, and no others.
     threshold: f64,
     total: f64,
+    total_bytes: f64,
     blocks: u32,
     held: &'a mut Held,
 }
@@ -77,8 +84,9 @@ type Range = (Bytes, Bytes);
 
 impl Reservoir<'_> {
     /// Offers a row that stands for `weight` rows of the table.
-    fn offer(&mut self, stored: &[u8], weight: f64) -> SqlResult<()> {
+    fn offer(&mut self, (key, stored): &KeyValue, weight: f64) -> SqlResult<()> {
         self.total += weight;
+        self.total_bytes += weight * (key.len() + stored.len()) as f64;
         let priority = self.random.fraction() / weight;
         if priority >= self.threshold {
             return Ok(());
@@ -112,10 +120,10 @@ impl Reservoir<'_> {
             let Some((last, _)) = page.last() else {
                 return Ok(None);
             };
-            for (_, stored) in &page {
+            for row in &page {
                 self.blocks += 1;
-                self.offer(stored, 1.0)?;
-                (rows, bytes) = (rows + 1, bytes + stored.len());
+                self.offer(row, 1.0)?;
+                (rows, bytes) = (rows + 1, bytes + row.1.len());
             }
             if rows >= self.limits.scanned_rows || bytes >= self.limits.scanned_bytes {
                 return Ok(Some((after(last), end)));
@@ -137,8 +145,8 @@ impl Reservoir<'_> {
             let blocks = halves.into_iter().flatten().map(|half| block(txn, half));
             for (rows, rest) in try_join_all(blocks).await? {
                 self.blocks += 1;
-                for (_, stored) in &rows {
-                    self.offer(stored, weight)?;
+                for row in &rows {
+                    self.offer(row, weight)?;
                 }
                 left.extend(rest);
             }
@@ -149,9 +157,9 @@ impl Reservoir<'_> {
 }
 
 /// Samples a range of rows. The same rows always give the same sample. `held` counts it.
-pub(super) async fn draw(
+pub async fn draw(
     txn: &dyn Transaction,
-    range: Range,
+    range: (Bytes, Bytes),
     limits: Limits,
     held: &mut Held,
 ) -> SqlResult<Sample> {
@@ -161,6 +169,7 @@ pub(super) async fn draw(
         rows: BinaryHeap::new(),
         threshold: 1.0,
         total: 0.0,
+        total_bytes: 0.0,
         blocks: 0,
         held,
     };
@@ -176,8 +185,11 @@ pub(super) async fn draw(
     // No row may be more likely to be in the sample than those that were least likely to be read.
     let mut rows = reservoir.rows.into_vec();
     rows.retain(|row| f64::from_bits(row.priority) < 1.0 / weight);
-    let total = reservoir.total.round();
-    Ok(Sample { rows, total })
+    Ok(Sample {
+        rows,
+        total: reservoir.total.round(),
+        total_bytes: reservoir.total_bytes,
+    })
 }
 
 /// Keeps so many of the ranges, at random. Equal distances would pick only left or right halves.

@@ -134,6 +134,11 @@ fn a_large_table_is_estimated_from_a_part_whatever_its_keys_are() {
         let lower = lower.count() as f64 / sample.rows.len() as f64;
         let seen = format!("shape {shape}: {ratio} {lower} {read} {}", sample.rows.len());
         assert!((0.6..1.5).contains(&ratio), "{seen}");
+        // The value has four bytes, and no key has more than 50.
+        assert!(
+            (6.0..54.0).contains(&(sample.total_bytes / sample.total)),
+            "{seen}"
+        );
         assert!((0.3..0.7).contains(&lower), "{seen}");
         assert!(read < 90_000 && sample.rows.len() > 500, "{seen}");
     }

@@ -156,6 +156,22 @@ impl Run {
         Ok(())
     }
 
+    /// The first of these rows that conflicts with a row of a lower key, under the constraint of the
+    /// index at this position, and that other row. Only reads the snapshot.
+    pub async fn first_excluded(
+        &self,
+        table: &Table,
+        rules: &TableRules,
+        position: usize,
+        rows: &[(Bytes, Row)],
+        env: &Env,
+    ) -> SqlResult<Option<(Row, Row)>> {
+        let mut constraint = Constraint::new(self, table, rules, position, env)?.without_writers();
+        constraint.used.extend(rules.entry_columns(table, 0));
+        let found = constraint.first_conflict(rows, &|own, other| own > other).await?;
+        Ok(found.map(|Conflict { own, other }| (own, other)))
+    }
+
     /// Checks all rows against the new constraint of the index at this position. The statement that
     /// has filled the index conflicts with all writers of the table.
     pub async fn validate_exclusion(

@@ -44,7 +44,7 @@ use tokio_util::sync::CancellationToken;
 use gate::ClusterGate;
 pub use meridian_sql::engine::check_default;
 pub use meridian_sql::pushdown::start as start_program;
-pub use service::{Config, start, start_with, start_within};
+pub use service::{Config, start, start_with, start_within, verifying_engines};
 pub use store::ClientStore;
 use tasks::Tasks;
 pub use token::{parse_token, token_text};

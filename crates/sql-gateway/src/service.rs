@@ -24,6 +24,8 @@ use crate::tasks::Tasks;
 const ROLE: &str = "sql";
 /// How many streams to a query processor all sessions share.
 const STREAMS: usize = 4;
+/// The memory for the large values of the rows that are verified.
+const VERIFYING_BYTES: usize = 512 << 20;
 
 /// What a node with the role `sql` serves, and how it reaches the cluster.
 #[derive(Clone, Debug)]
@@ -144,6 +146,31 @@ async fn launch(
             ended.map_err(|error| failed(format!("connections can no longer be accepted: {error}")))
         }),
     })
+}
+
+/// Engines without sessions and background tasks, for verification. `queries`: all query
+/// processors, the nearest first.
+///
+/// # Errors
+/// If there is none.
+pub fn verifying_engines(env: &Env, queries: &[NodeName]) -> Result<Arc<Engines>, meridian_client::Error> {
+    let builder = Client::builder().changes_tables().sessions(1);
+    let mut builder = builder.pin_holder(format!("verification at {}", env.node));
+    for (rank, node) in queries.iter().enumerate() {
+        let (name, transport) = (node.0.clone(), env.network.transport(node));
+        builder = match rank {
+            0 => builder.transport(name, transport),
+            _ => builder.far_transport(name, transport),
+        };
+    }
+    let clock = env.clock.clone();
+    let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
+    let options = Options {
+        budget: Arc::new(Budget::new(VERIFYING_BYTES)),
+        settings: Vec::new(),
+        temp_space: None,
+    };
+    Ok(super::engines(builder.connect_lazy()?, None, Arc::new(clock), options))
 }
 
 /// A client that calls the query processors as this node, so that it may change tables. The one in

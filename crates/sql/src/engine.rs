@@ -31,7 +31,7 @@
 //! | `role_sessions` | the connection limits of roles |
 //! | `users`, `removals` | follows the roles of the cluster; takes privileges from removed ones |
 //! | `audit` | records committed changes of the schema and of privileges |
-//! | `verify` | compares rows with the entries of indexes, for tests |
+//! | `verify` | compares rows with the entries of indexes, and with constraints |
 
 mod admission;
 mod audit;
@@ -77,7 +77,7 @@ mod statistics;
 mod transaction;
 mod users;
 mod utility;
-mod verify;
+pub mod verify;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

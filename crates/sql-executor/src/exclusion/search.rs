@@ -41,7 +41,7 @@ pub(super) struct Constraint<'a> {
     /// Over the indexed values of two rows.
     conflicts: &'a Expr,
     /// The positions of the table's columns that it uses.
-    used: Vec<usize>,
+    pub(super) used: Vec<usize>,
     /// Whether others may write the table meanwhile.
     has_writers: bool,
     env: &'a Env,

@@ -105,7 +105,7 @@ fn is_schema(key: &[u8]) -> bool {
 
 /// The columns and values of a key, as in `Key (id)=(1)`. `None`: they mean nothing to users, or
 /// this one may not read them.
-fn row(table: &Table, key: &[u8], env: &Env) -> Option<String> {
+pub(super) fn row(table: &Table, key: &[u8], env: &Env) -> Option<String> {
     if !may_read(table, env) {
         return None;
     }

@@ -1,4 +1,19 @@
-//! Compares the rows of tables with the entries of their indexes.
+//! Compares the rows of tables with the entries of their indexes, and with their constraints.
+//!
+//! [`Engines::verify_step`](super::Engines::verify_step) does it page by page, for `kv-cli verify`.
+//! [`Engine::verify`] is a deliberately simple second version, which tests use.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `steps` | the position of a pass, and the snapshot of each step |
+//! | `pages` | reads what a page of rows or entries is compared with |
+//! | `rules` | what must hold, without I/O |
+//! | `report` | the findings |
+
+mod pages;
+mod report;
+mod rules;
+mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,6 +26,8 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Transaction, read_range};
 use meridian_sql_types::{Context, SqlResult};
 
+pub use self::report::{Finding, Place, Verdict};
+pub use self::steps::{Position, Step};
 use super::Engine;
 
 impl Engine {

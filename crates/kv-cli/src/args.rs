@@ -168,6 +168,11 @@ pub enum Action {
     },
     /// Find problems of the cluster and say what to do. Exit code 1 if the cluster needs attention.
     Doctor,
+    /// Check the journal, the storage nodes, and the indexes and constraints of SQL against the
+    /// invariants of the cluster. For administrators.
+    ///
+    /// Exit code 1 if an invariant is violated, and 4 if not everything could be checked.
+    Verify(crate::verify::Verify),
     /// Show the key ranges: their keys, owners and regions, their lead, and how far each region
     /// lags.
     Ranges,

@@ -81,6 +81,8 @@ pub enum Command {
     Status,
     /// Find problems of the cluster.
     Doctor,
+    /// Checks the cluster against its invariants.
+    Verify,
     /// Show the key ranges and their owners.
     Ranges,
     /// Use another region; `None`: show the regions.
@@ -169,6 +171,7 @@ pub const NAMES: &[&str] = &[
     "status",
     "trace",
     "unpin",
+    "verify",
 ];
 
 /// Parses one command that has no `--options`.
@@ -215,6 +218,7 @@ pub fn parse(words: &[Word]) -> Result<Command, Failure> {
         }
         Some("status") => Command::Status,
         Some("doctor") => Command::Doctor,
+        Some("verify") => Command::Verify,
         Some("ranges") => Command::Ranges,
         Some("region") => match rest.optional_text("a region")?.as_deref() {
             Some("drain") => drain(rest.text("a region")?),

@@ -24,6 +24,7 @@ pub(crate) mod members;
 mod probe;
 mod sql;
 mod tls;
+mod verify;
 
 pub use probe::probe;
 
@@ -98,6 +99,7 @@ pub fn examine(nodes: &[NodeStatus]) -> Vec<Finding> {
     storage(&mut found, nodes);
     sql::examine(&mut found, nodes);
     archive::examine(&mut found, nodes);
+    verify::examine(&mut found, nodes);
     found.0.sort_by_key(|finding| Reverse(finding.severity));
     found.0
 }

@@ -32,6 +32,7 @@ Transactions
 
 Cluster
   doctor                             find problems and say what to do
+  verify                             check journal, replicas, indexes and constraints
   status                             show nodes, services, ranges and alarms
   ranges                             show the key ranges, their owners and their load
   region [NAME]                      read and write in another region; without NAME, list them

@@ -35,6 +35,7 @@ pub mod text;
 pub mod trace;
 pub mod transfer;
 pub mod value;
+pub mod verify;
 mod watch;
 pub mod words;
 
@@ -138,6 +139,10 @@ async fn act(cli: Cli) -> Result<(), Failure> {
         Action::Status { watch: Some(every) } => {
             let client = connect(&global, &credentials).await?;
             or_interrupted(watch::watch(&client, every, &mut printer(&global))).await
+        }
+        Action::Verify(args) => {
+            let client = connect(&global, &credentials).await?;
+            verify::command(&client, &args, &mut printer(&global)).await
         }
         Action::User(action) => {
             let client = connect(&global, &credentials).await?;

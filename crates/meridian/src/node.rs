@@ -192,7 +192,9 @@ impl Node {
                 }
             }
         }
-        let all: Vec<Arc<dyn Service>> = services.iter().map(|running| running.service.clone()).collect();
+        let verifier = (start.roles.contains(&Role::Router))
+            .then(|| services::verifier(&start, &common, draining.clone()));
+        let mut all: Vec<Arc<dyn Service>> = services.iter().map(|running| running.service.clone()).collect();
         let mut health = NodeHealth::new(all.clone(), draining.clone());
         // Routers and SQL nodes pass their calls on to query processors.
         let named = ClusterVersion::from_wire(start.file.cluster.version.unwrap_or_default());
@@ -209,6 +211,12 @@ impl Node {
         }
         let health = health.with_members(identity.node.clone(), map.subscribe());
         let address = start.node.address.clone();
+        let is_router = start.roles.contains(&Role::Router);
+        let mut public = RoutesBuilder::default();
+        if let Some(verifier) = verifier {
+            verifier.register(&mut public);
+            all.push(Arc::new(verifier));
+        }
         let report = NodeReport::new(
             identity.clone(),
             start.node.region.clone(),
@@ -220,8 +228,6 @@ impl Node {
         .with_membership(membership.clone())
         .with_configured_archive(start.file.cluster.archive.is_some())
         .with_tls(start.tls);
-        let is_router = start.roles.contains(&Role::Router);
-        let mut public = RoutesBuilder::default();
         if is_router {
             public.add_service(public_service(common.env.network.clone(), start.file.archivers()));
             if let Some(access) = &start.access {

@@ -9,6 +9,7 @@ use meridian_query::StorageNode;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{CommittedWatch, Env, ServiceFailure, Started};
 use meridian_types::{ClusterId, NodeName, RangeMap};
+use meridian_verify::Verifier;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -272,6 +273,24 @@ fn archive(
         common.owners.clone(),
         shutdown,
     )?)
+}
+
+/// What a router runs for `kv-cli verify`.
+pub(crate) fn verifier(node: &NodeStart<'_>, common: &SharedParts, shutdown: CancellationToken) -> Verifier {
+    let storage = nearest(node, Role::Storage)
+        .into_iter()
+        .map(|name| storage_node(node, name));
+    let members = meridian_verify::Members {
+        journals: nearest(node, Role::Journal),
+        storage: storage.map(|StorageNode { name, keys }| (name, keys)).collect(),
+        queries: nearest(node, Role::Query),
+    };
+    Verifier::new(
+        common.env.clone(),
+        common.owners.clone(),
+        move || members.clone(),
+        shutdown,
+    )
 }
 
 /// The nodes with the role, the nearest first.

@@ -170,7 +170,12 @@ pub fn verifying_engines(env: &Env, queries: &[NodeName]) -> Result<Arc<Engines>
         settings: Vec::new(),
         temp_space: None,
     };
-    Ok(super::engines(builder.connect_lazy()?, None, Arc::new(clock), options))
+    Ok(super::engines(
+        builder.connect_lazy()?,
+        None,
+        Arc::new(clock),
+        options,
+    ))
 }
 
 /// A client that calls the query processors as this node, so that it may change tables. The one in

@@ -68,6 +68,7 @@ impl Action {
             | Self::Dev(_)
             | Self::Postgres { .. }
             | Self::Shell
+            | Self::Verify(_)
             | Self::Completions { .. }
             | Self::Man { .. }
             | Self::Import(_)

@@ -121,6 +121,7 @@ impl Shell {
                 Ok(status::print_status(&mut self.printer, status)?)
             }
             Command::Doctor => self.doctor().await,
+            Command::Verify => crate::verify::once(&self.client, &mut self.printer).await,
             Command::Ranges => {
                 let status = self.client.cluster_status().await?;
                 Ok(ranges::print(&mut self.printer, status)?)

@@ -73,7 +73,9 @@ impl Checker<'_> {
                     Ok(entries) => wanted.extend(entries.into_iter().map(|entry| (row.key.clone(), entry))),
                     // The builder will fail at this row.
                     Err(_) if !rules.is_due(index, &row.key) => {}
-                    Err(error) => self.report.failed("index", &format!("the index {}", index.name), &error),
+                    Err(error) => self
+                        .report
+                        .failed("index", &format!("the index {}", index.name), &error),
                 }
             }
             if wanted.len() >= BATCH_ENTRIES {
@@ -102,7 +104,8 @@ impl Checker<'_> {
     fn go_on(&mut self, rule: &'static str, constraint: &str, result: SqlResult<()>) -> SqlResult<()> {
         match result {
             Err(error) if !is_transient(&error) => {
-                self.report.failed(rule, &format!("the constraint {constraint}"), &error);
+                self.report
+                    .failed(rule, &format!("the constraint {constraint}"), &error);
                 Ok(())
             }
             result => result,
@@ -131,18 +134,29 @@ impl Checker<'_> {
         let parent = parent.ok_or_else(|| SqlError::internal("a foreign key refers to no table"))?;
         let (mut referring, mut wanted) = (Vec::new(), Vec::new());
         for row in rows {
-            let values = key.columns.iter().filter_map(|id| row.values.get(table.position(*id)?));
+            let values = key
+                .columns
+                .iter()
+                .filter_map(|id| row.values.get(table.position(*id)?));
             let values: Row = values.cloned().collect();
             if !key.is_exempt(&values) {
                 referring.push(row);
                 wanted.push(values);
             }
         }
-        let mut parts: Vec<_> = referring.chunks(BATCH_ROWS).zip(wanted.chunks(BATCH_ROWS)).collect();
+        let mut parts: Vec<_> = referring
+            .chunks(BATCH_ROWS)
+            .zip(wanted.chunks(BATCH_ROWS))
+            .collect();
         while let Some((referring, wanted)) = parts.pop() {
-            let orphan = self.run.first_orphan((table, parent), key, wanted, false, &env.context);
+            let orphan = self
+                .run
+                .first_orphan((table, parent), key, wanted, false, &env.context);
             let Some(at) = orphan.await? else { continue };
-            let what = format!("the constraint {} finds no row in the table {}", key.name, parent.name);
+            let what = format!(
+                "the constraint {} finds no row in the table {}",
+                key.name, parent.name
+            );
             referring[at].breaks("foreign-key", what, &mut self.report);
             // Values that no row can have are named before any row is read.
             parts.push((&referring[..at], &wanted[..at]));
@@ -153,16 +167,26 @@ impl Checker<'_> {
 
     async fn find_excluded(&mut self, position: usize, index: &Index, rows: &[Stored]) -> SqlResult<()> {
         let rules = self.rules;
-        let keyed: Vec<(Bytes, Row)> = rows.iter().map(|row| (row.key.clone(), row.values.clone())).collect();
+        let keyed: Vec<(Bytes, Row)> = rows
+            .iter()
+            .map(|row| (row.key.clone(), row.values.clone()))
+            .collect();
         let mut first = 0;
         while let Some((own, other)) = (self.run)
             .first_excluded(rules.table, &rules.writers, position, &keyed[first..], &rules.env)
             .await?
         {
             let (own, other) = (rules.key_of(&own)?, self.report.other_row(&rules.key_of(&other)?));
-            let found = rows.iter().enumerate().skip(first).find(|(_, row)| row.key == own);
+            let found = rows
+                .iter()
+                .enumerate()
+                .skip(first)
+                .find(|(_, row)| row.key == own);
             let (at, row) = found.ok_or_else(|| SqlError::internal("a row is stored under another key"))?;
-            let what = format!("the row conflicts with {other} under the constraint {}", index.name);
+            let what = format!(
+                "the row conflicts with {other} under the constraint {}",
+                index.name
+            );
             row.breaks("exclusion", what, &mut self.report);
             first = at + 1;
         }
@@ -173,12 +197,17 @@ impl Checker<'_> {
     async fn find_duplicates(&mut self, position: usize, index: &Index, rows: &[Stored]) -> SqlResult<()> {
         let mut wanted: BTreeMap<Bytes, &Stored> = BTreeMap::new();
         for row in rows {
-            wanted.extend(deferrable_prefix(self.rules.table, position, &row.values).map(|prefix| (prefix, row)));
+            wanted.extend(
+                deferrable_prefix(self.rules.table, position, &row.values).map(|prefix| (prefix, row)),
+            );
         }
         if wanted.is_empty() {
             return Ok(());
         }
-        let ranges: Vec<_> = wanted.keys().map(|start| (start.clone(), keys::prefix_end(start))).collect();
+        let ranges: Vec<_> = wanted
+            .keys()
+            .map(|start| (start.clone(), keys::prefix_end(start)))
+            .collect();
         let mut pages = self.txn.scan_ranges(ranges).await?;
         while !wanted.is_empty() {
             let page = pages.next().await?;
@@ -202,7 +231,12 @@ impl Checker<'_> {
     }
 
     /// Each entry of the index at this position must be one of its row's.
-    pub(super) async fn check_entries(&mut self, position: usize, index: &Index, page: Vec<KeyValue>) -> SqlResult<()> {
+    pub(super) async fn check_entries(
+        &mut self,
+        position: usize,
+        index: &Index,
+        page: Vec<KeyValue>,
+    ) -> SqlResult<()> {
         let mut by_row: BTreeMap<Bytes, Vec<KeyValue>> = BTreeMap::new();
         for (key, value) in page {
             let row = self.report.row_of_entry(position, &value);
@@ -234,10 +268,17 @@ impl Checker<'_> {
     }
 
     /// The keys of a row's entries, if they can be computed.
-    async fn due_keys(&self, position: usize, key: &Bytes, bytes: &Bytes) -> SqlResult<Option<HashSet<Bytes>>> {
+    async fn due_keys(
+        &self,
+        position: usize,
+        key: &Bytes,
+        bytes: &Bytes,
+    ) -> SqlResult<Option<HashSet<Bytes>>> {
         let mut held = self.run.memory.hold();
         let values = self.read(bytes, &mut held).await?;
         let entries = values.and_then(|values| self.rules.entries(position, key, &values));
-        Ok(entries.ok().map(|entries| entries.into_iter().map(|entry| entry.key).collect()))
+        Ok(entries
+            .ok()
+            .map(|entries| entries.into_iter().map(|entry| entry.key).collect()))
     }
 }

@@ -81,7 +81,13 @@ impl Report<'_> {
     }
 
     /// `seen`: the key that is wrong, with what it holds. `row`: the key of the row.
-    pub(super) fn violation(&mut self, rule: &'static str, what: String, seen: (&Bytes, Option<&Bytes>), row: &[u8]) {
+    pub(super) fn violation(
+        &mut self,
+        rule: &'static str,
+        what: String,
+        seen: (&Bytes, Option<&Bytes>),
+        row: &[u8],
+    ) {
         self.findings.push(Finding {
             verdict: Verdict::Violation,
             rule,

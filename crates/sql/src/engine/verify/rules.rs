@@ -101,14 +101,17 @@ impl<'a> Rules<'a> {
     }
 
     fn is_disabled(&self, key: &ForeignKey) -> bool {
-        let mut sides = [Some(self.table), self.env.catalog.table(key.to)].into_iter().flatten();
+        let mut sides = [Some(self.table), self.env.catalog.table(key.to)]
+            .into_iter()
+            .flatten();
         sides.any(|table| table.disabled_keys.contains(&key.oid))
     }
 
     /// The foreign keys that hold for all rows.
     pub(super) fn foreign_keys(&self) -> Vec<&'a ForeignKey> {
         let all = self.table.foreign_keys.iter();
-        all.filter(|key| !key.is_unchecked && !self.is_disabled(key)).collect()
+        all.filter(|key| !key.is_unchecked && !self.is_disabled(key))
+            .collect()
     }
 
     /// The indexes that do not hold the rows, with their positions.
@@ -132,14 +135,25 @@ impl<'a> Rules<'a> {
 
     /// The key that a row with these values has.
     pub(super) fn key_of(&self, values: &Row) -> SqlResult<Bytes> {
-        let primary = self.writers.indexes.first().map(|(columns, _)| columns.as_slice());
+        let primary = self
+            .writers
+            .indexes
+            .first()
+            .map(|(columns, _)| columns.as_slice());
         let values = eval_all(primary.unwrap_or_default(), values, &self.env)?;
         Ok(row_key(self.table, &values))
     }
 
     /// The entries of a row in the index at this position.
     pub(super) fn entries(&self, position: usize, key: &Bytes, values: &Row) -> SqlResult<Vec<Entry>> {
-        index_entries(self.table, &self.writers, position, &rest_of_key(key), values, &self.env)
+        index_entries(
+            self.table,
+            &self.writers,
+            position,
+            &rest_of_key(key),
+            values,
+            &self.env,
+        )
     }
 
     /// Checks the primary key, NOT NULL, CHECK and domains.
@@ -158,7 +172,9 @@ impl<'a> Rules<'a> {
             let holds = match expr.eval(&row.values, &self.env) {
                 Ok(result) => result.as_bool() != Some(false),
                 // The conditions of domains raise their own errors.
-                Err(error) if matches!(error.code, state::CHECK_VIOLATION | state::NOT_NULL_VIOLATION) => false,
+                Err(error) if matches!(error.code, state::CHECK_VIOLATION | state::NOT_NULL_VIOLATION) => {
+                    false
+                }
                 Err(error) => {
                     report.failed(rule, name, &error);
                     true
@@ -172,7 +188,13 @@ impl<'a> Rules<'a> {
 
     /// Compares an entry that a row should have with what its key holds. Returns whether it has
     /// reported a violation.
-    pub(super) fn compare(&self, row: &Bytes, entry: &Entry, found: Option<&Bytes>, report: &mut Report<'_>) -> bool {
+    pub(super) fn compare(
+        &self,
+        row: &Bytes,
+        entry: &Entry,
+        found: Option<&Bytes>,
+        report: &mut Report<'_>,
+    ) -> bool {
         let Some(index) = self.table.indexes.get(entry.index) else {
             return false;
         };
@@ -188,7 +210,10 @@ impl<'a> Rules<'a> {
             Some(holder) if entry.is_unique && holder != *row && !is_due => return false,
             Some(holder) if entry.is_unique && holder != *row => {
                 let other = report.other_row(&holder);
-                ("unique", format!("{other} holds its entry in the unique index {name}"))
+                (
+                    "unique",
+                    format!("{other} holds its entry in the unique index {name}"),
+                )
             }
             Some(_) => ("index", format!("its entry in the index {name} has other values")),
         };

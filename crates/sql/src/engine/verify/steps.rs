@@ -82,13 +82,20 @@ impl Position {
 
     fn after_table(&self) -> Option<Self> {
         let next = self.table.checked_add(1);
-        next.map_or_else(|| self.after_database(), |table| Some(Self::at(self.database, table, 0)))
+        next.map_or_else(
+            || self.after_database(),
+            |table| Some(Self::at(self.database, table, 0)),
+        )
     }
 
     /// The first index at or after it, in the order of the numbers, and the position there.
     fn within<'t>(&self, table: &'t Table) -> Option<(usize, &'t Index, Self)> {
         let first = if table.oid.0 == self.table { self.index } else { 0 };
-        let later = table.indexes.iter().enumerate().filter(|(_, index)| index.id >= first);
+        let later = table
+            .indexes
+            .iter()
+            .enumerate()
+            .filter(|(_, index)| index.id >= first);
         let (position, index) = later.min_by_key(|(_, index)| index.id)?;
         let at = match (table.oid.0, index.id) == (self.table, self.index) {
             true => self.clone(),
@@ -132,12 +139,18 @@ impl Engines {
     }
 
     /// For keys of the store, each with one of its values: the tables and rows that they belong to.
-    pub fn places<'a>(&'a self, stored: &'a [(Bytes, Option<Bytes>)]) -> BoxFuture<'a, SqlResult<Vec<Place>>> {
+    pub fn places<'a>(
+        &'a self,
+        stored: &'a [(Bytes, Option<Bytes>)],
+    ) -> BoxFuture<'a, SqlResult<Vec<Place>>> {
         Box::pin(async move {
             let mut places = vec![Place::default(); stored.len()];
             for engine in self.read_all().await? {
                 let number = engine.database_number();
-                if !stored.iter().any(|(key, _)| keys::split_database(key).0 == number) {
+                if !stored
+                    .iter()
+                    .any(|(key, _)| keys::split_database(key).0 == number)
+                {
                     continue;
                 }
                 let open = engine.open_to_verify().await?;
@@ -210,8 +223,10 @@ impl Engine {
     async fn verify_step(&self, from: &Position) -> SqlResult<Step> {
         let open = self.open_to_verify().await?;
         let env = self.verify_env(&open);
-        let is_due = |table: &&Table| table.oid.0 >= from.table && !env.catalog.is_temporary_schema(table.schema);
-        let found = (env.catalog.tables().filter(is_due)).find_map(|table| Some((table, from.within(table)?)));
+        let is_due =
+            |table: &&Table| table.oid.0 >= from.table && !env.catalog.is_temporary_schema(table.schema);
+        let found =
+            (env.catalog.tables().filter(is_due)).find_map(|table| Some((table, from.within(table)?)));
         let step = match found {
             None => Ok(Step {
                 next: from.after_database(),

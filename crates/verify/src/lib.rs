@@ -1,0 +1,44 @@
+//! Checks a running cluster against the invariants of its specification: the service of routers
+//! behind `kv-cli verify`.
+//!
+//! ```text
+//! journal   every copy of every stream ─> equal? ─> in order? ─> merged by timestamp ─> conflicts?
+//! storage   the same page from every node that holds it, at one timestamp ─> equal?
+//! sql       a page of rows or index entries ─> the engine compares them in one snapshot
+//! ```
+//! Each check goes in steps of bounded size, and has a position from which any router continues.
+//! No step needs the snapshot of an earlier one, so a pass may outlast the retention.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `service` | the call, its metrics, and the router's status |
+//! | `run` | repeats the steps of a check, and retries them |
+//! | `throttle` | the pauses between steps |
+//! | `journal`, `storage`, `tables` | the checks: they read, and their submodules decide without I/O |
+//! | `finding` | what they report |
+//!
+//! Invariant: it writes nothing, and whatever it leaves out becomes a finding.
+#![forbid(unsafe_code)]
+
+mod finding;
+mod journal;
+mod run;
+mod service;
+mod storage;
+mod tables;
+mod throttle;
+
+use meridian_types::{KeyRange, NodeName};
+
+pub use service::Verifier;
+
+/// The nodes of a cluster, each kind with the nearest one first.
+#[derive(Clone, Debug, Default)]
+pub struct Members {
+    /// The journal nodes.
+    pub journals: Vec<NodeName>,
+    /// The storage nodes, each with the keys that it holds.
+    pub storage: Vec<(NodeName, KeyRange)>,
+    /// The query processors.
+    pub queries: Vec<NodeName>,
+}

@@ -10,12 +10,14 @@
 //! | `statements`, `cursors` | SQL, EXECUTE and CALL; OPEN, FETCH and CLOSE |
 //! | `results` | RETURN |
 //! | `messages`, `trace` | RAISE and GET DIAGNOSTICS; the context of errors |
+//! | `extra_checks` | optional warnings and errors |
 //! | `triggers` | the variables and the result of a trigger function |
 
 mod assignments;
 mod body;
 mod conversions;
 mod cursors;
+mod extra_checks;
 mod locals;
 mod loops;
 mod machine;

@@ -92,3 +92,44 @@ async fn a_function_of_an_index_reads_no_table() {
         SqlState::FEATURE_NOT_SUPPORTED
     );
 }
+
+#[tokio::test]
+async fn a_replay_keeps_the_number_of_its_transaction() {
+    let server = Server::open().await;
+    let (a, b) = (server.connect().await, server.connect().await);
+    a.batch_execute(COUNTER).await.unwrap();
+    let number = rows(&a, "BEGIN; SELECT txid_current()").await;
+    let writes = "UPDATE counter SET n = n * 2; INSERT INTO log (n) VALUES (txid_current())";
+    a.batch_execute(writes).await.unwrap();
+    b.batch_execute("UPDATE counter SET n = 10").await.unwrap();
+    a.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(rows(&b, "SELECT n FROM counter").await, ["20"]);
+    assert_eq!(rows(&b, "SELECT n FROM log").await, number);
+    assert_ne!(rows(&a, "SELECT txid_current()").await, number);
+}
+
+#[tokio::test]
+async fn what_would_give_a_value_another_meaning_is_refused() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let create = "CREATE TYPE pair AS (a int, b text);
+        CREATE FUNCTION reshaped(OUT p pair) LANGUAGE plpgsql AS
+            $$ BEGIN p := (1, 'x'); ALTER TYPE pair DROP ATTRIBUTE a; END $$;
+        CREATE FUNCTION brief(pair) RETURNS text RETURN ($1).b;
+        CREATE VIEW shown AS SELECT ROW(1, 'x')::pair::text;
+        CREATE FUNCTION alike(pair, pair) RETURNS boolean RETURN ($1).b = ($2).b;
+        CREATE OPERATOR = (leftarg = pair, rightarg = pair, function = alike)";
+    client.batch_execute(create).await.unwrap();
+    let cast = "CREATE CAST (pair AS text) WITH FUNCTION brief";
+    assert_eq!(code(&client, cast).await, SqlState::DEPENDENT_OBJECTS_STILL_EXIST);
+    for refused in [
+        "CREATE VIEW v AS SELECT nullif(NULL::pair, NULL::pair)",
+        "DROP VIEW shown; SELECT reshaped()",
+    ] {
+        assert_eq!(
+            code(&client, refused).await,
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "{refused}"
+        );
+    }
+}

@@ -32,6 +32,13 @@ impl Compiler<'_> {
         if self.program.names.is_local(self.scope, &name) {
             return Err(self.near("duplicate declaration"));
         }
+        if self
+            .program
+            .lookup(self.scope, std::slice::from_ref(&name))
+            .is_some()
+        {
+            self.program.shadowing.push(name);
+        }
         if self.program.variables.len() >= MAX_VARIABLES {
             let what = format!("a routine may have at most {MAX_VARIABLES} variables");
             return Err(self.error(self.offset(), state::PROGRAM_LIMIT_EXCEEDED, what));

@@ -23,6 +23,8 @@ pub struct Program {
     /// The statements of SQL, and the queries that compute the expressions. Each has the text
     /// to which its locations refer.
     pub sql: Vec<(Arc<str>, Statement)>,
+    /// The declared names that hide a variable of an outer block.
+    pub shadowing: Vec<String>,
     /// `#variable_conflict`
     pub conflict: Option<Conflict>,
     /// `#print_strict_params`

@@ -54,6 +54,9 @@ pub(super) fn canonical(context: &Context, setting: &Setting, value: String) -> 
         "lc_messages" | "lc_monetary" | "lc_numeric" | "lc_time" if !is_locale(&value) => {
             Err(setting.invalid(&value))
         }
+        "plpgsql.extra_errors" | "plpgsql.extra_warnings" if !are_extra_checks(&value) => Err(setting
+            .invalid(&value)
+            .hint(format!("Use none, all, or some of {}.", EXTRA_CHECKS.join(", ")))),
         "role" | "session_authorization" => context.check_user(setting.name, &value).map(|()| value),
         _ => Ok(value),
     }
@@ -82,6 +85,13 @@ fn client_encoding(setting: &Setting, value: &str) -> SqlResult<String> {
 
 /// Whether a text has the form of a locale's name. No list of the machine is read, so that all
 /// nodes agree.
+const EXTRA_CHECKS: [&str; 3] = ["shadowed_variables", "strict_multi_assignment", "too_many_rows"];
+
+fn are_extra_checks(list: &str) -> bool {
+    let list = list.to_ascii_lowercase();
+    matches!(&*list, "" | "all" | "none") || list.split(',').all(|word| EXTRA_CHECKS.contains(&word.trim()))
+}
+
 fn is_locale(name: &str) -> bool {
     let name = name.split(['.', '@']).next().unwrap_or_default();
     let parts = name.split_once(['_', '-']);

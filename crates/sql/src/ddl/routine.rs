@@ -171,7 +171,11 @@ impl Ddl<'_> {
             Language::Sql => {
                 routines::sql::check(&routine, &self.catalog, self.context).map_err(without_position)
             }
-            Language::PlPgSql => crate::plpgsql::check(&routine, &self.binder()),
+            Language::PlPgSql => {
+                let warnings = crate::plpgsql::check(&routine, &self.binder())?;
+                warnings.into_iter().for_each(|warning| self.warn(warning));
+                Ok(())
+            }
         }
     }
 

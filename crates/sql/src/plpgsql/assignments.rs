@@ -65,6 +65,19 @@ impl Locals<'_> {
         row: Option<Row>,
         fields: &Fields,
     ) -> SqlResult<()> {
+        let wanted = match *targets {
+            [Target { slot, field: None }] if self.declared(slot)?.ty.is_row() => {
+                self.declared(slot)?.ty.fields.as_ref().map(|fields| fields.len())
+            }
+            [] => None,
+            _ => Some(targets.len()),
+        };
+        if row.is_some() && wanted.is_some_and(|wanted| wanted != fields.len()) {
+            let what = "number of source and target fields in assignment does not match";
+            let finding = SqlError::new(state::DATATYPE_MISMATCH, what)
+                .hint("Make sure that the query returns exactly the columns of its targets.");
+            self.report("strict_multi_assignment", finding)?;
+        }
         let mut row = row.unwrap_or_default();
         if let [Target { slot, field: None }] = *targets
             && let declared = &self.declared(slot)?.ty

@@ -156,8 +156,8 @@ fn compilation_error(routine: &Routine, error: SqlError, line: u32) -> SqlError 
 }
 
 /// Compiles the body of a new routine, to find errors early. Their positions are in the binder's
-/// text, if the body stands there as it is.
-pub(crate) fn check(routine: &Routine, binder: &Binder<'_>) -> SqlResult<()> {
+/// text, if the body stands there as it is. Returns the warnings.
+pub(crate) fn check(routine: &Routine, binder: &Binder<'_>) -> SqlResult<Vec<SqlError>> {
     let parameters = match routine.result {
         Oid::TRIGGER if routine.inputs().next().is_some() => {
             let what = "trigger functions cannot have declared arguments";
@@ -172,8 +172,17 @@ pub(crate) fn check(routine: &Routine, binder: &Binder<'_>) -> SqlResult<()> {
             parameters(routine, &types, example(result), binder.catalog)
         }
     };
-    let Err((mut error, line)) = compile(routine, parameters, binder) else {
-        return Ok(());
+    let (mut error, line) = match compile(routine, parameters, binder) {
+        Ok(_) if routine.name.is_empty() => return Ok(Vec::new()),
+        Ok(program) => {
+            let findings = program.shadowing.iter().map(|name| {
+                let what = format!("variable \"{name}\" shadows a previously defined variable");
+                let finding = SqlError::new(state::DUPLICATE_ALIAS, what);
+                super::extra_checks::judged(binder.context, "shadowed_variables", finding)
+            });
+            return findings.filter_map(Result::transpose).collect();
+        }
+        Err(failure) => failure,
     };
     let mut places = binder.text.match_indices(&routine.body);
     let start = places.next().filter(|_| places.next().is_none());
@@ -200,7 +209,7 @@ pub(crate) fn anonymous(block: &ast::Do, binder: &Binder<'_>) -> SqlResult<Routi
         }
     }
     let routine = Routine::new(Language::PlPgSql, body.clone(), binder.context.user.clone());
-    check(&routine, binder).map(|()| routine)
+    check(&routine, binder).map(|_| routine)
 }
 
 /// Looks up the types of declarations.

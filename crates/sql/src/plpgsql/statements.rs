@@ -74,6 +74,11 @@ impl Ready<'_> {
     }
 }
 
+fn too_many_rows() -> SqlError {
+    SqlError::new(state::TOO_MANY_ROWS, "query returned more than one row")
+        .hint("Make sure that the query returns a single row, or use LIMIT 1.")
+}
+
 fn no_cursor(what: &str) -> SqlError {
     SqlError::new(
         state::INVALID_CURSOR_DEFINITION,
@@ -138,7 +143,7 @@ impl Locals<'_> {
             let located = |error| in_statement(error, statement.text());
             let limit = match into {
                 Some(into) if index + 1 == statements.len() && is_static => {
-                    1 + usize::from(into.is_strict || is_change(statement))
+                    1 + usize::from(into.is_strict || is_change(statement) || self.checks("too_many_rows"))
                 }
                 Some(_) if index + 1 == statements.len() => usize::MAX,
                 None if is_static => 1,
@@ -182,10 +187,8 @@ impl Locals<'_> {
         };
         let refusal = match rows.len() {
             0 if into.is_strict => Some(SqlError::new(state::NO_DATA_FOUND, "query returned no rows")),
-            2.. if into.is_strict || is_static => Some(
-                SqlError::new(state::TOO_MANY_ROWS, "query returned more than one row")
-                    .hint("Make sure that the query returns a single row, or use LIMIT 1."),
-            ),
+            2.. if into.is_strict || is_static && is_change(statement) => Some(too_many_rows()),
+            2.. if is_static => self.report("too_many_rows", too_many_rows()).err(),
             _ => None,
         };
         if let Some(mut error) = refusal {

@@ -175,10 +175,13 @@ impl Ddl<'_> {
     }
 
     fn index_loader<'t>(&self, table: &'t Table, first: usize) -> SqlResult<IndexLoader<'t>> {
+        // Whoever builds an index has not chosen to trust the functions of the table's owner.
+        let mut env = self.env();
+        Arc::make_mut(&mut Arc::make_mut(&mut env).context).run_restricted(&table.owner);
         Ok(IndexLoader {
             table,
             rules: self.binder().rules(table)?,
-            env: self.env(),
+            env,
             first,
             unique_keys: KeySet::new(self.run, &self.env()),
         })
@@ -235,7 +238,7 @@ impl Ddl<'_> {
 
     async fn copy_rows(&self, old: Table, new: &Table, values: &NewValues) -> SqlResult<BTreeSet<u32>> {
         let mut loader = self.index_loader(new, 0)?;
-        let env = loader.env.clone();
+        let env = self.env();
         let generator = self.generator(&old, &loader).await?;
         let sources: Vec<_> = new
             .columns

@@ -31,19 +31,24 @@ impl Engine {
         index: Oid,
         rows: &mut Vec<KeyValue>,
     ) -> SqlResult<Result<Vec<KeyValue>, SqlError>> {
-        let context = Arc::new(Context {
+        let binding = Arc::new(Context {
             database: self.options.database.clone(),
             ..Context::default()
         });
+        let mut context = Context {
+            roles: self.directory.0.roles(),
+            ..(*binding).clone()
+        };
+        context.run_restricted(&table.owner);
         let env = Env {
-            context,
+            context: Arc::new(context),
             catalog: open.catalog.clone(),
             params: Arc::new([]),
             outer: Vec::new(),
         };
         let position = table.indexes.iter().position(|known| known.oid == index);
         let position = position.unwrap_or(table.indexes.len());
-        let rules = crate::binder(&env.catalog, &env.context, &[], "", Vec::new()).rules(table);
+        let rules = crate::binder(&env.catalog, &binding, &[], "", Vec::new()).rules(table);
         let rules = match rules {
             Ok(rules) => rules,
             Err(error) => return Ok(Err(error)),

@@ -4,8 +4,9 @@ use std::cmp::Ordering;
 
 use super::Operator;
 use super::args::{any, int4, text};
+use meridian_sql_types::types::binary;
 use meridian_sql_types::types::order::compare;
-use meridian_sql_types::{Datum, Oid, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 fn order(args: &[Datum]) -> SqlResult<Ordering> {
     Ok(compare(any(args, 0)?, any(args, 1)?))
@@ -23,6 +24,28 @@ fn xid_order(args: &[Datum]) -> SqlResult<Ordering> {
         any(args, 0)?,
         &Datum::Oid(Oid(int4(args, 1)?.cast_unsigned())),
     ))
+}
+
+/// Bytes that only identical values share. They sort like PostgreSQL's memory for numbers of a
+/// fixed size and for strings.
+fn image(value: &Datum) -> SqlResult<Vec<u8>> {
+    let mut bytes = vec![value.is_null().into()];
+    match value {
+        Datum::Opaque(ty, numbers) if ty.is_geometric() => {
+            bytes.extend(numbers.chunks(8).flat_map(|number| number.iter().rev()));
+        }
+        _ => binary::write(value, value.type_of().into(), &mut bytes)?,
+    }
+    Ok(bytes)
+}
+
+/// Compares records by how their fields are represented, so that 1.0 differs from 1.00.
+fn image_order(args: &[Datum]) -> SqlResult<Ordering> {
+    let images = |index| match any(args, index)? {
+        Datum::Record(fields) => fields.iter().map(image).collect::<SqlResult<Vec<_>>>(),
+        _ => Err(SqlError::internal("an argument is no record")),
+    };
+    Ok(images(0)?.cmp(&images(1)?))
 }
 
 macro_rules! comparisons {
@@ -67,6 +90,16 @@ pub const BYTEWISE: &[Operator] = &[
     comparisons!("~<=~", BPCHAR, padded_order, is_le),
     comparisons!("~>~", BPCHAR, padded_order, is_gt),
     comparisons!("~>=~", BPCHAR, padded_order, is_ge),
+];
+
+/// The comparisons of `record_image_ops`.
+pub const IMAGES: &[Operator] = &[
+    comparisons!("*=", RECORD, image_order, is_eq),
+    comparisons!("*<>", RECORD, image_order, is_ne),
+    comparisons!("*<", RECORD, image_order, is_lt),
+    comparisons!("*<=", RECORD, image_order, is_le),
+    comparisons!("*>", RECORD, image_order, is_gt),
+    comparisons!("*>=", RECORD, image_order, is_ge),
 ];
 
 /// The comparisons of all types that have an order.

@@ -19,6 +19,7 @@ mod plain;
 #[cfg(test)]
 mod tests;
 
+pub use self::path::check_patterns;
 use super::{Aggregate, Call, Function, Operator, SetFunction, Volatility};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};

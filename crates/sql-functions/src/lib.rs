@@ -373,6 +373,7 @@ pub fn operators() -> impl Iterator<Item = &'static Operator> {
         compare::OPERATORS,
         compare::UNORDERED,
         compare::BYTEWISE,
+        compare::IMAGES,
         like::OPERATORS,
         regex::OPERATORS,
         bits::OPERATORS,

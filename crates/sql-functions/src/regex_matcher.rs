@@ -58,6 +58,25 @@ impl<'a> Matcher<'a> {
         Ok(earliest)
     }
 
+    /// Whether PostgreSQL tries an empty match at the end of the text, after back references have
+    /// failed in all candidates from an offset on. It goes on one character after the first end of
+    /// a candidate, but not if that is the end of the text.
+    pub fn searches_to_end(&mut self, mut from: usize) -> SqlResult<bool> {
+        let (span, length) = (self.automaton.root.span, self.text.len());
+        while from < length {
+            let mut first_end = length;
+            self.walk(span, from, length, Walk::Search, &mut |_, end| {
+                first_end = end;
+                false
+            })?;
+            match self.text[first_end..].chars().next() {
+                Some(c) => from = first_end + c.len_utf8(),
+                None => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
     /// The match that begins at a place.
     pub fn match_at(&mut self, start: usize, has_back_reference: bool) -> SqlResult<Option<Found>> {
         let root = &self.automaton.root;

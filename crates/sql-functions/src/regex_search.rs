@@ -144,12 +144,16 @@ impl Compiled {
         };
         effort.spend(automaton.edges.len() / 16)?;
         let mut matcher = Matcher::new(automaton, text, effort);
+        let first = from;
         while from <= text.len() {
             let start = match &self.regex {
                 Some(regex) => regex.find_at(text, from).map(|found| found.start()),
                 None => matcher.next_start(from)?,
             };
             let Some(start) = start else { break };
+            if start == text.len() && from > first && !matcher.searches_to_end(first)? {
+                break;
+            }
             if let Some(found) = matcher.match_at(start, self.has_back_reference)? {
                 return Ok(Some(found));
             }

@@ -6,7 +6,7 @@ use meridian_sql_ir::function::Descriptor;
 use meridian_sql_types::error::state;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::json::{parse, write_jsonb};
-use meridian_sql_types::value::{Array, Json};
+use meridian_sql_types::value::{Array, Json, Record};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
@@ -20,13 +20,15 @@ pub(crate) const NAMES: [&str; 4] = [
 ];
 
 /// Takes the value whose fields remain, the JSON, the type of the result, and for errors the name
-/// of the function. That is empty for a field of `json_to_record`.
+/// of the function. That is empty for a field of `json_to_record`. For an anonymous record, the
+/// name, the type and the modifier of each field follow.
 static POPULATE: Descriptor = Descriptor::catalog(
     "populate",
     &[Oid::ANY, Oid::ANY, Oid::OID, Oid::TEXT],
     Oid::ANY,
     populate,
 )
+.variadic()
 .with_nulls();
 
 impl Binder<'_> {
@@ -46,21 +48,30 @@ impl Binder<'_> {
         if !self.is_implicit(json.ty.oid, json_type) {
             return Ok(None);
         }
+        let mut anonymous = Vec::new();
         if ty == Oid::RECORD {
-            return Err(SqlError::unsupported(format!("{name} for an anonymous record"))
-                .hint("Cast the first argument to a composite type, or use json_to_record."));
+            *base = self.settled(base.take())?;
+            let fields = self.fields_of(base).ok_or_else(|| {
+                let what = format!("could not determine row type for result of {name}");
+                SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
+                    .hint("Cast the first argument to a composite type, or call the function in FROM with a column definition list.")
+            })?;
+            for field in fields.iter() {
+                let modifier = Expr::constant(Datum::Int4(field.ty.modifier), Oid::INT4);
+                anonymous.extend([text_constant(&field.name), oid_constant(field.ty.oid), modifier]);
+            }
         }
-        if !ty.is_composite() {
+        if !ty.is_row() {
             let what = format!("first argument of {name} must be a row type");
             return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
         }
         let json = self.implicitly(json.take(), json_type)?;
         if !name.ends_with("set") {
             return self
-                .checked(populated(base.take(), json, ty, name), declared)
+                .checked(populated(base.take(), json, ty, name, anonymous), declared)
                 .map(Some);
         }
-        let rows = populated(base.take(), json, self.array_type(ty)?, name);
+        let rows = populated(base.take(), json, self.array_type(ty)?, name, anonymous);
         let rows = self.checked(rows, self.array_type(declared)?)?;
         self.function("unnest", vec![rows]).map(Some)
     }
@@ -68,20 +79,17 @@ impl Binder<'_> {
     /// JSON as a value of a composite type, or of an array of one.
     pub(crate) fn composite_from_json(&mut self, json: Expr, declared: Type) -> SqlResult<Expr> {
         let ty = self.catalog.base_type(declared).oid;
-        self.checked(populated(Expr::null(ty), json, ty, ""), declared.oid)
+        self.checked(populated(Expr::null(ty), json, ty, "", Vec::new()), declared.oid)
     }
 }
 
-fn populated(base: Expr, json: Expr, ty: Oid, name: &str) -> Expr {
-    Expr::call(
-        &POPULATE,
-        vec![base, json, oid_constant(ty), text_constant(name)],
-        ty,
-    )
+fn populated(base: Expr, json: Expr, ty: Oid, name: &str, anonymous: Vec<Expr>) -> Expr {
+    let args = [base, json, oid_constant(ty), text_constant(name)];
+    Expr::call(&POPULATE, args.into_iter().chain(anonymous).collect(), ty)
 }
 
 fn populate(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    let [base, json, Datum::Oid(ty), Datum::Text(name)] = args else {
+    let [base, json, Datum::Oid(ty), Datum::Text(name), anonymous @ ..] = args else {
         return Err(SqlError::internal(
             "json_populate_record has unexpected arguments",
         ));
@@ -90,14 +98,14 @@ fn populate(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     match (ty.element(), opening(json)) {
         (None, _) if json.is_null() => Ok(base.clone()),
         _ if name.is_empty() || json.is_null() => value_of(env, json, (*ty).into(), base),
-        (None, _) => record_of(env, json, *ty, base),
+        (None, _) => record_of(env, json, *ty, anonymous, base),
         (Some(element), '[') => {
             let mut rows = Vec::new();
             for item in elements(env, json)? {
                 if opening(&item) != '{' {
                     return invalid(format!("argument of {name} must be an array of objects"));
                 }
-                rows.push(record_of(env, &item, element, base)?);
+                rows.push(record_of(env, &item, element, anonymous, base)?);
             }
             Ok(Datum::Array(Array::new(element, rows).into()))
         }
@@ -137,7 +145,35 @@ fn elements(env: &Env, json: &Datum) -> SqlResult<Vec<Datum>> {
     Ok(rows.into_iter().flatten().collect())
 }
 
-fn record_of(env: &Env, json: &Datum, ty: Oid, base: &Datum) -> SqlResult<Datum> {
+/// A record of a type without its values, and the names and types of its fields.
+fn shape_of<'a>(env: &'a Env, ty: Oid, anonymous: &'a [Datum]) -> (Record, Vec<(&'a str, Type)>) {
+    if let Some((empty, attributes)) = env.catalog.empty_record(ty).zip(env.catalog.attributes(ty)) {
+        return (
+            empty,
+            attributes
+                .map(|column| (column.name.as_str(), column.ty))
+                .collect(),
+        );
+    }
+    let field = |described: &'a [Datum]| match described {
+        [Datum::Text(name), Datum::Oid(oid), Datum::Int4(modifier)] => Some((
+            &**name,
+            Type {
+                oid: *oid,
+                modifier: *modifier,
+            },
+        )),
+        _ => None,
+    };
+    let fields: Vec<_> = anonymous.chunks(3).filter_map(field).collect();
+    let names = fields.iter().map(|(name, _)| (*name).to_owned()).collect();
+    (
+        Record::named(Vec::new(), names).with_types(fields.iter().map(|(_, ty)| ty.oid)),
+        fields,
+    )
+}
+
+fn record_of(env: &Env, json: &Datum, ty: Oid, anonymous: &[Datum], base: &Datum) -> SqlResult<Datum> {
     if opening(json) != '{' {
         let given = if opening(json) == '[' {
             "an array"
@@ -147,19 +183,18 @@ fn record_of(env: &Env, json: &Datum, ty: Oid, base: &Datum) -> SqlResult<Datum>
         let what = format!("cannot make a composite value from {given} of JSON");
         return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
     }
-    let found = env.catalog.empty_record(ty).zip(env.catalog.attributes(ty));
-    let (empty, attributes) = found.ok_or_else(|| SqlError::internal("a composite type is missing"))?;
+    let (empty, fields) = shape_of(env, ty, anonymous);
     let (members, mut values) = (parts(env, json, ["json_each", "jsonb_each"])?, Vec::new());
-    for (position, attribute) in attributes.enumerate() {
+    for (position, (name, ty)) in fields.into_iter().enumerate() {
         let old = match base {
             Datum::Record(fields) => fields.get(position).cloned().unwrap_or_default(),
             _ => Datum::Null,
         };
         let mut named = members
             .iter()
-            .filter(|pair| pair.first().and_then(Datum::as_text) == Some(&attribute.name));
+            .filter(|pair| pair.first().and_then(Datum::as_text) == Some(name));
         values.push(match named.next_back().and_then(|pair| pair.last()) {
-            Some(member) => with_stack(|| value_of(env, member, attribute.ty, &old))?,
+            Some(member) => with_stack(|| value_of(env, member, ty, &old))?,
             None => old,
         });
     }
@@ -172,7 +207,7 @@ fn value_of(env: &Env, json: &Datum, ty: Type, base: &Datum) -> SqlResult<Datum>
         ('n', _) => return Ok(Datum::Null),
         ('"', _) => {}
         (_, Some(oid)) => return array_of(env, json, Type { oid, ..ty }),
-        _ if ty.oid.is_composite() => return record_of(env, json, ty.oid, base),
+        _ if ty.oid.is_composite() => return record_of(env, json, ty.oid, &[], base),
         _ => {}
     }
     let mut text = String::new();

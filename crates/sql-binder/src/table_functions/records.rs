@@ -12,6 +12,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use super::{Functions, plain_call};
 use crate::Binder;
+use crate::composites::JSON_FUNCTIONS;
 use crate::expr::text_constant;
 use crate::records::field;
 use crate::scope::ScopeColumn;
@@ -30,6 +31,14 @@ pub(super) fn definitions_required() -> SqlError {
     )
 }
 
+/// Whether it is `NULL::record`.
+fn is_null_record(expr: &ast::Expr) -> bool {
+    let ast::ExprKind::Cast { operand, type_name } = &expr.kind else {
+        return false;
+    };
+    matches!(operand.kind, ast::ExprKind::Literal(ast::Literal::Null)) && type_name.name.name == "record"
+}
+
 impl Binder<'_> {
     /// Adds the call if it is to `json_to_record` or one of its kin, which turn objects into rows.
     pub(super) fn add_json_records(
@@ -38,10 +47,20 @@ impl Binder<'_> {
         definitions: &[ast::TypedColumn],
         all: &mut Functions,
     ) -> SqlResult<bool> {
-        let Some((name, arguments)) = plain_call(written) else {
+        let Some((name, mut arguments)) = plain_call(written) else {
             return Ok(false);
         };
-        let (json, elements) = match name {
+        // With nothing to start from, only the definitions tell the fields.
+        let meant = match arguments.as_slice() {
+            [base, _]
+                if is_null_record(base) && !definitions.is_empty() && JSON_FUNCTIONS.contains(&name) =>
+            {
+                arguments.remove(0);
+                name.replace("populate", "to")
+            }
+            _ => name.to_owned(),
+        };
+        let (json, elements) = match meant.as_str() {
             "json_to_record" => (Oid::JSON, None),
             "jsonb_to_record" => (Oid::JSONB, None),
             "json_to_recordset" => (Oid::JSON, Some("json_array_elements")),

@@ -60,6 +60,14 @@ fn prepared(written: &[u8]) -> SqlResult<Rc<Prepared>> {
     })
 }
 
+/// Refuses a `jsonpath` with an invalid regular expression, which its input function cannot know.
+pub fn check_patterns(path: &Datum) -> SqlResult<()> {
+    match path {
+        Datum::Opaque(_, written) => prepared(written).map(drop),
+        _ => Ok(()),
+    }
+}
+
 /// Without the flag `s`, a point does not match the end of a line.
 fn compiled(Pattern { text, flags }: &Pattern) -> SqlResult<Arc<Compiled>> {
     let options = Options {

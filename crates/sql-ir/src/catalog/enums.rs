@@ -67,7 +67,11 @@ impl Catalog {
                 .hint("The form is grantee=privileges/grantor.")
             });
         }
-        text::parse(text, ty, context)
+        let value = text::parse(text, ty, context)?;
+        if ty.oid == Oid::JSONPATH && text.contains("like_regex") {
+            meridian_sql_functions::json::check_patterns(&value)?;
+        }
+        Ok(value)
     }
 
     /// Reads a value from its binary form.

@@ -104,7 +104,7 @@ fn small_scenarios_keep_all_invariants() {
 }
 
 #[test]
-#[ignore = "takes minutes: `.ci/run model` runs it"]
+#[ignore = "takes a minute: `.ci/run model` runs it"]
 fn large_scenarios_keep_all_invariants() {
     check_all(&LARGE);
 }

@@ -91,6 +91,8 @@ pub const ALL_COMMIT: Witness = ("all transactions commit", |scenario, state| {
     state.commits().len() == scenario.programs.len()
 });
 
+pub const TWO_COMMIT: Witness = ("two transactions commit", |_, state| state.commits().len() == 2);
+
 pub const AN_ABORT: Witness = ("a voter learns of an abort", |_, state| !state.aborted.is_empty());
 
 pub const CLOSED_OVER_A_VOTE: Witness = ("B is closed over a commit in the log of A", |scenario, state| {

@@ -2,7 +2,7 @@
 
 use super::invariants::{
     A_RECORD_IS_LOST, A_REFRESH, A_SUCCESSOR_CLOSES, A_SUCCESSOR_COMMITS, ALL_COMMIT, AN_ABORT,
-    CLOSED_OVER_A_VOTE, Witness,
+    CLOSED_OVER_A_VOTE, TWO_COMMIT, Witness,
 };
 use super::state::Range::{A, B};
 use super::state::{Committed, Range};
@@ -93,30 +93,37 @@ const PLAIN: Scenario = Scenario {
 };
 
 /// Two commits across the same ranges, with different homes.
-pub const CROSSING: Scenario = Scenario {
+const CROSSING: Scenario = Scenario {
     name: "crossing",
     programs: &[Program::writing(&[A, B]), Program::writing(&[B, A])],
+    until: 3,
+    lead: 1,
+    closes: &[A, B],
     witnesses: &[ALL_COMMIT, AN_ABORT],
     ..PLAIN
 };
 
 /// A commit across ranges meets a writer at its participant.
-pub const WRITER: Scenario = Scenario {
+const WRITER: Scenario = Scenario {
     name: "writer",
     programs: &[Program::writing(&[A, B]), Program::writing(&[B])],
+    until: 3,
+    closes: &[B],
     witnesses: &[ALL_COMMIT, AN_ABORT],
     ..PLAIN
 };
 
 /// The same, but the participant only holds a checked read.
-pub const READER: Scenario = Scenario {
+const READER: Scenario = Scenario {
     name: "reader",
     programs: &[Program::writing(&[A]).checking(&[B]), Program::writing(&[B])],
+    until: 3,
+    takeovers: &[B],
     witnesses: &[ALL_COMMIT, AN_ABORT],
     ..PLAIN
 };
 
-pub const CLOSING: Scenario = Scenario {
+const CLOSING: Scenario = Scenario {
     name: "closing",
     programs: &[Program::writing(&[A, B])],
     until: 4,
@@ -126,7 +133,7 @@ pub const CLOSING: Scenario = Scenario {
     ..PLAIN
 };
 
-pub const TAKEOVER: Scenario = Scenario {
+const TAKEOVER: Scenario = Scenario {
     name: "takeover",
     programs: &[Program::writing(&[A]), Program::writing(&[A])],
     until: 3,
@@ -136,7 +143,7 @@ pub const TAKEOVER: Scenario = Scenario {
 };
 
 /// The replaced owner goes on closing.
-pub const OLD_OWNER: Scenario = Scenario {
+const OLD_OWNER: Scenario = Scenario {
     name: "old-owner",
     programs: &[Program::writing(&[A])],
     until: 4,
@@ -146,47 +153,83 @@ pub const OLD_OWNER: Scenario = Scenario {
     ..PLAIN
 };
 
-pub const LOST_VOTER: Scenario = Scenario {
+const LOST_VOTER: Scenario = Scenario {
     name: "lost-voter",
     programs: &[Program::writing(&[A, B])],
     closes: &[B],
     takeovers: &[B],
+    until: 3,
     witnesses: &[A_SUCCESSOR_CLOSES, AN_ABORT],
     ..PLAIN
 };
 
-pub const LOST_HOME: Scenario = Scenario {
+const LOST_HOME: Scenario = Scenario {
     name: "lost-home",
     programs: &[Program::writing(&[A, B])],
     closes: &[B],
     takeovers: &[A],
+    until: 3,
     witnesses: &[CLOSED_OVER_A_VOTE, A_RECORD_IS_LOST, AN_ABORT],
     ..PLAIN
 };
 
-pub const REFRESH: Scenario = Scenario {
+const REFRESH: Scenario = Scenario {
     name: "refresh",
     programs: &[
         Program::writing(&[A, B]).refreshed(Refresh::ByOwners),
         Program::writing(&[B]),
     ],
+    until: 3,
+    takeovers: &[B],
     witnesses: &[ALL_COMMIT, A_REFRESH],
     ..PLAIN
 };
 
-pub const VALIDATION: Scenario = Scenario {
+const VALIDATION: Scenario = Scenario {
     name: "validation",
     programs: &[
         Program::writing(&[B]).refreshed(Refresh::ByStorage),
         Program::writing(&[A, B]),
     ],
     closes: &[B],
+    until: 3,
     witnesses: &[ALL_COMMIT, A_REFRESH],
     ..PLAIN
 };
 
-pub const SMALL: [Scenario; 10] = [
-    CROSSING, WRITER, READER, CLOSING, TAKEOVER, OLD_OWNER, LOST_VOTER, LOST_HOME, REFRESH, VALIDATION,
+/// Write skew across ranges, beside a third writer.
+const THREE: Scenario = Scenario {
+    name: "three",
+    programs: &[
+        Program::writing(&[A]).checking(&[B]),
+        Program::writing(&[B]).checking(&[A]),
+        Program::writing(&[B]),
+    ],
+    until: 3,
+    witnesses: &[TWO_COMMIT, AN_ABORT],
+    ..PLAIN
+};
+
+pub const SMALL: [Scenario; 11] = [
+    THREE, CROSSING, WRITER, READER, CLOSING, TAKEOVER, OLD_OWNER, LOST_VOTER, LOST_HOME, REFRESH, VALIDATION,
 ];
 
-pub const LARGE: [Scenario; 0] = [];
+pub const LARGE: [Scenario; 3] = [
+    Scenario {
+        name: "both-lost",
+        until: 2,
+        takeovers: &[A, B],
+        ..LOST_VOTER
+    },
+    Scenario {
+        name: "writer-and-lost-voter",
+        takeovers: &[B],
+        ..WRITER
+    },
+    Scenario {
+        name: "two-takeovers",
+        takeovers: &[A, A],
+        until: 3,
+        ..OLD_OWNER
+    },
+];

@@ -11,6 +11,7 @@ use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::cast::CastContext;
+use meridian_sql_types::value::{Array, Span};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::collation::Derivation;
@@ -35,6 +36,17 @@ static DOMAIN_VALUE: Descriptor =
 static REQUIRE: Descriptor = Descriptor::pure("domain check", &[Oid::BOOL, Oid::TEXT], Oid::BOOL, require)
     .variadic()
     .with_nulls();
+
+/// The values of the bounds of a range or multirange, as an array of the second argument.
+static BOUNDS: Descriptor = Descriptor::pure("bounds", &[Oid::ANY, Oid::OID], Oid::ANY, |_, args| {
+    let [Datum::Range(range), Datum::Oid(subtype)] = args else {
+        return Err(SqlError::internal("a range without its subtype"));
+    };
+    let bounds = range.spans.iter().flat_map(|span| [&span.lower, &span.upper]);
+    Ok(Datum::Array(
+        Array::new(*subtype, bounds.filter_map(Span::value).cloned().collect()).into(),
+    ))
+});
 
 /// Which constraints are checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -131,6 +143,16 @@ impl Binder<'_> {
             };
             let results = each(value.clone(), checks, self.array_type(Oid::BOOL)?.into());
             return Ok(Some(or(vec![not(is_null(results)), is_missing(value.clone())])));
+        }
+        if let Some(subtype) = catalog.declared_subtype(ty) {
+            let base = catalog.base_type(subtype.into()).oid;
+            let bounds = Expr::call(
+                &BOUNDS,
+                vec![value.clone(), oid_constant(base)],
+                self.array_type(base)?,
+            );
+            let array = self.array_type(subtype)?;
+            return nested(self, &bounds, array);
         }
         if let Some(attributes) = catalog.attributes(ty) {
             let mut checks = Vec::new();

@@ -243,6 +243,10 @@ pub fn add_labels(value: &mut Datum, catalog: &Catalog) {
                 .iter_mut()
                 .for_each(|value| add_labels(value, catalog));
         }
+        Datum::Range(range) => {
+            let bounds = std::sync::Arc::make_mut(range).values_mut();
+            bounds.for_each(|value| add_labels(value, catalog));
+        }
         Datum::Record(record) => {
             let mut values = record.to_vec();
             values.iter_mut().for_each(|value| add_labels(value, catalog));

@@ -295,8 +295,8 @@ impl Datum {
         }
     }
 
-    /// The value with the labels of enums, which stored values lack, also within arrays and
-    /// records. `label` finds the label for a type and a place in its order.
+    /// The value with the labels of enums, which stored values lack, also within arrays, ranges
+    /// and records. `label` finds the label for a type and a place in its order.
     #[must_use]
     pub fn with_labels(self, label: &dyn Fn(Oid, i64) -> Arc<str>) -> Self {
         let all = |values: &[Self]| {
@@ -317,6 +317,12 @@ impl Datum {
                 values: all(&array.values),
             })),
             Self::Record(record) => Self::Record(record.with_values(all(&record))),
+            Self::Range(mut range) if range.ty.built_in().is_none() => {
+                for value in Arc::make_mut(&mut range).values_mut() {
+                    *value = std::mem::take(value).with_labels(label);
+                }
+                Self::Range(range)
+            }
             _ => self,
         }
     }

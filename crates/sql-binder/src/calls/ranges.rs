@@ -47,6 +47,6 @@ impl Binder<'_> {
             values.push(self.implicitly(arg.take(), ty)?);
         }
         self.mention_type(&TypeName::new(name.clone()), ty.into());
-        Ok(Some(Expr::call(&CONSTRUCT, values, ty)))
+        self.checked(Expr::call(&CONSTRUCT, values, ty), ty).map(Some)
     }
 }

@@ -26,11 +26,14 @@ impl Object {
         }
     }
 
-    /// The types of its columns or attributes, or that over which it is a domain.
+    /// The types of its columns or attributes, or that over which it is a domain or a range.
     pub fn used_types(&self) -> impl Iterator<Item = Oid> {
         let over = self.as_type().and_then(UserType::as_domain);
         let columns = self.columns().map(|column| column.declared().oid);
-        columns.chain(over.map(|domain| domain.over.oid))
+        let range = self.as_type().and_then(UserType::as_range);
+        columns
+            .chain(over.map(|domain| domain.over.oid))
+            .chain(range.map(|range| range.subtype))
     }
 }
 
@@ -141,6 +144,11 @@ impl Catalog {
 
     /// The type of the bounds of a range or multirange type.
     pub fn subtype(&self, ty: Oid) -> Option<Oid> {
+        Some(self.base_type(self.declared_subtype(ty)?.into()).oid)
+    }
+
+    /// The same as it was declared, which may be a domain.
+    pub fn declared_subtype(&self, ty: Oid) -> Option<Oid> {
         let is_of_user = ty.0 >= FIRST_OID && (ty.is_range() || ty.is_multirange());
         match is_of_user {
             true => Some(self.type_object(ty)?.as_type()?.as_range()?.subtype),

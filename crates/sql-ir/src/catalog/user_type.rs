@@ -92,7 +92,7 @@ pub struct DomainCheck {
 /// A range type.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RangeType {
-    /// The built-in type of its bounds.
+    /// The type of its bounds, which may be a domain.
     pub subtype: Oid,
     /// The name of its multirange type.
     pub multirange: String,

@@ -36,8 +36,8 @@ impl Catalog {
                 read(text, element.into())
             })?;
             Ok(Datum::Array(array.into()))
-        } else if let Some(subtype) = self.subtype(ty.oid) {
-            range::parse(text, ty.oid, subtype, context)
+        } else if let Some(subtype) = self.declared_subtype(ty.oid) {
+            range::parse_with(text, ty.oid, &|text| read(text, subtype.into()))
         } else if self.enum_type(ty.oid).is_some() {
             self.enum_value(ty.oid, text)
         } else {
@@ -59,8 +59,8 @@ impl Catalog {
             binary::parse_array(bytes, element.oid, &|bytes| read(bytes, element))
         } else if let Some(domain) = self.domain(ty.oid) {
             read(bytes, domain.over)
-        } else if let Some(subtype) = self.subtype(ty.oid) {
-            range::receive(bytes, ty.oid, subtype)
+        } else if let Some(subtype) = self.declared_subtype(ty.oid) {
+            range::receive_with(bytes, ty.oid, &|bytes| read(bytes, subtype.into()))
         } else if self.enum_type(ty.oid).is_some() {
             let label = binary::parse(bytes, Oid::TEXT.into())?;
             self.enum_value(ty.oid, label.as_text().unwrap_or_default())
@@ -108,6 +108,7 @@ pub struct Completion {
 enum Part {
     Labels(Vec<(i64, Arc<str>)>),
     Elements(Oid),
+    Bounds(Oid),
     Fields(Record),
 }
 
@@ -128,6 +129,12 @@ impl Completion {
             });
             labels
                 .or_else(|| catalog.element_type(ty).map(Part::Elements))
+                .or_else(|| {
+                    catalog
+                        .declared_subtype(ty)
+                        .filter(|ty| ty.0 >= FIRST_OID)
+                        .map(Part::Bounds)
+                })
                 .or_else(|| catalog.empty_record(ty).map(Part::Fields))
         };
         let nested = catalog.nested_types([ty]).into_iter();
@@ -159,6 +166,11 @@ impl Completion {
                 if names_domains {
                     array.element = *element;
                 }
+            }
+            (Some(Part::Bounds(subtype)), Datum::Range(range)) => {
+                Arc::make_mut(range)
+                    .values_mut()
+                    .for_each(|value| nested(value, *subtype));
             }
             (Some(Part::Fields(empty)), Datum::Record(record)) => {
                 let mut values = record.to_vec();

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
 
-pub use io::{parse, receive, send, write};
+pub use io::{parse, parse_with, receive, receive_with, send, write};
 
 use super::{binary, order};
 use crate::error::state;
@@ -125,6 +125,18 @@ impl Span {
 }
 
 impl Range {
+    /// The values of all its bounds.
+    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Datum> {
+        let bounds = self
+            .spans
+            .iter_mut()
+            .flat_map(|span| [&mut span.lower, &mut span.upper]);
+        bounds.filter_map(|bound| match bound {
+            Bound::Included(value) | Bound::Excluded(value) => Some(value),
+            Bound::Unbounded => None,
+        })
+    }
+
     /// The range of a type between two bounds, in its canonical form.
     pub fn new(ty: Oid, lower: Bound<Datum>, upper: Bound<Datum>) -> SqlResult<Self> {
         if let Some((lower, upper)) = Span::value(&lower).zip(Span::value(&upper))

@@ -164,8 +164,9 @@ impl Ddl<'_> {
         let Some(subtype) = given("subtype") else {
             return syntax("type attribute \"subtype\" is required".to_owned());
         };
-        let subtype = self.binder().data_type(subtype)?.oid;
-        let class = self.range_class(subtype)?;
+        let declared = self.binder().data_type(subtype)?.oid;
+        let subtype = self.catalog.base_type(declared.into()).oid;
+        let class = self.range_class(declared, subtype)?;
         let mut seen = BTreeSet::new();
         for (option, name) in options.iter().map(|(option, value)| (option, &value.name)) {
             let is_default = match option.value.as_str() {
@@ -187,7 +188,7 @@ impl Ddl<'_> {
         }
         let written = given("multirange_type_name").map(|value| &value.name);
         let multirange = written.map_or_else(|| multirange_name(&name.name), |name| name.name.clone());
-        let difference = given("subtype_diff").map(|value| self.subtype_diff(&value.name, subtype));
+        let difference = given("subtype_diff").map(|value| self.subtype_diff(&value.name, declared, subtype));
         let difference = difference.transpose()?;
         let own = self.placed(name, false).await?.0;
         let schema = match written.filter(|name| name.schema.is_some()) {
@@ -207,7 +208,7 @@ impl Ddl<'_> {
                 .require_further_sql("a multirange type in another schema than its range type")?;
         }
         let definition = RangeType {
-            subtype,
+            subtype: declared,
             multirange: multirange.clone(),
             multirange_schema: (schema != own).then_some(schema),
             difference,
@@ -230,15 +231,17 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    fn subtype_diff(&self, name: &QualifiedName, subtype: Oid) -> SqlResult<Support> {
+    fn subtype_diff(&self, name: &QualifiedName, declared: Oid, subtype: Oid) -> SqlResult<Support> {
         let mut binder = self.binder();
         binder.text = "";
         let (function, result, _) = binder.find_support(name, &[subtype; 2])?;
         let (takes_subtype, volatility) = match &function {
-            Support::Routine(oid) => self
-                .catalog
-                .routine(*oid)
-                .map(|it| (it.input_types() == [subtype; 2], it.volatility)),
+            Support::Routine(oid) => self.catalog.routine(*oid).map(|it| {
+                (
+                    it.input_types().iter().all(|ty| [declared, subtype].contains(ty)),
+                    it.volatility,
+                )
+            }),
             Support::BuiltIn(name) => builtins()
                 .functions
                 .exact(name, &[subtype; 2])
@@ -263,8 +266,8 @@ impl Ddl<'_> {
     }
 
     /// The operator class that orders the bounds of a range type.
-    fn range_class(&self, subtype: Oid) -> SqlResult<&'static OperatorClass> {
-        let name = self.binder().type_name(subtype);
+    fn range_class(&self, declared: Oid, subtype: Oid) -> SqlResult<&'static OperatorClass> {
+        let name = self.binder().type_name(declared);
         if matches!(subtype.category(), Category::Pseudo | Category::Unknown) {
             return Err(SqlError::new(
                 state::DATATYPE_MISMATCH,
@@ -272,8 +275,20 @@ impl Ddl<'_> {
             ));
         }
         let element = subtype.element().unwrap_or(subtype);
-        if subtype.0 >= FIRST_OID || subtype.extension().is_some() || element == Oid::BPCHAR {
+        let is_of_user = declared.0 >= FIRST_OID;
+        if subtype.extension().is_some()
+            || element == Oid::BPCHAR
+            || is_of_user && self.catalog.element_type(subtype).is_some()
+            || self
+                .binder()
+                .domain_collation(declared)
+                .is_some_and(|found| !found.is_bytewise())
+        {
             return Err(SqlError::unsupported(format!("a range of the type {name}")));
+        }
+        if is_of_user {
+            self.run
+                .require_further_sql(&format!("a range of the type {name}"))?;
         }
         let class = OperatorClass::default_for(&self.catalog, "btree", subtype);
         class.filter(|_| self.binder().has_order(subtype)).ok_or_else(|| {

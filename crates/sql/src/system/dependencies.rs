@@ -276,6 +276,7 @@ impl Collector<'_> {
     fn domain(&mut self, found: &UserType) {
         let (catalog, own) = (&self.env.catalog, Target::Object(found.oid));
         if let Some(range) = found.as_range() {
+            self.uses_type(own, range.subtype);
             let function = range.difference.as_ref().and_then(|function| match function {
                 Support::Routine(oid) => Some(*oid),
                 Support::BuiltIn(_) => None,

@@ -78,8 +78,10 @@ pub(super) static RELATIONS: &[Relation] = &[
         rngtypid: oid = range,
         rngsubtype: oid = subtype,
         rngmultitypid: oid = range.multirange(),
-        rngcollation: oid = default_collation(subtype),
-        rngsubopc: oid = OperatorClass::default_for(&env.catalog, "btree", subtype).map(|class| class.oid),
+        rngcollation: oid = default_collation(env.catalog.base_type(subtype.into()).oid),
+        rngsubopc: oid = env.catalog.subtype(range)
+            .and_then(|base| OperatorClass::default_for(&env.catalog, "btree", base))
+            .map(|class| class.oid),
         rngcanonical: regproc = NO_OID,
         rngsubdiff: regproc = difference(&env.catalog, range),
     },
@@ -315,7 +317,7 @@ fn ranges(catalog: &Catalog) -> impl Iterator<Item = (Oid, Oid)> {
     let types = BUILT_IN.iter().map(|found| found.oid).chain(defined);
     types
         .filter(|ty| ty.is_range())
-        .filter_map(|ty| Some((ty, catalog.subtype(ty)?)))
+        .filter_map(|ty| Some((ty, catalog.declared_subtype(ty)?)))
 }
 
 /// The labels with their positions and sort orders. Those are fractions for inserted labels, unless

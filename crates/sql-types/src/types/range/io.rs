@@ -6,7 +6,7 @@ use super::{Range, Span};
 use crate::error::state;
 use crate::types::array::write_quoted;
 use crate::types::binary::{
-    malformed, read_part, require_end, take, take_i32, take_part, write_count, write_part,
+    self, ReadValue, malformed, require_end, take, take_i32, take_part, write_count, write_part,
 };
 use crate::types::record::take_item;
 use crate::types::text::{self, is_space};
@@ -86,6 +86,11 @@ impl Scanner<'_> {
 
 /// Reads a range such as `[1,5)`, or a multirange such as `{[1,5),[7,)}`.
 pub fn parse(text: &str, ty: Oid, subtype: Oid, context: &Context) -> SqlResult<Datum> {
+    parse_with(text, ty, &|bound| text::parse(bound, subtype.into(), context))
+}
+
+/// The same with a function that reads a bound.
+pub fn parse_with(text: &str, ty: Oid, read: &dyn Fn(&str) -> SqlResult<Datum>) -> SqlResult<Datum> {
     let mut scanner = Scanner {
         whole: text,
         rest: text,
@@ -103,7 +108,7 @@ pub fn parse(text: &str, ty: Oid, subtype: Oid, context: &Context) -> SqlResult<
         }));
     }
     let bound = |(text, is_inclusive): (Option<String>, bool)| -> SqlResult<Bound<Datum>> {
-        let value = text.map(|text| text::parse(&text, subtype.into(), context));
+        let value = text.map(|text| read(&text));
         Ok(Span::bound(value.transpose()?.unwrap_or_default(), is_inclusive))
     };
     let mut spans = Vec::new();
@@ -151,26 +156,35 @@ fn write_bound(bound: &Bound<Datum>, context: &Context, out: &mut String) {
 }
 
 /// Reads the binary form.
-pub fn receive(mut bytes: &[u8], ty: Oid, subtype: Oid) -> SqlResult<Datum> {
+pub fn receive(bytes: &[u8], ty: Oid, subtype: Oid) -> SqlResult<Datum> {
+    receive_with(bytes, ty, &|bound| binary::parse(bound, subtype.into()))
+}
+
+/// The same with a function that reads a bound.
+pub fn receive_with(mut bytes: &[u8], ty: Oid, read: ReadValue<'_>) -> SqlResult<Datum> {
     let Some(range) = ty.range() else {
-        return receive_range(bytes, ty, subtype).map(Datum::from);
+        return receive_range(bytes, ty, read).map(Datum::from);
     };
     let mut spans = Vec::new();
     for _ in 0..take_i32(&mut bytes)? {
         let part = take_part(&mut bytes)?.ok_or_else(|| malformed("a multirange cannot contain null"))?;
-        spans.extend(receive_range(part, range, subtype)?.spans);
+        spans.extend(receive_range(part, range, read)?.spans);
     }
     require_end(bytes).map(|()| Range::union(ty, spans).into())
 }
 
-fn receive_range(mut bytes: &[u8], ty: Oid, subtype: Oid) -> SqlResult<Range> {
+fn receive_range(mut bytes: &[u8], ty: Oid, read: ReadValue<'_>) -> SqlResult<Range> {
     let [flags] = take(&mut bytes)?;
     if flags & EMPTY != 0 {
         return require_end(bytes).map(|()| Range::union(ty, Vec::new()));
     }
-    let mut bound = |missing: u8, inclusive: u8| match flags & missing {
-        0 => read_part(&mut bytes, subtype.into()).map(|value| Span::bound(value, flags & inclusive != 0)),
-        _ => Ok(Bound::Unbounded),
+    let mut bound = |missing: u8, inclusive: u8| -> SqlResult<Bound<Datum>> {
+        match flags & missing {
+            0 => take_part(&mut bytes)?
+                .map_or(Ok(Datum::Null), read)
+                .map(|value| Span::bound(value, flags & inclusive != 0)),
+            _ => Ok(Bound::Unbounded),
+        }
     };
     let (lower, upper) = (
         bound(NO_LOWER, LOWER_INCLUSIVE)?,

@@ -151,8 +151,16 @@ impl Ddl<'_> {
             Some(known) => shape(known) == shape(column),
             None => column.default.is_none() && column.generated.is_none(),
         };
-        let mut users = self.catalog.columns_holding(new.oid().row_type());
-        match users.next().filter(|_| !new.columns().all(is_possible)) {
+        let (catalog, ty) = (&self.catalog, new.oid().row_type());
+        // The order of the bounds of a range could change.
+        let is_in_range = |column: &Column| {
+            let nested = catalog.nested_types([column.declared().oid]).into_iter();
+            catalog
+                .nested_types(nested.filter_map(|ty| catalog.declared_subtype(ty)))
+                .contains(&ty)
+        };
+        let mut users = catalog.columns_holding(ty);
+        match users.find(|(_, column)| !new.columns().all(is_possible) || is_in_range(column)) {
             Some((table, column)) => {
                 let used = if new.as_type().is_some() {
                     "it"

@@ -44,12 +44,14 @@ const MAX_REMOVALS: usize = 2_000;
 /// From 1970, where timestamps begin.
 const MICROS_UNTIL_2000: i128 = 946_684_800_000_000;
 /// SQL's own roles.
-const PREDEFINED: [&str; 6] = [
+const PREDEFINED: [&str; 8] = [
     "pg_checkpoint",
     "pg_database_owner",
     "pg_monitor",
     "pg_read_all_data",
+    "pg_read_all_settings",
     "pg_read_all_stats",
+    "pg_signal_backend",
     "pg_write_all_data",
 ];
 /// SQL appends this to the name of a removed owner.

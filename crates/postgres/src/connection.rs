@@ -43,6 +43,11 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) fn new(channel: Channel, mut interrupts: Interrupts) -> Self {
         interrupts.is_committing = channel.session.commit_flag();
+        channel
+            .session
+            .context()
+            .backend
+            .on_cancel(interrupts.canceller());
         Self {
             channel,
             interrupts,

@@ -30,6 +30,11 @@ struct Wish {
 }
 
 impl Wish {
+    fn make(&self) {
+        self.flag.store(true, Ordering::Relaxed);
+        self.notify.notify_one();
+    }
+
     /// Waits for it, and uses it up.
     async fn notified(&self) {
         self.notify.notified().await;
@@ -45,8 +50,7 @@ impl Cancels {
     /// Cancels the running statement of a connection, if the secret is its own.
     pub(crate) fn cancel(&self, process: i32, secret: i32) {
         if let Some(wanted) = self.lock().get(&(process, secret)) {
-            wanted.flag.store(true, Ordering::Relaxed);
-            wanted.notify.notify_one();
+            wanted.make();
         }
     }
 }
@@ -106,6 +110,12 @@ impl Interrupts {
                 expired: shutdown.expired.child_token(),
             },
         })
+    }
+
+    /// Cancels like a request of the client.
+    pub(crate) fn canceller(&self) -> impl Fn() + Send + Sync + use<> {
+        let wish = self.cancelled.clone();
+        move || wish.make()
     }
 
     /// Forgets a wish to cancel that came when no statement was running.

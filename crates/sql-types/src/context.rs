@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use jiff::tz::TimeZone;
 
+use crate::backends::Backend;
 use crate::charset::Charset;
 use crate::memory::Budget;
 use crate::progress::Progress;
@@ -96,6 +97,8 @@ pub struct Context {
     pub memory: Arc<Budget>,
     /// Where long statements show how far they have come.
     pub progress: Arc<Progress>,
+    /// What other sessions see of this one.
+    pub backend: Arc<Backend>,
     /// Whether the client wants to cancel the statement. It is for functions, which cannot yield.
     pub is_cancelled: Arc<AtomicBool>,
 }
@@ -155,6 +158,7 @@ impl Default for Context {
             requests: Arc::default(),
             memory: Arc::default(),
             progress: Arc::default(),
+            backend: Arc::default(),
             is_cancelled: Arc::default(),
         }
     }

@@ -1,6 +1,7 @@
 //! Values and types of SQL, and what every layer of the engine shares.
 #![forbid(unsafe_code)]
 
+pub mod backends;
 pub mod charset;
 pub mod collation;
 pub mod context;

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 pub use self::role::{
-    CHECKPOINT, MONITOR, PREDEFINED, READ_ALL_DATA, READ_ALL_STATS, Role, Verifier, WRITE_ALL_DATA,
-    is_predefined,
+    CHECKPOINT, MONITOR, PREDEFINED, READ_ALL_DATA, READ_ALL_SETTINGS, READ_ALL_STATS, Role, SIGNAL_BACKEND,
+    Verifier, WRITE_ALL_DATA, is_predefined,
 };
 use crate::error::state;
 use crate::{Context, SqlError, SqlResult};
@@ -216,8 +216,8 @@ impl Roles {
     /// The roles of which one is a direct member.
     pub fn direct<'a>(&'a self, member: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         let stored = self.get(member).into_iter().flat_map(|role| &role.member_of);
-        let predefined = (member == MONITOR).then_some(READ_ALL_STATS);
-        stored.map(String::as_str).chain(predefined)
+        let predefined = (member == MONITOR).then_some([READ_ALL_SETTINGS, READ_ALL_STATS]);
+        stored.map(String::as_str).chain(predefined.into_iter().flatten())
     }
 }
 

@@ -89,6 +89,7 @@ use meridian_sql_ir::catalog::{Catalog, Job};
 use meridian_sql_ir::store::Store;
 pub use meridian_sql_transaction::Clock;
 use meridian_sql_transaction::{Resources, Thresholds, Transactions};
+use meridian_sql_types::backends::Backends;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::roles::SharedDirectory;
 pub use meridian_sql_types::settings::{SETTINGS, check_default};
@@ -153,6 +154,7 @@ pub struct Engine {
     budget: Arc<Budget>,
     directory: SharedDirectory,
     removals: Arc<Removals>,
+    backends: Arc<Backends>,
     catalog: Arc<Mutex<Arc<Catalog>>>,
     statistics: Arc<statistics::Statistics>,
     numbers: Arc<crate::ddl::Numbers>,
@@ -198,7 +200,7 @@ impl Engine {
         budget: Arc<Budget>,
     ) -> Arc<Self> {
         Self::sharing(
-            Removals::new(store.clone()),
+            (Removals::new(store.clone()), Arc::default()),
             0,
             store,
             clock,
@@ -209,7 +211,7 @@ impl Engine {
     }
 
     fn sharing(
-        removals: Arc<Removals>,
+        (removals, backends): (Arc<Removals>, Arc<Backends>),
         database: u32,
         store: Arc<dyn Store>,
         clock: Clock,
@@ -235,6 +237,7 @@ impl Engine {
             queue: notifications::Queue::default(),
             hub: notifications::Hub::new(store.clone()),
             removals,
+            backends,
             store,
             clock,
             options,

@@ -5,6 +5,7 @@
 mod absent;
 mod access_methods;
 mod acl;
+mod activity;
 mod arguments;
 mod attributes;
 mod casts;
@@ -61,6 +62,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         absent::RELATIONS,
         access_methods::RELATIONS,
         acl::RELATIONS,
+        activity::RELATIONS,
         attributes::RELATIONS,
         casts::RELATIONS,
         classes::RELATIONS,
@@ -101,6 +103,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
     let topics = [
         absent::FUNCTIONS,
         acl::FUNCTIONS,
+        activity::FUNCTIONS,
         attributes::FUNCTIONS,
         classes::FUNCTIONS,
         comments::FUNCTIONS,

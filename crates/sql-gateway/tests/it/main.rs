@@ -1,6 +1,7 @@
 //! Clients of a server over a store in memory.
 #![allow(clippy::unwrap_used)]
 
+mod activity;
 mod blocks;
 mod chunks;
 mod commits;

@@ -9,16 +9,22 @@ pub const READ_ALL_DATA: &str = "pg_read_all_data";
 pub const WRITE_ALL_DATA: &str = "pg_write_all_data";
 /// The predefined role that sees what the sessions of others do.
 pub const READ_ALL_STATS: &str = "pg_read_all_stats";
-/// The predefined role that includes [`READ_ALL_STATS`].
+/// The predefined role that reads all settings. None is hidden, so it exists only for dumps.
+pub const READ_ALL_SETTINGS: &str = "pg_read_all_settings";
+/// The predefined role that cancels and ends the sessions of others than superusers.
+pub const SIGNAL_BACKEND: &str = "pg_signal_backend";
+/// The predefined role that includes [`READ_ALL_STATS`] and [`READ_ALL_SETTINGS`].
 pub const MONITOR: &str = "pg_monitor";
 /// The predefined role that may run CHECKPOINT.
 pub const CHECKPOINT: &str = "pg_checkpoint";
 /// The predefined roles that can have members, with their identifiers.
-pub const PREDEFINED: [(&str, u32); 5] = [
+pub const PREDEFINED: [(&str, u32); 7] = [
     (CHECKPOINT, 4544),
     (MONITOR, 3373),
     (READ_ALL_DATA, 6181),
+    (READ_ALL_SETTINGS, 3374),
     (READ_ALL_STATS, 3375),
+    (SIGNAL_BACKEND, 4200),
     (WRITE_ALL_DATA, 6182),
 ];
 

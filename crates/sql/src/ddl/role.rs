@@ -18,7 +18,7 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_parser::ast::{self, RoleStatement};
 use meridian_sql_types::error::state;
-use meridian_sql_types::roles::{Record, Roles};
+use meridian_sql_types::roles::{READ_ALL_SETTINGS, Record, Roles, SIGNAL_BACKEND};
 use meridian_sql_types::{SqlError, SqlResult};
 
 use self::edit::Edit;
@@ -53,6 +53,15 @@ impl<'a> Ddl<'a> {
         self.notices.append(&mut edit.notices);
         if edit.roles.all().eq(before.all()) {
             return Ok(statement.tag());
+        }
+        for newer in [READ_ALL_SETTINGS, SIGNAL_BACKEND] {
+            if edit
+                .roles
+                .all()
+                .any(|role| role.member_of.iter().any(|of| of == newer))
+            {
+                self.run.require_further_sql(&format!("the role {newer}"))?;
+            }
         }
         // Nanoseconds since 1970, as those of kv-cli.
         let now = self.context.statement_time.saturating_add(946_684_800_000_000);

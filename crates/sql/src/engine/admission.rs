@@ -11,6 +11,7 @@ use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::privileges::{Privilege, Protected};
 use meridian_sql_ir::store::{Begin, Scan, Transaction};
+use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -115,7 +116,9 @@ impl Engine {
                     .hint("Close one, or raise the limit with ALTER DATABASE … CONNECTION LIMIT."));
             }
         }
-        self.admit_role(session).await
+        let mut session = self.admit_role(session).await?;
+        session._listed = Some(Backend::list(&session.context, database.oid()));
+        Ok(session)
     }
 
     /// The record of the database, and the settings of the user and of all roles.

@@ -11,6 +11,7 @@ use meridian_sql_executor::{ConstraintModes, HeldLocks, SequenceState, SessionLo
 use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::store::Begin;
 use meridian_sql_parser::ast::IsolationLevel;
+use meridian_sql_types::backends::Listed;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::roles::Login;
@@ -44,6 +45,7 @@ pub struct EngineSession {
     pub(super) login: Option<Arc<dyn Login>>,
     /// Counts it among the sessions of its user.
     pub(super) _counted: Option<Arc<()>>,
+    pub(super) _listed: Option<Listed>,
     /// The context before the transaction, for a rollback.
     pub(super) context_before: Option<Arc<Context>>,
     /// The settings that the client knows.
@@ -116,6 +118,7 @@ impl EngineSession {
             context: Arc::new(context),
             login: None,
             _counted: None,
+            _listed: None,
             context_before: None,
             reported: None,
             open: None,
@@ -156,6 +159,11 @@ impl EngineSession {
     /// The schemas in which names without one are looked up.
     pub(super) fn search_path(&self, catalog: &Catalog) -> Arc<[Oid]> {
         search_path_of(&self.context, catalog)
+    }
+
+    fn show_waiting(&self) {
+        let context = &self.context;
+        context.backend.wait(context, self.status, (self.engine.clock)());
     }
 
     /// Begins a statement.
@@ -440,6 +448,13 @@ impl Session for EngineSession {
         parameters: Vec<Datum>,
     ) -> BoxFuture<'_, SqlResult<Execution>> {
         async move {
+            let (context, now) = (&self.context, (self.engine.clock)());
+            let began = if self.has_begun {
+                context.transaction_time
+            } else {
+                now
+            };
+            context.backend.begin(&prepared.statement.text, began, now);
             let result = self.run_statement(prepared, parameters, 0).await;
             self.finish(result).await
         }
@@ -506,13 +521,15 @@ impl Session for EngineSession {
         async move {
             self.is_implicit_block = false;
             self.sending.clear();
-            if self.status != TransactionStatus::Idle {
-                return Ok(());
+            let mut result = Ok(());
+            if self.status == TransactionStatus::Idle {
+                if !self.building.is_empty() {
+                    Box::pin(self.cancel_building()).await;
+                }
+                result = self.commit().await;
             }
-            if !self.building.is_empty() {
-                Box::pin(self.cancel_building()).await;
-            }
-            self.commit().await
+            self.show_waiting();
+            result
         }
         .boxed()
     }
@@ -522,11 +539,20 @@ impl Session for EngineSession {
         if let Some(open) = self.interrupt() {
             open.scope.held.abandon();
         }
+        self.show_waiting();
     }
 
     fn revoked(&self) -> BoxFuture<'static, SqlError> {
-        let login = self.login.clone();
-        login.map_or_else(|| std::future::pending().boxed(), Login::revoked)
+        let (login, backend) = (self.login.clone(), self.context.backend.clone());
+        let revoked = login.map_or_else(|| std::future::pending().boxed(), Login::revoked);
+        let terminated = async move {
+            backend.terminated().await;
+            let what = "terminating connection due to administrator command";
+            SqlError::new(state::ADMIN_SHUTDOWN, what)
+        };
+        futures::future::select(revoked, terminated.boxed())
+            .map(|first| first.factor_first().0)
+            .boxed()
     }
 
     fn receive_notifications(&self) -> Option<BoxFuture<'static, ()>> {

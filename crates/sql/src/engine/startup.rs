@@ -1,9 +1,11 @@
 //! The settings with which a session begins.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Database;
 use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
+use meridian_sql_types::backends::Backend;
 use meridian_sql_types::context::Clock;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
@@ -67,6 +69,7 @@ pub(super) fn initial_context(
     let mut context = Context {
         session_id,
         progress: engine.presence.sessions.add(session_id, user),
+        backend: Arc::new(Backend::new(engine.backends.clone())),
         user: user.to_owned(),
         client_address: address.to_owned(),
         directory: engine.directory.clone(),

@@ -63,14 +63,9 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     .with_nulls()
     .volatile(),
     Descriptor::catalog("inet_client_addr", &[], Oid::INET, |env, _| {
-        client(env).map_or(Ok(Datum::Null), |at| {
-            env.catalog
-                .read_text(&at.ip().to_string(), Oid::INET.into(), &env.context)
-        })
+        Ok(super::activity::address(env, &env.context.client_address).unwrap_or_default())
     }),
-    Descriptor::catalog("inet_client_port", &[], Oid::INT4, |env, _| {
-        Ok(client(env).map_or(Datum::Null, |at| Datum::Int4(at.port().into())))
-    }),
+    Descriptor::catalog("inet_client_port", &[], Oid::INT4, |_, _| Ok(Datum::Null)),
     // The engine does not know the network. NULL is also the answer over a Unix socket.
     Descriptor::catalog("inet_server_addr", &[], Oid::INET, |_, _| Ok(Datum::Null)),
     Descriptor::catalog("version", &[], Oid::TEXT, |_, _| {
@@ -109,10 +104,6 @@ fn seconds(seconds: i64) -> Interval {
 
 fn user(env: &Env, _: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::text(env.context.user.as_str()))
-}
-
-fn client(env: &Env) -> Option<std::net::SocketAddr> {
-    env.context.client_address.parse().ok()
 }
 
 fn current_schema(env: &Env, _: &[Datum]) -> SqlResult<Datum> {

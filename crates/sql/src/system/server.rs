@@ -5,7 +5,7 @@ use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::system::declare::relation;
 
@@ -216,19 +216,8 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         Oid(1009),
         null,
     ),
-    // Scripts call them for the rows of `pg_stat_activity` before they drop a database.
-    Descriptor::catalog("pg_cancel_backend", &[Oid::INT4], Oid::BOOL, signal).volatile(),
-    Descriptor::catalog("pg_terminate_backend", &[Oid::INT4], Oid::BOOL, signal).volatile(),
-    Descriptor::catalog("pg_terminate_backend", &[Oid::INT4, Oid::INT8], Oid::BOOL, signal).volatile(),
 ];
 
 fn null(_: &Env, _: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::Null)
-}
-
-fn signal(_: &Env, _: &[Datum]) -> SqlResult<Datum> {
-    Err(
-        SqlError::unsupported("ending a statement or a session by its number")
-            .hint("Cancel it from its client, or set statement_timeout or transaction_timeout."),
-    )
 }

@@ -218,16 +218,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         sessions_killed: int8 = NULL,
         stats_reset: timestamptz = NULL,
     },
-    // Sessions and their locks are not published.
-    relation! {
-        PG_CATALOG.pg_stat_activity = 12222;
-        empty;
-        datid: oid, datname: name, pid: int4, leader_pid: int4, usesysid: oid, usename: name,
-        application_name: text, client_addr: inet, client_hostname: text, client_port: int4,
-        backend_start: timestamptz, xact_start: timestamptz, query_start: timestamptz,
-        state_change: timestamptz, wait_event_type: text, wait_event: text, state: text,
-        backend_xid: text, backend_xmin: text, query_id: int8, query: text, backend_type: text,
-    },
     relation! {
         PG_CATALOG.pg_locks = 12073, needs = Needs::Locks;
         empty;

@@ -10,11 +10,9 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 use super::{dropped_name, unknown};
 
 /// PostgreSQL's predefined roles for features that Meridian lacks.
-const UNSUPPORTED: [&str; 6] = [
+const UNSUPPORTED: [&str; 4] = [
     "pg_execute_server_program",
-    "pg_read_all_settings",
     "pg_read_server_files",
-    "pg_signal_backend",
     "pg_stat_scan_tables",
     "pg_write_server_files",
 ];

@@ -82,9 +82,9 @@ impl Binder<'_> {
         let (mut names, mut values): (Vec<String>, Vec<Expr>) =
             self.star_columns(range, location).into_iter().unzip();
         // The row type of a table does not change with the aliases of its columns.
-        if let Some(columns) = range
-            .relation
-            .and_then(|oid| self.catalog.attributes(oid.row_type()))
+        let row_type = range.relation.map(Oid::row_type).or(range.result_type);
+        if let Some(columns) = row_type
+            .and_then(|ty| self.catalog.attributes(ty))
             .filter(|_| !self.is_lenient())
         {
             for (name, column) in names.iter_mut().zip(columns) {
@@ -95,7 +95,7 @@ impl Binder<'_> {
             return result;
         }
         // The columns of a view of an earlier release may have other types than it has stored.
-        let ty = range.relation.map(Oid::row_type).filter(|ty| {
+        let ty = row_type.filter(|ty| {
             let types = self
                 .catalog
                 .attributes(*ty)
@@ -116,6 +116,12 @@ impl Binder<'_> {
 
     fn system_column(&self, range: &Range, name: &str) -> SqlResult<Expr> {
         self.refuse_unreadable(range.relation.filter(|_| range.has_unreadable))?;
+        // Programs tell the inserted rows of an upsert by `xmax = 0`.
+        if let ("xmax", Some(is_updated)) = (name, &range.is_updated) {
+            let xid = |number| Expr::constant(Datum::Oid(Oid(number)), Oid::XID);
+            let cases = vec![(is_updated.clone(), xid(1))];
+            return Ok(Expr::new(Kind::Case(cases, Box::new(xid(0))), Oid::XID));
+        }
         match (name, range.relation) {
             ("tableoid", Some(relation)) => Ok(self.unless_missing(range, oid_constant(relation))),
             ("ctid", _) if !range.key.is_empty() => Ok(Expr::call(&CTID, range.key.clone(), Oid::TEXT)),

@@ -12,10 +12,11 @@ mod views;
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Timing;
+use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{ColumnId, JoinKind, Modify, Operation, Plan, Query, TableRules};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::scope::Visibility;
 use crate::with::with_ctes;
@@ -118,8 +119,21 @@ impl Binder<'_> {
         assigned: Vec<usize>,
         returning: &[ast::SelectItem],
     ) -> SqlResult<Query> {
-        let (columns, stored) = self.table_row(&target.table);
-        let (range, conditions) = self.target_row(target, stored)?;
+        let (mut columns, stored) = self.table_row(&target.table);
+        let (mut range, conditions) = self.target_row(target, stored)?;
+        if let Operation::Insert { values: _, conflict } = &operation {
+            let mut is_updated = Expr::boolean(false);
+            if !returning.is_empty()
+                && conflict
+                    .as_ref()
+                    .is_some_and(|conflict| conflict.update.is_some())
+            {
+                let id = self.new_column();
+                columns.push(id);
+                is_updated = Expr::var(id, Oid::BOOL);
+            }
+            range.is_updated = Some(is_updated);
+        }
         let mut rules = self.rules(&target.table)?;
         // A trigger may change any column.
         if let Operation::Update { old: _, set } = &operation

@@ -61,11 +61,15 @@ pub(crate) struct Range {
     pub(crate) columns: Vec<ScopeColumn>,
     /// The table, view, sequence or system relation that it names.
     pub(crate) relation: Option<Oid>,
+    /// The composite type of a function's results.
+    pub(crate) result_type: Option<Oid>,
     pub(crate) has_system_columns: bool,
     /// Whether the user may read only single columns. The system columns are not among them.
     pub(crate) has_unreadable: bool,
     /// The key under which a table stores the row.
     pub(crate) key: Vec<Expr>,
+    /// In RETURNING of INSERT, whether ON CONFLICT has updated the row.
+    pub(crate) is_updated: Option<Expr>,
     /// Whether it is a function with one result, which its name then stands for.
     pub(crate) is_scalar: bool,
     /// Whether it is a join, whose row is made of its columns even if an outer join lacks it.

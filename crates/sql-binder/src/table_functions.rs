@@ -99,8 +99,13 @@ impl Binder<'_> {
             .unwrap_or_default();
         self.refuse_lock_of(alias.unwrap_or(&name), "a function")?;
         let is_scalar = all.columns.len() == 1 && !all.returns_rows && !self.is_lenient();
+        let result_type = match all.calls.as_slice() {
+            [only] if only.is_expanded && ordinality.is_none() => Some(only.call.ty.oid),
+            _ => None,
+        };
         let range = Range {
             is_scalar,
+            result_type: result_type.filter(|ty| ty.is_composite()),
             ..Range::new(&name, all.columns)
         };
         Ok(Leaf::new(

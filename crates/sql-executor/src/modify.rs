@@ -139,6 +139,13 @@ fn may_read(plan: &Plan, storage: u32) -> bool {
         }
 }
 
+/// Whether a plan has the rows of COPY.
+fn is_copied(plan: &Plan) -> bool {
+    let mut found = matches!(plan, Plan::Input);
+    plan.for_each_input(&mut |input| found |= is_copied(input));
+    found
+}
+
 /// Whether a plan takes rows of the table with this number from a secondary index alone.
 fn reads_only_entries(plan: &Plan, storage: u32) -> bool {
     let mut found = matches!(plan, Plan::Scan(scan) if scan.is_index_only && scan.table.storage == storage);
@@ -211,6 +218,9 @@ impl Modifier<'_> {
                 );
                 self.results.add(|| written, writer)?;
                 writer.run.flush_spilled().await?;
+            } else if is_copied(&modify.input) {
+                // COPY counts every row that it hands to the triggers, as in PostgreSQL.
+                self.results.count += 1;
             }
         }
         Ok(())

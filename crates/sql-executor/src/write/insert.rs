@@ -10,7 +10,7 @@ use meridian_sql_ir::logical::PolicyStage;
 use meridian_sql_ir::plan::{ConflictUpdate, OnConflict};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Datum, SqlError, SqlResult};
 use meridian_types::limits::MAX_KEY_BYTES;
 
 use super::{Results, Writer};
@@ -121,7 +121,9 @@ impl Writer<'_> {
             {
                 continue;
             }
-            let written = match (self.conflicting_row(&row, &entries, conflict, &holders)?, update) {
+            let found = self.conflicting_row(&row, &entries, conflict, &holders)?;
+            let mark = results.marks_updates.then_some(Datum::Bool(found.is_some()));
+            let written = match (found, update) {
                 (None, _) => {
                     self.add_row(entries, update.is_some(), &mut holders).await?;
                     if self.table.indexes.iter().any(|index| index.is_inverted()) {
@@ -141,8 +143,9 @@ impl Writer<'_> {
                 }
                 (Some(_), None) => None,
             };
-            if let Some(row) = written {
+            if let Some(mut row) = written {
                 results.check_views(&row, self).await?;
+                row.extend(mark);
                 results.add(|| row, self)?;
             }
         }

@@ -17,6 +17,8 @@ pub(crate) struct Results<'a> {
     check_options: &'a [CheckOption],
     pub(crate) returned: Option<Spool>,
     pub(crate) count: u64,
+    /// Whether the returned rows of INSERT say if they were updated.
+    pub(crate) marks_updates: bool,
 }
 
 impl<'a> Results<'a> {
@@ -25,6 +27,7 @@ impl<'a> Results<'a> {
             check_options: &modify.check_options,
             returned: modify.returns_rows.then(|| Spool::new(run)),
             count: 0,
+            marks_updates: modify.others > 0,
         }
     }
 

@@ -20,7 +20,8 @@ pub struct Modify {
     pub input: Plan,
     /// What to do.
     pub operation: Operation,
-    /// New ids for all columns of the table: the row as it was written or deleted.
+    /// New ids for all columns of the table: the row as it was written or deleted. With ON CONFLICT
+    /// DO UPDATE and RETURNING, a last one says whether the row was updated.
     pub columns: Vec<ColumnId>,
     /// Conditions over `columns`, in the order in which they are checked.
     pub check_options: Vec<CheckOption>,

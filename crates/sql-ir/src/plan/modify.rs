@@ -16,7 +16,8 @@ pub struct Modify {
     pub rules: Arc<TableRules>,
     /// Rows that begin with the columns of the table: the new ones for INSERT, else the old ones.
     pub input: Plan,
-    /// How many of the input's further columns are appended to the returned rows.
+    /// How many of the input's further columns are appended to the returned rows. For INSERT, 1
+    /// appends whether the row was updated.
     pub others: usize,
     /// What to do.
     pub operation: Operation,

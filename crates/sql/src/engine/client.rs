@@ -359,6 +359,9 @@ impl EngineSession {
         if self.open.is_none() && self.pending_locks.iter().any(is_signal) {
             self.transaction().await?;
         }
+        if !self.cursors.is_empty() {
+            Box::pin(self.read_held_cursors()).await?;
+        }
         // Rows that were not read to their end cannot be compared later.
         let has_unread = self.portals.values().any(|portal| portal.step.is_some());
         self.portals.clear();

@@ -246,7 +246,7 @@ impl EngineSession {
         )?;
         let rows = nested.rows_for(destination)?;
         if nested.properties.writes {
-            self.read_ahead().await;
+            self.read_ahead_of_write().await;
         }
         self.transaction().await?.is_replayable = false;
         let (portal, columns) = (self.next_portal, types.len());
@@ -303,7 +303,7 @@ impl EngineSession {
             is_binary: format.kind == FormatKind::Binary,
             columns: types.len(),
         };
-        self.read_ahead().await;
+        self.read_ahead_of_write().await;
         let open = self.transaction().await?;
         let refusal = check_freeze(open, &table).err().filter(|_| format.freeze);
         let was_replayable = std::mem::replace(&mut open.is_replayable, false);

@@ -1,7 +1,8 @@
 //! Cursors: DECLARE, FETCH, MOVE and CLOSE.
 //!
 //! A cursor reads its rows from a portal when they are asked for. If it can scroll, it keeps those
-//! that it has read. One that outlives its transaction reads and keeps all of them at once.
+//! that it has read. One that outlives its transaction reads and keeps all of them at once, or at
+//! the commit if it calls a volatile routine.
 
 mod current;
 mod locked_rows;
@@ -137,6 +138,16 @@ impl EngineSession {
         }
     }
 
+    /// Reads the rest of the cursors that outlive the transaction.
+    pub(super) async fn read_held_cursors(&mut self) -> SqlResult<()> {
+        let is_unread = |cursor: &Cursor| cursor.is_holdable && self.portals.contains_key(&cursor.portal.0);
+        let unread = self.cursors.iter().filter(|(_, cursor)| is_unread(cursor));
+        for name in unread.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.read_cursor(&name, 0, usize::MAX, None).await?;
+        }
+        Ok(())
+    }
+
     /// Closes the cursors that do not outlive their transaction.
     pub(super) fn end_cursors(&mut self, is_committed: bool) {
         self.cursors.retain(|_, cursor| {
@@ -219,7 +230,13 @@ impl EngineSession {
             _name: self.context.objects.add_cursor(&name.value, declaration)?,
         };
         self.cursors.insert(name.value.clone(), cursor);
-        if *hold && let Err(error) = self.read_cursor(&name.value, 0, usize::MAX, None).await {
+        if let Some(portal) = self.portals.get_mut(&portal.0) {
+            portal.is_volatile = plan.is_volatile;
+        }
+        if *hold
+            && !plan.is_volatile
+            && let Err(error) = self.read_cursor(&name.value, 0, usize::MAX, None).await
+        {
             self.cursors.remove(&name.value);
             return Err(error);
         }

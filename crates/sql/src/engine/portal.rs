@@ -33,6 +33,8 @@ pub(super) struct OpenPortal {
     pub(super) failure: Option<SqlError>,
     /// Counts rows that are kept beyond one batch: those read ahead, and those of FETCH.
     pub(super) held: Option<Held>,
+    /// It is a cursor's, and calls a volatile routine, which sees what is written until FETCH.
+    pub(super) is_volatile: bool,
 }
 
 impl OpenPortal {
@@ -47,6 +49,7 @@ impl OpenPortal {
             has_ended: false,
             failure: None,
             held: None,
+            is_volatile: false,
         }
     }
 
@@ -131,6 +134,15 @@ impl EngineSession {
     /// something: the rows are those before the change. The part of a result that does not fit into
     /// memory is read later, from a frozen view.
     pub(super) async fn read_ahead(&mut self) {
+        self.read_ahead_of(false).await;
+    }
+
+    /// The same before a change of rows, which the volatile routines of cursors are to see.
+    pub(super) async fn read_ahead_of_write(&mut self) {
+        self.read_ahead_of(true).await;
+    }
+
+    async fn read_ahead_of(&mut self, is_write: bool) {
         let limit = READ_AHEAD_BYTES.min(self.engine.options.memory / 4 * 3);
         let held = self.portals.values().filter_map(|open| open.held.as_ref());
         let mut bytes: usize = held.map(Held::bytes).sum();
@@ -140,7 +152,12 @@ impl EngineSession {
             .filter(|(_, open)| open.command == Command::Select)
         {
             self.reading = Some(Portal(*number));
-            while !open.has_ended && open.failure.is_none() && bytes < limit {
+            let is_left = is_write && open.is_volatile && open.is_reading();
+            if let Some(transaction) = self.open.as_mut().filter(|_| is_left) {
+                // A replay reads the whole cursor where it was declared.
+                transaction.is_replayable = false;
+            }
+            while !is_left && !open.has_ended && open.failure.is_none() && bytes < limit {
                 match open.next().await {
                     Ok(Some(rows)) => {
                         let held = open.held.get_or_insert_with(|| self.engine.memory().hold());

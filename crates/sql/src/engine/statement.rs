@@ -237,7 +237,7 @@ impl EngineSession {
         contender: &mut Contender,
     ) -> SqlResult<Option<(Arc<StatementPlan>, Execution)>> {
         if plan.properties.writes && !self.portals.is_empty() {
-            self.read_ahead().await;
+            self.read_ahead_of_write().await;
         }
         let start = self.statement_start().await?;
         let is_procedure = matches!(plan.properties.command, Command::Utility(_));

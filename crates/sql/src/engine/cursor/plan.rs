@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use meridian_sql_binder::Binder;
+use meridian_sql_ir::expr::Kind;
+use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical::{Plan, Query, SetOperation};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
@@ -13,6 +15,8 @@ use super::current::{KeyedTable, RowKeys};
 /// What a cursor knows about its query.
 pub(in crate::engine) struct CursorPlan {
     pub(super) is_scrollable: bool,
+    /// Whether it calls a volatile routine, and locks nothing.
+    pub(super) is_volatile: bool,
     /// The tables that it reads.
     pub(super) tables: Vec<Oid>,
     pub(super) locked: Vec<KeyedTable>,
@@ -47,8 +51,14 @@ impl CursorPlan {
             }
         });
         let is_scrollable = declare.scroll.unwrap_or_else(|| scrolls_by_default(&query.plan));
+        let mut is_volatile = false;
+        query.plan.visit_exprs(&mut |node| {
+            is_volatile |= matches!(&node.kind, Kind::Routine { callee, .. }
+                if callee.routine.volatility == Volatility::Volatile);
+        });
         Ok(Self {
             is_scrollable,
+            is_volatile: is_volatile && !keys.is_locking,
             tables,
             locked,
             keys: Arc::new(keys),

@@ -159,7 +159,10 @@ impl Describer<'_> {
             Plan::Modify(modify) if modify.returns_rows => {
                 let written = modify.table.columns.iter().map(|column| quoted(&column.name));
                 let others = row.iter().skip(modify.table.columns.len()).take(modify.others);
-                written.chain(others.cloned()).collect()
+                let is_upsert = matches!(modify.operation, meridian_sql_ir::plan::Operation::Insert(_))
+                    && modify.others > 0;
+                let mark = is_upsert.then(|| "updated".to_owned());
+                written.chain(others.cloned()).chain(mark).collect()
             }
             Plan::Modify(_) => Vec::new(),
             Plan::Join(join) if !join.kind.returns_right() => {

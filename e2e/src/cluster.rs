@@ -1,5 +1,7 @@
 //! Starts, kills, pauses and restarts the processes of one cluster.
 
+mod members;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -29,6 +31,8 @@ pub struct Cluster {
     is_secure: bool,
     /// Nodes that listen at another address than others call.
     listening: BTreeMap<String, String>,
+    /// Nodes that have a configuration file of their own, and the router through which they join.
+    joining: BTreeMap<String, (PathBuf, String)>,
     /// `None` for a second cluster in the same test.
     _permit: Option<OwnedMutexGuard<()>>,
 }
@@ -144,6 +148,7 @@ impl Cluster {
             programs: BTreeMap::new(),
             is_secure: false,
             listening: BTreeMap::new(),
+            joining: BTreeMap::new(),
             _permit: permit,
         }
     }
@@ -280,6 +285,7 @@ impl Cluster {
 
     /// Starts a process if it is not running.
     pub fn start_node(&mut self, name: &str) {
+        let config = self.config_of(name).to_owned();
         let slot = self.processes.get_mut(name).expect("a node of this cluster");
         if let Some(child) = slot
             && child.try_wait().expect("the process can be asked").is_none()
@@ -301,8 +307,13 @@ impl Cluster {
         let child = Command::new(program)
             .arg("serve")
             .arg("--config")
-            .arg(&self.config)
+            .arg(config)
             .args(["--node", name])
+            .args(
+                self.joining
+                    .get(name)
+                    .map(|(_, router)| format!("--join={router}")),
+            )
             .args(
                 self.listening
                     .get(name)
@@ -366,6 +377,11 @@ impl Cluster {
     /// Sends SIGTERM and returns the exit code.
     pub async fn stop(&mut self, name: &str) -> Option<i32> {
         self.signal(name, "-TERM");
+        self.exit_code(name).await
+    }
+
+    /// Waits until a process ends.
+    pub async fn exit_code(&mut self, name: &str) -> Option<i32> {
         let mut child = self
             .processes
             .get_mut(name)
@@ -436,6 +452,15 @@ impl Cluster {
     /// # Panics
     /// If it fails.
     pub fn kv_cli(&self, region: &str, args: &[&str]) -> String {
+        let output = self.try_kv_cli(region, args);
+        output.unwrap_or_else(|why| panic!("kv-cli {args:?}: {why}"))
+    }
+
+    /// Like [`Self::kv_cli`].
+    ///
+    /// # Errors
+    /// What it printed on standard error, if it fails.
+    pub fn try_kv_cli(&self, region: &str, args: &[&str]) -> Result<String, String> {
         let routers = self.nodes.iter().filter(|node| node.role == "router");
         let router = routers.rev().find(|node| node.region == region);
         let mut command = Command::new(crate::kv_cli());
@@ -449,9 +474,10 @@ impl Cluster {
             .args(["--endpoint", &router.expect("a router").address])
             .args(args);
         let output = command.output().expect("kv-cli runs");
-        let why = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "kv-cli {args:?}: {why}");
-        String::from_utf8(output.stdout).expect("text")
+        match output.status.success() {
+            true => Ok(String::from_utf8(output.stdout).expect("text")),
+            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        }
     }
 
     /// The path of the configuration.
@@ -463,7 +489,7 @@ impl Cluster {
     pub async fn wait_until_ready(&self, name: &str) {
         let deadline = Instant::now() + START_TIMEOUT;
         let mut health = Command::new(crate::meridian());
-        health.arg("health").arg("--config").arg(&self.config);
+        health.arg("health").arg("--config").arg(self.config_of(name));
         health.args(["--node", name]).stderr(Stdio::null());
         while !health.status().expect("meridian health runs").success() {
             assert!(Instant::now() < deadline, "{name} does not become ready");

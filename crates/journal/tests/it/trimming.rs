@@ -778,3 +778,75 @@ async fn headers_of_large_entries_are_not_read_from_the_segments() {
         node = start(&world, &files).await;
     }
 }
+
+/// Appends members with these storage nodes to the meta stream, as its entry `lsn`.
+async fn store_members(link: &mut Link, lsn: u64, storage: &[&str], committed: u64) {
+    let member = |name: &&str| Member {
+        name: (*name).into(),
+        region: String::new(),
+        address: String::new(),
+        roles: [Role::Storage].into(),
+        keys: KeyRange::all(),
+        state: MemberState::Joining,
+    };
+    let members = Members {
+        version: lsn,
+        ..Members::configured(storage.iter().map(member))
+    };
+    let prev = (u64::from(lsn > 1), lsn - 1);
+    let request = AppendRequest {
+        stream: 0,
+        ..append(1, prev, vec![map_with(lsn, members)], committed)
+    };
+    assert_eq!(link.append(request).await, matched(1, lsn));
+}
+
+/// Whether the node confirms a checkpoint of the keys from `start` on. `None` if it refuses it.
+async fn continues(world: &World, storage: &str, lsn: u64, start: &'static str) -> Option<bool> {
+    let request = CheckpointedRequest {
+        node: storage.to_owned(),
+        positions: vec![CommittedPosition {
+            stream: STREAM,
+            position: Some(position(1, lsn)),
+        }],
+        deletes_ranges: true,
+        start: start.into(),
+        ..CheckpointedRequest::default()
+    };
+    let answer = world.client("j1").checkpointed(request).await;
+    answer.ok().map(|answer| answer.get_ref().continues)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_members_in_the_log_replace_the_configured_storage_nodes() {
+    let (world, files) = (World::default(), registered("j1", 1));
+    let (_node, mut link) = filled(&world, &files).await;
+    // As after a restart, the node does not know that the record is committed.
+    store_members(&mut link, 1, &["s1", "s2", "s3"], 0).await;
+    for storage in ["s1", "s2"] {
+        assert_eq!(continues(&world, storage, 50, "").await, Some(false));
+    }
+    assert_untrimmed(&world).await;
+
+    store_members(&mut link, 2, &["s1", "s2", "s3"], 2).await;
+    assert_eq!(continues(&world, "s1", 50, "").await, Some(true));
+    assert_eq!(
+        continues(&world, "s3", 50, "m").await,
+        None,
+        "it holds too few keys"
+    );
+    assert_untrimmed(&world).await;
+
+    store_members(&mut link, 3, &["s1"], 3).await;
+    let base = trimmed(&world).await.position.unwrap().lsn;
+    assert_eq!(continues(&world, "s2", 50, "").await, None);
+
+    store_members(&mut link, 4, &["s1", "s4"], 4).await;
+    assert_eq!(continues(&world, "s4", base - 1, "").await, Some(false));
+    assert_eq!(continues(&world, "s4", 50, "").await, Some(true));
+    assert_eq!(
+        continues(&world, "s4", 49, "").await,
+        Some(false),
+        "it has lost a checkpoint"
+    );
+}

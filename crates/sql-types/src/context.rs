@@ -51,6 +51,8 @@ pub struct Context {
     pub transaction_time: i64,
     /// When the statement began. `statement_timestamp()`.
     pub statement_time: i64,
+    /// The text that the client has sent with the statement. `current_query()`.
+    pub query: Option<Arc<str>>,
     /// For `clock_timestamp()`.
     pub clock: Clock,
     /// For `random()` and UUIDs.
@@ -135,6 +137,7 @@ impl Default for Context {
             time_zone_name: "UTC".to_owned(),
             transaction_time: 0,
             statement_time: 0,
+            query: None,
             clock: Clock::default(),
             random: Random::default(),
             date_style: DateStyle::default(),

@@ -99,6 +99,10 @@ async fn a_replay_keeps_the_number_of_its_transaction() {
     let (a, b) = (server.connect().await, server.connect().await);
     a.batch_execute(COUNTER).await.unwrap();
     let number = rows(&a, "BEGIN; SELECT txid_current()").await;
+    assert_eq!(
+        rows(&a, "SELECT current_query()").await,
+        ["SELECT current_query()"]
+    );
     let writes = "UPDATE counter SET n = n * 2; INSERT INTO log (n) VALUES (txid_current())";
     a.batch_execute(writes).await.unwrap();
     b.batch_execute("UPDATE counter SET n = 10").await.unwrap();

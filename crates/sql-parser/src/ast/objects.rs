@@ -265,10 +265,17 @@ pub enum GrantTarget {
         kind: RoutineKind,
         signatures: Vec<Signature>,
     },
+    Languages(Vec<Ident>),
     /// `ALL {FUNCTIONS | PROCEDURES | ROUTINES} IN SCHEMA`
-    AllRoutines { kind: RoutineKind, schemas: Vec<Ident> },
+    AllRoutines {
+        kind: RoutineKind,
+        schemas: Vec<Ident>,
+    },
     /// `ALL {TABLES | SEQUENCES} IN SCHEMA`
-    AllInSchemas { class: ObjectClass, schemas: Vec<Ident> },
+    AllInSchemas {
+        class: ObjectClass,
+        schemas: Vec<Ident>,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

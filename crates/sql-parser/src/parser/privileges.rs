@@ -9,7 +9,6 @@ use crate::ast::*;
 
 /// The kinds of objects for which Meridian has no privileges.
 const UNSUPPORTED: &[&str] = &[
-    "language",
     "large object",
     "parameter",
     "tablespace",
@@ -50,6 +49,9 @@ impl Parser<'_> {
         use ObjectKind::*;
         if has_kind && let Some(target) = self.routines_target()? {
             return Ok(target);
+        }
+        if has_kind && self.eat("language") {
+            return self.list(Self::name).map(GrantTarget::Languages);
         }
         if self.eat("all") {
             self.require(!self.at("types") && !self.at("schemas"))?;

@@ -103,6 +103,11 @@ impl Parser<'_> {
             "stype" => create.state_type = Some(self.parameter_type()?),
             "initcond" => create.initial = Some(self.value()?.text()),
             "basetype" if !self.at_string() => create.parameters = vec![self.routine_parameter()?],
+            "basetype" if self.is_word_or_string("any") => _ = self.advance(),
+            // Hints for a planner, which are not kept.
+            "sspace" => drop(self.estimate()?),
+            "sortop" => drop(self.operator()?),
+            "finalfunc_modify" if self.is_word_or_string("read_only") => _ = self.advance(),
             "parallel" => {
                 let word = Ident::new(self.word_or_string()?.to_lowercase());
                 create.options.push(RoutineOption::Parallel(word));
@@ -118,6 +123,11 @@ impl Parser<'_> {
             }
         }
         Ok(())
+    }
+
+    fn is_word_or_string(&self, word: &str) -> bool {
+        let written = self.token(0).source(self.tokens.text);
+        written.trim_matches('\'').eq_ignore_ascii_case(word)
     }
 
     /// What follows the opening parenthesis. An aggregate without parameters has a star.

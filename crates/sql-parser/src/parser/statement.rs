@@ -102,6 +102,15 @@ impl Parser<'_> {
             "trigger" | "constraint" => self.create_trigger(or_replace).map(ddl),
             "function" | "procedure" => self.create_routine(or_replace),
             "aggregate" => self.create_aggregate(or_replace),
+            "language" | "procedural" if self.eat_old_language() => {
+                Ok(ddl(Ddl::CreateExtension(CreateExtension {
+                    name: Ident::new("plpgsql"),
+                    if_not_exists: or_replace,
+                    schema: None,
+                    version: None,
+                    cascade: false,
+                })))
+            }
             _ if or_replace => self.create_unsupported(),
             "index" | "unique" => self.create_index().map(ddl),
             "type" => self.create_type(),
@@ -114,6 +123,19 @@ impl Parser<'_> {
             _ if self.at_role() => self.create_role(),
             _ => self.create_unsupported(),
         }
+    }
+
+    /// `[PROCEDURAL] LANGUAGE plpgsql` and nothing more, which old dumps have for the extension.
+    fn eat_old_language(&mut self) -> bool {
+        let at = usize::from(self.at("procedural"));
+        let is_it = self.peek(at) == "language"
+            && self
+                .token(at + 1)
+                .source(self.tokens.text)
+                .eq_ignore_ascii_case("plpgsql")
+            && self.peek(at + 2) == ";";
+        self.index += if is_it { at + 2 } else { 0 };
+        is_it
     }
 
     pub(super) fn persistence(&mut self) -> Persistence {

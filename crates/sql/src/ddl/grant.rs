@@ -1,5 +1,6 @@
 //! GRANT and REVOKE.
 
+mod built_in;
 mod columns;
 
 use meridian_sql_ir::catalog::owned::REMOVED_SUFFIX;
@@ -115,6 +116,10 @@ impl Ddl<'_> {
             GrantTarget::Objects { kind, names } => {
                 let objects: Vec<Oid> = names
                     .iter()
+                    .filter(|name| {
+                        let change = self.privilege_change(change, *kind == ObjectKind::Table);
+                        !change.is_ok_and(|change| self.is_fulfilled(*kind, name, &change))
+                    })
                     .map(|name| self.grant_target(*kind, name))
                     .collect::<SqlResult<_>>()?;
                 let change = self.privilege_change(change, *kind == ObjectKind::Table)?;
@@ -125,8 +130,17 @@ impl Ddl<'_> {
             GrantTarget::Routines { kind, signatures } => {
                 let change = self.privilege_change(change, false)?;
                 for signature in signatures {
-                    let oid = self.binder().routine_with(*kind, signature)?.oid;
-                    self.change_object(oid, &change, false)?;
+                    let found = self.binder().routine_with(*kind, signature);
+                    match found {
+                        Ok(routine) => self.change_object(routine.oid, &change, false)?,
+                        Err(error) => self.change_built_in_function((*kind, signature), &change, error)?,
+                    }
+                }
+            }
+            GrantTarget::Languages(names) => {
+                let change = self.privilege_change(change, false)?;
+                for name in names {
+                    self.change_language(&name.value, &change)?;
                 }
             }
             GrantTarget::AllRoutines { kind, schemas } => {

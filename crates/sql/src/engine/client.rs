@@ -37,6 +37,7 @@ use super::{Engine, lock};
 /// that has just started does not know the cluster version yet.
 const VERSION_ATTEMPTS: usize = 30;
 const VERSION_PAUSE_MS: u64 = 100;
+const KEPT_QUERY_BYTES: usize = 16 << 10;
 
 /// A session of a client.
 pub struct EngineSession {
@@ -451,7 +452,8 @@ impl Session for EngineSession {
         parameters: Vec<Datum>,
     ) -> BoxFuture<'_, SqlResult<Execution>> {
         async move {
-            let (context, now) = (&self.context, (self.engine.clock)());
+            let (context, now) = (Arc::make_mut(&mut self.context), (self.engine.clock)());
+            context.query = Some(prepared.statement.text.clone());
             let began = if self.has_begun {
                 context.transaction_time
             } else {
@@ -530,6 +532,15 @@ impl Session for EngineSession {
                     Box::pin(self.cancel_building()).await;
                 }
                 result = self.commit().await;
+            }
+            // An idle session must not keep a text that no budget counts.
+            if self
+                .context
+                .query
+                .as_ref()
+                .is_some_and(|text| text.len() > KEPT_QUERY_BYTES)
+            {
+                Arc::make_mut(&mut self.context).query = None;
             }
             self.show_waiting();
             result

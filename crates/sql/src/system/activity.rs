@@ -49,6 +49,10 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
 }];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
+    Descriptor::catalog("current_query", &[], Oid::TEXT, |env, _| {
+        Ok(env.context.query.clone().map_or(Datum::Null, Datum::Text))
+    })
+    .volatile(),
     Descriptor::catalog("pg_cancel_backend", &[Oid::INT4], Oid::BOOL, cancel).volatile(),
     Descriptor::catalog("pg_terminate_backend", &[Oid::INT4], Oid::BOOL, terminate).volatile(),
     Descriptor::catalog(

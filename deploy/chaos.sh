@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Injects faults into the three-region cluster of compose.yaml while clients in both regions use it.
 # The checkers of the simulation then verify what the clients saw. The cluster archives all the
-# while, and at the end a restore must equal it.
+# while, and at the end a restore must equal it. `kv-cli verify` runs throughout and must find no
+# violation.
 #
 #   deploy/chaos.sh --minutes 5 [--seed N] [--keep]
 #
@@ -82,7 +83,9 @@ cluster() {
     "${compose[@]}" -p "$project" -f "$root/deploy/compose.yaml" "$@"
 }
 
+verifier=
 finish() {
+    [[ -z $verifier ]] || kill "$verifier" 2>/dev/null || true
     if [[ -n $keep ]]; then
         echo "project $project is kept; '${compose[*]} -p $project down --volumes' removes it" >&2
     else
@@ -137,9 +140,33 @@ check_archive() {
         archive check --archive "$work/archive" --at latest --all
 } >&2
 
+verify=("$KV_CLI" --endpoint "127.0.0.1:$MERIDIAN_NORTH_PORT" --far-endpoint "127.0.0.1:$MERIDIAN_SOUTH_PORT"
+    --certs "$work/certs" --user admin verify)
+"${verify[@]}" --continuous >"$work/verify.log" 2>&1 &
+verifier=$!
+
+# During the faults it cannot check everything, which is exit code 4. Afterwards it must.
+check_invariants() {
+    local code=0 tries=0
+    kill -INT "$verifier" || code=1
+    wait "$verifier" || (($? == 4)) || code=1
+    verifier=
+    grep -A 4 -E '^(violation|error|journal|storage|sql):' "$work/verify.log" || code=1
+    while ((code == 0)); do
+        timeout 300 "${verify[@]}" && break
+        (($? == 4 && ++tries < 10)) || code=1
+        sleep 3
+    done
+    return "$code"
+} >&2
+
 result=0
 "$CHAOS_BIN" --project "$project" --minutes "$minutes" --seed "$seed" --history "$history" --certs "$work/certs" \
     --routers "north=127.0.0.1:$MERIDIAN_NORTH_PORT" "south=127.0.0.1:$MERIDIAN_SOUTH_PORT" >"$work/verdict" || result=$?
+if ! check_invariants && ((result == 0)); then
+    echo "FAILED: kv-cli verify has found a violation, or could not check the cluster" >>"$work/verdict"
+    result=1
+fi
 if ((result == 0)) && ! check_archive; then
     echo "FAILED: the archive does not restore the cluster" >>"$work/verdict"
     result=1

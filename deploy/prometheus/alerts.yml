@@ -41,6 +41,21 @@ groups:
           summary: '{{ $labels.node }} has an internal error'
           cause: 'A bug, or a corrupt disk.'
           remedy: 'Keep the logs of the node and report the error. If it is a journal node, check its disk.'
+      - alert: MeridianInvariantViolated
+        expr: 'increase(meridian_verify_violations_total[1h]) > 0'
+        labels: {severity: critical}
+        annotations:
+          summary: 'the check {{ $labels.check }} at {{ $labels.node }} has found a violated invariant'
+          cause: 'A bug, a corrupt disk, or a program that has written the keys of SQL.'
+          remedy: 'The output of `kv-cli verify` names the keys and the nodes. Keep their logs and directories.'
+      - alert: MeridianVerifyIncomplete
+        expr: 'sum by (check) (increase(meridian_verify_unchecked_total[15m])) > 0'
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: 'the check {{ $labels.check }} of `kv-cli verify` leaves something out'
+          cause: 'A node does not answer, or the journal is trimmed before it is checked.'
+          remedy: 'Its output says what. Bring back the missing node, or raise --cpu-percent.'
       - alert: MeridianForeignCaller
         expr: 'increase(meridian_rpc_errors_total{reason=~"WRONG_CLUSTER|UNSUPPORTED_FORMAT"}[10m]) > 0'
         labels: {severity: warning}

@@ -280,17 +280,12 @@ pub(crate) fn verifier(node: &NodeStart<'_>, common: &SharedParts, shutdown: Can
     let storage = nearest(node, Role::Storage)
         .into_iter()
         .map(|name| storage_node(node, name));
-    let members = meridian_verify::Members {
+    let configured = meridian_verify::Members {
         journals: nearest(node, Role::Journal),
         storage: storage.map(|StorageNode { name, keys }| (name, keys)).collect(),
         queries: nearest(node, Role::Query),
     };
-    Verifier::new(
-        common.env.clone(),
-        common.owners.clone(),
-        move || members.clone(),
-        shutdown,
-    )
+    Verifier::new(common.env.clone(), common.owners.clone(), configured, shutdown)
 }
 
 /// The nodes with the role, the nearest first.

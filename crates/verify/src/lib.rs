@@ -28,17 +28,34 @@ mod storage;
 mod tables;
 mod throttle;
 
-use meridian_types::{KeyRange, NodeName};
+use meridian_rpc::Network;
+use meridian_types::{KeyRange, NodeName, Role};
 
 pub use service::Verifier;
 
-/// The nodes of a cluster, each kind with the nearest one first.
-#[derive(Clone, Debug, Default)]
+/// The nodes of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     /// The journal nodes.
     pub journals: Vec<NodeName>,
     /// The storage nodes, each with the keys that it holds.
     pub storage: Vec<(NodeName, KeyRange)>,
-    /// The query processors.
+    /// The query processors, the nearest first.
     pub queries: Vec<NodeName>,
+}
+
+impl Members {
+    /// Those that the cluster has stored, or else these configured ones.
+    fn present(&self, network: &Network) -> Self {
+        let map = network.map().borrow().clone();
+        let Some(stored) = map.members.stored() else {
+            return self.clone();
+        };
+        let storage = stored.serving(Role::Storage);
+        Self {
+            journals: self.journals.clone(),
+            storage: storage.map(|node| (node.name.clone(), node.keys.clone())).collect(),
+            queries: network.nearest(Role::Query, &self.queries),
+        }
+    }
 }

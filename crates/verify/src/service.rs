@@ -50,24 +50,24 @@ pub struct Verifier(Arc<Shared>);
 struct Shared {
     env: Env,
     owners: Owners,
-    members: Box<dyn Fn() -> Members + Send + Sync>,
+    configured: Members,
     calls: Arc<Semaphore>,
     figures: Figures,
     shutdown: CancellationToken,
 }
 
 impl Verifier {
-    /// `members` is asked at each call. Calls end at `shutdown`.
+    /// `configured` counts until the cluster has stored its members. Calls end at `shutdown`.
     pub fn new(
         env: Env,
         owners: Owners,
-        members: impl Fn() -> Members + Send + Sync + 'static,
+        configured: Members,
         shutdown: CancellationToken,
     ) -> Self {
         Self(Arc::new(Shared {
             env,
             owners,
-            members: Box::new(members),
+            configured,
             calls: Arc::new(Semaphore::new(MAX_CALLS)),
             figures: Figures::new(),
             shutdown,
@@ -110,7 +110,7 @@ impl Shared {
     }
 
     /// Returns why the call must end, if anybody still listens.
-    async fn accompany(&self, rights: &Rights, responses: &Responses) -> Option<KvError> {
+    async fn accompany(&self, rights: &Rights, members: &Members, responses: &Responses) -> Option<KvError> {
         loop {
             tokio::select! {
                 biased;
@@ -120,6 +120,10 @@ impl Shared {
             }
             if let Err(error) = rights.admin() {
                 return Some(error);
+            }
+            // The caller continues at its positions, with the new ones.
+            if self.configured.present(&self.env.network) != *members {
+                return Some(KvError::unavailable("the members of the cluster have changed"));
             }
             // With a full queue, the caller has enough to read.
             let _ = responses.try_send(Ok(VerifyResponse::default()));
@@ -141,7 +145,7 @@ impl verifier_server::Verifier for Verifier {
             let what = format!("the router runs {MAX_CALLS} verifications already: end one of them");
             KvError::overloaded(what, HEARTBEAT)
         })?;
-        let members = (shared.members)();
+        let members = shared.configured.present(&shared.env.network);
         let engines = meridian_sql_gateway::verifying_engines(&shared.env, &members.queries)
             .map_err(|error| KvError::unavailable(error.to_string()))?;
         let checks = shared.checks(&request, &members, &engines)?;
@@ -160,7 +164,7 @@ impl verifier_server::Verifier for Verifier {
             }
             let error = tokio::select! {
                 biased;
-                error = shared.accompany(&rights, &responses) => error,
+                error = shared.accompany(&rights, &members, &responses) => error,
                 _ = join_all(running) => None,
             };
             drop(permit);

@@ -30,14 +30,14 @@ pub fn summary(updates: u32) -> String {
 }
 
 /// A cluster with the SQL node `sql-1`.
-struct SqlCluster {
-    cluster: Cluster,
+pub struct SqlCluster {
+    pub cluster: Cluster,
     port: u16,
 }
 
 impl SqlCluster {
     /// `edit` changes the configuration.
-    async fn start(layout: Layout, edit: impl FnOnce(String) -> String) -> Self {
+    pub async fn start(layout: Layout, edit: impl FnOnce(String) -> String) -> Self {
         let mut cluster = Cluster::start(layout).await;
         cluster.client().await.raise_cluster_version().await.unwrap();
         cluster.kill_all();
@@ -59,7 +59,7 @@ impl SqlCluster {
         Self { cluster, port }
     }
 
-    async fn connect(&self) -> tokio_postgres::Client {
+    pub async fn connect(&self) -> tokio_postgres::Client {
         let config = format!("host=127.0.0.1 port={} user=me dbname=meridian", self.port);
         let (client, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();
         tokio::spawn(connection);
@@ -87,7 +87,7 @@ async fn try_rows(sql: &tokio_postgres::Client, text: &str) -> Result<String, to
     Ok(rows.collect::<Vec<_>>().join(" "))
 }
 
-async fn rows(sql: &tokio_postgres::Client, text: &str) -> String {
+pub async fn rows(sql: &tokio_postgres::Client, text: &str) -> String {
     try_rows(sql, text)
         .await
         .unwrap_or_else(|error| panic!("{text}: {error:?}"))

@@ -26,4 +26,5 @@ mod released;
 mod rolling;
 mod security;
 mod takeover;
+mod verify;
 mod voters;

@@ -236,6 +236,7 @@ fn every_finding_is_in_docs_alarms() {
         include_str!("probe.rs"),
         include_str!("sql.rs"),
         include_str!("tls.rs"),
+        include_str!("verify.rs"),
     ];
     let is_word =
         |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');

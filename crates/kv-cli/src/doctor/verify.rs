@@ -13,9 +13,12 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
                 node.node,
                 seconds / 60
             );
-            let advice =
-                "read the output of `kv-cli verify`, or run it again: it names the keys and the nodes";
-            found.add(Severity::Problem, "invariant-violated", what, advice);
+            found.add(
+                Severity::Problem,
+                "invariant-violated",
+                what,
+                "read the output of `kv-cli verify`, or run it again: it names the keys and the nodes",
+            );
         }
     }
 }

@@ -10,7 +10,7 @@ use meridian_client::proto::{Grant, NewUser, Permission, grant};
 use meridian_client::{AccessChange, Client, Error};
 
 /// Adds a user who logs in with a certificate.
-async fn add_user(admin: &Client, name: &str) {
+pub async fn add_user(admin: &Client, name: &str) {
     let new = NewUser {
         name: name.to_owned(),
         verifier: String::new(),
@@ -19,7 +19,7 @@ async fn add_user(admin: &Client, name: &str) {
 }
 
 /// A permission for all keys with a prefix, or without keys.
-fn permission(action: Action, prefix: &str) -> grant::What {
+pub fn permission(action: Action, prefix: &str) -> grant::What {
     let range = meridian_client::KeyRange::prefix(prefix.into());
     grant::What::Permission(Permission {
         action: action.into(),
@@ -28,7 +28,7 @@ fn permission(action: Action, prefix: &str) -> grant::What {
     })
 }
 
-async fn grant(admin: &Client, user: &str, what: grant::What) {
+pub async fn grant(admin: &Client, user: &str, what: grant::What) {
     let grant = Grant {
         to: Some(grant::To::User(user.to_owned())),
         what: Some(what),

@@ -54,7 +54,9 @@ impl Members {
         let storage = stored.serving(Role::Storage);
         Self {
             journals: self.journals.clone(),
-            storage: storage.map(|node| (node.name.clone(), node.keys.clone())).collect(),
+            storage: storage
+                .map(|node| (node.name.clone(), node.keys.clone()))
+                .collect(),
             queries: network.nearest(Role::Query, &self.queries),
         }
     }

@@ -58,12 +58,7 @@ struct Shared {
 
 impl Verifier {
     /// `configured` counts until the cluster has stored its members. Calls end at `shutdown`.
-    pub fn new(
-        env: Env,
-        owners: Owners,
-        configured: Members,
-        shutdown: CancellationToken,
-    ) -> Self {
+    pub fn new(env: Env, owners: Owners, configured: Members, shutdown: CancellationToken) -> Self {
         Self(Arc::new(Shared {
             env,
             owners,

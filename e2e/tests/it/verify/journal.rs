@@ -8,7 +8,8 @@ use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{
-    AppendBatch, AppendRequest, CommitBasis, Entry, FenceRequest, LeaseRecord, StateRequest, WriteRecord, WriteSet,
+    AppendBatch, AppendRequest, CommitBasis, Entry, FenceRequest, LeaseRecord, StateRequest, WriteRecord,
+    WriteSet,
 };
 use meridian_rpc::{Identity, LocalNodes, Network, TcpDialer, write_set};
 use meridian_types::{NodeName, Timestamp};
@@ -54,13 +55,23 @@ async fn plant(cluster: &mut Cluster, commits: impl Fn(&str) -> Vec<Commit>) {
         region: String::new(),
     };
     let addresses = JOURNALS.map(|name| (NodeName::from(name), cluster.address(name).to_owned()));
-    let network = Network::new(&identity, LocalNodes::default(), Arc::new(TcpDialer::new(addresses.into())));
+    let network = Network::new(
+        &identity,
+        LocalNodes::default(),
+        Arc::new(TcpDialer::new(addresses.into())),
+    );
     let mut journals = JOURNALS.map(|name| JournalClient::new(network.transport(&name.into())));
     let request = StateRequest {
         streams: vec![STREAM],
         ..StateRequest::default()
     };
-    let state = journals[0].state(request).await.unwrap().into_inner().streams.remove(0);
+    let state = journals[0]
+        .state(request)
+        .await
+        .unwrap()
+        .into_inner()
+        .streams
+        .remove(0);
     let (epoch, prev) = (state.promised + 1, state.last.unwrap());
     let floor = state.lease_end.max(state.last_commit).max(state.released_floor);
     let lease = LeaseRecord {
@@ -75,7 +86,11 @@ async fn plant(cluster: &mut Cluster, commits: impl Fn(&str) -> Vec<Commit>) {
             owner: OWNER.to_owned(),
             ..FenceRequest::default()
         };
-        assert_eq!(journal.fence(fence).await.unwrap().into_inner().last, Some(prev), "{name}");
+        assert_eq!(
+            journal.fence(fence).await.unwrap().into_inner().last,
+            Some(prev),
+            "{name}"
+        );
         let mut entries = vec![Entry {
             kind: Kind::Opened.into(),
             timestamp: lease.lease_end,
@@ -98,7 +113,11 @@ async fn plant(cluster: &mut Cluster, commits: impl Fn(&str) -> Vec<Commit>) {
             appends: vec![append],
             closures: Vec::new(),
         };
-        let mut replies = journal.append(stream::iter([batch]).chain(stream::pending())).await.unwrap().into_inner();
+        let mut replies = journal
+            .append(stream::iter([batch]).chain(stream::pending()))
+            .await
+            .unwrap()
+            .into_inner();
         let reply = replies.message().await.unwrap().unwrap().replies.remove(0).result;
         assert!(matches!(reply, Some(Reply::Matched(_))), "{name}: {reply:?}");
     }
@@ -134,19 +153,36 @@ async fn commits_that_break_the_rules_are_named_with_their_owner() {
     assert_eq!(verified.code, 1, "{verified:?}");
     assert_eq!(
         verified.summary("violation", &["rule", "key", "nodes"]),
-        ["applied-twice twice adjudicator-1", "commit-order early adjudicator-1", "conflict lost adjudicator-1"]
+        [
+            "applied-twice twice adjudicator-1",
+            "commit-order early adjudicator-1",
+            "conflict lost adjudicator-1"
+        ]
     );
 
     let metrics = metrics(cluster.metrics_address("router-1")).await;
-    let counted = |line: &&str| line.starts_with("meridian_verify_violations_total") && line.contains("\"journal\"");
-    assert!(metrics.lines().find(counted).unwrap().ends_with(" 3"), "{metrics}");
+    let counted =
+        |line: &&str| line.starts_with("meridian_verify_violations_total") && line.contains("\"journal\"");
+    assert!(
+        metrics.lines().find(counted).unwrap().ends_with(" 3"),
+        "{metrics}"
+    );
     let doctor = kv_cli(&cluster).arg("doctor").output().unwrap();
-    assert!(String::from_utf8_lossy(&doctor.stdout).contains("invariant-violated"), "{doctor:?}");
+    assert!(
+        String::from_utf8_lossy(&doctor.stdout).contains("invariant-violated"),
+        "{doctor:?}"
+    );
 
     // Storage nodes refuse this one too, and stop.
-    plant(&mut cluster, |_| vec![(6, 1, 20, "first", "1"), (7, 1, 10, "falling", "1")]).await;
+    plant(&mut cluster, |_| {
+        vec![(6, 1, 20, "first", "1"), (7, 1, 10, "falling", "1")]
+    })
+    .await;
     let found = verify(&cluster, &["--check", "journal"]).summary("violation", &["rule", "key", "nodes"]);
-    assert!(found.contains(&"commit-order falling adjudicator-1".to_owned()), "{found:?}");
+    assert!(
+        found.contains(&"commit-order falling adjudicator-1".to_owned()),
+        "{found:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -158,7 +194,10 @@ async fn a_copy_of_the_journal_and_a_store_that_differ_are_named() {
         cluster.restart(node).await;
     }
     let value = |journal: &str| if journal == "journal-3" { "wrong" } else { "ok" };
-    plant(&mut cluster, |journal| vec![(1, 1, 10, "same", "ok"), (2, 1, 20, "differs", value(journal))]).await;
+    plant(&mut cluster, |journal| {
+        vec![(1, 1, 10, "same", "ok"), (2, 1, 20, "differs", value(journal))]
+    })
+    .await;
     cluster.wait_until_writable().await;
     let verified = verify(&cluster, &[]);
     assert_eq!(verified.code, 1, "{verified:?}");
@@ -166,10 +205,16 @@ async fn a_copy_of_the_journal_and_a_store_that_differ_are_named() {
     let replica = violations.iter().find(|finding| finding["rule"] == "replica");
     let replica = replica.unwrap_or_else(|| panic!("{verified:?}"));
     let node = text(&replica["nodes"]);
-    assert!(text(&replica["what"]).contains(&format!("{node} has 5 bytes")), "{replica}");
+    assert!(
+        text(&replica["what"]).contains(&format!("{node} has 5 bytes")),
+        "{replica}"
+    );
     assert_eq!(
         verified.summary("violation", &["rule", "key", "nodes"]),
-        ["journal-copy differs journal-3".to_owned(), format!("replica differs {node}")]
+        [
+            "journal-copy differs journal-3".to_owned(),
+            format!("replica differs {node}")
+        ]
     );
 }
 

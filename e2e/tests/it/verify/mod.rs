@@ -26,14 +26,23 @@ impl Verified {
 
     /// These fields of the findings of a kind, sorted.
     fn summary(&self, kind: &str, fields: &[&str]) -> Vec<String> {
-        let show = |line: &Value| fields.iter().map(|field| text(&line[field])).collect::<Vec<_>>().join(" ");
+        let show = |line: &Value| {
+            fields
+                .iter()
+                .map(|field| text(&line[field]))
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
         let mut lines: Vec<String> = self.of_kind(kind).into_iter().map(show).collect();
         lines.sort();
         lines
     }
 
     fn checked(&self, check: &str) -> u64 {
-        let total = self.of_kind("total").into_iter().find(|total| total["check"] == check);
+        let total = self
+            .of_kind("total")
+            .into_iter()
+            .find(|total| total["check"] == check);
         total.and_then(|total| total["checked"].as_u64()).unwrap()
     }
 }
@@ -59,7 +68,10 @@ fn parse(output: std::process::Output) -> Verified {
     let lines = String::from_utf8(output.stdout).unwrap();
     Verified {
         code: output.status.code().unwrap(),
-        lines: lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect(),
+        lines: lines
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect(),
         errors: String::from_utf8(output.stderr).unwrap(),
     }
 }
@@ -72,17 +84,40 @@ fn verify(cluster: &Cluster, args: &[&str]) -> Verified {
 fn the_shell_of_dev_verifies_its_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new(meridian_e2e::kv_cli());
-    command.args(["--format", "json", "dev", "--postgres", "127.0.0.1:0", "-e", "put a 1; add a 2; verify"]);
-    let verified = parse(command.arg("--data").arg(directory.path().join("data")).output().unwrap());
+    command.args([
+        "--format",
+        "json",
+        "dev",
+        "--postgres",
+        "127.0.0.1:0",
+        "-e",
+        "put a 1; add a 2; verify",
+    ]);
+    let verified = parse(
+        command
+            .arg("--data")
+            .arg(directory.path().join("data"))
+            .output()
+            .unwrap(),
+    );
     assert_eq!(verified.code, 0, "{verified:?}");
     assert!(verified.checked("journal") >= 2, "{verified:?}");
-    assert_eq!(verified.summary("note", &["check", "rule"]), ["storage replica"], "it has one storage node");
+    assert_eq!(
+        verified.summary("note", &["check", "rule"]),
+        ["storage replica"],
+        "it has one storage node"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn dead_nodes_are_named_and_a_continuous_run_outlives_its_router() {
-    let mut cluster = Cluster::start(Layout { storages: 3, ranges: 2, ..Layout::default() }).await;
+    let mut cluster = Cluster::start(Layout {
+        storages: 3,
+        ranges: 2,
+        ..Layout::default()
+    })
+    .await;
     let client = cluster.client().await;
     // More than one page of storage, and more than one answer of a journal node.
     for number in 0..40 {
@@ -91,10 +126,22 @@ async fn dead_nodes_are_named_and_a_continuous_run_outlives_its_router() {
     }
     let sound = verify(&cluster, &[]);
     assert_eq!((sound.code, sound.lines.len()), (0, 3), "{sound:?}");
-    assert!(sound.checked("journal") >= 40 && sound.checked("storage") >= 40, "{sound:?}");
+    assert!(
+        sound.checked("journal") >= 40 && sound.checked("storage") >= 40,
+        "{sound:?}"
+    );
 
     let mut continuous = kv_cli(&cluster);
-    continuous.args(["verify", "--check", "journal", "--continuous", "--cpu-percent", "100", "--time", "15"]);
+    continuous.args([
+        "verify",
+        "--check",
+        "journal",
+        "--continuous",
+        "--cpu-percent",
+        "100",
+        "--time",
+        "15",
+    ]);
     let continuous = std::thread::spawn(move || parse(continuous.output().unwrap()));
     tokio::time::sleep(std::time::Duration::from_secs(4)).await;
     cluster.kill("router-1");
@@ -103,20 +150,33 @@ async fn dead_nodes_are_named_and_a_continuous_run_outlives_its_router() {
     }
     let continuous = continuous.join().unwrap();
     assert_eq!(continuous.code, 0, "{continuous:?}");
-    assert!(continuous.checked("journal") >= sound.checked("journal") + 100, "{continuous:?}");
+    assert!(
+        continuous.checked("journal") >= sound.checked("journal") + 100,
+        "{continuous:?}"
+    );
 
     cluster.kill("journal-3");
     cluster.kill("storage-2");
     let partial = verify(&cluster, &[]);
     assert_eq!(partial.code, 4, "{partial:?}");
-    assert_eq!(partial.summary("unchecked", &["check", "nodes"]), ["journal journal-3", "storage storage-2"]);
-    assert!(partial.checked("storage") >= 140, "the other two are compared: {partial:?}");
+    assert_eq!(
+        partial.summary("unchecked", &["check", "nodes"]),
+        ["journal journal-3", "storage storage-2"]
+    );
+    assert!(
+        partial.checked("storage") >= 140,
+        "the other two are compared: {partial:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn only_administrators_verify_a_secured_cluster() {
-    let cluster = Cluster::start_secure(Layout { storages: 2, ..Layout::one_of_each() }).await;
+    let cluster = Cluster::start_secure(Layout {
+        storages: 2,
+        ..Layout::one_of_each()
+    })
+    .await;
     let admin = cluster.client().await;
     cluster.meridian(&["cert", "client", "alice"]);
     add_user(&admin, "alice").await;
@@ -126,9 +186,20 @@ async fn only_administrators_verify_a_secured_cluster() {
     // Until then, a node may not know the user at all.
     tokio::time::sleep(std::time::Duration::from_secs(3)).await;
     let certificates = cluster.certificates();
-    let as_user = |user: &str| verify(&cluster, &["--certs", certificates.to_str().unwrap(), "--user", user]);
+    let as_user = |user: &str| {
+        verify(
+            &cluster,
+            &["--certs", certificates.to_str().unwrap(), "--user", user],
+        )
+    };
     let refused = as_user("alice");
-    assert!(refused.code == 1 && refused.lines.is_empty() && refused.errors.contains("admin"), "{refused:?}");
+    assert!(
+        refused.code == 1 && refused.lines.is_empty() && refused.errors.contains("admin"),
+        "{refused:?}"
+    );
     let verified = as_user("admin");
-    assert!(verified.code == 0 && verified.checked("storage") > 0, "{verified:?}");
+    assert!(
+        verified.code == 0 && verified.checked("storage") > 0,
+        "{verified:?}"
+    );
 }

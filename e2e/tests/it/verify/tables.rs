@@ -47,7 +47,13 @@ const CONSTRAINTS: [[&str; 5]; 8] = [
     ["c_domain_null", "positive", "int", "2", "null"],
     ["c_foreign", "int references parent", "int", "1", "7"],
     ["c_unique", "int unique", "int unique", "5", "5"],
-    ["c_deferred", "int unique deferrable", "int unique deferrable", "5", "5"],
+    [
+        "c_deferred",
+        "int unique deferrable",
+        "int unique deferrable",
+        "5",
+        "5",
+    ],
     ["c_exclusion", EXCLUDES, EXCLUDES, "'[1,5)'", "'[4,9)'"],
 ];
 const EXCLUDES: &str = "int4range, exclude using gist (a with &&)";
@@ -103,7 +109,10 @@ fn key(kind: u8, numbers: &[u32]) -> Vec<u8> {
 impl Store {
     /// The rows of a new table are stored under this number too.
     async fn oid(&self, name: &str) -> u32 {
-        rows(&self.sql, &format!("select '{name}'::regclass::oid")).await.parse().unwrap()
+        rows(&self.sql, &format!("select '{name}'::regclass::oid"))
+            .await
+            .parse()
+            .unwrap()
     }
 
     async fn entries(&self, table: u32, index: u32) -> Vec<meridian_client::Row> {
@@ -138,7 +147,10 @@ impl Store {
             "index": index, "table": table, "name": "", "state": "running", "position": position,
             "began": 0, "changed": 0,
         });
-        self.client.put(key(b'j', &[index]), job.to_string()).await.unwrap();
+        self.client
+            .put(key(b'j', &[index]), job.to_string())
+            .await
+            .unwrap();
         let stored = self.client.get(key(b'c', &[table])).await.unwrap().unwrap();
         let mut descriptor: Value = serde_json::from_slice(&stored).unwrap();
         let fields = match descriptor.get("indexes") {
@@ -146,14 +158,24 @@ impl Store {
             None => descriptor.as_object_mut().unwrap().values_mut().next().unwrap(),
         };
         fields["indexes"][1]["is_building"] = true.into();
-        self.client.put(key(b'c', &[table]), descriptor.to_string()).await.unwrap();
+        self.client
+            .put(key(b'c', &[table]), descriptor.to_string())
+            .await
+            .unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn broken_indexes_and_constraints_are_named_with_their_rows() {
-    let mut nodes = SqlCluster::start(Layout { storages: 2, ..Layout::one_of_each() }, |text| text).await;
+    let mut nodes = SqlCluster::start(
+        Layout {
+            storages: 2,
+            ..Layout::one_of_each()
+        },
+        |text| text,
+    )
+    .await;
     let builder = nodes.cluster.builder().changes_tables();
     let store = Store {
         client: nodes.cluster.with_routers(builder, "").connect().await.unwrap(),
@@ -209,6 +231,14 @@ async fn broken_indexes_and_constraints_are_named_with_their_rows() {
     let broken = verify(&nodes.cluster, &[]);
     assert_eq!(broken.code, 1, "{broken:?}");
     let found = broken.summary("violation", &["table", "rule", "row", "nodes"]);
-    assert_eq!(found, FOUND.map(|line| format!("meridian.public.{line} storage-1,storage-2")));
-    assert!(broken.of_kind("violation").iter().all(|finding| finding["key_base64"].is_string()));
+    assert_eq!(
+        found,
+        FOUND.map(|line| format!("meridian.public.{line} storage-1,storage-2"))
+    );
+    assert!(
+        broken
+            .of_kind("violation")
+            .iter()
+            .all(|finding| finding["key_base64"].is_string())
+    );
 }

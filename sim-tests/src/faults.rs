@@ -50,6 +50,7 @@ enum FaultKind {
     PowerCut,
     DiskLoss,
     StorageLoss,
+    CheckpointDisk,
     Point,
     RegionLoss,
     RegionCut,
@@ -67,6 +68,7 @@ enum Repair {
     Start(usize),
     Resume(usize),
     Room(usize),
+    CheckpointDisk(usize),
     Clocks,
     DiskSpeed,
     Uncut(u64),
@@ -155,6 +157,7 @@ impl Faults {
             (FaultKind::RegionLoss, faults.region_loss),
             (FaultKind::RegionCut, faults.region_cut),
             (FaultKind::StorageLoss, faults.storage_loss),
+            (FaultKind::CheckpointDisk, faults.checkpoint_disk),
         ];
         let now = self.shared.time.elapsed();
         for (kind, mean) in kinds {
@@ -221,6 +224,7 @@ impl Faults {
             }
             FaultKind::DiskLoss => self.lose_disk(sim, cluster),
             FaultKind::StorageLoss => self.lose_storage(sim, cluster),
+            FaultKind::CheckpointDisk => self.break_checkpoint_disk(cluster),
             FaultKind::Point => self.arm_point(),
             FaultKind::PowerLoss => {
                 let all = self.down.len();
@@ -277,6 +281,7 @@ impl Faults {
                     node.disk.has_room();
                 }
             }
+            Repair::CheckpointDisk(index) => self.repair_checkpoint_disk(cluster, *index),
             Repair::Clocks => self.set_clocks_right(cluster),
             Repair::DiskSpeed => {
                 tracing::info!("repaired: speed of disks");

@@ -10,6 +10,23 @@ use super::sockets::PORT;
 use super::{MAX_CLOCK_ERROR, Role};
 use crate::plan::Plan;
 
+/// Limits that a run would never reach at their defaults, by their bits in [`Plan::tight_limits`].
+const TIGHT: [fn(&mut ServiceSettings); 13] = [
+    |settings| settings.journal.tail_bytes = 512,
+    |settings| settings.journal.group_bytes = 256,
+    |settings| settings.journal.connection_queue = 2,
+    |settings| settings.adjudicator.tail_bytes = 256,
+    |settings| settings.adjudicator.append_batch_bytes = 200,
+    |settings| settings.adjudicator.max_in_flight_bytes = 2 << 10,
+    |settings| settings.adjudicator.queue_requests = 3,
+    |settings| settings.adjudicator.idle_after_ms = 200,
+    |settings| settings.storage.page_keys = 20,
+    |settings| settings.storage.apply_batch_bytes = 100,
+    |settings| settings.storage.max_reads = 8,
+    |settings| settings.query.batch_requests = 1,
+    |settings| settings.query.finished_transactions = 8,
+];
+
 /// The file that all nodes of the plan start with.
 pub fn file(plan: &Plan) -> Result<File, String> {
     let mut text = "[cluster]\n".to_owned();
@@ -78,6 +95,12 @@ fn settings(plan: &Plan) -> ServiceSettings {
     storage.pin_lease_ms = millis(plan.pin_lease());
 
     settings.query.page_bytes = plan.page_bytes;
+
+    for (bit, tighten) in TIGHT.iter().enumerate() {
+        if plan.tight_limits & (1 << bit) != 0 {
+            tighten(&mut settings);
+        }
+    }
     settings
 }
 

@@ -306,6 +306,9 @@ impl Node {
             Err(failure) if is_journal && self.disk.excuses_failure() => {
                 tracing::info!(%failure, "gives up because of its disk");
             }
+            Err(failure) if failure.role == Role::Storage.name() && self.storage_disk.excuses_failure() => {
+                tracing::info!(%failure, "gives up because of the disk of its checkpoints");
+            }
             Err(failure) if self.is_to_be_filled(&failure) => {
                 tracing::info!(%failure, "stops, to be filled from a checkpoint");
             }

@@ -157,7 +157,7 @@ impl Faults {
                 self.shared.alarm(format!("{}: {misuse}", node.name()));
             }
             let is_down = self.down.get(index).copied().unwrap_or(true);
-            let has_lost_power = node.disk.has_lost_power();
+            let has_lost_power = node.disk.has_lost_power() || node.storage_disk.has_lost_power();
             if has_lost_power {
                 self.power_off(sim, cluster, index);
                 self.count(format!("{} {}", FaultKind::PowerCut, node.role()));

@@ -1,16 +1,52 @@
-//! Does the background work of the storage nodes' engines, at moments that follow from the seed.
+//! Does the background work of the storage nodes' engines, at moments that follow from the seed,
+//! and breaks the disks of their checkpoints.
 
 use std::time::Duration;
 
 use rand::Rng;
+use rand::seq::IteratorRandom;
 
-use super::{Faults, spread};
+use super::{FaultKind, Faults, Repair, spread};
+use crate::cluster::disk::FailingOperation;
 use crate::cluster::{Cluster, Role};
 
 /// Mean time between two rounds.
 const MEAN: Duration = Duration::from_millis(500);
 
 impl Faults {
+    /// Fills the disk of a node's checkpoints, lets it fail, or cuts the power in one of its syncs.
+    pub(super) fn break_checkpoint_disk(&mut self, cluster: &Cluster) {
+        let storage = cluster.nodes.iter().enumerate().filter(|(_, node)| node.has(Role::Storage));
+        let Some((index, node)) = storage.choose(&mut self.rng) else {
+            return;
+        };
+        let (disk, kind) = (&node.storage_disk, self.rng.random_range(0..6));
+        tracing::info!(node = node.name(), kind, "fault: {}", FaultKind::CheckpointDisk);
+        match kind {
+            0 => disk.fail(FailingOperation::Read, &mut self.rng),
+            1 => disk.fail(FailingOperation::Write, &mut self.rng),
+            2 => disk.fail(FailingOperation::Sync, &mut self.rng),
+            3 => disk.fill(&mut self.rng),
+            _ => disk.lose_power_at_sync(self.rng.random_range(0..=2)),
+        }
+        self.count(FaultKind::CheckpointDisk.to_string());
+        let until = self.shared.time.elapsed() + spread(&mut self.rng, Duration::from_secs(3));
+        self.repairs.push((until, Repair::CheckpointDisk(index)));
+    }
+
+    /// Restarts the node on a sound disk. Otherwise it would write no checkpoint any more.
+    pub(super) fn repair_checkpoint_disk(&mut self, cluster: &Cluster, index: usize) {
+        let Some(node) = cluster.nodes.get(index) else {
+            return;
+        };
+        tracing::info!(node = node.name(), "repaired: the disk of checkpoints");
+        node.storage_disk.has_room();
+        if node.is_running() && node.storage_disk.excuses_failure() {
+            node.crash(&mut self.rng);
+            self.restart_later(index);
+        }
+    }
+
     /// When it is due, flushes some stores, and lets some write out or compact their tables.
     pub(super) fn step_stores(&mut self, cluster: &Cluster) {
         let now = self.shared.time.elapsed();

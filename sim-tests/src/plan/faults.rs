@@ -45,6 +45,9 @@ pub struct Faults {
     /// A storage node's disk is lost, with its store and checkpoint. Once per run, and only if
     /// another node holds all of its keys, because trimmed entries exist nowhere else.
     pub storage_loss: Option<Duration>,
+    /// The disk of a storage node's checkpoints is full, fails with EIO, or loses its power in the
+    /// middle of a sync.
+    pub checkpoint_disk: Option<Duration>,
     /// A journal node's disk is replaced by a copy that was made while the node ran. Only while all
     /// other journal disks are complete, and the other journal nodes know that the copy is
     /// outdated.

@@ -116,6 +116,8 @@ pub struct Plan {
     /// The memory of a storage node's cache of newest versions: too little for most of them, or
     /// enough for all.
     pub newest_cache_bytes: u64,
+    /// A set of limits of queues, batches and memory that are tiny, as bits.
+    pub tight_limits: u32,
     /// The settings of the balancer: the defaults, or ones with which it acts within seconds.
     pub balance: Balance,
     /// The deadline of client calls.
@@ -201,6 +203,7 @@ impl Plan {
             read_along_entries: *pick(&mut part("standby"), &[1, 10, 100, 8_192]),
             page_bytes: *pick(&mut part("pages"), &[600, 4 << 10, 256 << 10]),
             newest_cache_bytes: *pick(&mut part("newest cache"), &[2 << 10, 6 << 10, 64 << 20]),
+            tight_limits: 0,
             balance: *pick(&mut part("balance"), &[Balance::default(), EAGER_BALANCE]),
             clients: Clients::new(&mut part("clients")),
             sql: SqlClients::new(&mut part("sql")),
@@ -286,8 +289,15 @@ impl Plan {
             self.make_quiet(SqlClients::quiet(&mut part("quiet")));
         } else if large::is_large(self.seed) {
             self.make_large(&mut part("large"), self.seed % 64 != 25);
-        } else if may_be_short && retention.random_bool(0.6) {
-            self.shorten_retention(retention);
+        } else {
+            if may_be_short && retention.random_bool(0.6) {
+                self.shorten_retention(retention);
+            }
+            let limits = &mut part("limits");
+            self.tight_limits = if limits.random_bool(0.3) { limits.random() } else { 0 };
+            let disks = &mut part("checkpoint disks");
+            let mean = Duration::from_millis(disks.random_range(500..=4_000));
+            self.faults.checkpoint_disk = disks.random_bool(0.3).then_some(mean);
         }
     }
 

@@ -16,7 +16,11 @@ const MEAN: Duration = Duration::from_millis(500);
 impl Faults {
     /// Fills the disk of a node's checkpoints, lets it fail, or cuts the power in one of its syncs.
     pub(super) fn break_checkpoint_disk(&mut self, cluster: &Cluster) {
-        let storage = cluster.nodes.iter().enumerate().filter(|(_, node)| node.has(Role::Storage));
+        let storage = cluster
+            .nodes
+            .iter()
+            .enumerate()
+            .filter(|(_, node)| node.has(Role::Storage));
         let Some((index, node)) = storage.choose(&mut self.rng) else {
             return;
         };

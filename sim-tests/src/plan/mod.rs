@@ -294,7 +294,11 @@ impl Plan {
                 self.shorten_retention(retention);
             }
             let limits = &mut part("limits");
-            self.tight_limits = if limits.random_bool(0.3) { limits.random() } else { 0 };
+            self.tight_limits = if limits.random_bool(0.3) {
+                limits.random()
+            } else {
+                0
+            };
             let disks = &mut part("checkpoint disks");
             let mean = Duration::from_millis(disks.random_range(500..=4_000));
             self.faults.checkpoint_disk = disks.random_bool(0.3).then_some(mean);

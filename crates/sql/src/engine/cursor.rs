@@ -140,9 +140,11 @@ impl EngineSession {
 
     /// Reads the rest of the cursors that outlive the transaction.
     pub(super) async fn read_held_cursors(&mut self) -> SqlResult<()> {
-        let is_unread = |cursor: &Cursor| cursor.is_holdable && self.portals.contains_key(&cursor.portal.0);
-        let unread = self.cursors.iter().filter(|(_, cursor)| is_unread(cursor));
-        for name in unread.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        let unread: Vec<_> = (self.cursors.iter())
+            .filter(|(_, cursor)| cursor.is_holdable && self.portals.contains_key(&cursor.portal.0))
+            .map(|(name, _)| name.clone())
+            .collect();
+        for name in unread {
             self.read_cursor(&name, 0, usize::MAX, None).await?;
         }
         Ok(())

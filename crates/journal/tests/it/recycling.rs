@@ -18,7 +18,7 @@ const RELEASED: &[u8] = include_bytes!("../../fixtures/2.segment");
 const RECYCLED: u64 = 4;
 /// The offsets of its last group, and of the end of that.
 const LAST_GROUP: usize = 909;
-const END: usize = 1_112;
+const END: usize = 1_094;
 
 /// The log in which [`RELEASED`] was the active segment, and its records. The mark lies before it.
 fn released_log() -> (MemoryFiles, Vec<Body>) {

@@ -25,10 +25,20 @@ pub(crate) enum Change {
     Settled(StreamId),
     Pin(RangeId, bool),
     RaiseVersion(ClusterVersion),
-    /// With the members of the router's configuration.
-    Members(Box<(Members, MemberChange)>),
+    Members(Box<MemberChange>, Configured),
     /// The balancer's choice for this version of the map.
     Balance(u64, Rebalance, BalancerNote),
+}
+
+/// The members in the configuration of a router.
+#[derive(Clone)]
+pub(crate) struct Configured(Members);
+
+/// Every change is logged, and the list would fill the line.
+impl std::fmt::Debug for Configured {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} configured nodes", self.0.nodes.len())
+    }
 }
 
 /// A request to change the range map.
@@ -53,7 +63,7 @@ impl Change {
             Self::Adopt(adjudicators) => map.with_adjudicators(adjudicators),
             Self::Settled(stream) => Ok(map.settled(*stream)),
             Self::Pin(range, is_pinned) => map.with_pin(*range, *is_pinned),
-            Self::Members(change) => map.with_members(&change.0, &change.1),
+            Self::Members(change, configured) => map.with_members(&configured.0, change),
             Self::RaiseVersion(version) => map.with_cluster_version(*version),
             Self::Balance(version, change, note) => {
                 map.rebalanced(*version, change, Timestamp(note.at), &note.reason)
@@ -87,7 +97,10 @@ impl Change {
             Some(Wanted::Settled(stream)) => Ok(Self::Settled(StreamId(stream))),
             Some(Wanted::Pin(range)) => Ok(Self::Pin(RangeId(range), true)),
             Some(Wanted::Unpin(range)) => Ok(Self::Pin(RangeId(range), false)),
-            Some(Wanted::Members(change)) => Ok(Self::Members(Box::new(change_from_wire(change)?))),
+            Some(Wanted::Members(change)) => {
+                let (configured, change) = change_from_wire(change)?;
+                Ok(Self::Members(Box::new(change), Configured(configured)))
+            }
             Some(Wanted::RaiseVersion(version)) => Ok(Self::RaiseVersion(ClusterVersion(version))),
             Some(Wanted::Balance(BalancerChange {
                 note,

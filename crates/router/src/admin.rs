@@ -1,5 +1,5 @@
-//! Serves the status of the whole cluster, collected from every node, and changes of its ranges, its
-//! members and its version.
+//! Serves the status of the whole cluster, collected from every node, and changes of its ranges,
+//! its members and its version.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -113,6 +113,10 @@ fn to_internal(router: &Router, request: ChangeRangesRequest) -> KvResult<Change
         }
         Some(Wanted::Pin(range)) => Ok(Change::Pin(range)),
         Some(Wanted::Unpin(range)) => Ok(Change::Unpin(range)),
+        Some(Wanted::Adopt(_)) if router.members().stored().is_some() => Err(KvError::invalid(
+            "the cluster has stored its members, so no file decides them: use `meridian serve --join` and \
+             `kv-cli node decommission`",
+        )),
         Some(Wanted::Adopt(_)) => Ok(Change::Adopt(adjudicators_to_wire(&adjudicators(router)))),
         None => Err(KvError::invalid("the request contains no change")),
     }

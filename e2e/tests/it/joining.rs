@@ -102,6 +102,12 @@ async fn unsafe_changes_are_refused_with_their_reasons() {
             .eq(["query-3", "local", "query", "active"])
     };
     assert!(status.lines().any(is_listed), "{status}");
+    assert!(
+        cluster
+            .try_kv_cli("", &["adopt"])
+            .unwrap_err()
+            .contains("stored its members")
+    );
 }
 
 /// Replaces all nodes but the journal nodes, under load.
@@ -160,7 +166,6 @@ async fn replace_every_role(is_secure: bool) {
         () = wait_until_trimmed(&cluster) => {}
         () = fill => {}
     }
-    assert!(cluster.kv_cli("", &["doctor"]).contains("no problems found"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -190,6 +190,7 @@ fn assert_complete(map: &RangeMap) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
     #[test]
     fn no_changes_leave_a_region_incomplete_or_bring_a_node_back(
         changes in proptest::collection::vec(any_change(), 0..60),

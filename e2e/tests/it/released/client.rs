@@ -116,6 +116,8 @@ async fn calls(client: &Client, token: CommitToken) -> Result<()> {
         let _: u64 = Client::change_ranges(client, change).await?;
     }
     let _: u32 = Client::raise_cluster_version(client).await?;
+    let _: bool = Client::decommission_node(client, "node").await?;
+    Client::set_nodes(client, Vec::new(), Vec::new());
     Ok(())
 }
 

@@ -295,6 +295,9 @@ impl Binder<'_> {
         if !overloads.iter().any(|function| function.args == [given])
             && let Ok(Some(ty)) = self.find_type(name)
             && !ty.is_composite()
+            // As for functions, the temporary schema is searched only by its name.
+            && (name.schema.is_some()
+                || self.catalog.type_object(ty).is_none_or(|found| Some(found.schema()) != self.context.temporary_schema))
             && self.cast_context(given, ty).is_some()
         {
             self.mention_type(&ast::TypeName::new(name.clone()), ty.into());

@@ -61,8 +61,9 @@ pub(crate) struct Range {
     pub(crate) columns: Vec<ScopeColumn>,
     /// The table, view, sequence or system relation that it names.
     pub(crate) relation: Option<Oid>,
-    /// The composite type of a function's results.
+    /// The composite type of a function's results, and the id of each attribute.
     pub(crate) result_type: Option<Oid>,
+    pub(crate) attribute_ids: Vec<u32>,
     pub(crate) has_system_columns: bool,
     /// Whether the user may read only single columns. The system columns are not among them.
     pub(crate) has_unreadable: bool,
@@ -81,6 +82,19 @@ pub(crate) struct Range {
 }
 
 impl Range {
+    /// The relation or the composite type whose columns it has.
+    pub(crate) fn definer(&self) -> Option<Oid> {
+        self.relation.or_else(|| self.result_type?.defining_object())
+    }
+
+    /// The id that the column at a position has there.
+    pub(crate) fn column_id(&self, position: usize) -> Option<u32> {
+        match self.relation {
+            Some(_) => u32::try_from(self.columns.get(position)?.source.1).ok(),
+            None => self.attribute_ids.get(position).copied(),
+        }
+    }
+
     pub(crate) fn new(name: &str, columns: Vec<ScopeColumn>) -> Self {
         Self {
             name: name.to_owned(),

@@ -100,12 +100,15 @@ impl Binder<'_> {
         self.refuse_lock_of(alias.unwrap_or(&name), "a function")?;
         let is_scalar = all.columns.len() == 1 && !all.returns_rows && !self.is_lenient();
         let result_type = match all.calls.as_slice() {
-            [only] if only.is_expanded && ordinality.is_none() => Some(only.call.ty.oid),
+            [only] if only.is_expanded => Some(only.call.ty.oid),
             _ => None,
         };
+        let result_type = result_type.filter(|ty| ty.is_composite());
+        let attributes = result_type.and_then(|ty| self.catalog.attributes(ty));
         let range = Range {
             is_scalar,
-            result_type: result_type.filter(|ty| ty.is_composite()),
+            result_type,
+            attribute_ids: attributes.into_iter().flatten().map(|column| column.id).collect(),
             ..Range::new(&name, all.columns)
         };
         Ok(Leaf::new(

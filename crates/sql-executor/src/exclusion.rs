@@ -8,6 +8,7 @@
 //! one has a further entry for each row, as if for a column 255: one item of the values that must
 //! be equal, followed by the item of the first value that must overlap.
 
+mod overlap;
 mod search;
 
 use std::collections::{BTreeMap, HashMap};

@@ -89,7 +89,7 @@ impl<'a> Deparser<'a> {
         self.mentions.ranges.values().any(|info| {
             let current = info
                 .range
-                .relation
+                .definer()
                 .and_then(|oid| self.relation_columns(oid))
                 .unwrap_or_default();
             info.range.columns.iter().any(|column| column.name == name)
@@ -101,21 +101,15 @@ impl<'a> Deparser<'a> {
         match &**self.names.catalog.object(oid)? {
             Object::Table(table) => Some(&table.columns),
             Object::View(view) => Some(&view.columns),
-            Object::Schema(_)
-            | Object::Routine(_)
-            | Object::Sequence(_)
-            | Object::Enum(_)
-            | Object::Type(_) => None,
+            Object::Type(found) => Some(found.attributes()),
+            Object::Schema(_) | Object::Routine(_) | Object::Sequence(_) | Object::Enum(_) => None,
         }
     }
 
-    /// The relation and the id of a column, if its range is a relation.
-    pub(super) fn source(&self, column: RangeColumn) -> Option<(Oid, u32)> {
-        let relation = self.mentions.range(column.0)?.relation?;
-        Some((
-            relation,
-            u32::try_from(self.mentions.column(column)?.source.1).ok()?,
-        ))
+    /// The relation and the id of a column, if its range is a relation or has a composite type.
+    pub(super) fn source(&self, (range, position): RangeColumn) -> Option<(Oid, u32)> {
+        let range = self.mentions.range(range)?;
+        range.definer().zip(range.column_id(position))
     }
 
     /// The name of a column in the text.
@@ -141,18 +135,16 @@ impl<'a> Deparser<'a> {
         let Some(range) = self.mentions.range(id) else {
             return Vec::new();
         };
-        let Some(current) = range.relation.and_then(|oid| self.relation_columns(oid)) else {
-            let slot = |column| Slot {
-                name: self.mentions.column_name(column).to_owned(),
-                column: Some(column),
-            };
-            return star_of(range).map(slot).collect();
+        let as_bound = |column| Slot {
+            name: self.mentions.column_name(column).to_owned(),
+            column: Some(column),
         };
+        let Some(current) = range.definer().and_then(|oid| self.relation_columns(oid)) else {
+            return star_of(range).map(as_bound).collect();
+        };
+        let ordinality = star_of(range).filter(|(_, at)| range.column_id(*at).is_none());
         let slot = |column: &Column| {
-            let position = range
-                .columns
-                .iter()
-                .position(|known| u32::try_from(known.source.1) == Ok(column.id));
+            let position = (0..range.columns.len()).find(|at| range.column_id(*at) == Some(column.id));
             Slot {
                 name: column.name.clone(),
                 column: position.map(|position| (id, position)),
@@ -162,6 +154,7 @@ impl<'a> Deparser<'a> {
             .iter()
             .filter(|column| !column.is_hidden)
             .map(slot)
+            .chain(ordinality.filter(|_| range.relation.is_none()).map(as_bound))
             .collect()
     }
 

@@ -11,10 +11,11 @@ use meridian_sql_types::{Datum, SqlError, SqlResult};
 use meridian_types::LockMode;
 use meridian_types::mutation::{Rule, is_broken};
 
-use super::{entry_start, equal_prefix, overlapping, under};
+use super::{entry_start, equal_prefix, overlap, overlapping, under};
 use crate::Run;
 use crate::batches::Fetch;
 use crate::items::indexed_values;
+use crate::locks::lock_on;
 use crate::rows::{append, row_key_of};
 use crate::scan::{Span, merged};
 use crate::stream::Pace;
@@ -144,6 +145,7 @@ impl<'a> Constraint<'a> {
         let mut ahead = Vec::new();
         for (at, probe) in probes.iter().enumerate() {
             self.queue_behind_equals(&probe.values)?;
+            self.queue_behind_overlapping(&probe.values);
             ahead.extend(
                 self.ranges(&probe.values)?
                     .into_iter()
@@ -253,6 +255,27 @@ impl<'a> Constraint<'a> {
             None => None,
         };
         Ok(narrowed.unwrap_or_else(|| vec![under(prefix)]))
+    }
+
+    /// Lets READ COMMITTED wait for an open transaction that has written an overlapping range, if
+    /// all other values must be equal.
+    fn queue_behind_overlapping(&self, values: &[Datum]) {
+        let others = self.index.exclusion.iter().filter(|operator| *operator != "=");
+        if self.run.locking.locks_writes
+            && self.has_writers
+            && !self.index.is_deferrable
+            && others.count() == 1
+            && let Some((_, "&&", value)) = overlapping(self.index, values)
+            && let Some(nodes) = overlap::locks(value)
+        {
+            let prefix = equal_prefix(self.table, self.index, values);
+            let locks = nodes.into_iter().map(|((depth, start), mode)| {
+                // No entry has this byte after the prefix.
+                let key = [&prefix[..], &[0xff, depth][..], &start.to_be_bytes()[..]].concat();
+                lock_on(key.into(), mode)
+            });
+            self.run.want_optional_locks(locks.collect());
+        }
     }
 
     /// Lets READ COMMITTED wait for an open transaction that has written the same values, as it

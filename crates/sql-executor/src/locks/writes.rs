@@ -28,6 +28,8 @@ const MAX_CHANGED_ROWS: usize = MAX_TXN_KEYS;
 /// A transaction with so many locks takes no more for new keys and referenced rows, and with twice
 /// as many none for changed rows.
 const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
+/// A transaction with so many locks leaves the rest of its room to rows and keys.
+const MAX_OPTIONAL_LOCKS: usize = 1_024;
 /// Further ranges are watched together with their whole tables.
 const MAX_WATCHED: usize = 256;
 /// A busy range could restart a statement for ever. The commit checks it in any case.
@@ -76,6 +78,17 @@ impl Run {
         let of_tables = locks.partition_point(|known| keys::index_of(&known.key.0).is_none());
         if !locks.iter().take(of_tables).any(|known| *known == new) {
             locks.insert(of_tables, new);
+        }
+    }
+
+    /// Notes many locks for one row, unless the transaction has many already.
+    pub(crate) fn want_optional_locks(&self, new: Vec<Lock>) {
+        let locks = &mut lock(&self.statement.write_locks).locks;
+        if new
+            .last()
+            .is_some_and(|last| self.has_room(locks.len(), MAX_OPTIONAL_LOCKS, last))
+        {
+            locks.extend(new);
         }
     }
 

@@ -242,9 +242,12 @@ impl Catalog {
         columns.filter(move |(_, column)| self.nested_types([column.declared().oid]).contains(&ty))
     }
 
-    /// Whether a column, an attribute or a domain has the type of an object, or arrays of it.
+    /// Whether a column, an attribute, a domain or a routine has the type of an object, or arrays
+    /// of it.
     pub fn is_used_as_type(&self, object: Oid) -> bool {
-        let mut used = self.objects().flat_map(|other| other.used_types());
-        used.any(|ty| ty.defining_object() == Some(object))
+        let routines = self.objects().filter_map(|other| other.as_routine());
+        let used = self.objects().flat_map(|other| other.used_types());
+        used.chain(routines.flat_map(|routine| routine.types()))
+            .any(|ty| ty.defining_object() == Some(object))
     }
 }

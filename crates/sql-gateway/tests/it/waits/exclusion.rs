@@ -51,6 +51,23 @@ async fn read_committed_waits_for_a_row_with_the_same_values() {
 }
 
 #[tokio::test]
+async fn read_committed_waits_for_an_overlapping_range_only() {
+    let script = "
+        a: CREATE TABLE stay (r tsrange, EXCLUDE USING gist (r WITH &&))
+        a: BEGIN; INSERT INTO stay VALUES ('[2030-01-01 10:00,2030-01-01 12:00)')
+        c: BEGIN; INSERT INTO stay VALUES ('[2030-01-01 12:00,2030-01-01 13:00)')
+        b: BEGIN; INSERT INTO stay VALUES ('[2030-01-01 09:00,2030-01-01 10:30)') => waits
+        a: COMMIT
+        b resumes => error 23P01
+        b: ROLLBACK
+        b: BEGIN; INSERT INTO stay VALUES ('[2030-01-01 12:59,)') => waits
+        c: ROLLBACK
+        b resumes
+        b: COMMIT; SELECT count(*) FROM stay => 2";
+    read_committed(script).await;
+}
+
+#[tokio::test]
 async fn a_new_constraint_binds_open_writers() {
     let script = "
         b: BEGIN; INSERT INTO t VALUES (5, 10, 5)

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use meridian_sql_executor::{Effects, rest_of_key};
 use meridian_sql_ir::catalog::{Index, Job, Table, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::store::{Begin, Scan};
+use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::pages::Checker;
@@ -22,6 +22,8 @@ use crate::engine::{Engine, Engines};
 
 /// The most rows or entries of a page.
 const PAGE_KEYS: u64 = 500;
+/// A page with so many bytes gets no further ones.
+const PAGE_BYTES: usize = 256 << 10;
 
 /// Where a pass continues. It stays valid whatever happens to the objects that it names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -110,7 +112,16 @@ impl Engines {
     /// constraints hold. Temporary tables are left out. After an error, call it again.
     pub fn verify_step<'a>(&'a self, from: &'a Position) -> BoxFuture<'a, SqlResult<Step>> {
         Box::pin(async move {
-            let engines = self.read_all().await?.into_iter();
+            let mut engines = self.opened();
+            // Within a database, the others do not matter. One that was dropped has no tables.
+            if from.table == 0
+                || !engines
+                    .iter()
+                    .any(|engine| engine.database_number() == from.database)
+            {
+                engines = self.read_all().await?;
+            }
+            let engines = engines.into_iter();
             let later = engines.filter(|engine| engine.database_number() >= from.database);
             let Some(engine) = later.min_by_key(|engine| engine.database_number()) else {
                 return Ok(Step::default());
@@ -166,6 +177,23 @@ impl Engines {
             Ok(places)
         })
     }
+}
+
+/// The first keys of a scan, and whether there are no more.
+async fn read_page(txn: &dyn Transaction, scan: Scan) -> SqlResult<(Vec<KeyValue>, bool)> {
+    let (mut pages, mut page, mut bytes) = (txn.scan(scan).await?, Vec::new(), 0);
+    while bytes < PAGE_BYTES && (page.len() as u64) < PAGE_KEYS {
+        let more = pages.next().await?;
+        if more.is_empty() {
+            return Ok((page, true));
+        }
+        bytes += more
+            .iter()
+            .map(|(key, value)| key.len() + value.len())
+            .sum::<usize>();
+        page.extend(more);
+    }
+    Ok((page, false))
 }
 
 fn place_of(key: &Bytes, value: Option<&Bytes>, env: &Env) -> Option<Place> {
@@ -276,11 +304,11 @@ impl Engine {
             limit: PAGE_KEYS,
             ..Scan::default()
         };
-        let page = match is_checked {
-            true => txn.scan(scan).await?.next().await?,
-            false => Vec::new(),
+        let (page, is_last) = match is_checked {
+            true => read_page(txn, scan).await?,
+            false => (Vec::new(), true),
         };
-        let next = match page.last() {
+        let next = match page.last().filter(|_| !is_last) {
             Some((key, _)) => Position {
                 rest: [&rest_of_key(key)[..], &[0]].concat().into(),
                 ..at.clone()

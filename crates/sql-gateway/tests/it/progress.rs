@@ -65,6 +65,24 @@ async fn a_long_statement_is_shown_and_can_be_cancelled() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_function_that_does_not_yield_can_be_cancelled() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    // Without the request, it ends with 54001.
+    let endless = r"SELECT repeat('a', 200) || 'b' || repeat('a', 201) || 'c' ~ '^(a*)*(a*)*\1\2b\1c'";
+    let cancel = async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            client.cancel_token().cancel_query(NoTls).await.unwrap();
+        }
+    };
+    tokio::select! {
+        ended = answer(&client, endless) => assert_eq!(ended, "error 57014"),
+        () = cancel => {}
+    }
+}
+
 /// An engine over the store of a server, whose clock shows these seconds.
 fn engine(server: &Server, seconds: &Arc<AtomicI64>) -> Arc<Engine> {
     let store = ClientStore::new(server.cluster.client_with(Builder::default().changes_tables()));

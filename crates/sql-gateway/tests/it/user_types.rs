@@ -5,6 +5,7 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures::{SinkExt, TryStreamExt};
 use tokio_postgres::Client;
+use tokio_postgres::types::{FromSql, Type};
 
 use crate::nodes::Nodes;
 
@@ -116,4 +117,28 @@ async fn copy_checks_domains_and_keeps_values_in_its_binary_form() {
     nodes
         .run("b: SELECT c[1], m, count(*) FROM t GROUP BY c, m => (b,{c},x,empty)|{[1.0,2),(3,)}|2")
         .await;
+}
+
+#[tokio::test]
+async fn an_array_of_a_domain_is_sent_with_its_own_type() {
+    let Nodes { a: client, .. } = &Nodes::open().await;
+    client.batch_execute("CREATE DOMAIN d AS int").await.unwrap();
+    let query = "SELECT '{7}'::d[], 'd'::regtype::oid";
+    let statement = client.prepare(query).await.unwrap();
+    assert_eq!(statement.columns()[0].type_().name(), "_d");
+    let row = client.query_one(&statement, &[]).await.unwrap();
+    assert_eq!(row.get::<_, Sent>(0).0[8..12], row.get::<_, u32>(1).to_be_bytes());
+}
+
+/// The binary form of a value of any type.
+struct Sent(Vec<u8>);
+
+impl FromSql<'_> for Sent {
+    fn from_sql(_: &Type, raw: &[u8]) -> Result<Self, Box<dyn std::error::Error + Sync + Send>> {
+        Ok(Self(raw.to_vec()))
+    }
+
+    fn accepts(_: &Type) -> bool {
+        true
+    }
 }

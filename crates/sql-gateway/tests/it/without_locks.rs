@@ -28,6 +28,16 @@ mod server {
 }
 
 #[tokio::test]
+async fn the_types_of_cluster_version_7_are_refused() {
+    let server = server::Server::open().await;
+    let client = server.connect().await;
+    for ty in ["money", "point[]", "pg_lsn"] {
+        let refused = server::error(&client, &format!("CREATE TABLE t (v {ty})")).await;
+        assert!(refused.message().contains("before cluster version 7"), "{refused:?}");
+    }
+}
+
+#[tokio::test]
 async fn read_committed_is_refused_with_advice() {
     let server = server::Server::open().await;
     let client = server.connect().await;

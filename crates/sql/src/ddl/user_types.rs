@@ -104,6 +104,15 @@ impl Ddl<'_> {
     pub(super) async fn follow_types(&mut self) -> SqlResult<()> {
         let changed = self.changed.iter().filter_map(|oid| self.catalog.object(*oid));
         for object in changed {
+            let in_signature = object
+                .as_routine()
+                .into_iter()
+                .flat_map(|routine| routine.types());
+            let mut types = object.used_types().chain(in_signature);
+            if let Some(ty) = types.find(|ty| is_of_version_7(ty.element().unwrap_or(*ty))) {
+                self.run
+                    .require_further_sql(&format!("the type {}", self.binder().type_name(ty)))?;
+            }
             for ty in object.used_types() {
                 let element = self.catalog.element_type(ty).unwrap_or(ty);
                 if element == Oid::XID8 {
@@ -115,15 +124,6 @@ impl Ddl<'_> {
                 if is_new || element.0 >= FIRST_OID && self.catalog.enum_type(element).is_none() {
                     self.require_extended_sql(&format!("the type {}", self.binder().type_name(ty)))?;
                 }
-            }
-            let in_signature = object
-                .as_routine()
-                .into_iter()
-                .flat_map(|routine| routine.types());
-            let mut types = object.used_types().chain(in_signature);
-            if let Some(ty) = types.find(|ty| is_of_version_7(ty.element().unwrap_or(*ty))) {
-                self.run
-                    .require_further_sql(&format!("the type {}", self.binder().type_name(ty)))?;
             }
             self.check_nesting(object)?;
         }

@@ -50,6 +50,19 @@ impl Binder<'_> {
             .iter()
             .map(|item| self.operand(item))
             .collect::<SqlResult<Vec<_>>>()?;
+        // Several items get a common type, which tells literals their fields.
+        if let Operand::Value(value) = &value
+            && value.ty.oid.is_composite()
+            && items.len() > 1
+        {
+            for item in &mut items {
+                if let Operand::Value(literal) = item
+                    && literal.ty.oid == Oid::UNKNOWN
+                {
+                    *literal = self.implicitly(literal.take(), value.ty.oid)?;
+                }
+            }
+        }
         let mut array = match (&value, items.first()) {
             (Operand::Value(value), Some(Operand::Value(first)))
                 if self.implied_operator(symbol, &[value, first])?.is_some() =>

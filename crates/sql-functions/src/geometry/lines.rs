@@ -50,7 +50,11 @@ pub(super) fn slope(line: Line) -> f64 {
 
 /// The slope at a right angle to a segment.
 pub(super) fn normal_slope(Segment(from, to): Segment) -> f64 {
-    Segment(Point::new(to.y, from.x), Point::new(from.y, to.x)).slope()
+    match () {
+        () if is_near(from.x, to.x) => 0.0,
+        () if is_near(from.y, to.y) => f64::INFINITY,
+        () => (from.x - to.x) / (to.y - from.y),
+    }
 }
 
 pub(super) fn are_perpendicular(first: Line, second: Line) -> bool {

@@ -4,6 +4,9 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
+/// The longest text that marks a match or separates fragments.
+const MAX_MARK_BYTES: usize = 32_767;
+
 pub struct Options {
     pub min_words: usize,
     pub max_words: usize,
@@ -56,6 +59,14 @@ impl Options {
         ];
         if let Some((_, broken)) = rules.into_iter().find(|(holds, _)| !holds && !highlights_all) {
             return Err(invalid(broken));
+        }
+        let marks = [
+            ("StartSel", &start),
+            ("StopSel", &stop),
+            ("FragmentDelimiter", &delimiter),
+        ];
+        if let Some((name, _)) = marks.iter().find(|(_, mark)| mark.len() > MAX_MARK_BYTES) {
+            return Err(invalid(format!("value for \"{name}\" is too long")));
         }
         let count = |number: i64| usize::try_from(number).unwrap_or(0);
         Ok(Self {

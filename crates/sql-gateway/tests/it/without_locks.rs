@@ -33,7 +33,10 @@ async fn the_types_of_cluster_version_7_are_refused() {
     let client = server.connect().await;
     for ty in ["money", "point[]", "pg_lsn"] {
         let refused = server::error(&client, &format!("CREATE TABLE t (v {ty})")).await;
-        assert!(refused.message().contains("before cluster version 7"), "{refused:?}");
+        assert!(
+            refused.message().contains("before cluster version 7"),
+            "{refused:?}"
+        );
     }
 }
 

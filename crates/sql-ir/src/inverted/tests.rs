@@ -21,7 +21,10 @@ fn stored_items_never_change() {
     assert_eq!(long, [format!("{}9a24dfda0ce8b71700", "61".repeat(120))]);
     let point = Datum::Opaque(meridian_sql_types::Oid::POINT, [0; 16].into());
     let left = !(-2e-6_f64).to_bits();
-    assert_eq!(ItemKind::Shape.items(&point).unwrap(), [[&[16][..], &left.to_be_bytes()].concat()]);
+    assert_eq!(
+        ItemKind::Shape.items(&point).unwrap(),
+        [[&[16][..], &left.to_be_bytes()].concat()]
+    );
     assert_eq!(extent::item(Some((256, 300))), [2, 0, 0, 0, 0, 0, 0, 1, 0]);
 }
 

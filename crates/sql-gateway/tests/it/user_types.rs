@@ -142,3 +142,12 @@ impl FromSql<'_> for Sent {
         true
     }
 }
+
+#[tokio::test]
+async fn stored_bounds_of_ranges_keep_the_attributes_of_their_type() {
+    run("
+        a: CREATE TYPE c AS (x int); CREATE TYPE r AS RANGE (subtype = c); CREATE TABLE t (v r[])
+        a: ALTER TYPE c ADD ATTRIBUTE y int => error 0A000
+        a: DROP TABLE t; ALTER TYPE c ADD ATTRIBUTE y int")
+    .await;
+}

@@ -249,7 +249,7 @@ impl Ddl<'_> {
         }
         .unwrap_or((false, Volatility::Volatile));
         let (code, fault) = match () {
-            () if !takes_subtype => (state::UNDEFINED_FUNCTION, "does not exist for the subtype"),
+            () if !takes_subtype => (state::UNDEFINED_FUNCTION, "does not exist"),
             () if result != Oid::FLOAT8 => (
                 state::INVALID_OBJECT_DEFINITION,
                 "must return type double precision",
@@ -259,9 +259,13 @@ impl Ddl<'_> {
             }
             () => return Ok(function),
         };
+        let ty = binder.type_name(declared);
         Err(SqlError::new(
             code,
-            format!("range subtype diff function {} {fault}", name.dotted()),
+            format!(
+                "range subtype diff function {}({ty}, {ty}) {fault}",
+                name.dotted()
+            ),
         ))
     }
 

@@ -18,6 +18,8 @@ editor() {
     http "/index.php?title=Tree$1" | contains "week $1"
 }
 edit Template:Fruit Fruit
+# Its upsert is an UPDATE and an INSERT, so the first pages of a category must not race.
+edit Trees '[[Category:Trees]]'
 together 4 editor
 wiki runJobs
 api 'action=query&list=categorymembers&cmtitle=Category:Trees' | contains Tree4
@@ -27,4 +29,4 @@ wiki update --quick
 wiki updateSpecialPages
 # Writers of its cache race in PostgreSQL too, and it goes on.
 ! grep -sE 'Error [0-9A-Z]{5} from' errors.log | grep -v '23505 from SqlBagOStuff' || fail "it has logged an error"
-expect "SELECT cat_pages FROM mediawiki.category WHERE cat_title = 'Trees'" 4
+expect "SELECT cat_pages FROM mediawiki.category WHERE cat_title = 'Trees'" 5

@@ -12,6 +12,7 @@ cp config/database.yml instances/default/config
 echo 'gem "pg"' >Gemfile.local
 export RAILS_ENV=production REDMINE_LANG=en SECRET_KEY_BASE=secret
 bundle install --local --quiet
-bundle exec rake db:migrate redmine:load_default_data
+bundle exec rake db:migrate
+bundle exec rake redmine:load_default_data
 bundle exec ruby -r ./config/environment "$files/redmine_clients.rb"
 expect 'SELECT count(*), count(DISTINCT lft), max(rgt) FROM issues' '10|10|20'

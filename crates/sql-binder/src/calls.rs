@@ -315,6 +315,11 @@ impl Binder<'_> {
             ty,
             is_variadic,
         } = call;
+        if let ("array_position" | "array_positions" | "array_remove" | "array_replace", Some(array)) =
+            (function.name, args.first())
+        {
+            self.refuse_shapes(array.ty.oid)?;
+        }
         // As an operator, it follows collations and can use indexes.
         if let Some(symbol) = self.builtins.functions.symbol_of(function)
             && let Some(right) = args.pop()

@@ -131,6 +131,7 @@ impl Binder<'_> {
         ];
         // The operators of arrays do not know the type of the elements that they compare.
         if operator.function.args == [Oid::ANYARRAY; 2] && !self.is_lenient() {
+            self.refuse_shapes(operator.left)?;
             operands = operands.map(unpadded);
         }
         if let Some(comparison) = operator.function.comparison {
@@ -253,6 +254,14 @@ impl Binder<'_> {
                 format!("operator is not unique: {call}"),
             )
             .hint("Could not choose a best candidate operator. You might need to add explicit type casts."),
+        }
+    }
+
+    /// Refuses to search an array of geometric values, whose `=` is no equality.
+    pub(crate) fn refuse_shapes(&self, array: Oid) -> SqlResult<()> {
+        match array.element().filter(|element| element.is_geometric()) {
+            Some(element) => self.require_equality(element.into()),
+            None => Ok(()),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_sql_functions::{json, set_element, set_slice};
+use meridian_sql_functions::{Call, geometry, hstore, json, set_element, set_slice};
 use meridian_sql_ir::expr::{Row, check_dimensions};
 use meridian_sql_parser::plpgsql::{Slot, Sql, Step, Subscript, Target};
 use meridian_sql_types::error::state;
@@ -17,7 +17,8 @@ enum Part {
     Field(usize, Fields),
     Element(Oid, Vec<Datum>),
     Slice(Oid, Vec<Datum>),
-    Json(Vec<Datum>),
+    /// By the function of a type with subscripts of its own.
+    Other(Call, Vec<Datum>),
 }
 
 impl Locals<'_> {
@@ -166,7 +167,7 @@ impl Locals<'_> {
                     &env.context,
                     &[vec![old, new, Datum::Oid(element)], bounds].concat(),
                 )?,
-                Part::Json(keys) => (json::ASSIGN.call)(&env.context, &[vec![old, new], keys].concat())?,
+                Part::Other(assign, keys) => assign(&env.context, &[vec![old, new], keys].concat())?,
             };
             new = self.spi.cast(replaced, env.catalog.base_type(ty), ty).await?;
         }
@@ -246,7 +247,21 @@ impl Locals<'_> {
                 };
                 values.push(self.spi.cast(key, shape.ty, ty.into()).await?);
             }
-            return Ok((Part::Json(values), container));
+            return Ok((Part::Other(json::ASSIGN.call, values), container));
+        }
+        let own = match container.oid {
+            Oid::HSTORE => Some((hstore::ASSIGN.call, Oid::TEXT, Oid::TEXT)),
+            ty => geometry::element_type(ty).map(|element| (geometry::ASSIGN.call, Oid::INT4, element)),
+        };
+        if let Some((assign, key_type, element)) = own {
+            let [Subscript::Index(key)] = subscripts else {
+                let ty = self.type_name(container.oid)?;
+                return Err(SqlError::unsupported(format!(
+                    "a slice or several subscripts of the type {ty}"
+                )));
+            };
+            let key = self.evaluate_as(*key, key_type).await?;
+            return Ok((Part::Other(assign, vec![key]), element.into()));
         }
         let Some(element) = self.element_type(container.oid)? else {
             let ty = self.type_name(container.oid)?;

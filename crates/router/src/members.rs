@@ -19,7 +19,7 @@ use meridian_rpc::{KvError, v1::NodeStatus};
 use meridian_types::{ChangeRefused, Member, MemberChange, MemberState, Members, NodeName, RangeMap};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::admin::ask;
+use crate::admin::{ask, ask_all};
 use crate::router::Router;
 use crate::{ranges, version};
 
@@ -47,6 +47,10 @@ pub(crate) async fn follow(router: &Router) -> Infallible {
 /// Registers a node, and returns members that include it.
 pub(crate) async fn join(router: &Arc<Router>, node: Member) -> KvResult<Members> {
     prepare(router).await?;
+    let members = router.members();
+    if members.stored().is_none() {
+        ability::check_configured(&ask_all(router).await, &members, &node.name).map_err(KvError::invalid)?;
+    }
     send(router, &MemberChange::Join(node)).await?;
     Ok(router.members())
 }
@@ -72,6 +76,9 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
             )));
         }
         let others = survey(router, &node).await;
+        if members.stored().is_none() {
+            ability::check_configured(&others, &members, &node).map_err(KvError::invalid)?;
+        }
         let is_late = Instant::now() >= end;
         let is_informed =
             |other: &NodeStatus| !other.unreachable.is_empty() || other.members_version >= members.version;

@@ -33,6 +33,11 @@ impl Checkpoints {
         }
     }
 
+    /// The storage nodes for which entries are kept.
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeName> {
+        self.by_node.keys()
+    }
+
     /// Whether entries are kept for this node.
     pub fn counts(&self, node: &NodeName) -> bool {
         self.by_node.contains_key(node)

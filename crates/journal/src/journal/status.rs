@@ -154,6 +154,10 @@ impl Journal {
             ("archive_hold_bytes".to_owned(), self.config.archive_hold_bytes),
             ("waiting_messages".to_owned(), state.pending.len() as u64),
         ]);
+        let counted = state
+            .checkpoints
+            .nodes()
+            .map(|node| (format!("keeps_for_{node}"), 1));
         ServiceStatus {
             role: role.to_owned(),
             state: match &state.phase {
@@ -163,7 +167,7 @@ impl Journal {
                 Phase::Failed(what) => format!("stopped: {what}"),
             },
             streams: streams.collect(),
-            figures: figures.into_iter().collect(),
+            figures: figures.into_iter().chain(counted).collect(),
             ..ServiceStatus::default()
         }
     }

@@ -1,7 +1,9 @@
 //! Tells from the status of a node whether it can be relied on (R31). No I/O.
 
+use std::collections::BTreeSet;
+
 use meridian_rpc::v1::{NodeStatus, ServiceStatus};
-use meridian_types::{Member, Role};
+use meridian_types::{Member, Members, NodeName, Role};
 
 const READY: &str = "ready";
 
@@ -42,22 +44,83 @@ pub(super) fn check(nodes: &[NodeStatus], member: &Member, role: Role) -> Result
     }
 }
 
+/// Refuses to store configured members whose storage nodes are not those that the journal nodes
+/// count, apart from `changing`. One that is left out would be removed without a check.
+pub(super) fn check_configured(
+    nodes: &[NodeStatus],
+    members: &Members,
+    changing: &NodeName,
+) -> Result<(), String> {
+    // The router may only not have learnt the stored ones yet.
+    if nodes.iter().any(|status| status.members_version > 0) {
+        return Ok(());
+    }
+    let storage = members
+        .serving(Role::Storage)
+        .map(|member| member.name.0.as_str());
+    let configured: BTreeSet<&str> = storage.collect();
+    for status in nodes {
+        let Some(journal) = service(status, Role::Journal) else {
+            continue;
+        };
+        let counted = journal
+            .figures
+            .keys()
+            .filter_map(|name| name.strip_prefix("keeps_for_"));
+        let counted: BTreeSet<&str> = counted.collect();
+        if let Some(other) = counted
+            .symmetric_difference(&configured)
+            .find(|name| **name != changing.0)
+        {
+            return Err(format!(
+                "only one of this router and {} is configured with the storage node {other}: restart both with the same file first",
+                status.node
+            ));
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use meridian_types::{KeyRange, MemberState};
 
     use super::*;
 
-    #[test]
-    fn a_successor_of_a_storage_node_is_ready_recoverable_and_knows_the_archive() {
-        let member = Member {
+    fn member() -> Member {
+        Member {
             name: "s".into(),
             region: String::new(),
             address: String::new(),
             roles: [Role::Storage].into(),
             keys: KeyRange::all(),
             state: MemberState::Active,
+        }
+    }
+
+    #[test]
+    fn configured_members_are_stored_only_if_the_journal_counts_their_storage_nodes() {
+        let is_stored = |counted: &[&str]| {
+            let journal = NodeStatus {
+                services: vec![ServiceStatus {
+                    role: "journal".to_owned(),
+                    figures: counted
+                        .iter()
+                        .map(|node| (format!("keeps_for_{node}"), 1))
+                        .collect(),
+                    ..ServiceStatus::default()
+                }],
+                ..NodeStatus::default()
+            };
+            check_configured(&[journal], &Members::configured([member()]), &"new".into()).is_ok()
         };
+        assert!(is_stored(&["s"]) && is_stored(&["s", "new"]));
+        assert!(!is_stored(&["s", "t"]) && !is_stored(&["new"]));
+    }
+
+    #[test]
+    fn a_successor_of_a_storage_node_is_ready_recoverable_and_knows_the_archive() {
+        let member = member();
         let status = |node: &str, role: &str, state: &str, recoverable: u64| NodeStatus {
             node: node.to_owned(),
             services: vec![ServiceStatus {

@@ -63,9 +63,7 @@ impl Binder<'_> {
     }
 
     fn sample_argument(&mut self, written: &ast::Expr, ty: Oid, construct: &str) -> SqlResult<Expr> {
-        let value = self.laterally(true, |binder| {
-            binder.in_clause(Clause::Plain("TABLESAMPLE"), |binder| binder.expr(written))
-        })?;
+        let value = self.in_clause(Clause::Plain("TABLESAMPLE"), |binder| binder.expr(written))?;
         self.argument_of(value, ty, construct)
     }
 }

@@ -35,8 +35,15 @@ pub trait Routines: Any + Send + Sync {
     /// The result of a function, if it takes no statement to compute it.
     fn direct_result(&self, env: &Env, callee: &Arc<Callee>, args: &[Datum]) -> Option<SqlResult<Datum>>;
 
-    /// The primary key of the row of a table at which a cursor stands.
+    /// The primary key of the row of a table at which a cursor stands. Empty: it is deleted.
     fn current_key(&self, env: &Env, cursor: &str, table: Oid) -> SqlResult<Row>;
+
+    /// Whether a cursor needs [`Self::row_moved`] for the table that is stored under this number.
+    fn follows_rows(&self, env: &Env, storage: u32) -> bool;
+
+    /// A row has left its key: for a new primary key, or because it is deleted. `writer` is kept by
+    /// the caller, and tells the moves of one statement.
+    fn row_moved(&self, writer: &mut Option<usize>, old: bytes::Bytes, new: Option<Row>);
 
     /// The row that the function of a trigger returns.
     fn call_trigger<'a>(

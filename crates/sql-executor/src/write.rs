@@ -46,6 +46,8 @@ pub struct Writer<'r> {
     upserted: Option<Box<KeySet>>,
     /// Updated rows whose new keys were not free yet.
     waiting: Option<Box<Spool>>,
+    /// Its number among the writers whose rows cursors follow.
+    mover: Option<usize>,
 }
 
 /// A writer that has only its foreign keys left to do.
@@ -76,6 +78,7 @@ impl Unfinished {
             queued: 0,
             upserted: None,
             waiting: None,
+            mover: None,
         }
     }
 }
@@ -105,6 +108,7 @@ impl<'r> Writer<'r> {
             queued: 0,
             upserted: None,
             waiting: None,
+            mover: None,
         })
     }
 

@@ -11,7 +11,7 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::Event;
-use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::expr::{Row, eval_all};
 use meridian_sql_types::encoding::row::large::Reference;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 use meridian_types::LockMode;
@@ -76,6 +76,7 @@ impl Writer<'_> {
         self.count_rows(changes.len(), 0);
         let indexes = self.changed_indexes(assigned);
         let moves = self.rules.changes_entry(&self.table, assigned, 0);
+        let is_followed = moves && self.is_followed();
         let mut kept = Vec::new().into_iter();
         if self.run.has_met_large() {
             kept = Box::pin(self.kept_values(changes, assigned)).await?.into_iter();
@@ -89,6 +90,14 @@ impl Writer<'_> {
                 new_key.clone(),
                 self.stored(new, kept.next().unwrap_or_default()).await?,
             );
+            if loses_key && is_followed {
+                let columns = self.rules.indexes.first().map(|(columns, _)| columns.as_slice());
+                let key = eval_all(columns.unwrap_or_default(), new, &self.env)?;
+                self.run
+                    .session
+                    .routines
+                    .row_moved(&mut self.mover, old_key.clone(), Some(key));
+            }
             if loses_key {
                 difference
                     .removed
@@ -125,6 +134,14 @@ impl Writer<'_> {
         }
         self.children_of_updated(changes)?;
         self.end_chunk().await
+    }
+
+    /// Whether a cursor must learn which rows leave their keys.
+    fn is_followed(&self) -> bool {
+        self.run
+            .session
+            .routines
+            .follows_rows(&self.env, self.table.storage)
     }
 
     /// The positions of the secondary indexes whose entries may change with these columns.
@@ -354,8 +371,15 @@ impl Writer<'_> {
             Box::pin(self.run.release_large(&self.table, keys, &|_| false)).await?;
         }
         let (mut claims, is_referenced) = (Claims::default(), self.is_referenced());
+        let is_followed = self.is_followed();
         for row in rows {
             let key = self.key(row)?;
+            if is_followed {
+                self.run
+                    .session
+                    .routines
+                    .row_moved(&mut self.mover, key.clone(), None);
+            }
             self.lose_key(&key, is_referenced).await?;
             self.after_row(Event::Delete, Some(row), None).await?;
             self.remove(self.row_entry(key.clone(), Bytes::new())).await?;

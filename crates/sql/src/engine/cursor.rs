@@ -6,6 +6,7 @@
 
 mod current;
 mod locked_rows;
+mod moves;
 mod plan;
 pub(super) mod position;
 
@@ -23,6 +24,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 pub(super) use self::current::RowKeys;
 use self::locked_rows::LockedRows;
+pub(super) use self::moves::Moves;
 pub(super) use self::plan::CursorPlan;
 use super::client::EngineSession;
 use super::describe::result_columns;
@@ -242,7 +244,9 @@ impl EngineSession {
             self.cursors.remove(&name.value);
             return Err(error);
         }
-        self.publish_position(&name.value);
+        if let Some(open) = &self.open {
+            lock(&open.host.cursors).declare(&name.value, plan.keys.clone());
+        }
         Ok("DECLARE CURSOR")
     }
 
@@ -252,7 +256,7 @@ impl EngineSession {
             && !cursor.is_committed
         {
             let row = cursor.current().filter(|_| !cursor.keys.tables.is_empty());
-            lock(&open.host.cursors).set_declared(name, cursor.keys.clone(), row.cloned());
+            lock(&open.host.cursors).set_position(name, row.cloned());
         }
     }
 

@@ -155,6 +155,14 @@ impl Routines for Host {
         lock(&self.cursors).current_key(env, cursor, table)
     }
 
+    fn follows_rows(&self, env: &Env, storage: u32) -> bool {
+        lock(&self.cursors).follow(env, storage)
+    }
+
+    fn row_moved(&self, writer: &mut Option<usize>, old: bytes::Bytes, new: Option<Row>) {
+        lock(&self.cursors).moves.add(writer, old, new);
+    }
+
     /// EXECUTE was checked when the trigger was created.
     fn call_trigger<'a>(
         self: Arc<Self>,

@@ -53,6 +53,11 @@ impl RowKeys {
         Self { tables, is_locking }
     }
 
+    /// Whether one of the tables is stored under this number.
+    pub(in crate::engine) fn has(&self, storage: u32) -> bool {
+        self.tables.iter().any(|known| known.table.storage == storage)
+    }
+
     /// The primary key of a table in the current row of the cursor with this name.
     pub(in crate::engine) fn current(
         &self,

@@ -21,7 +21,7 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use super::statements::Unread;
 use super::{Embedded, Host, Results, Spi};
 use crate::engine::client::EngineSession;
-use crate::engine::cursor::{RowKeys, position, unknown};
+use crate::engine::cursor::{Moves, RowKeys, position, unknown};
 use crate::engine::lock;
 use crate::engine::plans::check_result_type;
 use crate::engine::portal::OpenPortal;
@@ -37,8 +37,17 @@ pub(in crate::engine) struct Cursors {
     unread: BTreeMap<u64, Unread>,
     /// How many `SECURITY DEFINER` calls are running.
     definers: usize,
-    /// The current rows of the cursors of DECLARE, also of those that are closed by now.
-    declared: BTreeMap<String, (Arc<RowKeys>, Option<Row>)>,
+    /// The cursors of DECLARE, also those that are closed by now.
+    declared: BTreeMap<String, Declared>,
+    pub(super) moves: Moves,
+}
+
+/// Where a cursor of DECLARE stands.
+struct Declared {
+    keys: Arc<RowKeys>,
+    row: Option<Row>,
+    /// The mark of the moves when it was opened.
+    moves: usize,
 }
 
 /// Lasts while a `SECURITY DEFINER` routine runs.
@@ -76,6 +85,8 @@ pub(in crate::engine) struct CursorMark {
     open: BTreeMap<String, Cursor>,
     /// How many have been opened.
     count: u64,
+    /// How many rows had moved when the mark was made.
+    moves: usize,
 }
 
 #[derive(Clone)]
@@ -86,6 +97,8 @@ struct Cursor {
     /// The row at which it stands, from 1; 0: before the first one.
     position: usize,
     is_scrollable: bool,
+    /// The mark of the moves when it was opened.
+    moves: usize,
 }
 
 /// What a cursor has passed.
@@ -97,12 +110,16 @@ pub(crate) struct Fetched {
 
 impl Cursors {
     pub(in crate::engine) fn mark(&self) -> CursorMark {
-        self.state.clone()
+        CursorMark {
+            moves: self.moves.mark(),
+            ..self.state.clone()
+        }
     }
 
     /// Closes those that were opened since a mark. As in PostgreSQL, the others do not move.
     pub(in crate::engine) fn close_since(&mut self, mark: &CursorMark) {
         self.retain(|_, cursor| cursor.number < mark.count);
+        self.moves.undo(mark.moves);
     }
 
     /// Also undoes FETCH and CLOSE, for a statement that runs again.
@@ -111,28 +128,52 @@ impl Cursors {
         self.state.clone_from(mark);
     }
 
-    pub(in crate::engine) fn set_declared(&mut self, name: &str, keys: Arc<RowKeys>, row: Option<Row>) {
-        self.declared.insert(name.to_owned(), (keys, row));
+    pub(in crate::engine) fn declare(&mut self, name: &str, keys: Arc<RowKeys>) {
+        let (row, moves) = (None, self.moves.mark());
+        self.declared
+            .insert(name.to_owned(), Declared { keys, row, moves });
+    }
+
+    pub(in crate::engine) fn set_position(&mut self, name: &str, row: Option<Row>) {
+        if let Some(declared) = self.declared.get_mut(name) {
+            declared.row = row;
+        }
+    }
+
+    /// Whether CURRENT OF can mean a row of the table that is stored under this number.
+    pub(super) fn follow(&mut self, env: &Env, storage: u32) -> bool {
+        self.declared
+            .retain(|name, _| env.context.objects.cursors().contains_key(name));
+        let opened = self
+            .state
+            .open
+            .values()
+            .filter_map(|cursor| cursor.results.keys.as_ref());
+        let declared = self.declared.values().map(|declared| &declared.keys);
+        opened.chain(declared).any(|keys| keys.has(storage))
     }
 
     /// The primary key of the row of a table at which a cursor of either kind stands.
     pub(super) fn current_key(&self, env: &Env, name: &str, table: Oid) -> SqlResult<Row> {
-        if let Some(Cursor {
-            results, position, ..
-        }) = self.state.open.get(name)
-        {
-            let keys = results.keys.clone().unwrap_or_default();
-            return keys.current(name, row(results, *position), table, &env.catalog);
+        let (keys, row, mark) = match (self.state.open.get(name), self.declared.get(name)) {
+            (Some(cursor), _) => (
+                cursor.results.keys.clone().unwrap_or_default(),
+                row(&cursor.results, cursor.position),
+                cursor.moves,
+            ),
+            _ if !env.context.objects.cursors().contains_key(name) => return Err(unknown(name)),
+            (None, Some(cursor)) => (cursor.keys.clone(), cursor.row.as_ref(), cursor.moves),
+            // A replay repeats no FETCH, so it ends here, and the client gets the conflict.
+            (None, None) => {
+                let what = format!("cursor \"{name}\" was not declared in this transaction");
+                return Err(SqlError::new(state::INVALID_CURSOR_STATE, what));
+            }
+        };
+        let key = keys.current(name, row, table, &env.catalog)?;
+        match env.catalog.table(table) {
+            Some(table) => self.moves.follow(table, key, mark),
+            None => Ok(key),
         }
-        if !env.context.objects.cursors().contains_key(name) {
-            return Err(unknown(name));
-        }
-        // A replay repeats no FETCH, so it ends here, and the client gets the conflict.
-        let (keys, row) = self.declared.get(name).ok_or_else(|| {
-            let what = format!("cursor \"{name}\" was not declared in this transaction");
-            SqlError::new(state::INVALID_CURSOR_STATE, what)
-        })?;
-        keys.current(name, row.as_ref(), table, &env.catalog)
     }
 
     fn retain(&mut self, keeps: impl Fn(&str, &Cursor) -> bool) {
@@ -223,6 +264,7 @@ impl Spi {
             state: all,
             names,
             unread,
+            moves,
             ..
         } = &mut *lock(&level.host.cursors);
         let name = name.unwrap_or_else(|| format!("<unnamed portal {}>", all.count + 1));
@@ -246,6 +288,7 @@ impl Spi {
             results: Arc::new(results),
             position: 0,
             is_scrollable,
+            moves: moves.mark(),
         };
         unread.extend(pending.map(|pending| (all.count, pending)));
         all.open.insert(name.clone(), cursor);

@@ -245,3 +245,17 @@ async fn changes_that_do_not_commute_conflict() {
         );
     }
 }
+
+/// As the workers of `pg_restore --jobs` do.
+#[tokio::test]
+async fn a_table_is_emptied_beside_one_that_has_its_row_type() {
+    run("
+        a: CREATE TABLE book (id int PRIMARY KEY); CREATE TABLE journal (former book)
+        a: BEGIN!; TRUNCATE book; INSERT INTO book VALUES (1)
+        b: BEGIN!; TRUNCATE journal; INSERT INTO journal VALUES ('(2)')
+        a: COMMIT
+        b: COMMIT
+        a: SELECT * FROM book, journal => 1|(2)
+    ")
+    .await;
+}

@@ -97,9 +97,9 @@ impl Parser<'_> {
             return Ok(());
         }
         match name.as_str() {
-            "sfunc" => create.transition = Some(self.function_name()?),
-            "finalfunc" => create.finish = Some(self.function_name()?),
-            "combinefunc" => create.combine = Some(self.function_name()?),
+            "sfunc" => create.transition = Some(self.support_name()?),
+            "finalfunc" => create.finish = Some(self.support_name()?),
+            "combinefunc" => create.combine = Some(self.support_name()?),
             "stype" => create.state_type = Some(self.parameter_type()?),
             "initcond" => create.initial = Some(self.value()?.text()),
             "basetype" if !self.at_string() => create.parameters = vec![self.routine_parameter()?],
@@ -123,6 +123,12 @@ impl Parser<'_> {
             }
         }
         Ok(())
+    }
+
+    /// As in PostgreSQL, a list of types may follow, and means nothing.
+    fn support_name(&mut self) -> SqlResult<QualifiedName> {
+        let name = self.function_name()?;
+        self.when(self.at("("), Self::skip_parentheses).map(|_| name)
     }
 
     fn is_word_or_string(&self, word: &str) -> bool {

@@ -80,6 +80,8 @@ fn table_serves(dependent: &Object, old: &Table, new: &Table) -> bool {
         // A further column can change the meaning of USING and of whole rows.
         Object::View(_) => old.columns.len() == new.columns.len(),
         _ if dependent.is_materialized() => old.columns.len() == new.columns.len(),
+        // It only has the row type, or names the table in a definition.
+        Object::Table(table) if table.foreign_keys.iter().all(|key| key.to != old.oid) => true,
         // TRUNCATE, SET UNLOGGED and DISABLE TRIGGER look at foreign keys and sequences.
         _ => {
             old.storage == new.storage

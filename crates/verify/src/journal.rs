@@ -35,6 +35,10 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
 /// A closure can name entries that are still in flight. These are the pauses before a journal node
 /// is asked for them again.
 const PAUSES_MS: [u64; 5] = [5, 20, 100, 400, 1_500];
+/// A step reads further streams until it has so many bytes, so that many quiet ones take few steps.
+const STEP_BYTES: usize = 1 << 20;
+/// What a fetch counts as, besides its entries.
+const FETCH_BYTES: usize = 32 << 10;
 /// The memory for the newest write of each key.
 const WINDOW_BYTES: usize = 32 << 20;
 
@@ -86,11 +90,17 @@ impl JournalCheck {
             Some(cut) => cut,
             None => self.new_cut().await?,
         };
-        let mut step = Step::default();
-        if let Some((id, end)) = self.wanted(&cut) {
-            self.read(id, end, &mut step.findings).await?;
-        }
+        let (mut step, mut bytes) = (Step::default(), 0);
         self.release(&cut, &mut step);
+        while let Some((id, end)) = self.wanted(&cut).filter(|_| bytes < STEP_BYTES) {
+            match self.read(id, end, &mut step.findings).await {
+                Ok(read) => bytes += read + FETCH_BYTES,
+                Err(failure) if step.checked == 0 && bytes == 0 => return Err(failure),
+                // What was found so far is reported first. The next step fails by itself.
+                Err(_) => return Ok(step),
+            }
+            self.release(&cut, &mut step);
+        }
         step.ends_pass = self.wanted(&cut).is_none();
         if !step.ends_pass {
             self.cut = Some(cut);
@@ -145,8 +155,9 @@ impl JournalCheck {
         }
     }
 
-    /// Reads the next entries of a stream, and checks what they tell by themselves.
-    async fn read(&mut self, id: StreamId, end: Lsn, findings: &mut Vec<Finding>) -> Result<(), Finding> {
+    /// Reads the next entries of a stream, and checks what they tell by themselves. Returns the size
+    /// of their payloads.
+    async fn read(&mut self, id: StreamId, end: Lsn, findings: &mut Vec<Finding>) -> Result<usize, Finding> {
         let last = self.streams.get(&id).map_or(Lsn(0), |stream| stream.last);
         let copies = self.copies(id, last, findings).await;
         if copies.is_empty() {
@@ -171,12 +182,13 @@ impl JournalCheck {
             .origins
             .get(&id)
             .map_or(Timestamp::ZERO, |origin| origin.floor);
+        let bytes = agreed.entries.iter().map(|entry| entry.payload.len()).sum();
         let stream = self.streams.entry(id).or_default();
         stream
             .waiting
             .extend(stream.order.check(id, floor, agreed.entries, &holders, findings));
         stream.last = agreed.through;
-        Ok(())
+        Ok(bytes)
     }
 
     /// The answers of all journal nodes that lead past `last`. Reports the other nodes.

@@ -188,8 +188,8 @@ impl Admin for FakeCluster {
 
     async fn decommission_node(
         &self,
-        _: Request<meridian_rpc::v1::DecommissionNodeRequest>,
-    ) -> Result<Response<meridian_rpc::v1::DecommissionNodeResponse>, Status> {
+        _: Request<DecommissionNodeRequest>,
+    ) -> Result<Response<DecommissionNodeResponse>, Status> {
         Err(only_sessions())
     }
 

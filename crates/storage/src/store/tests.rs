@@ -2,6 +2,7 @@
 
 mod buffered;
 mod cached;
+mod collected;
 mod crash;
 mod deletions;
 mod filters;

@@ -186,6 +186,7 @@ impl Faults {
     /// Applies the faults and repairs that are due.
     pub fn step(&mut self, sim: &mut Sim<'_>, cluster: &Cluster) {
         let now = self.shared.time.elapsed();
+        self.has_lost_storage |= self.shared.members.removes_storage.get();
         self.watch(sim, cluster);
         self.inject_at_points(sim, cluster);
         let (due, later) = std::mem::take(&mut self.repairs)

@@ -206,6 +206,12 @@ impl Simulation {
             );
             return Err(liveness(what));
         }
+        if !self.until(CALM_LIMIT, || shared.are_members_settled())? {
+            let members = &shared.newest_map().members;
+            return Err(liveness(format!(
+                "the members still change long after the last fault: {members:?}"
+            )));
+        }
         self.until(CALM, || false)?;
         tracing::info!("phase: finish");
         control.phase.set(Phase::Finish);
@@ -240,7 +246,7 @@ impl Simulation {
         let nodes = self.cluster.nodes.clone();
         let shards = self.shared.plan.shards.clone();
         // If they still differ, the convergence check reports it.
-        self.until(CONVERGE_LIMIT, || agree(&shards, &contents(&nodes)))?;
+        self.until(CONVERGE_LIMIT, || agree(&shards, &contents(&shared, &nodes)))?;
         self.wait_for_archive()
     }
 
@@ -305,7 +311,7 @@ impl Simulation {
             .rev()
             .find(|txn| txn.client == AUDITOR && txn.is_committed());
         let stores = if is_done {
-            contents(&self.cluster.nodes)
+            contents(&self.shared, &self.cluster.nodes)
         } else {
             Vec::new()
         };
@@ -364,10 +370,11 @@ impl Simulation {
     }
 }
 
-/// The newest versions at each storage node.
-fn contents(nodes: &[Rc<crate::cluster::node::Node>]) -> Vec<(String, Content)> {
+/// The newest versions at each active storage node.
+fn contents(shared: &Shared, nodes: &[Rc<crate::cluster::node::Node>]) -> Vec<(String, Content)> {
     let storage = nodes.iter().filter(|node| node.has(Role::Storage));
     storage
+        .filter(|node| shared.state_of(node.name()) == Some(meridian_types::MemberState::Active))
         .map(|node| (node.name().to_owned(), content(node)))
         .collect()
 }

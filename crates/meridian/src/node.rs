@@ -112,7 +112,8 @@ impl Node {
 
     /// [`Self::start`] on a simulated machine.
     pub fn start_simulated(start: NodeStart<'_>, machine: Simulated) -> BoxFuture<'_, Result<Self, Error>> {
-        Box::pin(Self::launch(start, None, Members::default(), Some(machine)))
+        let members = machine.members.clone();
+        Box::pin(Self::launch(start, None, members, Some(machine)))
     }
 
     async fn launch(

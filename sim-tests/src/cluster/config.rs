@@ -27,10 +27,10 @@ const TIGHT: [fn(&mut ServiceSettings); 13] = [
     |settings| settings.query.finished_transactions = 8,
 ];
 
-/// The file that all nodes of the plan start with.
-pub fn file(plan: &Plan) -> Result<File, String> {
+/// The file that the first nodes of the plan start with; or that of one node that joins.
+pub fn file(plan: &Plan, joining: Option<(String, Vec<Role>)>) -> Result<File, String> {
     let mut text = "[cluster]\n".to_owned();
-    for (name, roles) in plan.node_counts.nodes() {
+    for (name, roles) in plan.node_counts.nodes().into_iter().chain(joining) {
         let region = plan.regions.of_node(&name);
         let roles: Vec<&str> = roles.into_iter().map(Role::name).collect();
         // Writing to a string does not fail.

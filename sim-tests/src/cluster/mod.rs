@@ -4,6 +4,7 @@ pub mod clock;
 mod config;
 pub mod disk;
 pub mod distances;
+pub mod members;
 pub mod messages;
 pub mod node;
 pub mod object_store;
@@ -60,6 +61,8 @@ pub struct Shared {
     pub plan: Plan,
     /// The configuration that follows from them.
     file: File,
+    /// Nodes that join and leave.
+    pub members: members::MemberChanges,
     /// Every version that a storage node has stored.
     pub stored: Record,
     /// True time.
@@ -94,10 +97,11 @@ impl Shared {
     /// The state at the start.
     pub fn new(plan: Plan, time: SimTime, trace: Trace) -> Result<Rc<Self>, String> {
         let mut rng = StdRng::seed_from_u64(derive(plan.seed, "cluster"));
-        let file = config::file(&plan)?;
+        let file = config::file(&plan, None)?;
         let first_map = file.range_map();
         Ok(Rc::new(Self {
             file,
+            members: members::MemberChanges::new(&plan)?,
             stored: Record::default(),
             cuts: Cuts {
                 mean: plan.faults.cut,
@@ -126,6 +130,9 @@ impl Shared {
 
     /// Records that a node learnt this range map.
     pub fn learnt(&self, node: &str, map: &Arc<RangeMap>) {
+        if let Some(members) = map.members.stored() {
+            self.members.record(node, members);
+        }
         if map.cluster_version >= ClusterVersion::LOCKS {
             self.knowing_locks.borrow_mut().insert(node.to_owned());
         }
@@ -226,7 +233,12 @@ impl Cluster {
     /// A new cluster, with registered empty disks.
     pub fn new(shared: &Rc<Shared>) -> Self {
         let mut rng = StdRng::seed_from_u64(derive(shared.plan.seed, "nodes"));
-        let nodes = shared.plan.node_counts.nodes().into_iter();
+        let nodes = shared
+            .plan
+            .node_counts
+            .nodes()
+            .into_iter()
+            .chain(shared.plan.joining());
         let nodes = nodes.map(|(name, roles)| Rc::new(new_node(shared, roles, NodeName(name), &mut rng)));
         let nodes = nodes.collect();
         let order = StdRng::seed_from_u64(derive(shared.plan.seed, "order"));

@@ -10,6 +10,7 @@ use meridian::simulated::Simulated;
 use meridian_journal::DiskIdentity;
 use meridian_rpc::v1::StreamStatus;
 use meridian_rpc::{Identity, Listener, LocalNodes, Network, Service, ServiceFailure};
+use meridian_types::{MemberState, Members};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
@@ -80,6 +81,8 @@ impl Node {
         disk: Disk,
         versions: Versions,
     ) -> Self {
+        // A trimming that is under way does not wait for a node that joins.
+        let has_lost_store = Cell::new(shared.members.is_new(&identity.node.0));
         Self {
             roles,
             identity,
@@ -92,7 +95,7 @@ impl Node {
             process: RefCell::default(),
             is_paused: Cell::default(),
             loss: Cell::default(),
-            has_lost_store: Cell::default(),
+            has_lost_store,
             starts: Cell::new(0),
             stop: RefCell::default(),
             journal: RefCell::default(),
@@ -289,7 +292,12 @@ impl Node {
     /// The main task of a process. It ends on request, or when the service fails.
     async fn run(self: Rc<Self>, stop: CancellationToken) {
         tracing::info!(start = self.starts.get(), "process starts");
-        let ended = self.serve(stop).await;
+        let ended = self.serve(stop.clone()).await;
+        if self.shared.state_of(self.name()) >= Some(MemberState::Leaving) {
+            // Only a fault starts it again, as an operator might by mistake.
+            tracing::info!(?ended, "is decommissioned");
+            return stop.cancelled().await;
+        }
         let is_journal = ended
             .as_ref()
             .is_err_and(|failure| failure.role == Role::Journal.name());
@@ -322,7 +330,7 @@ impl Node {
 
     /// Does what `meridian serve` does, without its files, sockets and signals.
     async fn serve(&self, stop: CancellationToken) -> Result<(), ServiceFailure> {
-        let Shared { file, plan, .. } = &*self.shared;
+        let (file, plan) = (self.shared.file_of(self.name()), &self.shared.plan);
         let section = file.node(self.name()).map_err(failure)?;
         let identity = Identity {
             cluster: self.identity.cluster,
@@ -332,6 +340,13 @@ impl Node {
         let seed = derive(plan.seed, &format!("{} {}", self.name(), self.starts.get()));
         let dialer = Arc::new(self.shared.dialer_of(self.name(), Some(self.sockets.clone())));
         let local = LocalNodes::default();
+        let network = Network::new(&identity, local.clone(), dialer);
+        let Some(members) = stop
+            .run_until_cancelled(self.shared.join(self.name(), &network))
+            .await
+        else {
+            return Ok(());
+        };
         local.announce(identity.node.clone());
         let start = NodeStart {
             file,
@@ -339,12 +354,12 @@ impl Node {
             cluster: identity.cluster,
             roles: &self.roles,
             clock: self.clock.clone(),
-            network: Network::new(&identity, local.clone(), dialer),
+            network,
             access: None,
             tls: None,
             seed,
         };
-        let node = meridian::node::Node::start_simulated(start, self.machine(seed)?);
+        let node = meridian::node::Node::start_simulated(start, self.machine(seed, members)?);
         let node = node.await.map_err(failure)?;
         self.journal.replace(node.service(Role::Journal));
         local.register(identity.node.clone(), node.routes.clone());
@@ -359,6 +374,7 @@ impl Node {
         let mut map = node.range_map();
         self.shared.learnt(self.name(), &map.borrow_and_update());
         let mut failed = std::pin::pin!(node.failed());
+        let mut dismissed = std::pin::pin!(node.dismissed());
         let mut stopped = std::pin::pin!(stop.cancelled());
         let ended = loop {
             tokio::select! {
@@ -366,6 +382,7 @@ impl Node {
                 () = &mut stopped => break Ok(()),
                 failure = &mut failed => break Err(ServiceFailure::clone(&failure)),
                 Ok(()) = map.changed() => self.shared.learnt(self.name(), &map.borrow_and_update()),
+                _ = &mut dismissed => break Ok(()),
             }
         };
         // Serve until the services have stopped, because they still need other nodes meanwhile.
@@ -375,7 +392,7 @@ impl Node {
         ended
     }
 
-    fn machine(&self, seed: u64) -> Result<Simulated, ServiceFailure> {
+    fn machine(&self, seed: u64, members: Members) -> Result<Simulated, ServiceFailure> {
         let store = self
             .storage_disk
             .versions
@@ -388,6 +405,7 @@ impl Node {
         let present = meridian_journal::disk::load_from(&self.disk.directory());
         let rng = StdRng::seed_from_u64(derive(seed, "object store"));
         Ok(Simulated {
+            members,
             fault_points: self.shared.points.of(self.name()),
             disk: present.unwrap_or_else(|_| self.identity.clone()),
             replaces_lost_disk: self.loss.get() == DiskLoss::MayReplace,

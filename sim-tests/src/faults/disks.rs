@@ -113,7 +113,7 @@ impl Faults {
         self.restart_later(index);
     }
 
-    /// The storage nodes whose keys another node holds as well.
+    /// The active storage nodes whose keys another one of the first nodes holds as well.
     pub(super) fn storage_held_elsewhere(&self, cluster: &Cluster) -> Vec<usize> {
         let storage = || {
             let nodes = cluster.nodes.iter().enumerate();
@@ -122,11 +122,15 @@ impl Faults {
         let shards = &self.shared.plan.shards;
         let is_held_elsewhere = |index: usize, name: &str| {
             let keys = shards.of(name);
-            let mut others = storage().filter(|(other, _)| *other != index);
+            let mut others =
+                storage().filter(|(other, node)| *other != index && !self.shared.members.is_new(node.name()));
             others.any(|(_, other)| shards.of(other.name()).intersection(&keys) == Some(keys.clone()))
         };
         let held = storage().filter(|(index, node)| is_held_elsewhere(*index, node.name()));
-        held.map(|(index, _)| index).collect()
+        let is_active = |name: &str| self.shared.state_of(name) == Some(meridian_types::MemberState::Active);
+        held.filter(|(_, node)| is_active(node.name()))
+            .map(|(index, _)| index)
+            .collect()
     }
 
     /// Replaces a storage node's disk by an empty one.

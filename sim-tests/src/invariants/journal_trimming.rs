@@ -1,7 +1,8 @@
 //! Trimming. When a journal node N trims a stream up to an entry b:
 //!
-//! - every storage node has reported a checkpoint that holds the stream up to b or further (except
-//!   the stream `meta`, which storage nodes do not apply);
+//! - every storage node that the cluster began with, and that is not removed, has reported a
+//!   checkpoint that holds the stream up to b or further (except the stream `meta`, which storage
+//!   nodes do not apply);
 //! - b is committed, in exactly this form;
 //! - N holds an `Opened` or `Lease` record after b, which a new owner needs.
 //!
@@ -10,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_types::{Lsn, Position, StreamId};
+use meridian_types::{Lsn, MemberState, Position, Role, StreamId};
 
 use super::{Log, Violation};
 use crate::events::Event;
@@ -28,6 +29,8 @@ struct NodeStates<'a> {
     leases: BTreeMap<NodeStream<'a>, BTreeSet<Lsn>>,
     /// The last entry of a stream at a journal node.
     last: BTreeMap<NodeStream<'a>, Lsn>,
+    /// The storage nodes that were decommissioned.
+    removed: BTreeSet<String>,
 }
 
 impl<'a> NodeStates<'a> {
@@ -74,6 +77,15 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
             }
             Event::Persisted { stream, at, .. } => states.on_persisted(log, (node, *stream), *at),
             Event::Recovered { stream, last, .. } => states.on_recovered(log, (node, *stream), last.lsn),
+            Event::Mapped { .. } => {
+                let members = log
+                    .members_of(&logged.event)
+                    .into_iter()
+                    .flat_map(|members| members.nodes.values());
+                let removed = members
+                    .filter(|member| member.has(Role::Storage) && member.state == MemberState::Removed);
+                states.removed.extend(removed.map(super::r30_members::service));
+            }
             Event::Trimmed { stream, at } => {
                 let faults = faults(log, &states, (node, *stream), *at);
                 let shown = |what| Violation::shown(NAME, format!("{node} {what}"), log.events, [index]);
@@ -101,7 +113,11 @@ fn is_lease(log: &Log<'_>, stream: StreamId, at: Position) -> bool {
 fn faults(log: &Log<'_>, states: &NodeStates<'_>, replica: NodeStream<'_>, base: Position) -> Vec<String> {
     let stream = replica.1;
     let mut faults = Vec::new();
-    for storage in log.storage.iter().filter(|_| stream != StreamId::META) {
+    for storage in log
+        .storage
+        .iter()
+        .filter(|node| stream != StreamId::META && !states.removed.contains(*node))
+    {
         let held = states.checkpointed.get(&(storage.as_str(), stream)).copied();
         let held = held.unwrap_or_default();
         if held.lsn < base.lsn || (held.lsn == base.lsn && held != base) {

@@ -97,6 +97,14 @@ impl<'a> Log<'a> {
             })
     }
 
+    /// The stored members that this event has appended, if the record was committed later.
+    pub fn members_of(&self, event: &'a Event) -> Option<&'a meridian_types::Members> {
+        match event {
+            Event::Mapped { map, .. } if self.maps.get(&map.version) == Some(&&**map) => map.members.stored(),
+            _ => None,
+        }
+    }
+
     /// The last entry of a stream that was split or merged. No transaction's record follows it.
     pub fn retired(&self, stream: StreamId) -> Option<Lsn> {
         let mut maps = self.maps.values();

@@ -34,6 +34,7 @@ pub mod r24_locked_commits;
 pub mod r25_earlier_snapshots;
 pub mod r26_additions;
 pub mod r27_pins;
+pub mod r30_members;
 pub mod r3_r4_waits;
 pub mod r6_newest_version;
 pub mod range_changes;
@@ -187,6 +188,7 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
         participant_outcomes::check,
         journal_nodes::check,
         journal_trimming::check,
+        r30_members::check,
         range_changes::check,
         balancer::check,
     ];

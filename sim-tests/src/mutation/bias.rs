@@ -10,7 +10,8 @@ use rand::rngs::StdRng;
 use super::{Environment, Mutation};
 use crate::cluster::Role;
 use crate::plan::{
-    ClientHost, Clients, Faults, MessageFaults, Plan, RangeChanges, Ranges, Shards, SqlClients, WorkloadKind,
+    ClientHost, Clients, Faults, Joins, MessageFaults, Plan, RangeChanges, Ranges, Shards, SqlClients,
+    WorkloadKind,
 };
 use crate::sql::Work;
 
@@ -40,6 +41,11 @@ impl Mutation {
             ),
             Self::Rule(Rule::ForgottenPromise) => ("journal disks replaced by older copies", older_disks),
             Self::Rule(Rule::TrimEarly | Rule::ArchiveHold) => ("trimming, in small segments", trimming),
+            Self::Rule(Rule::JoinedStorage) => ("trimming, storage nodes that join", joins),
+            Self::Rule(Rule::Successors) => (
+                "trimming, storage nodes that join and lose their stores",
+                successors,
+            ),
             Self::Rule(Rule::IndexChecksum) => ("power losses that tear files, no trimming", torn_indexes),
             Self::Rule(Rule::ThinVisible | Rule::ThinWait) => {
                 ("thin checkpoints, trimming, a lost store", thin_checkpoints)
@@ -299,6 +305,25 @@ fn optimistic(plan: &mut Plan, work: Work) {
 fn trimming(plan: &mut Plan) {
     plan.trim_min_age_ms = Some(1_000);
     plan.segment_bytes = 4 << 10;
+}
+
+fn joins(plan: &mut Plan) {
+    trimming(plan);
+    plan.has_locks = true;
+    plan.checkpoints.0 = Duration::from_millis(1_000);
+    plan.joins = Some(Joins::of_storage(Duration::from_millis(2_000)));
+    plan.chaos = Duration::from_secs(20);
+}
+
+fn successors(plan: &mut Plan) {
+    joins(plan);
+    plan.faults = Faults {
+        crash: Some(Duration::from_millis(500)),
+        storage_loss: Some(Duration::from_millis(500)),
+        max_down: 2,
+        stopped_roles: &[Role::Storage, Role::Journal],
+        ..Faults::default()
+    };
 }
 
 fn older_disks(plan: &mut Plan) {

@@ -6,6 +6,7 @@ mod archive;
 mod changes;
 mod clients;
 mod faults;
+mod joins;
 mod large;
 mod locks;
 mod node_counts;
@@ -31,6 +32,7 @@ pub use archive::ArchivePlan;
 pub use changes::RangeChanges;
 pub use clients::{ClientHost, Clients, WorkloadKind};
 pub use faults::{Faults, MessageFaults};
+pub use joins::Joins;
 pub use large::Large;
 pub use node_counts::NodeCounts;
 pub use ranges::{MAY_CROSS, Ranges};
@@ -67,6 +69,8 @@ pub struct Plan {
     pub ranges: Ranges,
     /// The range changes, if any.
     pub changes: Option<RangeChanges>,
+    /// The nodes that join, if members change.
+    pub joins: Option<Joins>,
     /// Which keys each storage node holds.
     pub shards: Shards,
     /// The engine of the storage nodes; `None` to keep versions in memory.
@@ -175,6 +179,7 @@ impl Plan {
             node_counts: NodeCounts::new(&mut part("shape"), &regions),
             ranges: Ranges::default(),
             changes: None,
+            joins: None,
             shards: Shards::default(),
             engine: engine(&mut part("engine")),
             archive: ArchivePlan::new(&mut part("archive")),
@@ -264,6 +269,7 @@ impl Plan {
             (bias.apply)(&mut plan);
         } else {
             plan.vary(&part);
+            plan.joins = Joins::new(&mut part("joins")).filter(|_| plan.has_locks && !plan.is_quiet);
         }
         // R22 holds while the journal keeps the first commit, which is minutes outside simulations.
         plan.resends &= plan.trim_min_age_ms.is_none();
@@ -334,6 +340,11 @@ impl Plan {
             host.move_to(*pick(rng, &Region::ACTIVE), rng);
         }
         self.faults.add_regions(rng);
+    }
+
+    /// The nodes that may join, with their roles.
+    pub fn joining(&self) -> Vec<(String, Vec<crate::cluster::Role>)> {
+        self.joins.iter().flat_map(|joins| joins.nodes.clone()).collect()
     }
 
     /// The region of a node or of a client's host.

@@ -59,7 +59,7 @@ impl Shards {
 
     /// The storage nodes that lack keys, with those that they hold.
     pub fn divided_nodes(&self) -> BTreeMap<String, KeyRange> {
-        let nodes = ["storage-1", "storage-2"]
+        let nodes = ["storage-1", "storage-2", "storage-11", "storage-12"]
             .into_iter()
             .filter(|_| self.are_divided());
         nodes.map(|node| (node.to_owned(), self.of(node))).collect()
@@ -68,11 +68,11 @@ impl Shards {
     /// The keys of the storage service with this name, or of its node. Both have one number.
     pub fn of(&self, node: &str) -> KeyRange {
         match (&self.borders, node.rsplit('-').next()) {
-            (Some((_, end)), Some("1")) => KeyRange {
+            (Some((_, end)), Some("1" | "11")) => KeyRange {
                 start: Key::default(),
                 end: Some(end.clone()),
             },
-            (Some((start, _)), Some("2")) => KeyRange {
+            (Some((start, _)), Some("2" | "12")) => KeyRange {
                 start: start.clone(),
                 end: None,
             },

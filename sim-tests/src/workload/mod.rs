@@ -9,6 +9,7 @@ mod counters;
 mod inserts;
 mod ledger;
 mod lists;
+mod members;
 mod mortals;
 mod open;
 mod operator;
@@ -163,6 +164,7 @@ impl Workload {
         names.extend(sql_hosts.map(|number| format!("{SQL_HOST}{number}")));
         names.extend(resender);
         names.extend(adders);
+        names.extend(shared.plan.joins.as_ref().map(|_| members::NAME.to_owned()));
         Self {
             control: Rc::new(control),
             history: History::new({
@@ -210,6 +212,12 @@ impl Workload {
                 control.is_operating.set(false);
                 Ok(())
             });
+        }
+        if let Some(joins) = shared.plan.joins.clone() {
+            sim.client(
+                members::NAME,
+                members::run(shared.clone(), self.control.clone(), joins),
+            );
         }
         if let Some(plan) = &shared.plan.sql {
             sql::start(sim, shared, &self.control, &self.sql, plan);

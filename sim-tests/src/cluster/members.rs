@@ -1,0 +1,114 @@
+//! What the operator, the nodes and the faults tell each other about changes of the members.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use meridian::config::File;
+use meridian_rpc::Network;
+use meridian_types::{MemberState, Members};
+
+use super::{Role, Shared, config};
+use crate::plan::Plan;
+
+/// The state of the changes.
+#[derive(Default)]
+pub struct MemberChanges {
+    /// The files of the nodes that may join. No other file names them.
+    files: BTreeMap<String, File>,
+    /// The nodes that the operator has started, until the router has answered them.
+    pub asking: RefCell<BTreeSet<String>>,
+    /// The members that each node has recorded.
+    records: RefCell<BTreeMap<String, Members>>,
+    /// Whether the operator may still ask for a change.
+    pub is_operating: Cell<bool>,
+    /// Whether the operator has asked to decommission a storage node. No store may be lost after
+    /// that: the request may have counted on it.
+    pub removes_storage: Cell<bool>,
+}
+
+impl MemberChanges {
+    pub(super) fn new(plan: &Plan) -> Result<Self, String> {
+        let file = |node: (String, Vec<Role>)| Ok((node.0.clone(), config::file(plan, Some(node))?));
+        Ok(Self {
+            files: plan
+                .joining()
+                .into_iter()
+                .map(file)
+                .collect::<Result<_, String>>()?,
+            is_operating: Cell::new(plan.joins.is_some()),
+            ..Self::default()
+        })
+    }
+
+    /// Whether the node is not one of those that the cluster was created with.
+    pub fn is_new(&self, node: &str) -> bool {
+        self.files.contains_key(node)
+    }
+
+    pub(super) fn record(&self, node: &str, members: &Members) {
+        self.records.borrow_mut().insert(node.to_owned(), members.clone());
+    }
+}
+
+impl Shared {
+    pub(super) fn file_of(&self, node: &str) -> &File {
+        self.members.files.get(node).unwrap_or(&self.file)
+    }
+
+    /// The state of a node, as far as any node knows. `None` if it has not joined.
+    pub fn state_of(&self, node: &str) -> Option<MemberState> {
+        match self.newest_map().members.stored() {
+            Some(members) => members.state(&node.into()),
+            None => (!self.members.is_new(node)).then_some(MemberState::Active),
+        }
+    }
+
+    /// Whether no change of the members is under way.
+    pub fn are_members_settled(&self) -> bool {
+        let map = self.newest_map();
+        let is_asking = self.members.is_operating.get() || !self.members.asking.borrow().is_empty();
+        !is_asking
+            && map
+                .members
+                .present()
+                .all(|member| member.state == MemberState::Active)
+    }
+
+    /// Returns the members that a node starts with. A new one first waits for the operator, and
+    /// joins; if it is refused, it never starts.
+    pub(super) async fn join(&self, node: &str, network: &Network) -> Members {
+        let recorded = self.members.records.borrow().get(node).cloned();
+        if recorded.is_some() || !self.members.is_new(node) {
+            let are_recorded = self.plan.joins.as_ref().is_some_and(|joins| joins.are_recorded);
+            return recorded.filter(|_| are_recorded).unwrap_or_default();
+        }
+        loop {
+            while !self.members.asking.borrow().contains(node) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            let file = self.file_of(node);
+            let router = self.names(Role::Router).into_iter().next().unwrap_or_default();
+            let joined = match file.node(node) {
+                Ok(section) => meridian::join::register(network, &router, file, section).await,
+                Err(error) => Err(error),
+            };
+            self.members.asking.borrow_mut().remove(node);
+            match joined {
+                Ok(members) => {
+                    self.count_change("NodeJoin");
+                    self.members.record(node, &members);
+                    return members;
+                }
+                Err(error)
+                    if ["cannot join", "decommissioned"]
+                        .iter()
+                        .any(|why| error.to_string().contains(why)) =>
+                {
+                    self.count_change("NodeRefused");
+                }
+                Err(error) => self.alarm(format!("{node} cannot join: {error}")),
+            }
+        }
+    }
+}

@@ -157,8 +157,8 @@ impl Run {
         Ok(())
     }
 
-    /// The first of these rows that conflicts with a row of a lower key, under the constraint of the
-    /// index at this position, and that other row. Only reads the snapshot.
+    /// The first of these rows that conflicts with a row of a lower key, under the constraint of
+    /// the index at this position, and that other row. Only reads the snapshot.
     pub async fn first_excluded(
         &self,
         table: &Table,

@@ -95,9 +95,10 @@ impl JournalCheck {
         while let Some((id, end)) = self.wanted(&cut).filter(|_| bytes < STEP_BYTES) {
             match self.read(id, end, &mut step.findings).await {
                 Ok(read) => bytes += read + FETCH_BYTES,
-                Err(failure) if step.checked == 0 && bytes == 0 => return Err(failure),
-                // What was found so far is reported first. The next step fails by itself.
-                Err(_) => return Ok(step),
+                Err(failure) => {
+                    step.failure = Some(failure);
+                    return Ok(step);
+                }
             }
             self.release(&cut, &mut step);
         }
@@ -155,8 +156,8 @@ impl JournalCheck {
         }
     }
 
-    /// Reads the next entries of a stream, and checks what they tell by themselves. Returns the size
-    /// of their payloads.
+    /// Reads the next entries of a stream, and checks what they tell by themselves. Returns the
+    /// size of their payloads.
     async fn read(&mut self, id: StreamId, end: Lsn, findings: &mut Vec<Finding>) -> Result<usize, Finding> {
         let last = self.streams.get(&id).map_or(Lsn(0), |stream| stream.last);
         let copies = self.copies(id, last, findings).await;
@@ -232,6 +233,10 @@ impl JournalCheck {
                 let _ = timeout(FETCH_TIMEOUT, self.owners.find_again(id)).await;
             }
             sleep(Duration::from_millis(*pause)).await;
+        }
+        if copies.is_empty() {
+            // Nothing is left out: the stream is not read at all.
+            return copies;
         }
         for (nodes, why) in [(silent, "it does not answer"), (asked, "it is behind")] {
             for node in nodes {

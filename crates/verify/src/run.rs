@@ -32,6 +32,8 @@ pub(crate) struct Step {
     pub(crate) findings: Vec<Finding>,
     pub(crate) checked: u64,
     pub(crate) ends_pass: bool,
+    /// Like the error of a step, after some of its work.
+    pub(crate) failure: Option<Finding>,
 }
 
 pub(crate) trait Check: Send {
@@ -61,12 +63,16 @@ impl Call<'_> {
         let mut failures: usize = 0;
         loop {
             let (result, pause) = self.throttle.measure(check.step()).await;
-            failures = if result.is_ok() { 0 } else { failures + 1 };
             let mut step = result.unwrap_or_else(|failure| Step {
-                findings: Vec::from_iter(failures.is_multiple_of(ATTEMPTS).then_some(failure)),
-                checked: 0,
-                ends_pass: failures.is_multiple_of(patience) && check.skip(),
+                failure: Some(failure),
+                ..Step::default()
             });
+            failures = if step.failure.is_some() { failures + 1 } else { 0 };
+            if let Some(failure) = step.failure.take() {
+                step.findings
+                    .extend(failures.is_multiple_of(ATTEMPTS).then_some(failure));
+                step.ends_pass = failures.is_multiple_of(patience) && check.skip();
+            }
             self.figures.count(kind, &step);
             shorten(&mut step.findings);
             self.name_rows(&mut step.findings).await;

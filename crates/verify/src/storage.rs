@@ -81,6 +81,7 @@ impl StorageCheck {
                 findings: vec![Finding::note(RULE, what).on(&holders)],
                 checked: 0,
                 ends_pass: self.continue_at(keys.end),
+                failure: None,
             });
         }
         let now = self.env.clock.now().latest;
@@ -124,6 +125,7 @@ impl StorageCheck {
             findings: compared.findings,
             checked: compared.keys,
             ends_pass: self.continue_at(compared.until.or(keys.end)),
+            failure: None,
         })
     }
 }

@@ -108,6 +108,7 @@ impl Check for TablesCheck {
                 findings,
                 checked: step.checked,
                 ends_pass,
+                failure: None,
             })
         })
     }

@@ -48,8 +48,8 @@ pub(super) struct Order {
 }
 
 impl Order {
-    /// Checks the next entries, and returns the commits among them. `floor`: the one that the stream
-    /// has got from those whose keys it took over.
+    /// Checks the next entries, and returns the commits among them. `floor`: the one that the
+    /// stream has got from those whose keys it took over.
     pub(super) fn check(
         &mut self,
         stream: StreamId,

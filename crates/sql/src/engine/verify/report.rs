@@ -113,8 +113,8 @@ impl Report<'_> {
         }
     }
 
-    /// Says that `subject` is left out because of an error. The message of that may show values, and
-    /// a function can put anything there.
+    /// Says that `subject` is left out because of an error. The message of that may show values,
+    /// and a function can put anything there.
     pub(super) fn failed(&mut self, rule: &'static str, subject: &str, error: &SqlError) {
         let (verdict, why) = match error.code {
             state::FEATURE_NOT_SUPPORTED | state::INSUFFICIENT_PRIVILEGE => (

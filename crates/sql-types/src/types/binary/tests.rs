@@ -35,6 +35,8 @@ proptest! {
 
     #[test]
     fn random_values_are_refused_or_can_be_sent_again(bytes in prop::collection::vec(prop_oneof![0..3u8, any::<u8>()], 0..40), ty in types()) {
+        // The catalog reads the labels of enums.
+        prop_assume!(ty != ENUM);
         match parse(&bytes, ty.into()) {
             Ok(value) => {
                 let mut sent = Vec::new();

@@ -462,7 +462,10 @@ impl Cluster {
     /// What it printed on standard error, if it fails.
     pub fn try_kv_cli(&self, region: &str, args: &[&str]) -> Result<String, String> {
         let routers = self.nodes.iter().filter(|node| node.role == "router");
-        let router = routers.rev().find(|node| node.region == region);
+        let is_absent = |name: &String| self.joining.contains_key(name) && self.processes[name].is_none();
+        let router = routers
+            .rev()
+            .find(|node| node.region == region && !is_absent(&node.name));
         let mut command = Command::new(crate::kv_cli());
         if self.is_secure {
             command

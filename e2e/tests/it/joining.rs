@@ -24,10 +24,11 @@ async fn join(cluster: &mut Cluster, node: &str) {
     cluster.wait_until_ready(node).await;
 }
 
-fn refusal(cluster: &Cluster, node: &str) -> String {
-    cluster
+fn assert_refused(cluster: &Cluster, node: &str, reason: &str) {
+    let said = cluster
         .try_kv_cli("", &["node", "decommission", node])
-        .expect_err(node)
+        .expect_err(node);
+    assert!(said.contains(reason), "{said}");
 }
 
 /// Repeats the command while the successors are not ready, as an operator does.
@@ -46,13 +47,22 @@ async fn assert_does_not_start(cluster: &mut Cluster, node: &str, reason: &str) 
     assert!(log.lines().last().unwrap().contains(reason), "{log}");
 }
 
-fn trimmings(cluster: &Cluster) -> usize {
-    cluster.log("journal-1").matches("log trimmed").count()
+fn trimmings(cluster: &Cluster) -> [usize; 3] {
+    [1, 2, 3].map(|number| {
+        cluster
+            .log(&format!("journal-{number}"))
+            .matches("log trimmed")
+            .count()
+    })
 }
 
 async fn wait_until_trimmed(cluster: &Cluster) {
     let (before, deadline) = (trimmings(cluster), Instant::now() + TIMEOUT);
-    while trimmings(cluster) == before {
+    while trimmings(cluster)
+        .iter()
+        .zip(before)
+        .any(|(now, before)| *now == before)
+    {
         assert!(Instant::now() < deadline, "the journal is not trimmed");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -82,8 +92,7 @@ async fn unsafe_changes_are_refused_with_their_reasons() {
         ("adjudicator-1", "the role adjudicator"),
         ("nobody", "there is no node nobody"),
     ] {
-        let said = refusal(&cluster, node);
-        assert!(said.contains(reason), "{said}");
+        assert_refused(&cluster, node, reason);
     }
     assert!(
         !cluster.kv_cli("", &["status"]).contains("\nmembers"),
@@ -132,7 +141,7 @@ async fn replace_every_role(is_secure: bool) {
         join(&mut cluster, &format!("{role}-2")).await;
     }
     assert!(cluster.log("storage-2").contains("the store is restored"));
-    assert!(refusal(&cluster, "router-2").contains("cannot decommission itself"));
+    assert_refused(&cluster, "router-2", "cannot decommission itself");
     for role in ROLES {
         let node = format!("{role}-1");
         decommission(&cluster, &node).await;
@@ -198,7 +207,7 @@ async fn changes_survive_kills_and_a_dead_storage_node_blocks_trimming_until_it_
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.wait_until_member("storage-2", Some("joining")).await;
-    assert!(refusal(&cluster, "storage-1").contains("storage-2 copies its store"));
+    assert_refused(&cluster, "storage-1", "storage-2 copies its store");
     let involved = ["storage-1", "storage-2", "router-1", "adjudicator-1"].map(str::to_owned);
     cluster.kill_at_once(&involved);
     involved.iter().for_each(|node| cluster.start_node(node));
@@ -207,10 +216,10 @@ async fn changes_survive_kills_and_a_dead_storage_node_blocks_trimming_until_it_
     }
 
     cluster.kill("storage-2");
-    assert!(refusal(&cluster, "storage-1").contains("storage-2 does not answer"));
+    assert_refused(&cluster, "storage-1", "storage-2 does not answer");
     cluster.kill("journal-3");
     join(&mut cluster, "storage-2").await;
-    assert!(refusal(&cluster, "storage-1").contains("every journal node must confirm"));
+    assert_refused(&cluster, "storage-1", "every journal node must confirm");
     join(&mut cluster, "journal-3").await;
 
     cluster.kill("storage-1");

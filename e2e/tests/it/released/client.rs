@@ -500,6 +500,7 @@ fn keys() {
         KeyRange::includes(&range, &KeyRange::all()),
         KeyRange::overlaps(&range, &KeyRange::all()),
     ];
+    let _: Option<Key> = KeyRange::first_outside(&range, vec![&range]);
     let _: Option<KeyRange> = KeyRange::intersection(&range, &KeyRange::all());
     let _: (std::ops::Bound<&[u8]>, std::ops::Bound<&[u8]>) = KeyRange::bounds(&range);
 }

@@ -10,6 +10,7 @@ kept=$(realpath "$2")
 seeds=("${3:-1}" "${4:-25}")
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 source "$here/../sql-clients/server.sh"
+source "$here/../sql-clients/postgresql.sh"
 python=$kept/fuzz-python/bin/python
 export PYTHONDONTWRITEBYTECODE=1
 
@@ -21,24 +22,6 @@ install_python() {
     cp requirements.txt "$kept/fuzz-python/"
 }
 
-# Sets `programs`. Other versions of PostgreSQL give other answers.
-find_postgres() {
-    for programs in ${PG_BIN:+"$PG_BIN"} /usr/lib/postgresql/15/bin; do
-        [[ ! -x $programs/initdb ]] || return 0
-    done
-    install postgresql-15 && return
-    programs=$scratch/programs/bin
-    micromamba create --yes --quiet --prefix "$scratch/programs" --channel conda-forge postgresql=15 ||
-        fail "PostgreSQL 15 cannot be installed here. Set PG_BIN to the directory of its initdb."
-}
-
-# Runs one of PostgreSQL's programs, which refuse to run as root.
-postgres() {
-    local as=()
-    [[ $(id -u) != 0 ]] || as=(runuser --user nobody --)
-    (cd "$scratch" && "${as[@]}" "$programs/$1" --pgdata "$scratch/data" "${@:2}" >/dev/null)
-}
-
 cd "$here"
 install_python
 "$python" -m ruff check --no-cache --quiet
@@ -46,12 +29,9 @@ install_python
 "$python" -m mypy --cache-dir "$kept/mypy"
 
 scratch=$(mktemp -d)
-trap '[[ ! -e $scratch/data/postmaster.pid ]] || postgres pg_ctl stop --mode immediate; rm -rf "$scratch"' EXIT
+trap 'stop_postgres; rm -rf "$scratch"' EXIT
 find_postgres
-[[ $(id -u) != 0 ]] || chown nobody "$scratch"
-postgres initdb --username postgres --auth trust --encoding UTF8 --locale C --no-sync
-postgres pg_ctl start --log "$scratch/log" --options "-k '$scratch' -p 5432 -h '' -F"
-reference="postgres://postgres@/postgres?host=$scratch&port=5432"
+start_postgres
 POSTGRES_URL=$reference "$python" -m unittest discover --quiet --start-directory tests
 
 # In a subshell, because `serve` sets a trap of its own.

@@ -99,7 +99,10 @@ impl Binder<'_> {
         {
             return Ok(value);
         }
-        self.compare(&symbol, left, right)
+        match (left, right) {
+            (Operand::Value(left), Operand::Value(right)) => self.built_in_operator(&symbol, left, right),
+            (left, right) => self.compare(&symbol, left, right),
+        }
     }
 
     /// Applies an operator. A prefix operator has no left operand.
@@ -109,9 +112,13 @@ impl Binder<'_> {
             let operand = self.implicitly(right, operator.right)?;
             return Ok(Expr::call(operator.function, vec![operand], operator.result));
         };
-        if let Some(found) = self.implied_operator(symbol, &[&left, &right])? {
-            return self.apply_operator(&found, vec![left, right]);
+        match self.implied_operator(symbol, &[&left, &right])? {
+            Some(found) => self.apply_operator(&found, vec![left, right]),
+            None => self.built_in_operator(symbol, left, right),
         }
+    }
+
+    fn built_in_operator(&mut self, symbol: &str, left: Expr, right: Expr) -> SqlResult<Expr> {
         let (operator, operands) = self.binary_operands(symbol, left, right)?;
         let call = |operands| Expr::call(operator.function, operands, operator.result);
         match self.dissimilarity(&operands) {

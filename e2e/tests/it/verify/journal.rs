@@ -14,9 +14,8 @@ use meridian_rpc::internal::{
 use meridian_rpc::{Identity, LocalNodes, Network, TcpDialer, write_set};
 use meridian_types::{NodeName, Timestamp};
 use prost::Message;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{kv_cli, text, verify};
+use super::{counted, kv_cli, text, verify};
 
 const JOURNALS: [&str; 3] = ["journal-1", "journal-2", "journal-3"];
 const OWNER: &str = "adjudicator-1";
@@ -160,13 +159,7 @@ async fn commits_that_break_the_rules_are_named_with_their_owner() {
         ]
     );
 
-    let metrics = metrics(cluster.metrics_address("router-1")).await;
-    let counted =
-        |line: &&str| line.starts_with("meridian_verify_violations_total") && line.contains("\"journal\"");
-    assert!(
-        metrics.lines().find(counted).unwrap().ends_with(" 3"),
-        "{metrics}"
-    );
+    assert_eq!(counted(&cluster, "router-1", "violations").await, 3);
     let doctor = kv_cli(&cluster).arg("doctor").output().unwrap();
     assert!(
         String::from_utf8_lossy(&doctor.stdout).contains("invariant-violated"),
@@ -216,13 +209,4 @@ async fn a_copy_of_the_journal_and_a_store_that_differ_are_named() {
             format!("replica differs {node}")
         ]
     );
-}
-
-async fn metrics(address: &str) -> String {
-    let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
-    let request = "GET /metrics HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n";
-    socket.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await.unwrap();
-    answer
 }

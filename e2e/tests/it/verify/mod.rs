@@ -3,11 +3,15 @@
 mod journal;
 mod tables;
 
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use meridian_client::proto::permission::Action;
 use meridian_e2e::{Cluster, Layout};
 use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
 
 use crate::security::{add_user, grant, permission};
 
@@ -80,6 +84,31 @@ fn verify(cluster: &Cluster, args: &[&str]) -> Verified {
     parse(kv_cli(cluster).arg("verify").args(args).output().unwrap())
 }
 
+/// A counter of the journal's check at a router.
+async fn counted(cluster: &Cluster, router: &str, what: &str) -> u64 {
+    let mut socket = TcpStream::connect(cluster.metrics_address(router)).await.unwrap();
+    let request = "GET /metrics HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n";
+    socket.write_all(request.as_bytes()).await.unwrap();
+    let (name, mut text) = (format!("meridian_verify_{what}_total"), String::new());
+    socket.read_to_string(&mut text).await.unwrap();
+    let line = text
+        .lines()
+        .find(|line| line.starts_with(&name) && line.contains("\"journal\""));
+    line.and_then(|line| line.rsplit(' ').next()?.parse().ok())
+        .unwrap()
+}
+
+async fn until_checked(cluster: &Cluster, router: &str, commits: u64) {
+    let reached = async {
+        while counted(cluster, router, "checked").await < commits {
+            sleep(Duration::from_millis(200)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), reached)
+        .await
+        .expect("the commits are checked");
+}
+
 #[test]
 fn the_shell_of_dev_verifies_its_cluster() {
     let directory = tempfile::tempdir().unwrap();
@@ -115,6 +144,7 @@ async fn dead_nodes_are_named_and_a_continuous_run_outlives_its_router() {
     let mut cluster = Cluster::start(Layout {
         storages: 3,
         ranges: 2,
+        metrics: true,
         ..Layout::default()
     })
     .await;
@@ -131,24 +161,39 @@ async fn dead_nodes_are_named_and_a_continuous_run_outlives_its_router() {
         "{sound:?}"
     );
 
-    let mut continuous = kv_cli(&cluster);
-    continuous.args([
+    let mut command = kv_cli(&cluster);
+    command.args([
         "verify",
         "--check",
         "journal",
         "--continuous",
         "--cpu-percent",
         "100",
-        "--time",
-        "15",
     ]);
-    let continuous = std::thread::spawn(move || parse(continuous.output().unwrap()));
-    tokio::time::sleep(std::time::Duration::from_secs(4)).await;
+    let mut command = tokio::process::Command::from(command);
+    let running = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    until_checked(&cluster, "router-1", 2 * sound.checked("journal")).await;
     cluster.kill("router-1");
     for number in 0..100 {
         client.put(format!("later/{number}"), "x").await.unwrap();
     }
-    let continuous = continuous.join().unwrap();
+    until_checked(&cluster, "router-2", 100).await;
+    // The metric is ahead of the answers, and the last position may not have arrived in time.
+    sleep(Duration::from_secs(3)).await;
+    let pid = running.id().unwrap().to_string();
+    assert!(
+        Command::new("kill")
+            .args(["-INT", &pid])
+            .status()
+            .unwrap()
+            .success()
+    );
+    let continuous = parse(running.wait_with_output().await.unwrap());
     assert_eq!(continuous.code, 0, "{continuous:?}");
     assert!(
         continuous.checked("journal") >= sound.checked("journal") + 100,
@@ -184,7 +229,7 @@ async fn only_administrators_verify_a_secured_cluster() {
         grant(&admin, "alice", permission(action, "")).await;
     }
     // Until then, a node may not know the user at all.
-    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    sleep(Duration::from_secs(3)).await;
     let certificates = cluster.certificates();
     let as_user = |user: &str| {
         verify(

@@ -1,6 +1,7 @@
 //! Faults of indexes and constraints, planted with the rights of a SQL engine.
 
-use meridian_client::{Client, Key, KeyRange, ScanOptions};
+use bytes::Bytes;
+use meridian_client::{Client, Key, KeyRange, ScanOptions, Txn};
 use meridian_e2e::Layout;
 use serde_json::{Value, json};
 
@@ -120,10 +121,22 @@ impl Store {
         self.client.scan(range, ScanOptions::default()).await.unwrap()
     }
 
+    /// Only a transaction may change tables.
+    async fn write(&self, key: Key, value: Option<Bytes>) {
+        let (key, value) = (&key, &value);
+        let work = |txn: Txn| async move {
+            match value {
+                Some(value) => txn.put(key.clone(), value.clone()).await,
+                None => txn.delete(key.clone()).await,
+            }
+        };
+        self.client.transact(work).await.unwrap();
+    }
+
     async fn delete(&self, entries: &[meridian_client::Row]) {
         assert!(!entries.is_empty());
         for entry in entries {
-            self.client.delete(entry.key.clone()).await.unwrap();
+            self.write(entry.key.clone(), None).await;
         }
     }
 
@@ -134,7 +147,7 @@ impl Store {
             let prefix = key(b't', &[to, *index]);
             for entry in self.entries(from, *index).await {
                 let key = Key::from([&prefix[..], &entry.key.0[prefix.len()..]].concat());
-                self.client.put(key, entry.value).await.unwrap();
+                self.write(key, Some(entry.value)).await;
             }
         }
     }
@@ -147,10 +160,8 @@ impl Store {
             "index": index, "table": table, "name": "", "state": "running", "position": position,
             "began": 0, "changed": 0,
         });
-        self.client
-            .put(key(b'j', &[index]), job.to_string())
-            .await
-            .unwrap();
+        self.write(key(b'j', &[index]).into(), Some(job.to_string().into()))
+            .await;
         let stored = self.client.get(key(b'c', &[table])).await.unwrap().unwrap();
         let mut descriptor: Value = serde_json::from_slice(&stored).unwrap();
         let fields = match descriptor.get("indexes") {
@@ -158,10 +169,8 @@ impl Store {
             None => descriptor.as_object_mut().unwrap().values_mut().next().unwrap(),
         };
         fields["indexes"][1]["is_building"] = true.into();
-        self.client
-            .put(key(b'c', &[table]), descriptor.to_string())
-            .await
-            .unwrap();
+        self.write(key(b'c', &[table]).into(), Some(descriptor.to_string().into()))
+            .await;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_clock::ManualClock;
@@ -42,8 +43,11 @@ impl TestNode {
         let checkpoints = Checkpoints::open(Arc::new(files.clone()), "st1".into(), None, keys).unwrap();
         let owners = Owners::new(network, map.subscribe());
         let shared = Shared::new(config, &env, owners, store, checkpoints, CancellationToken::new());
+        let shared = Arc::new(shared.unwrap());
+        // The tests stand in for the applier.
+        shared.figures.feed_connected.store(true, Ordering::Relaxed);
         Self {
-            shared: Arc::new(shared.unwrap()),
+            shared,
             env,
             clock,
             _map: map,

@@ -53,10 +53,7 @@ impl Life {
             checkpoint_writer: Writer::Task,
             ..Config::default()
         };
-        let life = Self::at(Timestamp(START), config, store, files);
-        // These tests stand in for the applier.
-        life.shared.figures.feed_connected.store(true, Ordering::Relaxed);
-        life
+        Self::at(Timestamp(START), config, store, files)
     }
 
     async fn write(&self) -> Result<bool, WriteError> {

@@ -153,12 +153,12 @@ impl Binder<'_> {
 
     pub(crate) fn is_implicit(&self, from: Oid, to: Oid) -> bool {
         self.direct_context(self.base_of(from), self.base_of(to)) == Some(CastContext::Implicit)
-            || self.is_typed_row(from, to)
     }
 
     fn direct_context(&self, from: Oid, to: Oid) -> Option<CastContext> {
         let defined = self.catalog.cast(from, to).map(|(_, cast)| cast.context);
-        defined.or_else(|| cast::context(from, to))
+        let of_typed_row = || self.is_typed_row(from, to).then_some(CastContext::Implicit);
+        defined.or_else(|| cast::context(from, to)).or_else(of_typed_row)
     }
 
     /// Whether these are the row type of a typed table, and the type of that table.

@@ -82,11 +82,7 @@ impl Binder<'_> {
         let (mut names, mut values): (Vec<String>, Vec<Expr>) =
             self.star_columns(range, location).into_iter().unzip();
         // The row type of a table does not change with the aliases of its columns.
-        // WITH ORDINALITY adds a column that the type lacks.
-        let result_type = range
-            .result_type
-            .filter(|_| range.attribute_ids.len() == range.columns.len());
-        let row_type = range.relation.map(Oid::row_type).or(result_type);
+        let row_type = range.relation.map(Oid::row_type).or(range.result_type);
         if let Some(columns) = row_type
             .and_then(|ty| self.catalog.attributes(ty))
             .filter(|_| !self.is_lenient())

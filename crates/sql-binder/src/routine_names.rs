@@ -86,7 +86,13 @@ impl Binder<'_> {
             routine.is_procedure && !has_modes && kind.includes(true) && all.eq(types.iter().copied())
         };
         let exact = visible.iter().find(|routine| routine.input_types() == types);
-        match exact.or_else(|| visible.iter().find(has_all)) {
+        let mut with_outputs = visible.iter().filter(has_all);
+        let found = exact.or_else(|| with_outputs.next());
+        if found.is_some_and(|found| with_outputs.any(|other| other.oid != found.oid)) {
+            let what = format!("{} name \"{}\" is not unique", kind.name(), name.dotted());
+            return Err(SqlError::new(state::AMBIGUOUS_FUNCTION, what).hint("Give each parameter its mode."));
+        }
+        match found {
             Some(routine) if kind.includes(routine.is_procedure) => Ok(routine.clone()),
             Some(_) => {
                 let what = format!("{} is not a {}", self.signature_text(name, &types), kind.name());

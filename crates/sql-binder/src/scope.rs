@@ -61,9 +61,10 @@ pub(crate) struct Range {
     pub(crate) columns: Vec<ScopeColumn>,
     /// The table, view, sequence or system relation that it names.
     pub(crate) relation: Option<Oid>,
-    /// The composite type of a function's results, and the id of each attribute.
+    /// The composite type of a function's results, if they are all its columns.
     pub(crate) result_type: Option<Oid>,
-    pub(crate) attribute_ids: Vec<u32>,
+    /// The columns of those of its functions that return composite types.
+    pub(crate) typed_results: Vec<TypedResult>,
     pub(crate) has_system_columns: bool,
     /// Whether the user may read only single columns. The system columns are not among them.
     pub(crate) has_unreadable: bool,
@@ -81,18 +82,39 @@ pub(crate) struct Range {
     pub(crate) read_checks: Vec<Access>,
 }
 
+/// Adjacent columns of a range that are the attributes of a type.
+#[derive(Clone, Debug)]
+pub(crate) struct TypedResult {
+    /// The relation or the composite type.
+    pub(crate) definer: Oid,
+    /// The position of the first column.
+    pub(crate) start: usize,
+    /// The id of each attribute.
+    pub(crate) ids: Vec<u32>,
+}
+
 impl Range {
-    /// The relation or the composite type whose columns it has.
-    pub(crate) fn definer(&self) -> Option<Oid> {
-        self.relation.or_else(|| self.result_type?.defining_object())
+    /// The relations and composite types whose columns it has.
+    pub(crate) fn definers(&self) -> impl Iterator<Item = Oid> {
+        let types = self.typed_results.iter().map(|result| result.definer);
+        self.relation.into_iter().chain(types)
     }
 
-    /// The id that the column at a position has there.
-    pub(crate) fn column_id(&self, position: usize) -> Option<u32> {
-        match self.relation {
-            Some(_) => u32::try_from(self.columns.get(position)?.source.1).ok(),
-            None => self.attribute_ids.get(position).copied(),
+    /// The one that the column at a position belongs to, and its id there.
+    pub(crate) fn source(&self, position: usize) -> Option<(Oid, u32)> {
+        if let Some(relation) = self.relation {
+            return Some((
+                relation,
+                u32::try_from(self.columns.get(position)?.source.1).ok()?,
+            ));
         }
+        let mut results = self.typed_results.iter();
+        results.find_map(|result| {
+            Some((
+                result.definer,
+                *result.ids.get(position.checked_sub(result.start)?)?,
+            ))
+        })
     }
 
     pub(crate) fn new(name: &str, columns: Vec<ScopeColumn>) -> Self {

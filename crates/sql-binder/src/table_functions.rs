@@ -10,7 +10,7 @@ use meridian_sql_types::{Oid, SqlResult};
 
 use crate::from::Leaf;
 use crate::output::output_name;
-use crate::scope::{Range, ScopeColumn};
+use crate::scope::{Range, ScopeColumn, TypedResult};
 use crate::{Binder, Clause};
 
 /// Functions side by side.
@@ -20,6 +20,7 @@ struct Functions {
     /// The fields of the records for which there are column definition lists.
     fields: Vec<(ColumnId, Expr)>,
     columns: Vec<ScopeColumn>,
+    typed_results: Vec<TypedResult>,
     /// Whether one of them returns rows instead of single values.
     returns_rows: bool,
 }
@@ -103,12 +104,12 @@ impl Binder<'_> {
             [only] if only.is_expanded => Some(only.call.ty.oid),
             _ => None,
         };
-        let result_type = result_type.filter(|ty| ty.is_composite());
-        let attributes = result_type.and_then(|ty| self.catalog.attributes(ty));
+        // WITH ORDINALITY adds a column that the type lacks.
+        let result_type = result_type.filter(|ty| ty.is_composite() && !*with_ordinality);
         let range = Range {
             is_scalar,
             result_type,
-            attribute_ids: attributes.into_iter().flatten().map(|column| column.id).collect(),
+            typed_results: all.typed_results,
             ..Range::new(&name, all.columns)
         };
         Ok(Leaf::new(
@@ -195,6 +196,18 @@ impl Binder<'_> {
             let result = self.add_call(call, all)?;
             all.columns.push(ScopeColumn::new(name, result));
             return Ok(());
+        }
+        if let Some((definer, attributes)) = call
+            .ty
+            .oid
+            .defining_object()
+            .zip(self.catalog.attributes(call.ty.oid))
+        {
+            all.typed_results.push(TypedResult {
+                definer,
+                start: all.columns.len(),
+                ids: attributes.map(|column| column.id).collect(),
+            });
         }
         let mut columns = Vec::new();
         for field in self

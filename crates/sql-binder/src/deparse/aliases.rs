@@ -87,13 +87,10 @@ impl<'a> Deparser<'a> {
     /// Whether a column could hide the whole row of a range with this name.
     fn is_column_name(&self, name: &str) -> bool {
         self.mentions.ranges.values().any(|info| {
-            let current = info
-                .range
-                .definer()
-                .and_then(|oid| self.relation_columns(oid))
-                .unwrap_or_default();
+            let definers = info.range.definers();
+            let mut current = definers.filter_map(|oid| self.relation_columns(oid)).flatten();
             info.range.columns.iter().any(|column| column.name == name)
-                || current.iter().any(|column| column.name == name)
+                || current.any(|column| column.name == name)
         })
     }
 
@@ -108,8 +105,7 @@ impl<'a> Deparser<'a> {
 
     /// The relation and the id of a column, if its range is a relation or has a composite type.
     pub(super) fn source(&self, (range, position): RangeColumn) -> Option<(Oid, u32)> {
-        let range = self.mentions.range(range)?;
-        range.definer().zip(range.column_id(position))
+        self.mentions.range(range)?.source(position)
     }
 
     /// The name of a column in the text.
@@ -139,23 +135,39 @@ impl<'a> Deparser<'a> {
             name: self.mentions.column_name(column).to_owned(),
             column: Some(column),
         };
-        let Some(current) = range.definer().and_then(|oid| self.relation_columns(oid)) else {
-            return star_of(range).map(as_bound).collect();
+        // The present columns of a relation or a type, which had these positions.
+        let present = |definer: Oid, positions: std::ops::Range<usize>| {
+            let slot = |column: &Column| {
+                let position = positions
+                    .clone()
+                    .find(|at| range.source(*at) == Some((definer, column.id)));
+                Slot {
+                    name: column.name.clone(),
+                    column: position.map(|position| (id, position)),
+                }
+            };
+            let visible = self
+                .relation_columns(definer)?
+                .iter()
+                .filter(|column| !column.is_hidden);
+            Some(visible.map(slot).collect::<Vec<Slot>>())
         };
-        let ordinality = star_of(range).filter(|(_, at)| range.column_id(*at).is_none());
-        let slot = |column: &Column| {
-            let position = (0..range.columns.len()).find(|at| range.column_id(*at) == Some(column.id));
-            Slot {
-                name: column.name.clone(),
-                column: position.map(|position| (id, position)),
+        if let Some(slots) = range
+            .relation
+            .and_then(|oid| present(oid, 0..range.columns.len()))
+        {
+            return slots;
+        }
+        let mut slots: Vec<Slot> = star_of(range).map(as_bound).collect();
+        for result in range.typed_results.iter().rev() {
+            let positions = result.start..result.start + result.ids.len();
+            if let Some(new) =
+                present(result.definer, positions.clone()).filter(|_| positions.end <= slots.len())
+            {
+                slots.splice(positions, new);
             }
-        };
-        current
-            .iter()
-            .filter(|column| !column.is_hidden)
-            .map(slot)
-            .chain(ordinality.filter(|_| range.relation.is_none()).map(as_bound))
-            .collect()
+        }
+        slots
     }
 
     /// Makes the columns of the inputs of a join those of its range.

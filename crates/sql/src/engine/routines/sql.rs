@@ -9,6 +9,7 @@ use meridian_sql_ir::catalog::{Catalog, Routine};
 use meridian_sql_ir::expr::{Callee, Fields, Row};
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
 use meridian_sql_types::error::state;
+use meridian_sql_types::types::Category;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::value::Record;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
@@ -198,7 +199,15 @@ async fn result(spi: &Spi, callee: &Callee, form: Form, columns: &Fields, mut ro
         match (row.pop().unwrap_or_default(), &callee.columns) {
             // Nothing has compared the fields of such a record with the outputs yet.
             (Datum::Record(record), Some(fields)) if callee.result == Oid::RECORD => {
-                if record.len() != fields.len() {
+                // A value tells the type of a number, but not `text` from `varchar`.
+                let is_other_number = |(value, (_, ty)): (&Datum, &(String, Type))| {
+                    let is_number = |ty: Oid| ty.category() == Category::Numeric && !ty.is_oid();
+                    !value.is_null()
+                        && is_number(value.type_of())
+                        && is_number(ty.oid)
+                        && value.type_of() != ty.oid
+                };
+                if record.len() != fields.len() || record.iter().zip(fields.iter()).any(is_other_number) {
                     let what = "function return row and query-specified return row do not match";
                     return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
                 }

@@ -255,9 +255,11 @@ impl Ddl<'_> {
                 format!("cannot alter type of a column used by {user}"),
             )
         };
+        // A view can also take the column from a value of the row type.
+        let is_type = self.before.is_used_as_type(old.oid);
         for object in self.catalog.objects() {
             if let Some(view) = object.any_view()
-                && view.uses.contains(&old.oid)
+                && (is_type || view.uses.contains(&old.oid))
                 && views::dependencies(&self.before, self.context, &view).contains(&(old.oid, id))
             {
                 return Err(refused("a view or rule").detail(format!(

@@ -60,7 +60,7 @@ fn check(scenario: Scenario) {
         }
     }
     assert!(violations.is_empty(), "{name}:\n{violations}");
-    println!(
+    eprintln!(
         "{name}: {} states, {:.1?}",
         checker.unique_state_count(),
         began.elapsed()
@@ -85,9 +85,9 @@ fn check_all(scenarios: &[Scenario]) {
     };
     for word in words {
         match word.split_once('=') {
-            Some(("until", ticks)) => scenario.until = ticks.parse().unwrap(),
-            Some(("lead", ticks)) => scenario.lead = ticks.parse().unwrap(),
-            Some(("renewals", count)) => scenario.renewals = count.parse().unwrap(),
+            Some(("until", ticks)) => scenario.until = ticks.parse().expect("a number"),
+            Some(("lead", ticks)) => scenario.lead = ticks.parse().expect("a number"),
+            Some(("renewals", count)) => scenario.renewals = count.parse().expect("a number"),
             Some(("closes", letters)) => scenario.closes = ranges(letters),
             Some(("takeovers", letters)) => scenario.takeovers = ranges(letters),
             _ => panic!("{word} is no bound"),

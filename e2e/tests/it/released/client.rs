@@ -12,14 +12,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_client::proto::{
     AdoptAdjudicators, ClusterStatusResponse, FaultReport, ListAccessResponse, NewPassword, RangeMove,
+    VerifyRequest, VerifyResponse,
 };
 use meridian_client::{
     AccessChange, Addition, AtomicOperation, Builder, Client, CommitOptions, CommitToken, Committed, Error,
     Execute, Executed, Grant, Hop, HopKind, Isolation, Key, KeyRange, KvError, Lock, LockEntry, LockMode,
     LockOutcome, LockRequest, LockWait, LockWaiting, Locker, LockerId, NumberEncoding, Outcome, Predicate,
     RangeChange, RangesPage, RangesRequest, RangesScan, Result, Resumable, ResumableScan, RetryBudget, Row,
-    Scan, ScanOptions, Snapshot, Timestamp, Trace, Transaction, Txn, TxnId, TxnOptions, Versioned,
-    password_verifier,
+    Scan, ScanOptions, Snapshot, Timestamp, Trace, Transaction, Txn, TxnId, TxnOptions, Verification,
+    Versioned, password_verifier,
 };
 
 fn builders(client: &Client, budget: RetryBudget) -> Result<Builder> {
@@ -66,6 +67,11 @@ async fn users(client: &Client) -> Result<()> {
     };
     Client::set_archive(client, Client::archive(client).await?).await?;
     Client::change_access(client, AccessChange::SetPassword(password)).await
+}
+
+async fn verification(client: &Client, request: VerifyRequest) -> Result<Option<VerifyResponse>> {
+    let mut verification: Verification = Client::verify(client, request).await?;
+    Verification::step(&mut verification).await
 }
 
 fn refusals() -> [KvError; 2] {

@@ -82,7 +82,9 @@ macro_rules! call {
 }
 
 macro_rules! binary {
-    ($context:pat, $($symbol:literal ($a:ident: $left:ty, $b:ident: $right:ty) -> $result:ty = $body:expr;)*) => {
+    ($context:pat, $(
+        $symbol:literal ($a:ident: $left:ty, $b:ident: $right:ty) -> $result:ty = $body:expr;
+    )*) => {
         &[$(Operator::binary($symbol, <$left>::OID, <$right>::OID, <$result>::OID,
             call!($context, ($a: $left, $b: $right) -> $result = $body)),)*]
     };
@@ -90,7 +92,8 @@ macro_rules! binary {
 
 macro_rules! prefix {
     ($($symbol:literal ($a:ident: $type:ty) -> $result:ty = $body:expr;)*) => {
-        &[$(Operator::prefix($symbol, <$type>::OID, <$result>::OID, call!(_, ($a: $type) -> $result = $body)),)*]
+        &[$(Operator::prefix($symbol, <$type>::OID, <$result>::OID,
+            call!(_, ($a: $type) -> $result = $body)),)*]
     };
 }
 
@@ -103,7 +106,10 @@ macro_rules! functions {
 
 /// Both directions of operators whose operands can be swapped.
 macro_rules! commuted {
-    ($($symbol:literal $swapped:literal ($a:ident: $left:ty, $b:ident: $right:ty) -> $result:ty = $body:expr;)*) => {
+    ($(
+        $symbol:literal $swapped:literal ($a:ident: $left:ty, $b:ident: $right:ty)
+            -> $result:ty = $body:expr;
+    )*) => {
         binary! { _, $(
             $symbol ($a: $left, $b: $right) -> $result = $body;
             $swapped ($b: $right, $a: $left) -> $result = $body;
@@ -144,7 +150,8 @@ macro_rules! transformations {
     ($($symbol:literal $apply:ident $scale:expr;)*) => {
         binary! { _, $(
             $symbol (a: Point, by: Point) -> Point = $apply(a, by)?;
-            $symbol (a: Rectangle, by: Point) -> Rectangle = Rectangle::new($apply(a.high, by)?, $apply(a.low, by)?);
+            $symbol (a: Rectangle, by: Point) -> Rectangle =
+                Rectangle::new($apply(a.high, by)?, $apply(a.low, by)?);
             $symbol (a: Path, by: Point) -> Path = Path {
                 points: a.points.iter().map(|point| $apply(*point, by)).collect::<SqlResult<_>>()?,
                 ..a
@@ -282,7 +289,8 @@ pub(super) const OPERATORS: &[&[Operator]] = &[
         "@>" "<@" (a: Polygon, b: Point) -> bool = Outline::from(&a).has(b);
         "@>" "<@" (a: Circle, b: Point) -> bool = a.center.distance(b) <= a.radius;
         "@>" "<@" (a: Rectangle, b: Rectangle) -> bool = areas::box_contains(a, b);
-        "@>" "<@" (a: Circle, b: Circle) -> bool = is_at_most(a.center.distance(b.center), a.radius - b.radius);
+        "@>" "<@" (a: Circle, b: Circle) -> bool =
+            is_at_most(a.center.distance(b.center), a.radius - b.radius);
     },
     binary! { _,
         "<<" (a: Point, b: Point) -> bool = is_less(a.x, b.x);
@@ -302,8 +310,8 @@ pub(super) const OPERATORS: &[&[Operator]] = &[
 
         "~=" (a: Point, b: Point) -> bool = a.is_same(b);
         "~=" (a: Rectangle, b: Rectangle) -> bool = lines::are_same(a.diagonal(), b.diagonal());
-        "~=" (a: Circle, b: Circle) -> bool =
-            a.center.is_same(b.center) && (is_near(a.radius, b.radius) || a.radius.is_nan() && b.radius.is_nan());
+        "~=" (a: Circle, b: Circle) -> bool = a.center.is_same(b.center)
+            && (is_near(a.radius, b.radius) || a.radius.is_nan() && b.radius.is_nan());
         "=" (a: Segment, b: Segment) -> bool = lines::are_same(a, b);
         "=" (a: Line, b: Line) -> bool = lines::coincide(a, b);
         "=" (a: Path, b: Path) -> bool = a.points.len() == b.points.len();
@@ -353,10 +361,11 @@ pub(super) const OPERATORS: &[&[Operator]] = &[
         "<@" (a: Polygon, b: Polygon) -> bool = areas::polygon_contains(&b, &a, &effort(context))?;
         "~=" (a: Polygon, b: Polygon) -> bool = areas::are_same(&a, &b, &effort(context))?;
         "<->" (a: Path, b: Path) -> Option<f64> = Outline::from(&a).distance((&b).into(), &effort(context))?;
-        "<->" (a: Polygon, b: Polygon) -> Option<f64> = match areas::polygons_overlap(&a, &b, &effort(context))? {
-            true => Some(0.0),
-            false => Outline::from(&a).distance((&b).into(), &effort(context))?,
-        };
+        "<->" (a: Polygon, b: Polygon) -> Option<f64> =
+            match areas::polygons_overlap(&a, &b, &effort(context))? {
+                true => Some(0.0),
+                false => Outline::from(&a).distance((&b).into(), &effort(context))?,
+            };
     },
 ];
 

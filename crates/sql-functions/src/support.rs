@@ -64,7 +64,7 @@ pub(super) const ORDERS: &[Function] = orders! {
     INET "network_cmp" "network_",
     PG_LSN "pg_lsn_cmp" "pg_lsn_",
     UUID "uuid_cmp",
-    ANYARRAY "btarraycmp" "array_",
+    ANYARRAY "btarraycmp",
 };
 
 /// A sum that begins as NULL and leaves NULLs out.

@@ -245,6 +245,12 @@ fn check(golden: &str) {
 fn extremes(oid: Oid) -> Vec<Datum> {
     let texts: &[&str] = match oid {
         Oid::BOOL => &["t", "f"],
+        Oid::MONEY => &["0", "-92233720368547758.08", "92233720368547758.07"],
+        Oid::POINT => &["0,0", "1e308,-1e-308", "NaN,-Infinity"],
+        Oid::LSEG | Oid::BOX => &["0,0,0,0", "1,2,-1e308,1e308", "NaN,0,Infinity,1"],
+        Oid::LINE => &["{1,0,0}", "{1e308,1e-308,1}", "{NaN,Infinity,0}"],
+        Oid::PATH | Oid::POLYGON => &["0,0", "0,0,4,0,0,4", "NaN,0,1,Infinity,-1e308,2"],
+        Oid::CIRCLE => &["0,0,0", "1,1,1e308", "NaN,0,Infinity"],
         Oid::INT2 => &["0", "1", "-1", "32767", "-32768"],
         Oid::INT4 => &["0", "1", "-1", "3", "2147483647", "-2147483648"],
         Oid::INT8 => &["0", "1", "-1", "3", "9223372036854775807", "-9223372036854775808"],

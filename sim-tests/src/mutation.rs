@@ -208,7 +208,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::RunRead => "storage: reads miss the versions in superseded runs",
         Rule::RunExpiry => "storage: a superseded run is deleted when the horizon reaches it",
         Rule::RunSweep => "storage: sweeps remove tombstones that hide versions in superseded runs",
-        Rule::ShortcutCut => "storage: the shortcut answers a long scan with its first rows",
+        Rule::ShortcutCut => "storage: the shortcut takes the first rows of a long scan for all",
         Rule::DirectReplies => "rpc: a direct call reads its replies from the empty body",
         Rule::ReplayTriggers => "SQL: a replay loses deferred triggers and checks",
         Rule::DeferredUnique => "SQL: a deferrable unique constraint misses concurrent writers",

@@ -154,7 +154,7 @@ fn checkpoints(rng: &mut StdRng) -> (Duration, usize) {
     (Duration::from_millis(interval), *pick(rng, &[3, 10, 1_000]))
 }
 
-/// Four seeds in ten use the default engine. A store in memory loses more kinds of tails in a crash.
+/// Four seeds in ten use the default engine. In memory, a crash can lose any tail of the batches.
 fn engine(rng: &mut StdRng) -> Option<Engine> {
     match rng.random_range(0..20) {
         0 => Some(Engine::Sled),

@@ -52,10 +52,15 @@ fn answer_now(shared: &Arc<Shared>, read: &StorageRead) -> Option<StorageReadRep
     let mut reads = OpenReads::new(shared.clone());
     reads.admit(read);
     reads.run_slice();
-    let reply = reads.take_replies().pop()?;
-    let is_full = matches!(&reply.result, Some(Answer::Page(page)) if page.count >= MAX_KEYS);
-    if is_cut && is_full && !is_broken(Rule::ShortcutCut) {
-        return None;
+    let mut reply = reads.take_replies().pop()?;
+    if let Some(Answer::Page(page)) = &mut reply.result
+        && is_cut
+        && page.count >= MAX_KEYS
+    {
+        if !is_broken(Rule::ShortcutCut) {
+            return None;
+        }
+        page.more = false;
     }
     tracing::trace!(target: PATHS, path = "shortcut");
     Figures::add(&shared.figures.reads, 1);

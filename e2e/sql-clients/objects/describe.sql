@@ -44,13 +44,12 @@ SET search_path = lib, public, ext;
 \dRs+
 \ds
 \dt
-\dT+ lib.*
+\dT+ (amount|code|place|state|states|weights|words)
 \du "Bob B."
 \dv
 \dx
 \dX
 \dy+
-\l library
 \sf price_of
 \sf+ is_code
 \sv found

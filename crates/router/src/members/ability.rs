@@ -45,7 +45,8 @@ pub(super) fn check(nodes: &[NodeStatus], member: &Member, role: Role) -> Result
 }
 
 /// Refuses to store configured members whose storage nodes are not those that the journal nodes
-/// count, apart from `changing`. One that is left out would be removed without a check.
+/// count, apart from `changing`. One that is left out would be removed without a check. Also
+/// refuses those that a running node differs from: it would stop as soon as they are stored.
 pub(super) fn check_configured(
     nodes: &[NodeStatus],
     members: &Members,
@@ -60,6 +61,14 @@ pub(super) fn check_configured(
         .map(|member| member.name.0.as_str());
     let configured: BTreeSet<&str> = storage.collect();
     for status in nodes {
+        let member = members.nodes.get(&NodeName::from(status.node.as_str()));
+        let other = member.filter(|member| member.name != *changing);
+        if let Some(what) = other.and_then(|member| difference(status, member)) {
+            return Err(format!(
+                "{} runs with other `{what}` than this router is configured with: restart both with the same file first",
+                status.node
+            ));
+        }
         let Some(journal) = service(status, Role::Journal) else {
             continue;
         };
@@ -79,6 +88,23 @@ pub(super) fn check_configured(
         }
     }
     Ok(())
+}
+
+/// [`Member::difference`], as far as the status shows the node's configuration.
+fn difference(status: &NodeStatus, member: &Member) -> Option<&'static str> {
+    if !status.unreachable.is_empty() {
+        return None;
+    }
+    // An archiver has a status only with an archive, and then also on storage nodes.
+    let has = |role: &Role| match role {
+        Role::Archive => member.has(*role),
+        _ => service(status, *role).is_some(),
+    };
+    member.difference(&Member {
+        region: status.region.clone(),
+        roles: Role::ALL.into_iter().filter(has).collect(),
+        ..member.clone()
+    })
 }
 
 #[cfg(test)]
@@ -116,6 +142,32 @@ mod tests {
         };
         assert!(is_stored(&["s"]) && is_stored(&["s", "new"]));
         assert!(!is_stored(&["s", "t"]) && !is_stored(&["new"]));
+    }
+
+    #[test]
+    fn configured_members_are_stored_only_if_no_running_node_differs_from_them() {
+        let refusal = |region: &str, roles: &[&str], changing: &str| {
+            let services = roles.iter().map(|role| ServiceStatus {
+                role: (*role).to_owned(),
+                ..ServiceStatus::default()
+            });
+            let status = NodeStatus {
+                node: "s".to_owned(),
+                region: region.to_owned(),
+                services: services.collect(),
+                ..NodeStatus::default()
+            };
+            let checked = check_configured(&[status], &Members::configured([member()]), &changing.into());
+            checked.err().unwrap_or_default()
+        };
+        assert_eq!(
+            refusal("", &["storage", "archive", "router", "verify"], "new"),
+            ""
+        );
+        assert_eq!(refusal("", &["query"], "s"), "");
+        assert!(refusal("", &["storage", "query"], "new").contains("`roles`"));
+        assert!(refusal("", &[], "new").contains("`roles`"));
+        assert!(refusal("north", &["storage"], "new").contains("`region`"));
     }
 
     #[test]

@@ -66,6 +66,18 @@ impl Clauses<'_> {
     }
 }
 
+/// The functions that compare the elements of arrays.
+const COMPARE_ELEMENTS: [&str; 8] = [
+    "array_larger",
+    "array_position",
+    "array_positions",
+    "array_remove",
+    "array_replace",
+    "array_smaller",
+    "btarraycmp",
+    "width_bucket",
+];
+
 impl Binder<'_> {
     pub(crate) fn call(&mut self, call: &ast::Call, location: Location) -> SqlResult<Expr> {
         let bound = self.written_call(call, location)?;
@@ -315,10 +327,8 @@ impl Binder<'_> {
             ty,
             is_variadic,
         } = call;
-        if let ("array_position" | "array_positions" | "array_remove" | "array_replace", Some(array)) =
-            (function.name, args.first())
-        {
-            self.refuse_shapes(array.ty.oid)?;
+        if COMPARE_ELEMENTS.contains(&function.name) {
+            args.iter().try_for_each(|arg| self.refuse_shapes(arg.ty.oid))?;
         }
         // As an operator, it follows collations and can use indexes.
         if let Some(symbol) = self.builtins.functions.symbol_of(function)

@@ -38,8 +38,8 @@ impl Binder<'_> {
         context: CastContext,
     ) -> SqlResult<Expr> {
         let (from, catalog) = (expr.ty, self.catalog);
-        if let Some((routine, cast)) = catalog.cast(from.oid, to.oid) {
-            return self.apply_cast((&**routine, cast), expr, to, context);
+        if let Some((_, cast)) = catalog.cast(from.oid, to.oid) {
+            return self.apply_cast(cast, expr, to, context);
         }
         if from.oid == Oid::RECORD {
             if to.oid.is_composite() {

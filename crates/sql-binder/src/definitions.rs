@@ -360,6 +360,9 @@ impl<'a> Binder<'a> {
                     Some(ty) => binder.coerce(value, ty, CastContext::Assignment),
                     None => binder.settled(value),
                 }?;
+                if let Some(ty) = ty {
+                    binder.mention_cast(value.ty.oid, binder.base_of(ty.oid), CastContext::Assignment);
+                }
                 Ok((Tree::Expr(expr.clone(), value.ty.oid), value))
             })
         })

@@ -188,7 +188,7 @@ impl Binder<'_> {
             self.note_unreadable(&left.value);
             self.note_unreadable(&right.value);
             merged.push(self.merged(kind, left, right)?);
-            conditions.push(self.operator("=", Some(left.value.clone()), right.value.clone())?);
+            conditions.push(self.implied("=", left.value.clone(), right.value.clone())?);
         }
         let others = [left, right].into_iter().flat_map(|side| {
             let used: Vec<_> = names.iter().map(|name| name_in(side, name)).collect();

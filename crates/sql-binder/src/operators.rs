@@ -105,13 +105,19 @@ impl Binder<'_> {
         }
     }
 
-    /// Applies an operator. A prefix operator has no left operand.
+    /// Applies a built-in operator, whatever users have defined: constraints and keys rely on it. A
+    /// prefix operator has no left operand.
     pub fn operator(&mut self, symbol: &str, left: Option<Expr>, right: Expr) -> SqlResult<Expr> {
         let Some(left) = left else {
             let operator = self.find_operator(symbol, &[right.ty.oid])?;
             let operand = self.implicitly(right, operator.right)?;
             return Ok(Expr::call(operator.function, vec![operand], operator.result));
         };
+        self.built_in_operator(symbol, left, right)
+    }
+
+    /// Applies the operator that a construct such as CASE implies, which may be a user's.
+    pub(crate) fn implied(&mut self, symbol: &str, left: Expr, right: Expr) -> SqlResult<Expr> {
         match self.implied_operator(symbol, &[&left, &right])? {
             Some(found) => self.apply_operator(&found, vec![left, right]),
             None => self.built_in_operator(symbol, left, right),
@@ -144,6 +150,12 @@ impl Binder<'_> {
         if let Some(comparison) = operator.function.comparison {
             for operand in operands.iter().filter(|operand| operand.ty.oid.is_composite()) {
                 self.require_equality(operand.ty)?;
+            }
+            for record in operands.iter().filter(|operand| operand.ty.oid == Oid::RECORD) {
+                let fields = self.fields_of(record).unwrap_or_default();
+                for field in fields.iter().filter(|field| field.ty.oid.is_geometric()) {
+                    self.require_equality(field.ty)?;
+                }
             }
             if let Some(collation) = self
                 .sort_collation(&operands)?

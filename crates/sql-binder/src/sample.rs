@@ -50,15 +50,19 @@ impl Binder<'_> {
             Some(seed) => self.sample_argument(seed, Oid::FLOAT8, "REPEATABLE")?,
             None => self.function("random", Vec::new())?,
         };
+        // Which rows a known seed picks would tell their keys to a user who may not read them.
+        let key = match range.has_unreadable {
+            true => {
+                self.refuse_unreadable(range.relation.filter(|_| repeatable.is_some()))?;
+                vec![self.function("random", Vec::new())?]
+            }
+            false => range.key.clone(),
+        };
         // Both are computed once, and not for each row.
         let columns = vec![self.new_column(), self.new_column()];
         let types = [Oid::FLOAT4, Oid::FLOAT8];
         let args = columns.iter().zip(types).map(|(id, ty)| Expr::var(*id, ty));
-        let condition = Expr::call(
-            &SAMPLED,
-            args.chain(range.key.iter().cloned()).collect(),
-            Oid::BOOL,
-        );
+        let condition = Expr::call(&SAMPLED, args.chain(key).collect(), Oid::BOOL);
         Ok(Plan::Values(vec![vec![percentage, seed]], columns).join(JoinKind::Inner, rows, Some(condition)))
     }
 

@@ -1,6 +1,5 @@
 //! The casts of users.
 
-use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::notation::Cast;
 use meridian_sql_ir::catalog::routine::Support;
 use meridian_sql_ir::expr::Expr;
@@ -12,7 +11,7 @@ use crate::Binder;
 impl Binder<'_> {
     pub(super) fn apply_cast(
         &mut self,
-        (routine, cast): (&Routine, &Cast),
+        cast: &Cast,
         value: Expr,
         to: Type,
         context: CastContext,
@@ -21,10 +20,7 @@ impl Binder<'_> {
         if cast.context > context {
             return Err(self.no_cast(from, to.oid, context));
         }
-        let is_built_in = cast::context(from, to.oid).is_some_and(|needed| needed <= context);
-        if cast.function.is_some() || !is_built_in {
-            self.mention_key(routine.oid);
-        }
+        self.mention_cast(from, to.oid, context);
         let Some(function) = &cast.function else {
             let text = self.cast(value, Oid::TEXT.into(), true)?;
             return self.cast(text, to, is_explicit);
@@ -38,10 +34,21 @@ impl Binder<'_> {
         };
         let modifier = Expr::constant(Datum::Int4(to.modifier), Oid::INT4);
         let args = [value, modifier, Expr::boolean(is_explicit)];
-        let result = self.support(function, args.into_iter().take(count).collect())?;
+        // The argument of a built-in function may need a further cast, and so on in a circle.
+        let result =
+            self.nested(|binder| binder.support(function, args.into_iter().take(count).collect()))?;
         match result.ty.oid == to.oid {
             true => self.convert_to_base(result, to, context),
             false => self.cast(result, to, is_explicit),
+        }
+    }
+
+    /// Records that a definition needs the cast of a user, unless it has the same result without.
+    pub(crate) fn mention_cast(&self, from: Oid, to: Oid, context: CastContext) {
+        if let Some((routine, cast)) = self.catalog.cast(from, to)
+            && (cast.function.is_some() || cast::context(from, to).is_none_or(|needed| needed > context))
+        {
+            self.mention_key(routine.oid);
         }
     }
 

@@ -46,7 +46,7 @@ impl Binder<'_> {
             tests.push(match operand {
                 Some(operand) => {
                     let value = self.expr(condition)?;
-                    self.operator("=", Some(operand.clone()), value)
+                    self.implied("=", operand.clone(), value)
                         .map_err(|error| self.at(error, condition.start()))?
                 }
                 None => self.condition_of(condition, "CASE/WHEN")?,
@@ -100,7 +100,7 @@ impl Binder<'_> {
         self.sharing(vec![value], &mut |binder, shared| {
             let value = shared.first().cloned().unwrap_or(Expr::null(Oid::UNKNOWN));
             Ok(null_when(
-                binder.operator("=", Some(value.clone()), other.take())?,
+                binder.implied("=", value.clone(), other.take())?,
                 value,
             ))
         })

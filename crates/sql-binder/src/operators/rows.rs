@@ -52,7 +52,7 @@ impl Binder<'_> {
             (Operand::Row(left), Operand::Row(right)) => self.compare_rows(symbol, pairs(left, right)?),
             (left, right) => {
                 let (left, right) = (self.single(left)?, self.single(right)?);
-                self.operator(symbol, Some(left), right)
+                self.implied(symbol, left, right)
             }
         }
     }
@@ -60,7 +60,7 @@ impl Binder<'_> {
     fn compare_rows(&mut self, symbol: &str, pairs: Vec<(Expr, Expr)>) -> SqlResult<Expr> {
         let mut tests = Vec::new();
         for (left, right) in pairs {
-            let test = self.operator(symbol, Some(left), right)?;
+            let test = self.implied(symbol, left, right)?;
             if test.ty.oid != Oid::BOOL {
                 let message = format!(
                     "row comparison operator must yield type boolean, not type {}",
@@ -104,9 +104,8 @@ impl Binder<'_> {
         let (Some(first), Some((last, leading))) = (pairs.first(), pairs.split_last()) else {
             return Err(SqlError::internal("a row without fields"));
         };
-        let mut apply = |symbol: &str, [left, right]: &[Expr; 2]| {
-            self.operator(symbol, Some(left.clone()), right.clone())
-        };
+        let mut apply =
+            |symbol: &str, [left, right]: &[Expr; 2]| self.implied(symbol, left.clone(), right.clone());
         let mut branches = Vec::new();
         for pair in leading {
             let is_equal = Expr::new(Kind::Is(Box::new(apply("=", pair)?), true), BOOL);

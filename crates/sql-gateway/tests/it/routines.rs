@@ -137,3 +137,42 @@ async fn what_would_give_a_value_another_meaning_is_refused() {
         );
     }
 }
+
+#[tokio::test]
+async fn notations_for_built_in_functions_cannot_exhaust_the_stack() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let create = "CREATE TYPE side AS ENUM ('left');
+        CREATE OPERATOR = (leftarg = side, rightarg = side, function = enum_eq);
+        CREATE CAST (side AS int) WITH INOUT AS IMPLICIT;
+        CREATE CAST (side AS text) WITH FUNCTION chr(side) AS IMPLICIT;
+        DROP CAST (side AS int);
+        CREATE CAST (side AS int) WITH FUNCTION ascii(side) AS IMPLICIT";
+    client.batch_execute(create).await.unwrap();
+    assert_eq!(rows(&client, "SELECT 1 WHERE 'left'::side = 'left'").await, ["1"]);
+    let circle = code(&client, "SELECT 'left'::side::int").await;
+    assert_eq!(circle, SqlState::STATEMENT_TOO_COMPLEX);
+}
+
+#[tokio::test]
+async fn a_definition_depends_on_the_cast_to_its_declared_type() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let create = "CREATE TYPE side AS ENUM ('left');
+        CREATE FUNCTION arrow(side) RETURNS text IMMUTABLE RETURN '<'";
+    client.batch_execute(create).await.unwrap();
+    let cast = "CREATE CAST (side AS text) WITH FUNCTION arrow AS ASSIGNMENT";
+    for definition in [
+        "CREATE TABLE t (v text DEFAULT 'left'::side)",
+        "CREATE TABLE t (s side, v text GENERATED ALWAYS AS (s) STORED)",
+        "CREATE DOMAIN d AS text DEFAULT 'left'::side",
+        "CREATE FUNCTION f(v text DEFAULT 'left'::side) RETURNS text RETURN v",
+    ] {
+        let refused = format!("{cast}; {definition}; DROP CAST (side AS text)");
+        let found = code(&client, &refused).await;
+        assert_eq!(found, SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "{definition}");
+    }
+    let changing = format!("CREATE TABLE t (v text DEFAULT 'left'::side); {cast}");
+    let found = code(&client, &changing).await;
+    assert_eq!(found, SqlState::DEPENDENT_OBJECTS_STILL_EXIST);
+}

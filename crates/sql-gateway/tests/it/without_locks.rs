@@ -31,7 +31,7 @@ mod server {
 async fn the_types_of_cluster_version_7_are_refused() {
     let server = server::Server::open().await;
     let client = server.connect().await;
-    for ty in ["money", "point[]", "pg_lsn"] {
+    for ty in ["money", "point[]", "pg_lsn", "xid8"] {
         let refused = server::error(&client, &format!("CREATE TABLE t (v {ty})")).await;
         assert!(
             refused.message().contains("before cluster version 7"),

@@ -115,9 +115,6 @@ impl Ddl<'_> {
             }
             for ty in object.used_types() {
                 let element = self.catalog.element_type(ty).unwrap_or(ty);
-                if element == Oid::XID8 {
-                    self.run.require_further_sql("the type xid8")?;
-                }
                 let is_new = element.subtype().is_some()
                     || element.codec().is_some() && element != Oid::MACADDR
                     || matches!(element, Oid::REGCONFIG | Oid::REGDICTIONARY);
@@ -304,7 +301,7 @@ impl Ddl<'_> {
 
 fn is_of_version_7(ty: Oid) -> bool {
     ty.is_geometric()
-        || matches!(ty, Oid::MONEY | Oid::PG_LSN)
+        || matches!(ty, Oid::MONEY | Oid::PG_LSN | Oid::XID8)
         || matches!(
             ty,
             Oid::ANYCOMPATIBLENONARRAY | Oid::ANYCOMPATIBLERANGE | Oid::ANYCOMPATIBLEMULTIRANGE

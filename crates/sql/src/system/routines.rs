@@ -42,17 +42,15 @@ pub(super) fn dependencies(env: &Env, routine: &Routine) -> Vec<(Oid, u32)> {
         .chain(routine.supports())
         .map(|holder| (holder, 0))
         .collect();
-    for text in routine
-        .parameters
-        .iter()
-        .filter_map(|found| found.default.as_ref())
-    {
+    for parameter in &routine.parameters {
+        let Some(text) = &parameter.default else { continue };
+        let ty = env.catalog.base_type(parameter.ty.into());
         all.extend(expressions::dependencies(
             &env.catalog,
             &env.context,
             None,
             text,
-            None,
+            (!meridian_sql_binder::is_polymorphic(ty.oid)).then_some(ty),
         ));
     }
     let inputs = Inputs::declared(routine);

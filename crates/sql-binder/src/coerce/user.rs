@@ -34,7 +34,7 @@ impl Binder<'_> {
         };
         let modifier = Expr::constant(Datum::Int4(to.modifier), Oid::INT4);
         let args = [value, modifier, Expr::boolean(is_explicit)];
-        // The argument of a built-in function may need a further cast, and so on in a circle.
+        // Its argument may need a further cast.
         let result =
             self.nested(|binder| binder.support(function, args.into_iter().take(count).collect()))?;
         match result.ty.oid == to.oid {

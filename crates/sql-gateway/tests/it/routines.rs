@@ -144,14 +144,11 @@ async fn notations_for_built_in_functions_cannot_exhaust_the_stack() {
     let client = server.connect().await;
     let create = "CREATE TYPE side AS ENUM ('left');
         CREATE OPERATOR = (leftarg = side, rightarg = side, function = enum_eq);
-        CREATE CAST (side AS int) WITH INOUT AS IMPLICIT;
-        CREATE CAST (side AS text) WITH FUNCTION chr(side) AS IMPLICIT;
-        DROP CAST (side AS int);
-        CREATE CAST (side AS int) WITH FUNCTION ascii(side) AS IMPLICIT";
+        CREATE CAST (side AS int) WITH INOUT AS IMPLICIT";
     client.batch_execute(create).await.unwrap();
     assert_eq!(rows(&client, "SELECT 1 WHERE 'left'::side = 'left'").await, ["1"]);
-    let circle = code(&client, "SELECT 'left'::side::int").await;
-    assert_eq!(circle, SqlState::STATEMENT_TOO_COMPLEX);
+    let chained = "CREATE CAST (side AS text) WITH FUNCTION chr(side)";
+    assert_eq!(code(&client, chained).await, SqlState::UNDEFINED_FUNCTION);
 }
 
 #[tokio::test]
@@ -175,4 +172,19 @@ async fn a_definition_depends_on_the_cast_to_its_declared_type() {
     let changing = format!("CREATE TABLE t (v text DEFAULT 'left'::side); {cast}");
     let found = code(&client, &changing).await;
     assert_eq!(found, SqlState::DEPENDENT_OBJECTS_STILL_EXIST);
+}
+
+#[tokio::test]
+async fn a_sample_does_not_tell_keys_that_the_user_may_not_read() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let create = "CREATE TABLE t (secret int PRIMARY KEY, n int);
+        INSERT INTO t SELECT n, n FROM generate_series(1, 200) n;
+        CREATE ROLE pollster; GRANT SELECT (n) ON t TO pollster";
+    client.batch_execute(create).await.unwrap();
+    client.batch_execute("SET ROLE pollster").await.unwrap();
+    let sample = "SELECT count(n) BETWEEN 40 AND 160 FROM t TABLESAMPLE BERNOULLI (50)";
+    assert_eq!(rows(&client, sample).await, ["t"]);
+    let refused = code(&client, &format!("{sample} REPEATABLE (1)")).await;
+    assert_eq!(refused, SqlState::INSUFFICIENT_PRIVILEGE);
 }

@@ -173,7 +173,13 @@ impl Ddl<'_> {
             Err(error) => error,
         };
         let is_plain = |ty: &Oid| !is_polymorphic(*ty) && self.catalog.domain(*ty).is_none();
-        if !types.iter().all(is_plain) {
+        // Nothing would keep the cast of a user on which such a call relies.
+        let functions = &crate::system::builtins().functions;
+        let is_cast = |(from, to): (&Oid, &Oid)| self.catalog.cast(*from, *to).is_some();
+        let mut overloads = functions.named(&name.name).iter();
+        let needs_cast = functions.exact(&name.name, types).is_none()
+            && overloads.any(|found| types.iter().zip(found.args).any(is_cast));
+        if needs_cast || !types.iter().all(is_plain) {
             return Err(error);
         }
         match binder.find_support(name, types)? {

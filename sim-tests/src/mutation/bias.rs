@@ -440,9 +440,19 @@ fn power_losses(plan: &mut Plan) {
 fn torn_indexes(plan: &mut Plan) {
     plan.trim_min_age_ms = None;
     plan.segment_bytes = 16 << 10;
+    // Recovery uses no index of the newest segments, so there must be many.
+    (plan.latency, plan.lead_ms) = ((Duration::ZERO, Duration::from_millis(2)), Some(0));
+    plan.clock_bound = Duration::from_micros(500);
     plan.think = Duration::from_millis(5);
-    plan.faults.power_loss = Some(Duration::from_secs(2));
-    plan.faults.unsynced_survives = 0.7;
+    plan.chaos = Duration::from_secs(8);
+    // Other faults of the disk would excuse a node that cannot start.
+    plan.faults = Faults {
+        power_loss: Some(Duration::from_millis(500)),
+        unsynced_survives: 0.8,
+        max_down: 1,
+        stopped_roles: &[Role::Journal],
+        ..Faults::default()
+    };
 }
 
 /// Few keys are overwritten often, and a lost store is restored from the checkpoint of another.

@@ -14,7 +14,9 @@ cd "$work"
 trap 'kill $(jobs -p) 2>/dev/null || true; wait; rm -rf "$work"' EXIT
 
 # For the application's own servers.
-port=${APP_PORT:-$(python3 -c 'import socket; print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])')}
+read -r port second_port <<<"${APP_PORTS:-$(python3 -c 'import socket
+sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(2)]
+print(*(one.getsockname()[1] for one in sockets))')}"
 
 # Runs a command that fills $app, unless the same one has done so. Exit code 77 means SKIPPED.
 once() {
@@ -26,7 +28,11 @@ once() {
 
 pypi() { once install_with_pip "$@"; }
 install_with_pip() {
-    python3 -m venv "$app" && "$app/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@"
+    if command -v uv >/dev/null; then
+        uv venv --quiet --no-python-downloads --python python3 "$app" && uv pip install --quiet --python "$app" "$@"
+    else
+        python3 -m venv "$app" && "$app/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@"
+    fi
 }
 
 # Unpacks packages of Debian into $app: installing them would set up services.

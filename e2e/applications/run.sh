@@ -3,7 +3,8 @@
 #
 # KV-CLI is the built program; DIR keeps the packages and the logs. NAME is a script of each/, and
 # the default is all of them. SERVER=postgres://USER@HOST:PORT uses that server instead, such as a
-# PostgreSQL that trusts the user, and replaces its databases application_NAME.
+# PostgreSQL that trusts the user, and replaces its databases application_NAME. LIMIT is the time
+# for each in seconds, and APP_PORTS may name two ports for the applications' own servers.
 set -euo pipefail
 kv_cli=$(realpath "$1")
 mkdir -p "$2"

@@ -13,7 +13,7 @@ gpgsql-port=$PGPORT
 gpgsql-user=$PGUSER
 gpgsql-dbname=$PGDATABASE
 gpgsql-dnssec=yes
-local-address=127.0.0.1:$((port + 1))
+local-address=127.0.0.1:$second_port
 webserver-port=$port
 api=yes
 api-key=key
@@ -28,7 +28,7 @@ pdns_server --config-dir="$work" &
 await /api/v1/servers --header 'X-API-Key: key'
 
 api() { http "/api/v1/servers/localhost$1" --header 'X-API-Key: key' "${@:2}"; }
-ask() { dig @127.0.0.1 -p $((port + 1)) +time=30 +tries=1 "$@"; }
+ask() { dig @127.0.0.1 -p "$second_port" +time=30 +tries=1 "$@"; }
 add_zone() { api /zones --data '{"name": "'"$1"'.", "kind": "Native", "nameservers": ["ns.'"$1"'."], "dnssec": '"$2"'}'; }
 # set_address ZONE HOST ADDRESS
 set_address() {

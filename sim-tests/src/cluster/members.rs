@@ -25,6 +25,8 @@ pub struct MemberChanges {
     /// Whether the operator has asked to decommission a storage node. No store may be lost after
     /// that: the request may have counted on it.
     pub removes_storage: Cell<bool>,
+    /// Whether a storage node has lost its disk.
+    pub has_lost_store: Cell<bool>,
 }
 
 impl MemberChanges {

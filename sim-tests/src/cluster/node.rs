@@ -223,6 +223,7 @@ impl Node {
     /// Replaces a storage node's disk by an empty one.
     pub fn lose_store(&self) {
         self.storage_disk.lose();
+        self.shared.members.has_lost_store.set(true);
         self.has_lost_store.set(true);
     }
 

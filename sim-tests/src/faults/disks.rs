@@ -127,8 +127,17 @@ impl Faults {
             others.any(|(_, other)| shards.of(other.name()).intersection(&keys) == Some(keys.clone()))
         };
         let held = storage().filter(|(index, node)| is_held_elsewhere(*index, node.name()));
-        let is_active = |name: &str| self.shared.state_of(name) == Some(meridian_types::MemberState::Active);
-        held.filter(|(_, node)| is_active(node.name()))
+        let only_new = self
+            .shared
+            .plan
+            .joins
+            .as_ref()
+            .is_some_and(|joins| joins.waits_for_loss);
+        let may_lose = |name: &str| {
+            let is_wanted = !only_new || self.shared.members.is_new(name);
+            is_wanted && self.shared.state_of(name) == Some(meridian_types::MemberState::Active)
+        };
+        held.filter(|(_, node)| may_lose(node.name()))
             .map(|(index, _)| index)
             .collect()
     }

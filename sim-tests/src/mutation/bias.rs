@@ -317,11 +317,10 @@ fn joins(plan: &mut Plan) {
 
 fn successors(plan: &mut Plan) {
     joins(plan);
+    plan.joins = Some(Joins::with_loss());
+    plan.chaos = Duration::from_secs(12);
     plan.faults = Faults {
-        crash: Some(Duration::from_millis(500)),
         storage_loss: Some(Duration::from_millis(500)),
-        max_down: 2,
-        stopped_roles: &[Role::Storage, Role::Journal],
         ..Faults::default()
     };
 }

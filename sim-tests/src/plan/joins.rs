@@ -20,6 +20,8 @@ pub struct Joins {
     pub every: Duration,
     /// Whether nodes remember the members when they restart.
     pub are_recorded: bool,
+    /// Only new nodes lose their stores, and the operator decommissions none before that.
+    pub waits_for_loss: bool,
 }
 
 impl Joins {
@@ -43,6 +45,7 @@ impl Joins {
             nodes,
             every: Duration::from_millis(*pick(rng, &[300, 1_000, 2_000])),
             are_recorded: rng.random_bool(0.5),
+            waits_for_loss: false,
         })
     }
 
@@ -54,6 +57,15 @@ impl Joins {
                 .into(),
             every,
             are_recorded: true,
+            waits_for_loss: false,
         }
+    }
+
+    /// One storage node joins and loses its store, and the operator tries to remove the others.
+    pub fn with_loss() -> Self {
+        let mut joins = Self::of_storage(Duration::from_millis(50));
+        joins.nodes.truncate(1);
+        joins.waits_for_loss = true;
+        joins
     }
 }

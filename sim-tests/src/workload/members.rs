@@ -28,6 +28,10 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>, joins: Joins) -> turm
     let fixed = [Role::Journal, Role::Query, Role::Router];
     removable.retain(|(_, roles)| !roles.iter().any(|role| fixed.contains(role)));
     control.reached(Phase::Chaos).await;
+    if joins.waits_for_loss {
+        // The loss matters only once the journal is trimmed.
+        tokio::time::sleep(shared.plan.chaos / 2).await;
+    }
     loop {
         tokio::time::sleep(joins.every.mul_f64(rng.random_range(0.0..2.0))).await;
         if control.phase.get() > Phase::Chaos {
@@ -38,6 +42,9 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>, joins: Joins) -> turm
             tracing::info!(node = node.0, "starts a new node");
             shared.members.asking.borrow_mut().insert(node.0.clone());
             removable.push(node);
+            continue;
+        }
+        if joins.waits_for_loss && !shared.members.has_lost_store.get() {
             continue;
         }
         removable.retain(|(node, _)| shared.state_of(node) < Some(MemberState::Leaving));

@@ -30,7 +30,7 @@ use crate::Members;
 use crate::finding::Finding;
 use crate::run::{Check, Step};
 
-const RULE: &str = "journal";
+const RULE: &str = "stream";
 const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
 /// A closure can name entries that are still in flight. These are the pauses before a journal node
 /// is asked for them again.

@@ -128,7 +128,7 @@ fn shorten(findings: &mut Vec<Finding>) {
     }
 }
 
-/// The alarm sends operators to this log. The keys of SQL hold values, which no log may have.
+/// The alarm sends operators to this log. The keys of SQL hold values, so it has none.
 fn log(findings: &[Finding]) {
     if let Some(finding) = findings.iter().find(|finding| finding.kind == Kind::Violation) {
         let (rule, nodes, table) = (finding.rule, &finding.nodes, &finding.place.table);

@@ -148,7 +148,7 @@ impl verifier_server::Verifier for Verifier {
         tokio::spawn(async move {
             let call = Call {
                 is_continuous: request.continuous,
-                throttle: Throttle::new(request.cpu_percent),
+                throttle: Throttle::new(request.cpu_percent, checks.len()),
                 engines: &engines,
                 figures: &shared.figures,
                 responses: &responses,

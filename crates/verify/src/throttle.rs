@@ -1,8 +1,8 @@
-//! Keeps the checks of one call within a share of the time.
+//! Keeps the checks of one call within a share of the time. Each has an equal part of its own, so
+//! that a slow table does not let the check of the journal fall behind.
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
@@ -13,17 +13,14 @@ const MAX_WORK_FACTOR: u32 = 10;
 
 pub(crate) struct Throttle {
     percent: u32,
-    /// The steps so far are paid for at this time.
-    paid: Mutex<Instant>,
+    checks: u32,
 }
 
 impl Throttle {
-    /// `percent` is from 1 to 100.
-    pub(crate) fn new(percent: u32) -> Self {
-        Self {
-            percent,
-            paid: Mutex::new(Instant::now()),
-        }
+    /// `percent` is from 1 to 100, for all checks together.
+    pub(crate) fn new(percent: u32, checks: usize) -> Self {
+        let checks = u32::try_from(checks).unwrap_or(1);
+        Self { percent, checks }
     }
 
     /// Runs a step. Returns its result, and when the next one may begin.
@@ -36,17 +33,15 @@ impl Throttle {
             result
         })
         .await;
-        (result, Pause(self.charge(began, began.elapsed(), busy)))
+        (result, Pause(began + self.period(began.elapsed(), busy)))
     }
 
-    fn charge(&self, began: Instant, duration: Duration, busy: Duration) -> Instant {
-        if self.percent >= 100 {
-            return began;
+    /// The time from the beginning of a step to that of the next one.
+    fn period(&self, duration: Duration, busy: Duration) -> Duration {
+        match self.percent {
+            100.. => Duration::ZERO,
+            percent => duration.min(busy * MAX_WORK_FACTOR) * 100 * self.checks / percent.max(1),
         }
-        let work = duration.min(busy * MAX_WORK_FACTOR);
-        let mut paid = self.paid.lock().unwrap_or_else(PoisonError::into_inner);
-        *paid = began.max(*paid) + work * 100 / self.percent.max(1);
-        *paid
     }
 }
 
@@ -65,17 +60,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_share_the_time_and_do_not_pay_for_waiting() {
-        let (throttle, ms) = (Throttle::new(5), Duration::from_millis);
-        let began = Instant::now();
-        assert_eq!(throttle.charge(began, ms(10), ms(4)), began + ms(200));
-        assert_eq!(throttle.charge(began, ms(5), ms(5)), began + ms(300));
-        assert_eq!(throttle.charge(began, ms(3_000), ms(1)), began + ms(500));
-        let later = began + ms(60_000);
-        assert_eq!(
-            throttle.charge(later, ms(1), ms(1)),
-            later + ms(20),
-            "idle time is not saved up"
-        );
+    fn checks_divide_the_share_and_do_not_pay_for_waiting() {
+        let ms = Duration::from_millis;
+        assert_eq!(Throttle::new(5, 1).period(ms(10), ms(4)), ms(200));
+        assert_eq!(Throttle::new(5, 3).period(ms(10), ms(4)), ms(600));
+        assert_eq!(Throttle::new(5, 1).period(ms(3_000), ms(1)), ms(200));
+        assert_eq!(Throttle::new(100, 3).period(ms(10), ms(4)), ms(0));
     }
 }

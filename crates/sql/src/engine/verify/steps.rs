@@ -22,6 +22,8 @@ use crate::engine::{Engine, Engines};
 
 /// The most rows or entries of a page.
 const PAGE_KEYS: u64 = 500;
+/// The same if they call functions of users, each of which may run for long.
+const ROUTINE_PAGE_KEYS: u64 = 16;
 /// A page with so many bytes gets no further ones.
 const PAGE_BYTES: usize = 256 << 10;
 
@@ -181,8 +183,9 @@ impl Engines {
 
 /// The first keys of a scan, and whether there are no more.
 async fn read_page(txn: &dyn Transaction, scan: Scan) -> SqlResult<(Vec<KeyValue>, bool)> {
+    let limit = scan.limit;
     let (mut pages, mut page, mut bytes) = (txn.scan(scan).await?, Vec::new(), 0);
-    while bytes < PAGE_BYTES && (page.len() as u64) < PAGE_KEYS {
+    while bytes < PAGE_BYTES && (page.len() as u64) < limit {
         let more = pages.next().await?;
         if more.is_empty() {
             return Ok((page, true));
@@ -301,7 +304,11 @@ impl Engine {
         let scan = Scan {
             start: [&prefix[..], &at.rest[..]].concat().into(),
             end,
-            limit: PAGE_KEYS,
+            limit: if rules.calls_routines() {
+                ROUTINE_PAGE_KEYS
+            } else {
+                PAGE_KEYS
+            },
             ..Scan::default()
         };
         let (page, is_last) = match is_checked {

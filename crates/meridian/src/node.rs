@@ -162,7 +162,9 @@ impl Node {
             // It needs only the cluster version and the members, and has the stream itself.
             meta::follow(&env, std::slice::from_ref(&env.node), &map, &following);
         }
+        let named = ClusterVersion::from_wire(start.file.cluster.version.unwrap_or_default());
         let common = SharedParts {
+            known_version: named.max(membership.version()),
             owners: Owners::new(network, map_receiver.clone()),
             map: map_receiver,
             committed: services::follow_committed(&start, &env, following.clone()),
@@ -198,7 +200,6 @@ impl Node {
         let mut all: Vec<Arc<dyn Service>> = services.iter().map(|running| running.service.clone()).collect();
         let mut health = NodeHealth::new(all.clone(), draining.clone());
         // Routers and SQL nodes pass their calls on to query processors.
-        let named = ClusterVersion::from_wire(start.file.cluster.version.unwrap_or_default());
         let is_gated = start.roles.contains(&Role::Query) && named >= ClusterVersion::LOCKS;
         let gate = is_gated.then(VersionGate::default);
         if let Some(gate) = &gate {

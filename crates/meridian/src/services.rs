@@ -8,7 +8,7 @@ use meridian_journal::files::{Files, RealFiles};
 use meridian_query::StorageNode;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{CommittedWatch, Env, ServiceFailure, Started};
-use meridian_types::{ClusterId, NodeName, RangeMap};
+use meridian_types::{ClusterId, ClusterVersion, NodeName, RangeMap};
 use meridian_verify::Verifier;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -28,6 +28,8 @@ pub(crate) struct SharedParts {
     pub(crate) committed: CommittedWatch,
     /// Whether the node has a process of its own, which ends when it is decommissioned.
     pub(crate) is_process: bool,
+    /// The cluster version in the configuration or the data directory.
+    pub(crate) known_version: ClusterVersion,
     /// `None` on a real machine.
     pub(crate) simulated: Option<Simulated>,
 }
@@ -110,6 +112,7 @@ async fn storage(
     let dir = init::service_dir(node.node, Role::Storage).unwrap_or_default();
     let mut config = meridian_storage::Config {
         cluster: Some(stored_id(node)),
+        known_version: common.known_version,
         keys: node.node.storage_keys.range().unwrap_or_default(),
         peers: storage_peers(node),
         programs: Some(meridian_sql_gateway::start_program),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_types::{ClusterId, KeyRange, NodeName, StartProgram, limits};
+use meridian_types::{ClusterId, ClusterVersion, KeyRange, NodeName, StartProgram, limits};
 use serde::{Deserialize, Serialize};
 
 use crate::store::{Base, Engine};
@@ -20,6 +20,10 @@ pub struct Config {
     /// to this journal. Not an operator's setting.
     #[serde(skip)]
     pub cluster: Option<ClusterId>,
+    /// The cluster version as far as the node knows it at its start, before it has the range map.
+    /// Not an operator's setting.
+    #[serde(skip)]
+    pub known_version: ClusterVersion,
     /// The keys that the node holds. Follows from the cluster's configuration.
     #[serde(skip)]
     pub keys: KeyRange,
@@ -151,6 +155,7 @@ impl Default for Config {
         Self {
             data_dir: PathBuf::from("data/storage"),
             cluster: None,
+            known_version: ClusterVersion::FIRST,
             keys: KeyRange::all(),
             peers: Vec::new(),
             origin: Origin::Empty,

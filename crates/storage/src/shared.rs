@@ -261,7 +261,9 @@ impl Shared {
 
     fn limit_of(&self, pins: &Pins) -> Timestamp {
         let map = self.owners.map();
-        let has_pins = map.entries.is_empty() || map.cluster_version >= ClusterVersion::LARGE_TRANSACTIONS;
+        // A node starts with a map of version 1, and keeps it while it reaches no journal node.
+        let version = map.cluster_version.max(self.config.known_version);
+        let has_pins = map.entries.is_empty() || version >= ClusterVersion::LARGE_TRANSACTIONS;
         let limit = pins.limit(Instant::now(), self.clock.now().earliest, has_pins);
         limit.unwrap_or(Timestamp::MAX)
     }

@@ -117,6 +117,21 @@ async fn a_node_that_starts_removes_nothing_until_lost_pins_could_be_renewed() {
     eventually("expired", || node.figure("horizon") > NOW).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_not_learnt_the_range_map_waits_for_lost_pins_too() {
+    let world = world();
+    world.clock.advance(HOUR);
+    let config = Config {
+        pin_lease_ms: 2_000,
+        known_version: ClusterVersion::LARGE_TRANSACTIONS,
+        ..world.config()
+    };
+    let node = world.start_on("st1", config, Arc::new(MemoryStore::new()));
+    tokio::time::sleep(Duration::from_millis(1_900)).await;
+    assert_eq!(node.figure("horizon"), 0);
+    eventually("expired", || node.figure("horizon") > NOW).await;
+}
+
 #[tokio::test]
 async fn pins_keep_nothing_on_a_disk_that_is_nearly_full() {
     let world = world();

@@ -159,6 +159,19 @@ impl Faults {
         self.count(FaultKind::StorageLoss.to_string());
         self.power_off(sim, cluster, index);
         node.lose_store();
+        if self
+            .shared
+            .plan
+            .joins
+            .as_ref()
+            .is_some_and(|joins| joins.waits_for_loss)
+            && let Some(down) = self.down.get_mut(index)
+        {
+            // Otherwise it has copied a checkpoint before a router gives up waiting for its status.
+            *down = true;
+            let until = self.shared.time.elapsed() + self.shared.plan.chaos;
+            self.repairs.push((until, Repair::Start(index)));
+        }
         self.restart_later(index);
     }
 

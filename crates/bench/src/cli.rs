@@ -16,8 +16,8 @@ use crate::system::SystemKind;
 
 /// Compare Meridian with etcd and PostgreSQL on one machine.
 ///
-/// Results go to standard output, everything else to standard error. docs/performance.md explains
-/// what is measured, and what is the same for all systems.
+/// Results go to standard output, everything else to standard error. crates/bench/README.md
+/// explains what is measured, and what is the same for all systems.
 #[derive(Debug, Parser)]
 #[command(name = "kv-bench", version, max_term_width = 100)]
 pub struct Cli {

@@ -1,5 +1,8 @@
 //! Writes the queue to the write-ahead log, with one write and one sync for everything that is
-//! queued.
+//! queued (group commit).
+//!
+//! The writer does not run the tasks that send its replies: they could delay the next sync. It
+//! writes through the page cache, because `O_DIRECT` made syncs no faster.
 
 use std::sync::Arc;
 use std::time::Duration;

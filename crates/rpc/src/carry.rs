@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 use task::{Home, Primitives, Task, Work};
 
-/// After this time a thread begins no further carried task.
+/// After this time a thread begins no further carried task. Ten times as much gains nothing.
 const MAX_TIME: Duration = Duration::from_micros(200);
 /// The same in polls, for clocks that stand still while tasks run.
 const MAX_POLLS: usize = 32;

@@ -8,6 +8,8 @@
 //! The applier follows the nearest journal node. It switches to another one when the feed breaks,
 //! falls silent although there is more, or lacks what reads wait for while others have it. It
 //! returns when a nearer journal node has caught up: [`crate::feed_selection`].
+//!
+//! No timer gathers larger batches: that saves little work, and reads would wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

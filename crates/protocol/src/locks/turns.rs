@@ -7,6 +7,9 @@
 //! A turn is a wait of an anonymous locker. It holds up only other turns, and never a commit or a
 //! lock. It ends with any commit of one of its keys, because its transaction is then about to lose
 //! again. Turns form no cycle: one that waits holds no key.
+//!
+//! Locking contended keys instead avoids the conflicts but commits no more: a transaction that
+//! waits for its second key blocks its first.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! Decides what a thin checkpoint leaves out, and when one is worth writing. No I/O.
 //!
+//! Most versions of a busy store expire within minutes. Copying them would be most of the work.
+//!
 //! ```text
 //! k@50   k@30   k@20   k@10        the writer begins at 35, which is the checkpoint's horizon
 //! copy   copy   skip   skip        it is published at 35 + retention, when no read needs these

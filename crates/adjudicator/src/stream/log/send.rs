@@ -1,4 +1,7 @@
 //! Sending the owner's records to the journal nodes.
+//!
+//! Every node gets each batch at once. Waiting for earlier appends adds latency and no throughput.
+//! If the node beyond the majority got fewer appends, commits would wait whenever another stalls.
 
 use meridian_protocol::replication::Outgoing;
 use meridian_rpc::internal::{self, AppendRequest, Entry, ReplicaPosition};

@@ -83,8 +83,6 @@ fn client_encoding(setting: &Setting, value: &str) -> SqlResult<String> {
     Ok(charset.supported()?.name().to_owned())
 }
 
-/// Whether a text has the form of a locale's name. No list of the machine is read, so that all
-/// nodes agree.
 const EXTRA_CHECKS: [&str; 3] = ["shadowed_variables", "strict_multi_assignment", "too_many_rows"];
 
 fn are_extra_checks(list: &str) -> bool {
@@ -92,6 +90,8 @@ fn are_extra_checks(list: &str) -> bool {
     matches!(&*list, "" | "all" | "none") || list.split(',').all(|word| EXTRA_CHECKS.contains(&word.trim()))
 }
 
+/// Whether a text has the form of a locale's name. No list of the machine is read, so that all
+/// nodes agree.
 fn is_locale(name: &str) -> bool {
     let name = name.split(['.', '@']).next().unwrap_or_default();
     let parts = name.split_once(['_', '-']);

@@ -15,6 +15,7 @@ pub use total::{SeedOutput, Total, summary, violated};
 const POLL: Duration = Duration::from_millis(10);
 /// A seed that takes longer than this in real time counts as hanging.
 const HANGS_AFTER: Duration = Duration::from_secs(300);
+
 /// How to run a list of seeds.
 pub struct Job {
     /// The path of this program.
@@ -42,6 +43,26 @@ struct Running {
     first: Option<String>,
 }
 
+impl Running {
+    /// Time in the kernel's run queue does not count, because CI gives seeds the lowest priority.
+    fn hangs(&self) -> bool {
+        let elapsed = self.began.elapsed();
+        elapsed > HANGS_AFTER && elapsed > HANGS_AFTER + run_queue_wait(self.child.id())
+    }
+}
+
+/// The longest that a thread of the process has waited for a processor. Zero except on Linux.
+fn run_queue_wait(pid: u32) -> Duration {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten();
+    let waits_ns = threads.flatten().filter_map(|thread| {
+        let statistics = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        statistics.split(' ').nth(1)?.parse().ok()
+    });
+    Duration::from_nanos(waits_ns.max().unwrap_or(0))
+}
+
 /// Runs the seeds. Prints a line for each failure, and a progress line every ten seconds.
 pub fn run(job: &Job, seeds: impl Iterator<Item = u64>) -> io::Result<Total> {
     let began = Instant::now();
@@ -65,7 +86,7 @@ pub fn run(job: &Job, seeds: impl Iterator<Item = u64>) -> io::Result<Total> {
                 let again = finish(job, one, status.success(), &mut total)?;
                 running.extend(again);
             }
-            None if one.began.elapsed() > HANGS_AFTER => {
+            None if one.hangs() => {
                 one.child.kill()?;
                 one.child.wait()?;
                 fail(

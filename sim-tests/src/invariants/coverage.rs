@@ -43,7 +43,7 @@ const PATHS: [(&str, u64); 11] = [
     ("run-read", 24),
     ("run-deleted", 24),
     ("thin-checkpoint", 24),
-    ("restore", 24),
+    ("restore", 200),
     ("notification", 200),
 ];
 

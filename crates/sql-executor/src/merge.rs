@@ -134,7 +134,7 @@ impl<'m> Merger<'m, '_> {
                     let value = run.eval(value, &row, &env).await?;
                     row.push(value);
                 }
-                if let Some(new) = self.writer.assigned(&row, &clause.set, &self.results).await? {
+                if let Some(new) = self.writer.assigned(&row, &clause.set, self.results).await? {
                     self.results.check_views(&new, self.writer).await?;
                     self.affected.add(&key)?;
                     self.held

@@ -41,6 +41,7 @@ const HEARTBEAT: Duration = Duration::from_secs(2);
 /// For so long the status shows a violation, like the alert.
 const SHOWN: Duration = Duration::from_secs(3_600);
 
+type Checks = Vec<(VerifyCheck, Box<dyn Check>)>;
 type Responses = mpsc::Sender<Result<VerifyResponse, Status>>;
 
 /// The verifier of a router. It does nothing until it is called.
@@ -76,7 +77,7 @@ impl Shared {
         request: &VerifyRequest,
         members: &Members,
         engines: &Arc<Engines>,
-    ) -> Result<Vec<(VerifyCheck, Box<dyn Check>)>, KvError> {
+    ) -> Result<Checks, KvError> {
         let distinct: BTreeSet<i32> = request.checks.iter().map(|start| start.check).collect();
         if distinct.is_empty() || distinct.len() < request.checks.len() {
             return Err(KvError::invalid("name at least one check, and each at most once"));
@@ -104,7 +105,7 @@ impl Shared {
         Ok(checks)
     }
 
-    /// Returns why the call must end, if anybody still listens.
+    /// Returns why the call must end, unless its caller has gone.
     async fn accompany(&self, rights: &Rights, members: &Members, responses: &Responses) -> Option<KvError> {
         loop {
             tokio::select! {

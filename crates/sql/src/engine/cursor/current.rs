@@ -86,8 +86,11 @@ impl RowKeys {
     }
 }
 
-/// The tables with the values of their keys, and whether their rows are locked.
-fn sources(mut plan: &Plan) -> (Vec<(Arc<Table>, Vec<Expr>)>, bool) {
+/// A table with the values of its key.
+type KeyedTable = (Arc<Table>, Vec<Expr>);
+
+/// The tables that a cursor reads, and whether their rows are locked.
+fn sources(mut plan: &Plan) -> (Vec<KeyedTable>, bool) {
     loop {
         plan = match plan {
             Plan::Project(input, _)

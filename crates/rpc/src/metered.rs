@@ -46,6 +46,7 @@ fn services_of(role: &str) -> &'static [&'static str] {
             "meridian.v1.Access",
             "meridian.v1.Archive",
             "meridian.v1.Verifier",
+            "meridian.internal.v1.Joining",
         ],
         _ => &[],
     }

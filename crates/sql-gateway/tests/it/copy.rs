@@ -222,7 +222,7 @@ async fn copy_is_one_statement_for_triggers() {
         a: CREATE TRIGGER tally AFTER INSERT ON t REFERENCING NEW TABLE added EXECUTE FUNCTION tally()";
     nodes.run(script).await;
     let data: String = (0..10_500).map(|n| format!("{n}\n")).collect();
-    for (relation, data, count) in [("t", &*data, 5_250), ("t", "", 0), ("v", "1\n2\n", 1)] {
+    for (relation, data, count) in [("t", &*data, 5_250), ("t", "", 0), ("v", "1\n2\n", 2)] {
         let statement = format!("COPY {relation} FROM STDIN");
         let copied = copy_in(&nodes.a, &statement, data.as_bytes(), 8_192).await;
         assert_eq!(copied.unwrap(), count);

@@ -87,10 +87,10 @@ impl RowKeys {
 }
 
 /// A table with the values of its key.
-type KeyedTable = (Arc<Table>, Vec<Expr>);
+type Source = (Arc<Table>, Vec<Expr>);
 
 /// The tables that a cursor reads, and whether their rows are locked.
-fn sources(mut plan: &Plan) -> (Vec<KeyedTable>, bool) {
+fn sources(mut plan: &Plan) -> (Vec<Source>, bool) {
     loop {
         plan = match plan {
             Plan::Project(input, _)

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! in every snapshot: sum(n) = LOTS × START, by the table and by its index
-//! every acknowledged transaction has its receipt, and no refused one has
+//! every acknowledged transaction has its voucher, and no refused one has
 //! a long reader gets the same rows again, or 72000
 //! ```
 
@@ -25,22 +25,22 @@ const START: i64 = 100;
 pub(super) const SETUP: &str = "
     CREATE TABLE lot (id int PRIMARY KEY, n int NOT NULL);
     CREATE INDEX lot_n ON lot (n);
-    CREATE TABLE receipt (id bigint PRIMARY KEY);
+    CREATE TABLE voucher (id bigint PRIMARY KEY);
     INSERT INTO lot SELECT id, 100 FROM generate_series(1, 16) AS id;";
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
     match rng.random_range(0..20) {
         0 => read_long(session, rng, notes).await,
         1..8 => {
-            let receipt = rng.random_range(1..i64::MAX);
-            let result = gather(session, rng, Some(receipt)).await;
-            notes.receipts.add(receipt, &result);
+            let voucher = rng.random_range(1..i64::MAX);
+            let result = gather(session, rng, Some(voucher)).await;
+            notes.receipts.add(voucher, &result);
             result?;
             let found = session
-                .run(&format!("SELECT count(*) FROM receipt WHERE id = {receipt}"))
+                .run(&format!("SELECT count(*) FROM voucher WHERE id = {voucher}"))
                 .await?;
             if integer(&found, 0) != 1 {
-                notes.report(RULE, format!("{} misses its receipt {receipt}", session.name));
+                notes.report(RULE, format!("{} misses its voucher {voucher}", session.name));
             }
             Ok(())
         }
@@ -67,7 +67,7 @@ async fn linger(rng: &mut StdRng) {
 }
 
 /// A large transaction: takes 1 from many lots, and adds that to one.
-pub(super) async fn gather(session: &mut Session, rng: &mut StdRng, receipt: Option<i64>) -> SqlResult<()> {
+pub(super) async fn gather(session: &mut Session, rng: &mut StdRng, voucher: Option<i64>) -> SqlResult<()> {
     let first = rng.random_range(1..=LOTS - 6);
     let some = format!("id BETWEEN {first} AND {}", first + 6);
     session.run("BEGIN").await?;
@@ -81,9 +81,9 @@ pub(super) async fn gather(session: &mut Session, rng: &mut StdRng, receipt: Opt
         session.run(&undone).await?;
     }
     add(session, rng, i64::try_from(taken.len()).unwrap_or_default()).await?;
-    if let Some(receipt) = receipt {
+    if let Some(voucher) = voucher {
         session
-            .run(&format!("INSERT INTO receipt VALUES ({receipt})"))
+            .run(&format!("INSERT INTO voucher VALUES ({voucher})"))
             .await?;
         linger(rng).await;
     }
@@ -155,7 +155,7 @@ pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
 
 /// Compares the receipts with what clients were told.
 pub(super) async fn check_end(session: &mut Session, notes: &Notes) -> SqlResult<Option<String>> {
-    let rows = session.run("SELECT id FROM receipt").await?;
+    let rows = session.run("SELECT id FROM voucher").await?;
     let found: BTreeMap<i64, i64> = rows.chunks(1).map(|row| (integer(row, 0), 1)).collect();
     Ok(notes.receipts.refute(&found))
 }

@@ -252,6 +252,7 @@ pub fn decode(payload: &[u8]) -> KvResult<RangeMap> {
         version: record.version,
         cluster_version: ClusterVersion::from_wire(record.cluster_version),
         members: record.members.unwrap_or_default().try_into()?,
+        journal: Default::default(),
         entries: record.ranges.into_iter().map(range_from_wire).collect(),
         reshaping: Reshaping {
             retired: retired.collect(),

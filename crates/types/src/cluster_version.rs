@@ -28,8 +28,11 @@ impl ClusterVersion {
     pub const STORED_MEMBERS: Self = Self(7);
     /// SQL nodes know the stored objects and formats that came after [`Self::EXTENDED_SQL`].
     pub const FURTHER_SQL: Self = Self(7);
+    /// Streams move between journal groups, shards between storage nodes, and tables span ranges.
+    /// Checkpoints are incremental.
+    pub const ELASTIC: Self = Self(8);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::STORED_MEMBERS;
+    pub const SUPPORTED: Self = Self::ELASTIC;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

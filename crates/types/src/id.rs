@@ -41,6 +41,20 @@ number_id!(
     Lsn, ""
 );
 
+number_id!(
+    /// A journal group: a fixed set of journal nodes.
+    GroupId, "g"
+);
+number_id!(
+    /// A replica of a shard, among those of its storage node.
+    ReplicaId, "p"
+);
+
+impl ReplicaId {
+    /// The replica that a storage node has by its configuration.
+    pub const CONFIGURED: Self = Self(0);
+}
+
 impl StreamId {
     /// The stream that holds the range map, and no keys.
     pub const META: Self = Self(0);

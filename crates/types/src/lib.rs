@@ -8,6 +8,7 @@
 mod addition;
 mod cluster_version;
 mod id;
+mod journal_groups;
 mod key;
 pub mod limits;
 mod lock;
@@ -22,15 +23,16 @@ mod time;
 pub use addition::{Addition, AtomicOperation, NumberEncoding};
 pub use cluster_version::ClusterVersion;
 pub use id::{
-    Attempt, ClusterId, CommitToken, DiskId, Epoch, LogBase, Lsn, NodeName, Position, RangeId, StreamId,
-    TxnId,
+    Attempt, ClusterId, CommitToken, DiskId, Epoch, GroupId, LogBase, Lsn, NodeName, Position, RangeId,
+    ReplicaId, StreamId, TxnId,
 };
+pub use journal_groups::{JournalGroups, StreamGroup};
 pub use key::{Key, KeyRange, Write};
 pub use lock::{
     Grant, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait,
     LockWaiting, LockerId,
 };
-pub use members::{Member, MemberChange, MemberState, Members};
+pub use members::{Member, MemberChange, MemberState, Members, Placement, Replica};
 pub use program::{Program, StartProgram};
 pub use range_map::{
     Adjudicators, Balance, ChangeRefused, MAX_CARRIED_BARS, RangeMap, RangeMapEntry, Rebalance, Reshape,

@@ -9,12 +9,14 @@
 //! one wrongly.
 
 mod changes;
+mod replicas;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use changes::MemberChange;
+pub use replicas::{Placement, Replica};
 
 use crate::{Adjudicators, KeyRange, NodeName, Role};
 
@@ -92,6 +94,8 @@ pub struct Members {
     pub version: u64,
     /// The nodes by name.
     pub nodes: BTreeMap<NodeName, Member>,
+    /// The replicas of shards. Their changes raise `version` too.
+    pub placement: Placement,
 }
 
 impl Members {
@@ -101,6 +105,7 @@ impl Members {
         Self {
             version: 0,
             nodes: named.collect(),
+            placement: Placement::default(),
         }
     }
 

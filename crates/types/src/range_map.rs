@@ -13,7 +13,7 @@ pub use changes::{
 };
 pub use members::Adjudicators;
 
-use crate::{ClusterVersion, Key, KeyRange, Members, NodeName, RangeId, StreamId};
+use crate::{ClusterVersion, JournalGroups, Key, KeyRange, Members, NodeName, RangeId, StreamId};
 
 /// One range of the map.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +49,8 @@ pub struct RangeMap {
     pub cluster_version: ClusterVersion,
     /// The nodes of the cluster, from the first time that one joins or is decommissioned.
     pub members: Members,
+    /// Which journal nodes replicate which stream.
+    pub journal: JournalGroups,
 }
 
 impl RangeMap {
@@ -89,6 +91,7 @@ impl RangeMap {
             balance: Balance::default(),
             cluster_version: ClusterVersion::FIRST,
             members: Members::default(),
+            journal: JournalGroups::default(),
         }
     }
 

@@ -1,0 +1,133 @@
+//! Biases for the rules of SQL clients and their locks.
+
+use std::time::Duration;
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use crate::plan::{ClientHost, Faults, Plan, SqlClients};
+use crate::sql::Work;
+
+/// Neither locks nor the validation by storage may hide a missing check.
+pub(super) fn large(plan: &mut Plan) {
+    large_with(plan, 4_000, 120_000);
+}
+
+pub(super) fn validated(plan: &mut Plan) {
+    large_with(plan, 4_000, 0);
+}
+
+pub(super) fn short_leases(plan: &mut Plan) {
+    large_with(plan, 1, 120_000);
+}
+
+fn large_with(plan: &mut Plan, lease_ms: u64, owner_window_ms: u64) {
+    plan.make_large(&mut StdRng::seed_from_u64(plan.seed), false);
+    plan.sql = Some(SqlClients {
+        hosts: vec![ClientHost::plain(); 4],
+        change_every: None,
+        ..SqlClients::restless(&[Work::Lots])
+    });
+    if let Some(large) = &mut plan.large {
+        (large.thresholds.lease_ms, large.thresholds.owner_window_ms) = (lease_ms, owner_window_ms);
+    }
+    plan.faults.lock_loss = Some(Duration::from_millis(30));
+    (plan.latency, plan.lead_ms) = ((Duration::ZERO, Duration::from_millis(2)), Some(0));
+    plan.clock_bound = Duration::from_micros(500);
+    plan.think = Duration::from_millis(30);
+    plan.chaos = Duration::from_secs(20);
+    plan.adders.clear();
+    plan.clients.hosts.truncate(1);
+    for host in &mut plan.clients.hosts {
+        host.workers.truncate(1);
+    }
+}
+
+pub(super) fn changing_schema(plan: &mut Plan) {
+    plan.sql = Some(SqlClients::restless(&[Work::Forms, Work::Names]));
+}
+
+pub(super) fn computing(plan: &mut Plan) {
+    plan.sql = Some(SqlClients::restless(&[Work::Transfers, Work::Counters]));
+}
+
+pub(super) fn loading(plan: &mut Plan) {
+    plan.sql = Some(SqlClients::restless(&[Work::Loads, Work::Piles]));
+}
+
+/// From cluster version 5 on, no bulk load replaces a table that others can see.
+pub(super) fn loading_old(plan: &mut Plan) {
+    loading(plan);
+    (plan.has_locks, plan.faults.lock_loss) = (false, None);
+}
+
+pub(super) fn locking(plan: &mut Plan) {
+    plan.sql = Some(SqlClients::restless(&[Work::Rooms, Work::Payments]));
+    lose_locks(plan);
+}
+
+pub(super) fn referring(plan: &mut Plan) {
+    plan.sql = Some(SqlClients::restless(&[Work::Families]));
+}
+
+/// Locks hide most of the rules that are there in case they are lost.
+fn lose_locks(plan: &mut Plan) {
+    plan.has_locks = true;
+    plan.faults.lock_loss = Some(Duration::from_millis(10));
+}
+
+pub(super) fn losing_desks(plan: &mut Plan) {
+    plan.sql = Some(SqlClients::waiting(&[Work::Desks]));
+    plan.faults = Faults::default();
+    plan.chaos = Duration::from_secs(8);
+    lose_locks(plan);
+}
+
+pub(super) fn losing_accounts(plan: &mut Plan) {
+    losing_desks(plan);
+    plan.sql = Some(SqlClients::waiting(&[Work::Transfers]));
+}
+
+pub(super) fn losing_parents(plan: &mut Plan) {
+    losing_desks(plan);
+    plan.sql = Some(SqlClients::waiting(&[Work::Families]));
+}
+
+pub(super) fn waiting(plan: &mut Plan) {
+    plan.make_quiet(SqlClients::waiting(&[
+        Work::Transfers,
+        Work::Counters,
+        Work::Desks,
+    ]));
+}
+
+pub(super) fn adding(plan: &mut Plan) {
+    plan.make_quiet(SqlClients {
+        hosts: vec![ClientHost::plain(); 5],
+        // Their locks would keep most additions apart.
+        read_committed: Vec::new(),
+        ..SqlClients::waiting(&[Work::Stock])
+    });
+    plan.add_adders(&mut StdRng::seed_from_u64(plan.seed));
+    plan.think = Duration::from_millis(5);
+}
+
+pub(super) fn triggering(plan: &mut Plan) {
+    optimistic(plan, Work::Gauges);
+}
+
+pub(super) fn seating(plan: &mut Plan) {
+    optimistic(plan, Work::Seats);
+}
+
+/// Sessions with one snapshot for each transaction, which commit within milliseconds of each other.
+fn optimistic(plan: &mut Plan, work: Work) {
+    plan.make_quiet(SqlClients {
+        hosts: vec![ClientHost::plain(); 4],
+        read_committed: Vec::new(),
+        ..SqlClients::waiting(&[work])
+    });
+    (plan.latency, plan.lead_ms) = ((Duration::ZERO, Duration::from_millis(2)), Some(0));
+    plan.clock_bound = Duration::from_micros(500);
+    plan.think = Duration::from_millis(30);
+}

@@ -1,0 +1,69 @@
+//! Biases for the rules of storage nodes: their members, keys, checkpoints and old versions.
+
+use std::time::Duration;
+
+use meridian_storage::Engine;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use super::journal::trimming;
+use crate::plan::{Clients, Faults, Joins, Plan, Shards};
+
+pub(super) fn joins(plan: &mut Plan) {
+    trimming(plan);
+    plan.has_locks = true;
+    plan.checkpoints.0 = Duration::from_millis(1_000);
+    plan.joins = Some(Joins::of_storage(Duration::from_millis(2_000)));
+    plan.chaos = Duration::from_secs(20);
+}
+
+pub(super) fn successors(plan: &mut Plan) {
+    joins(plan);
+    plan.joins = Some(Joins::with_loss());
+    plan.chaos = Duration::from_secs(12);
+    plan.faults = Faults {
+        storage_loss: Some(Duration::from_millis(500)),
+        ..Faults::default()
+    };
+}
+
+/// Few keys are overwritten often, and a lost store is restored from the checkpoint of another.
+pub(super) fn thin_checkpoints(plan: &mut Plan) {
+    sweeping(plan);
+    trimming(plan);
+    plan.checkpoints = (plan.retention() * 3 / 2, 1_000);
+    plan.keys = 3;
+    plan.faults.storage_loss = Some(Duration::from_secs(8));
+    plan.chaos = Duration::from_secs(16);
+}
+
+pub(super) fn sweeping(plan: &mut Plan) {
+    plan.clients = Clients::paging();
+    (plan.sql, plan.clocks_beyond_bound) = (None, false);
+    plan.latency = (Duration::ZERO, Duration::from_millis(5));
+    plan.think = Duration::from_millis(30);
+    plan.faults = Faults::default();
+    plan.chaos = Duration::from_secs(8);
+    plan.shorten_retention(&mut StdRng::seed_from_u64(plan.seed));
+    plan.sweeps.0 = Duration::from_millis(100);
+}
+
+/// The cache of newest versions would hide the engine.
+pub(super) fn compacting(plan: &mut Plan) {
+    sweeping(plan);
+    (plan.engine, plan.newest_cache_bytes) = (Some(Engine::Fjall), 0);
+    plan.period = Duration::from_secs(3);
+}
+
+/// Pages are large enough for more rows than the shortcut takes.
+pub(super) fn together(plan: &mut Plan) {
+    plan.node_counts.share_all();
+    plan.page_bytes = 256 << 10;
+    plan.faults = Faults::default();
+    plan.chaos = Duration::from_secs(8);
+}
+
+pub(super) fn shared_keys(plan: &mut Plan) {
+    let rng = &mut StdRng::seed_from_u64(plan.seed);
+    plan.shards = Shards::divided(rng, &plan.node_counts, &plan.regions, &plan.clients, plan.keys);
+}

@@ -181,6 +181,15 @@ pub enum Rule {
     ThinVisible,
     /// A thin checkpoint counts only when what it lacks has expired.
     ThinWait,
+    /// An increment of a checkpoint holds what was applied after the positions of the last one
+    /// (broken: what has a later timestamp).
+    IncrementPosition,
+    /// An increment also holds what was applied before a restart.
+    IncrementGap,
+    /// Only a merge of all parts of a checkpoint drops tombstones and deletions of ranges.
+    PartialMerge,
+    /// That merge keeps a tombstone while an older version of its key can still arrive.
+    MergeClosed,
     /// R25: an owner checks keys from the earlier snapshots that a commit names.
     EarlierChecks,
     /// R25: an owner compares the first snapshot of a transaction with `outcome_low`.
@@ -251,7 +260,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 109] = [
+    pub const ALL: [Self; 113] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -328,6 +337,10 @@ impl Rule {
         Self::ReadAhead,
         Self::ThinVisible,
         Self::ThinWait,
+        Self::IncrementPosition,
+        Self::IncrementGap,
+        Self::PartialMerge,
+        Self::MergeClosed,
         Self::EarlierChecks,
         Self::FirstStart,
         Self::LockedCommit,
@@ -442,6 +455,10 @@ impl Rule {
             Self::ReadAhead => "read-ahead",
             Self::ThinVisible => "thin-visible",
             Self::ThinWait => "thin-wait",
+            Self::IncrementPosition => "increment-position",
+            Self::IncrementGap => "increment-gap",
+            Self::PartialMerge => "partial-merge",
+            Self::MergeClosed => "merge-closed",
             Self::EarlierChecks => "earlier-checks",
             Self::FirstStart => "first-start",
             Self::LockedCommit => "locked-commit",

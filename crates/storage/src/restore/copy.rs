@@ -161,6 +161,7 @@ async fn fetch(
             .unwrap_or_default()
             .into(),
         offset: copy.as_ref().map_or(0, |copy| copy.at),
+        copied: Vec::new(),
     };
     let late = |_| Stopped::Peer(format!("no answer in {PART_TIMEOUT:?}"));
     let mut client = StorageClient::new(env.network.transport(peer));

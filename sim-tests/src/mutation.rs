@@ -165,6 +165,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::BlindPromise => "R11: a transaction without reads may write promised keys",
         Rule::AtomicApply => "storage: the position is stored before the writes",
         Rule::TableVersion => "SQL: writers do not check that the table's definition is still the same",
+        Rule::MirroredWrites => "R36: a schema change reaches only the first range of its table",
         Rule::SameResults => "SQL: transactions that run again commit whatever their results are",
         Rule::RowsFirst => "SQL: a table is published before the rows that were loaded into it",
         Rule::EmptyTable => "SQL: a large load replaces rows that others add to its empty table meanwhile",

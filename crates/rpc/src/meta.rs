@@ -143,6 +143,7 @@ pub fn encode(map: &RangeMap) -> Bytes {
         retired,
         origins,
         pending,
+        mirroring,
     } = &map.reshaping;
     let retired = retired.iter().map(|(stream, retired)| MapRetired {
         stream: stream.0,
@@ -187,6 +188,7 @@ pub fn encode(map: &RangeMap) -> Bytes {
         retired: retired.collect(),
         origins: origins.collect(),
         pending: pending.collect(),
+        mirroring: mirroring.iter().map(|stream| stream.0).collect(),
         drained: drained.collect(),
         unpinned: map
             .entries
@@ -258,6 +260,7 @@ pub fn decode(payload: &[u8]) -> KvResult<RangeMap> {
             retired: retired.collect(),
             origins: origins?,
             pending: pending?,
+            mirroring: record.mirroring.into_iter().map(StreamId).collect(),
         },
         drained: record
             .drained

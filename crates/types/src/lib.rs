@@ -39,5 +39,5 @@ pub use range_map::{
     Reshaping, RetiredStream, StreamEnd, StreamOrigin, candidates,
 };
 pub use role::Role;
-pub use tables::{TABLES_CATALOG, TABLES_PREFIX, is_table_key};
+pub use tables::{KnownKeys, Mirror, NumberedKey, TABLES_CATALOG, TABLES_PREFIX, TableKey, is_table_key};
 pub use time::{Interval, Timestamp, TimestampOverflow};

@@ -146,6 +146,8 @@ pub enum Rule {
     /// SQL: the commit of a transaction that writes a table fails if the table's definition has
     /// changed meanwhile.
     TableVersion,
+    /// R36: the ranges that mirror a key vote on every write of it.
+    MirroredWrites,
     /// SQL: a transaction that is run again after a conflict commits only if every result is what
     /// the client has received.
     SameResults,
@@ -260,7 +262,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 113] = [
+    pub const ALL: [Self; 114] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -321,6 +323,7 @@ impl Rule {
         Self::BlindPromise,
         Self::AtomicApply,
         Self::TableVersion,
+        Self::MirroredWrites,
         Self::SameResults,
         Self::RowsFirst,
         Self::EmptyTable,
@@ -439,6 +442,7 @@ impl Rule {
             Self::BlindPromise => "blind-promise",
             Self::AtomicApply => "atomic-apply",
             Self::TableVersion => "table-version",
+            Self::MirroredWrites => "mirrored-writes",
             Self::SameResults => "same-results",
             Self::RowsFirst => "rows-first",
             Self::EmptyTable => "empty-table",

@@ -4,6 +4,7 @@ mod balance;
 mod changes;
 mod ended;
 mod members;
+mod mirrors;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -44,7 +44,8 @@
 //! PREFIX 't' storage 0xffffffff 'd'       statistics: the distributions of values in a sample
 //! PREFIX 't' storage 0xffffffff 's'       statistics: the size of the table then, and the changes since
 //! ```
-//! Numbers are four bytes, most significant first.
+//! Numbers are four bytes, most significant first. The store knows the keys of tables too, as
+//! [`TableKey`](meridian_types::TableKey): ranges mirror the version, the fence and the markers of rows.
 
 use bytes::{BufMut, Bytes};
 
@@ -513,4 +514,26 @@ pub fn prefix_end(prefix: &[u8]) -> Bytes {
     }
     // All keys of the engine begin with PREFIX, whose successor exists.
     Bytes::new()
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_types::TableKey;
+
+    use super::*;
+
+    #[test]
+    fn the_store_recognises_the_control_keys_of_a_table_in_every_database() {
+        let row = Bytes::from([&index(7, 1)[..], b"k"].concat());
+        let control = [table_version(7), fence(7), share_marker(&row, false, 1)];
+        for key in control
+            .iter()
+            .chain(&[guard(&row), statistics_summary(7), row.clone()])
+        {
+            for (database, stored) in [(0, key.clone()), (3, outer(3, key))] {
+                let parsed = TableKey::parse(&stored).map(|at| (at.database, at.storage, at.is_control()));
+                assert_eq!(parsed, Some((database, 7, control.contains(key))), "{stored:?}");
+            }
+        }
+    }
 }

@@ -23,6 +23,8 @@ pub struct Reshaping {
     pub origins: BTreeMap<StreamId, StreamOrigin>,
     /// Splits and merges under way. No stream is a source of two of them.
     pub pending: Vec<Reshape>,
+    /// The streams that mirror the control keys of the table in which they begin (R36).
+    pub mirroring: BTreeSet<StreamId>,
 }
 
 /// A stream that was split or merged. It holds its last transaction.
@@ -225,6 +227,7 @@ impl RangeMap {
     fn finish(&mut self, place: usize) {
         let done = self.reshaping.pending.remove(place);
         self.pass_on_balance(&done);
+        self.pass_on_mirrors(&done);
         let floors = done.sealed.values().map(|end| end.floor);
         let barred = done.sealed.values().flat_map(|end| end.barred.iter().copied());
         let mut origin = StreamOrigin {

@@ -1,0 +1,109 @@
+//! Which streams mirror the control keys of a table (R36).
+//!
+//! A stream does so from its beginning or never, and only if each of its sources knew the writes of
+//! these keys. So a commit that follows an older map, and misses the mirror, meets a sealed source.
+
+use super::{RangeMap, RangeMapEntry, Reshape};
+use crate::{ClusterVersion, Key, KnownKeys, Mirror, StreamId, TableKey};
+
+impl RangeMap {
+    /// What a range of this map mirrors.
+    pub fn mirror<'a>(&self, entry: &'a RangeMapEntry) -> Option<Mirror<'a>> {
+        let is_mirroring = self.reshaping.mirroring.contains(&entry.stream);
+        is_mirroring.then(|| Mirror::of(&entry.keys)).flatten()
+    }
+
+    /// The keys that requests to the stream may name. The map does not say whether a retired one has
+    /// mirrored keys, but that one refuses every commit.
+    pub fn known_keys(&self, stream: StreamId) -> Option<KnownKeys<'_>> {
+        let own = self.keys(stream)?;
+        let may_mirror = self.reshaping.mirroring.contains(&stream) || self.is_retired(stream);
+        let mirror = may_mirror.then(|| Mirror::of(own)).flatten();
+        Some(KnownKeys { own, mirror })
+    }
+
+    /// The ranges that mirror the key, in order.
+    pub fn mirrors_of<'a>(&'a self, key: &'a Key) -> impl Iterator<Item = &'a RangeMapEntry> {
+        let is_used = !self.reshaping.mirroring.is_empty();
+        let control = is_used.then(|| TableKey::parse(key.as_ref())).flatten();
+        let in_table = control.filter(TableKey::is_control).map(|control| {
+            let after = self.entries.partition_point(|entry| entry.keys.start <= *key);
+            let later = self.entries.iter().skip(after);
+            later.take_while(move |entry| entry.keys.start.0.starts_with(control.table))
+        });
+        in_table.into_iter().flatten().filter(move |entry| {
+            let mirror = self.mirror(entry);
+            mirror.is_some_and(|mirror| mirror.contains(key.as_ref()))
+        })
+    }
+
+    /// Decides which targets of a split or merge mirror. The sources must still be in the map.
+    pub(super) fn pass_on_mirrors(&mut self, done: &Reshape) {
+        let (entries, mirroring) = (&self.entries, &mut self.reshaping.mirroring);
+        let sources = entries
+            .iter()
+            .filter(|entry| done.sources.contains(&entry.stream));
+        let unaware = sources.filter(|source| !mirroring.remove(&source.stream));
+        let unaware: Vec<_> = unaware.filter_map(|source| Mirror::of(&source.keys)).collect();
+        for target in &done.targets {
+            if self.cluster_version >= ClusterVersion::ELASTIC
+                && let Some(mirror) = Mirror::of(&target.keys)
+                && unaware.iter().all(|other| other.table() != mirror.table())
+            {
+                mirroring.insert(target.stream);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::StreamEnd;
+
+    const VERSION: &[u8] = b"\xffSt\0\0\x40\0";
+
+    fn row(name: &str) -> Key {
+        [VERSION, b"\0\0\0\x01", name.as_bytes()].concat().into()
+    }
+
+    fn finished(mut map: RangeMap) -> RangeMap {
+        for source in map.reshaping.pending[0].sources.clone() {
+            map = map.sealed(source, StreamEnd::default()).unwrap();
+        }
+        map
+    }
+
+    fn split(map: &RangeMap, name: &str) -> RangeMap {
+        finished(map.split(&row(name)).unwrap())
+    }
+
+    fn merged(map: &RangeMap, name: &str) -> RangeMap {
+        finished(map.merge(&row(name)).unwrap())
+    }
+
+    /// The first keys of the ranges that mirror the version key.
+    fn mirrors(map: &RangeMap) -> Vec<Key> {
+        let version = Key::from(VERSION);
+        let starts = map.mirrors_of(&version).map(|entry| entry.keys.start.clone());
+        starts.collect()
+    }
+
+    #[test]
+    fn only_ranges_whose_sources_knew_the_control_keys_mirror_them() {
+        let mut map = split(&RangeMap::single(vec!["a".into()]), "m");
+        assert!(map.reshaping.mirroring.is_empty(), "an older cluster version");
+        map.cluster_version = ClusterVersion::ELASTIC;
+        let map = ["t", "c", "g"].iter().fold(map, |map, name| split(&map, name));
+        assert_eq!(mirrors(&map), [row("c"), row("g")]);
+        assert_eq!(map.mirrors_of(&row("a")).count(), 0);
+        assert_eq!(mirrors(&merged(&map, "g")), [row("c")]);
+        assert_eq!(mirrors(&merged(&map, "m")), [row("c")]);
+
+        let whole = ["c", "g", "m", "t"]
+            .iter()
+            .fold(map, |map, name| merged(&map, name));
+        assert!(whole.reshaping.mirroring.is_empty());
+        assert_eq!(mirrors(&split(&whole, "m")), [row("m")]);
+    }
+}

@@ -112,6 +112,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::ClosureWait => "R5: reads do not wait for the closure",
         Rule::SnapshotVersion => "R6: reads return the newest version of all",
         Rule::HeldKeys => "R6: any storage node is asked for any key, and answers",
+        Rule::ReplicaRemoval => "storage: a replica is deleted because an older list of members lacks it",
         Rule::OwnWrites => "R7: reads of single keys miss the transaction's own writes",
         Rule::ConflictCheck => "I2: conflicts are not checked",
         Rule::ReadCheck => "I2s: reads are not checked",

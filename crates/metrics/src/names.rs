@@ -184,6 +184,9 @@ families! {
         "Committed transactions with writes.";
     QUERY_TOLD_EARLY: COUNTER "meridian_query_commits_told_by_journal_total" [] QUERY ALWAYS,
         "Commits that the region's journal node confirmed before the owner did.";
+    QUERY_HEDGES: COUNTER "meridian_query_hedged_reads_total" ["result"] QUERY ALWAYS,
+        "Reads that were slow and went to a second storage node too, by whether that one answered first (won) or \
+         not (lost).";
     QUERY_ABORTS: COUNTER "meridian_query_aborts_total" ["reason"] QUERY ALWAYS,
         "Commits that failed or whose outcome is unknown, by the reason that the client received.";
     QUERY_RETRIES: COUNTER "meridian_query_commit_retries_total" ["why"] QUERY ALWAYS,
@@ -325,6 +328,9 @@ families! {
         "Time to write and verify the last checkpoint.";
     STORAGE_FILLS: COUNTER "meridian_storage_fills_total" [] STORAGE ALWAYS,
         "Times that the store was filled from a checkpoint.";
+    STORAGE_REPLICAS: GAUGE "meridian_storage_replicas" ["state"] STORAGE ALWAYS,
+        "Replicas of shards on this node: ready, starting (restoring or catching up), or failed and waiting for a \
+         restart.";
     STORAGE_APPLIED: GAUGE "meridian_storage_applied_lsn" ["stream"] STORAGE FOLLOWS,
         "The last applied lsn of the stream. Compare with meridian_journal_stream_committed_lsn.";
     STORAGE_CLOSED: GAUGE "meridian_storage_closed_lag_seconds" ["stream"] STORAGE FOLLOWS,

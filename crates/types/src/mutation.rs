@@ -33,6 +33,9 @@ pub enum Rule {
     /// R6: query processors ask a storage node only for keys that it holds, and it answers only for
     /// these (broken: any node is asked for any key).
     HeldKeys,
+    /// A storage node deletes a replica only when the map shows that it was removed (broken: also one
+    /// that an older list of members lacks).
+    ReplicaRemoval,
     /// R7: a transaction reads its own writes.
     OwnWrites,
     /// I2: a conflict with a committed write is found.
@@ -262,7 +265,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 114] = [
+    pub const ALL: [Self; 115] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -272,6 +275,7 @@ impl Rule {
         Self::ClosureWait,
         Self::SnapshotVersion,
         Self::HeldKeys,
+        Self::ReplicaRemoval,
         Self::OwnWrites,
         Self::ConflictCheck,
         Self::ReadCheck,
@@ -391,6 +395,7 @@ impl Rule {
             Self::ClosureWait => "closure-wait",
             Self::SnapshotVersion => "snapshot-version",
             Self::HeldKeys => "held-keys",
+            Self::ReplicaRemoval => "replica-removal",
             Self::OwnWrites => "own-writes",
             Self::ConflictCheck => "conflict-check",
             Self::ReadCheck => "read-check",

@@ -162,6 +162,7 @@ async fn fetch(
             .into(),
         offset: copy.as_ref().map_or(0, |copy| copy.at),
         copied: Vec::new(),
+        replica: 0,
     };
     let late = |_| Stopped::Peer(format!("no answer in {PART_TIMEOUT:?}"));
     let mut client = StorageClient::new(env.network.transport(peer));

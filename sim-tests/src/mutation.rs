@@ -157,6 +157,11 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::YoungerStream => "journal: a replaced disk votes on older streams",
         Rule::ForgottenPromise => "journal: a disk that lacks what it acknowledged votes",
         Rule::JoinedStorage => "R30: the journal keeps nothing for storage nodes that have joined",
+        Rule::PlacedReplicas => "R30: the journal keeps nothing for replicas that were placed",
+        Rule::ReportVersion => "R35: a journal node with old members believes newer reports",
+        Rule::ReplicaSuccessors => "R35: a replica leaves although its successors have no usable checkpoint",
+        Rule::DeadNodes => "placement: the replicas of a dead node stay for ever",
+        Rule::LostRegion => "R34: the replicas of a lost region are given up",
         Rule::Successors => "R31: a node is decommissioned although no other can do its work",
         Rule::TrimEarly => "journal: entries are trimmed that no checkpoint holds yet",
         Rule::CacheNewest => {

@@ -25,6 +25,7 @@ pub mod meta;
 pub mod metered;
 pub mod network;
 pub mod owner;
+mod placement;
 pub mod predicate;
 pub mod running;
 pub mod service;

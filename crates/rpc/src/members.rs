@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use meridian_types::{Member, MemberChange, MemberState, Members, NodeName, RangeMap};
+use meridian_types::{Member, MemberChange, MemberState, Members, NodeName, Placement, RangeMap};
 use prost::Message;
 use tokio::sync::watch;
 
@@ -92,6 +92,7 @@ impl From<&Members> for MapMembers {
         Self {
             version: members.version,
             nodes: members.nodes.values().map(MapMember::from).collect(),
+            placement: (members.placement != Placement::default()).then(|| (&members.placement).into()),
         }
     }
 }
@@ -103,6 +104,7 @@ impl TryFrom<MapMembers> for Members {
         let nodes: KvResult<Vec<Member>> = members.nodes.into_iter().map(Member::try_from).collect();
         Ok(Self {
             version: members.version,
+            placement: members.placement.unwrap_or_default().try_into()?,
             ..Self::configured(nodes?)
         })
     }
@@ -112,6 +114,8 @@ impl TryFrom<MapMembers> for Members {
 pub fn change_to_wire(configured: &Members, change: &MemberChange) -> ChangeMembers {
     let (change, checked_version) = match change {
         MemberChange::Join(member) => (Change::Join(member.into()), 0),
+        MemberChange::JoinEmpty(member) => (Change::JoinEmpty(member.into()), 0),
+        MemberChange::Place(change) => (Change::Place(change.into()), 0),
         MemberChange::Activate(node) => (Change::Activate(node.0.clone()), 0),
         MemberChange::Leave(node, version) => (Change::Leave(node.0.clone()), *version),
         MemberChange::Remove(node) => (Change::Remove(node.0.clone()), 0),
@@ -127,6 +131,8 @@ pub fn change_to_wire(configured: &Members, change: &MemberChange) -> ChangeMemb
 pub fn change_from_wire(request: ChangeMembers) -> KvResult<(Members, MemberChange)> {
     let change = match request.change {
         Some(Change::Join(member)) => MemberChange::Join(member.try_into()?),
+        Some(Change::JoinEmpty(member)) => MemberChange::JoinEmpty(member.try_into()?),
+        Some(Change::Place(change)) => MemberChange::Place(change.try_into()?),
         Some(Change::Activate(node)) => MemberChange::Activate(NodeName(node)),
         Some(Change::Leave(node)) => MemberChange::Leave(NodeName(node), request.checked_version),
         Some(Change::Remove(node)) => MemberChange::Remove(NodeName(node)),

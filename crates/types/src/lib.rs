@@ -32,7 +32,9 @@ pub use lock::{
     Grant, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait,
     LockWaiting, LockerId,
 };
-pub use members::{Member, MemberChange, MemberState, Members, Placement, Replica};
+pub use members::{
+    Member, MemberChange, MemberState, Members, Placement, PlacementChange, PlacementStep, Replica,
+};
 pub use program::{Program, StartProgram};
 pub use range_map::{
     Adjudicators, Balance, ChangeRefused, MAX_CARRIED_BARS, RangeMap, RangeMapEntry, Rebalance, Reshape,

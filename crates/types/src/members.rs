@@ -9,6 +9,7 @@
 //! one wrongly.
 
 mod changes;
+mod placing;
 mod replicas;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use changes::MemberChange;
+pub use placing::{PlacementChange, PlacementStep};
 pub use replicas::{Placement, Replica};
 
 use crate::{Adjudicators, KeyRange, NodeName, Role};

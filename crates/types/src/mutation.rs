@@ -134,6 +134,16 @@ pub enum Rule {
     TrimEarly,
     /// R30: that includes the storage nodes that have joined.
     JoinedStorage,
+    /// R30: that includes the replicas that the cluster has placed.
+    PlacedReplicas,
+    /// R35: a journal node ignores checkpoints that were reported with newer members than it knows.
+    ReportVersion,
+    /// R35: only replicas whose checkpoints the journal continues replace another one.
+    ReplicaSuccessors,
+    /// The replicas of a dead node are given up, so that the journal is trimmed again.
+    DeadNodes,
+    /// R34: the replicas of a region from which no node answers are kept.
+    LostRegion,
     /// R31: only members that are able to do its work replace a decommissioned node.
     Successors,
     /// A storage node caches only the newest version of a key (broken: the newest at a start,
@@ -265,7 +275,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 115] = [
+    pub const ALL: [Self; 120] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -321,6 +331,11 @@ impl Rule {
         Self::ForgottenPromise,
         Self::TrimEarly,
         Self::JoinedStorage,
+        Self::PlacedReplicas,
+        Self::ReportVersion,
+        Self::ReplicaSuccessors,
+        Self::DeadNodes,
+        Self::LostRegion,
         Self::Successors,
         Self::CacheNewest,
         Self::InFlight,
@@ -441,6 +456,11 @@ impl Rule {
             Self::ForgottenPromise => "forgotten-promise",
             Self::TrimEarly => "trim-early",
             Self::JoinedStorage => "joined-storage",
+            Self::PlacedReplicas => "placed-replicas",
+            Self::ReportVersion => "report-version",
+            Self::ReplicaSuccessors => "replica-successors",
+            Self::DeadNodes => "dead-nodes",
+            Self::LostRegion => "lost-region",
             Self::Successors => "successors",
             Self::CacheNewest => "cache-newest",
             Self::InFlight => "in-flight",

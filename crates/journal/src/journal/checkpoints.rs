@@ -163,6 +163,7 @@ impl Journal {
         });
         Ok(CheckpointedResponse {
             continues: is_current && reaches,
+            ..CheckpointedResponse::default()
         })
     }
 }

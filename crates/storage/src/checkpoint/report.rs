@@ -62,6 +62,7 @@ fn request(shared: &Shared) -> CheckpointedRequest {
         start,
         end,
         members_version: shared.owners.map().members.version,
+        replicas: Vec::new(),
     }
 }
 

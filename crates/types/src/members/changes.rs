@@ -19,6 +19,10 @@ pub enum MemberChange {
     Leave(NodeName, u64),
     /// A leaving node has stopped.
     Remove(NodeName),
+    /// Adds a storage node without a replica: it gets shards later.
+    JoinEmpty(Member),
+    /// Changes the replicas of shards. A repetition is refused.
+    Place(super::PlacementChange),
 }
 
 impl Members {
@@ -26,6 +30,8 @@ impl Members {
     pub fn changed(&self, change: &MemberChange) -> Result<Self, ChangeRefused> {
         use MemberState::{Active, Joining, Leaving, Removed};
         let (member, state) = match change {
+            MemberChange::JoinEmpty(member) => return self.joined_empty(member),
+            MemberChange::Place(change) => return self.placed(change),
             MemberChange::Join(member) => match self.check_join(member)? {
                 Some(_) => return Ok(self.clone()),
                 None => (member, Joining),
@@ -98,7 +104,10 @@ impl Members {
             format!("region {region} is a witness or does not exist. Name an active region")
         } else if new.has(Role::Archive) && self.archiving_role() != Role::Archive {
             "the storage nodes of this cluster write the archive. Remove the role archive".to_owned()
-        } else if new.has(Role::Storage) && self.sources_of(new).next().is_none() {
+        } else if new.has(Role::Storage)
+            && !self.placement.nodes.contains_key(&new.name)
+            && self.sources_of(new).next().is_none()
+        {
             "no storage node holds all of its keys, so it could not copy them. Narrow its `storage_keys`"
                 .to_owned()
         } else {
@@ -109,7 +118,7 @@ impl Members {
     /// The storage nodes from whose checkpoints this one can fill its store.
     fn sources_of<'a>(&'a self, new: &'a Member) -> impl Iterator<Item = &'a Member> {
         self.serving(Role::Storage)
-            .filter(|other| other.keys.includes(&new.keys))
+            .filter(|other| self.active_keys(other).any(|keys| keys.includes(&new.keys)))
     }
 
     /// Whether other members can do all the work of this one. `check_able` says why an active

@@ -53,6 +53,13 @@ impl RangeMap {
                 ClusterVersion::STORED_MEMBERS
             ));
         }
+        let places = matches!(change, MemberChange::JoinEmpty(_) | MemberChange::Place(_));
+        if places && self.cluster_version < ClusterVersion::ELASTIC {
+            return refused(format!(
+                "shards are placed from cluster version {} on",
+                ClusterVersion::ELASTIC
+            ));
+        }
         let mut members = self.members.stored().unwrap_or(configured).changed(change)?;
         members.version = members.version.max(1);
         if members == self.members {

@@ -1,6 +1,7 @@
 //! The changes of the range map that can be requested.
 
 use meridian_rpc::error::KvError;
+use meridian_rpc::groups::changes_from_wire;
 use meridian_rpc::internal::balancer_change::Change as Chosen;
 use meridian_rpc::internal::change_request::Change as Wanted;
 use meridian_rpc::internal::{BalancerChange, ChangeRequest};
@@ -8,8 +9,8 @@ use meridian_rpc::members::change_from_wire;
 use meridian_rpc::meta::{adjudicators_from_wire, sealed_from_wire};
 use meridian_rpc::v1::BalancerNote;
 use meridian_types::{
-    Adjudicators, ChangeRefused, ClusterVersion, Key, MemberChange, Members, NodeName, RangeId, RangeMap,
-    Rebalance, StreamEnd, StreamId, Timestamp, limits,
+    Adjudicators, ChangeRefused, ClusterVersion, GroupChange, Key, MemberChange, Members, NodeName, RangeId,
+    RangeMap, Rebalance, StreamEnd, StreamId, Timestamp, limits,
 };
 
 /// A change of the range map.
@@ -28,6 +29,10 @@ pub(crate) enum Change {
     Members(Box<MemberChange>, Configured),
     /// The balancer's choice for this version of the map.
     Balance(u64, Rebalance, BalancerNote),
+    /// Changes of the journal groups that were chosen for this version of the map.
+    Groups(u64, Vec<GroupChange>),
+    /// The stream has the voters that this version of the map asks for.
+    Arrived(StreamId, u64),
 }
 
 /// The members in the configuration of a router.
@@ -65,6 +70,8 @@ impl Change {
             Self::Pin(range, is_pinned) => map.with_pin(*range, *is_pinned),
             Self::Members(change, configured) => map.with_members(&configured.0, change),
             Self::RaiseVersion(version) => map.with_cluster_version(*version),
+            Self::Groups(version, changes) => map.with_groups(*version, changes),
+            Self::Arrived(stream, version) => Ok(map.arrived(*stream, *version)),
             Self::Balance(version, change, note) => {
                 map.rebalanced(*version, change, Timestamp(note.at), &note.reason)
             }
@@ -101,6 +108,10 @@ impl Change {
                 let (configured, change) = change_from_wire(change)?;
                 Ok(Self::Members(Box::new(change), Configured(configured)))
             }
+            Some(Wanted::Groups(changes)) => {
+                Ok(Self::Groups(request.known_version, changes_from_wire(changes)?))
+            }
+            Some(Wanted::Arrived(stream)) => Ok(Self::Arrived(StreamId(stream), request.known_version)),
             Some(Wanted::RaiseVersion(version)) => Ok(Self::RaiseVersion(ClusterVersion(version))),
             Some(Wanted::Balance(BalancerChange {
                 note,

@@ -73,6 +73,7 @@ fn lease_record(owner: &NodeName, lease_end: Timestamp, map_version: u64) -> Byt
         owner: owner.0.clone(),
         lease_end: lease_end.0,
         map_version,
+        ..LeaseRecord::default()
     };
     record.encode_to_vec().into()
 }

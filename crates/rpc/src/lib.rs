@@ -16,6 +16,7 @@ pub mod dormant;
 mod env;
 pub mod error;
 pub mod fair;
+pub mod groups;
 pub mod guard;
 pub mod handle;
 pub mod listen;

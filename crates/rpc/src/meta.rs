@@ -199,6 +199,7 @@ pub fn encode(map: &RangeMap) -> Bytes {
         balancer_borders: map.balance.borders.iter().map(|key| key.0.clone()).collect(),
         balancer_log: balancer_log(map),
         members: map.members.stored().map(Into::into),
+        journal: crate::groups::to_wire(&map.journal),
     };
     let prefix = if is_raised { VERSIONED } else { &[] };
     [prefix, &record.encode_to_vec()].concat().into()
@@ -254,7 +255,7 @@ pub fn decode(payload: &[u8]) -> KvResult<RangeMap> {
         version: record.version,
         cluster_version: ClusterVersion::from_wire(record.cluster_version),
         members: record.members.unwrap_or_default().try_into()?,
-        journal: Default::default(),
+        journal: crate::groups::from_wire(record.journal),
         entries: record.ranges.into_iter().map(range_from_wire).collect(),
         reshaping: Reshaping {
             retired: retired.collect(),

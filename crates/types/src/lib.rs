@@ -26,7 +26,7 @@ pub use id::{
     Attempt, ClusterId, CommitToken, DiskId, Epoch, GroupId, LogBase, Lsn, NodeName, Position, RangeId,
     ReplicaId, StreamId, TxnId,
 };
-pub use journal_groups::{JournalGroups, StreamGroup};
+pub use journal_groups::{GroupChange, JournalGroups, StreamGroup, StreamMove};
 pub use key::{Key, KeyRange, Write};
 pub use lock::{
     Grant, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait,

@@ -122,6 +122,13 @@ pub enum Rule {
     /// I7: a new owner adopts the log with the highest last position (broken: the first in its
     /// list).
     LogChoice,
+    /// R32: voters change through a joint configuration (broken: in one step).
+    JointVoters,
+    /// R32: a candidate needs a quorum of the voters in the log that it adopts (broken: of those in
+    /// its range map).
+    AdoptedVoters,
+    /// R32: a learner does not count its own copy of an entry.
+    LearnerVote,
     /// I8: a journal node persists its promise before it answers a fence.
     FencePromise,
     /// I7: a journal node acknowledges an append only after `fdatasync`.
@@ -275,7 +282,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 120] = [
+    pub const ALL: [Self; 123] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -325,6 +332,9 @@ impl Rule {
         Self::CurrentEpoch,
         Self::Quorum,
         Self::LogChoice,
+        Self::JointVoters,
+        Self::AdoptedVoters,
+        Self::LearnerVote,
         Self::FencePromise,
         Self::SyncBeforeAck,
         Self::YoungerStream,
@@ -450,6 +460,9 @@ impl Rule {
             Self::CurrentEpoch => "current-epoch",
             Self::Quorum => "quorum",
             Self::LogChoice => "log-choice",
+            Self::JointVoters => "joint-voters",
+            Self::AdoptedVoters => "adopted-voters",
+            Self::LearnerVote => "learner-vote",
             Self::FencePromise => "fence-promise",
             Self::SyncBeforeAck => "sync-before-ack",
             Self::YoungerStream => "younger-stream",

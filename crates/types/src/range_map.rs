@@ -3,6 +3,7 @@
 mod balance;
 mod changes;
 mod ended;
+mod groups;
 mod members;
 mod mirrors;
 

@@ -105,6 +105,7 @@ impl Journal {
             base: stream.base().map(internal::LogBase::from),
             acked: self.acked_by_name(&stream.acked.1),
             acked_epoch: stream.acked.0.0,
+            ..StreamState::default()
         }
     }
 

@@ -227,6 +227,7 @@ impl RangeMap {
     fn finish(&mut self, place: usize) {
         let done = self.reshaping.pending.remove(place);
         self.pass_on_balance(&done);
+        self.pass_on_group(&done);
         self.pass_on_mirrors(&done);
         let floors = done.sealed.values().map(|end| end.floor);
         let barred = done.sealed.values().flat_map(|end| end.barred.iter().copied());

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::changes::refused;
 use super::{ChangeRefused, RangeMap};
-use crate::{ClusterVersion, MemberChange, Members, NodeName};
+use crate::{ClusterVersion, MemberChange, Members, NodeName, Role};
 
 /// Adjudicators with their regions, in an order that is the same for all nodes with the same
 /// configuration.
@@ -65,10 +65,15 @@ impl RangeMap {
         if members == self.members {
             return Ok(self.clone());
         }
-        let next = Self {
+        let mut next = Self {
             members,
             ..self.next()
         };
+        let before = self.members.stored().unwrap_or(configured);
+        let mut journals = next.members.nodes.values().filter(|node| node.has(Role::Journal));
+        if journals.any(|node| before.state(&node.name) != Some(node.state)) {
+            next.store_first_group(before);
+        }
         Ok(Self {
             version: next.version,
             ..next.with_adjudicators(&next.members.adjudicators())?

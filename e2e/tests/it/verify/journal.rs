@@ -77,6 +77,7 @@ async fn plant(cluster: &mut Cluster, commits: impl Fn(&str) -> Vec<Commit>) {
         owner: OWNER.to_owned(),
         lease_end: floor + 1_000,
         map_version: 1,
+        ..LeaseRecord::default()
     };
     for (name, journal) in JOURNALS.into_iter().zip(&mut journals) {
         let fence = FenceRequest {

@@ -140,6 +140,7 @@ impl OwnerLog {
                 .base
                 .filter(|base| base.position == outgoing.prev)
                 .map(internal::LogBase::from),
+            ..AppendRequest::default()
         }
     }
 }

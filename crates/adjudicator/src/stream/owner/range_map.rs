@@ -88,7 +88,7 @@ fn check_size(change: &Change, next: &RangeMap, bytes: usize) -> Result<(), Stri
         .map(|reshape| reshape.sources.len() - reshape.sealed.len())
         .sum();
     let (needed, limit) = match change {
-        Change::Sealed(..) | Change::Settled(_) => (bytes, LAST_MAP_BYTES),
+        Change::Sealed(..) | Change::Settled(_) | Change::Arrived(..) => (bytes, LAST_MAP_BYTES),
         _ => (bytes + to_end * END_BYTES, MAX_MAP_BYTES),
     };
     if needed <= limit {

@@ -229,6 +229,7 @@ impl Node {
         .with_files(start.node.data_dir.clone())
         .with_membership(membership.clone())
         .with_configured_archive(start.file.cluster.archive.is_some())
+        .with_storage_keys(configured.keys.clone())
         .with_tls(start.tls);
         if is_router {
             public.add_service(public_service(common.env.network.clone(), start.file.archivers()));

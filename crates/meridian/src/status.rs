@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use meridian_clock::SharedClock;
+use meridian_rpc::convert::range_to_bytes;
 use meridian_rpc::guard::Membership;
 use meridian_rpc::v1::node_server::{Node, NodeServer};
-use meridian_rpc::v1::{NodeStatus, NodeStatusRequest};
+use meridian_rpc::v1::{NodeStatus, NodeStatusRequest, StorageKeys};
 use meridian_rpc::{Identity, Service};
 use meridian_tls::NodeTls;
-use meridian_types::ClusterVersion;
+use meridian_types::{ClusterVersion, KeyRange};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -43,6 +44,7 @@ pub struct NodeReport {
     tls: Option<TlsStatus>,
     membership: Option<Arc<Membership>>,
     archive_configured: bool,
+    storage_keys: Option<StorageKeys>,
     started: Instant,
 }
 
@@ -65,6 +67,7 @@ impl NodeReport {
             tls: None,
             membership: None,
             archive_configured: false,
+            storage_keys: None,
             started: Instant::now(),
         }
     }
@@ -95,6 +98,14 @@ impl NodeReport {
             archive_configured,
             ..self
         }
+    }
+
+    /// Also reports the `storage_keys` of the configuration.
+    #[must_use]
+    pub fn with_storage_keys(self, keys: KeyRange) -> Self {
+        let (start, end) = range_to_bytes(keys);
+        let storage_keys = Some(StorageKeys { start, end });
+        Self { storage_keys, ..self }
     }
 
     /// As a gRPC service.
@@ -141,6 +152,7 @@ impl NodeReport {
                     .and_then(|status| status.tls.authority_expires()),
             ),
             archive_configured: self.archive_configured,
+            storage_keys: self.storage_keys.clone(),
             ..NodeStatus::default()
         }
     }

@@ -1,21 +1,22 @@
 //! Serves the status of the whole cluster, collected from every node, and changes of its ranges,
 //! its members and its version.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use meridian_rpc::KvError;
 use meridian_rpc::internal::joining_server::Joining;
-use meridian_rpc::internal::{MapMember, MapMembers};
+use meridian_rpc::internal::{MapMember, MapMembers, MapRequest, MapResponse};
 use meridian_rpc::v1::admin_server::Admin;
 use meridian_rpc::v1::node_client::NodeClient;
 use meridian_rpc::v1::{
     ChangeRangesRequest, ChangeRangesResponse, ClusterStatusRequest, ClusterStatusResponse,
-    DecommissionNodeRequest, DecommissionNodeResponse, NodeStatus, NodeStatusRequest, RaiseVersionRequest,
-    RaiseVersionResponse,
+    DecommissionNodeRequest, DecommissionNodeResponse, JournalGroupStatus, MemberStatus, NodeStatus,
+    NodeStatusRequest, RaiseVersionRequest, RaiseVersionResponse,
 };
-use meridian_types::{Member, NodeName};
+use meridian_types::{GroupId, Member, NodeName, RangeMap};
 use tonic::{Request, Response, Status};
 
 use crate::router::Router;
@@ -35,8 +36,15 @@ impl Admin for AdminService {
         &self,
         _: Request<ClusterStatusRequest>,
     ) -> Result<Response<ClusterStatusResponse>, Status> {
-        let nodes = ask_all(&self.0).await;
-        Ok(Response::new(ClusterStatusResponse { nodes }))
+        let mut nodes = ask_all(&self.0).await;
+        let map = self.0.map_with_members();
+        let groups = journal_groups(&map);
+        for node in &mut nodes {
+            let own = groups.iter().filter(|group| group.nodes.contains(&node.node));
+            node.journal_groups = own.cloned().collect();
+        }
+        let members = map.members.nodes.values().map(member_status).collect();
+        Ok(Response::new(ClusterStatusResponse { nodes, members }))
     }
 
     async fn change_ranges(
@@ -73,6 +81,53 @@ impl Joining for AdminService {
         let members = members::join(&self.0, request.into_inner().try_into()?).await?;
         Ok(Response::new((&members).into()))
     }
+
+    async fn map(&self, request: Request<MapRequest>) -> Result<Response<MapResponse>, Status> {
+        let map = self.0.map.borrow().clone();
+        // The first map is each node's own.
+        let is_newer = map.version > request.get_ref().known_version.max(RangeMap::CONFIGURED);
+        let map = is_newer.then(|| meridian_rpc::meta::encode(&map));
+        Ok(Response::new(MapResponse {
+            map: map.unwrap_or_default(),
+        }))
+    }
+}
+
+fn member_status(member: &Member) -> MemberStatus {
+    MemberStatus {
+        node: member.name.to_string(),
+        region: member.region.clone(),
+        address: member.address.clone(),
+        roles: member.roles.iter().map(ToString::to_string).collect(),
+        state: member.state.name().to_owned(),
+    }
+}
+
+/// The groups that have streams, or are getting some.
+fn journal_groups(map: &RangeMap) -> Vec<JournalGroupStatus> {
+    let mut streams: BTreeMap<GroupId, (Vec<u64>, Vec<u64>)> = BTreeMap::new();
+    for stream in map.journal_streams() {
+        let of = map.journal.of(stream);
+        streams.entry(of.group).or_default().0.push(stream.0);
+        if let Some(next) = of.moving_to {
+            streams.entry(next).or_default().1.push(stream.0);
+        }
+    }
+    let groups = streams.into_iter().filter_map(|(id, (streams, arriving))| {
+        Some(JournalGroupStatus {
+            group: id.0,
+            nodes: map
+                .journal
+                .groups
+                .get(&id)?
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+            streams,
+            arriving,
+        })
+    });
+    groups.collect()
 }
 
 /// The status of every member.

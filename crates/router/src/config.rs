@@ -34,6 +34,8 @@ pub struct Config {
     /// and makes them look up addresses again. A session whose client ignores the request is cut 5
     /// minutes later, when no transaction can be open in it.
     pub max_connection_age_ms: u64,
+    /// How long a node must be silent before others take over its data, in milliseconds.
+    pub replace_after_ms: u64,
     /// Raise the cluster version without an operator, unless an older program answers: the cluster
     /// was created by this program. Not read from the file.
     #[serde(skip)]
@@ -57,6 +59,7 @@ impl Default for Config {
             request_timeout_ms: 30_000,
             drain_ms: 4_000,
             max_connection_age_ms: 20 * 60 * 1_000,
+            replace_after_ms: 10 * 60 * 1_000,
             raises_version: false,
             changes_members: false,
         }

@@ -3,7 +3,7 @@
 //! A request only begins a change. Every router then watches the nodes that are joining or leaving,
 //! and completes it. So no change depends on one router, or on the operator's connection.
 
-mod ability;
+pub(crate) mod ability;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -16,7 +16,9 @@ use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::change_request::Change;
 use meridian_rpc::members::change_to_wire;
 use meridian_rpc::{KvError, v1::NodeStatus};
-use meridian_types::{ChangeRefused, Member, MemberChange, MemberState, Members, NodeName, RangeMap};
+use meridian_types::{
+    ChangeRefused, ClusterVersion, Member, MemberChange, MemberState, Members, NodeName, RangeMap,
+};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin::{ask, ask_all};
@@ -30,8 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(4);
 /// How long the range map may take from its owner to a node.
 const MAP_DELAY: Duration = Duration::from_secs(1);
-/// A leaving node that still answers after this time is removed anyway. By default, a process stops
-/// within 25 s.
+/// A leaving node that still answers this long after its last duty is removed anyway. By default, a
+/// process stops within 25 s.
 const LONGEST_LEAVE: Duration = Duration::from_secs(30);
 
 fn refusal(refused: ChangeRefused) -> KvError {
@@ -48,7 +50,16 @@ pub(crate) async fn follow(router: &Router) -> Infallible {
 pub(crate) async fn join(router: &Arc<Router>, node: Member) -> KvResult<Members> {
     prepare(router).await?;
     let members = router.members();
+    let adds_regions = router.map.borrow().cluster_version >= ClusterVersion::ELASTIC;
+    if let Some(role) = members.awaited_by(&node).filter(|_| adds_regions) {
+        // Not `Invalid`, so that the nodes of a new region can be started in any order.
+        return Err(KvError::unavailable(format!(
+            "region {} has no node with the role {role} yet",
+            node.region
+        )));
+    }
     if members.stored().is_none() {
+        ability::check_reachable(&members, &node).map_err(KvError::invalid)?;
         ability::check_configured(&ask_all(router).await, &members, &node.name).map_err(KvError::invalid)?;
     }
     send(router, &MemberChange::Join(node)).await?;
@@ -60,7 +71,8 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
     prepare(router).await?;
     let end = Instant::now() + PATIENCE;
     loop {
-        let members = router.members();
+        let map = router.map_with_members();
+        let members = &map.members;
         if let Some(state) = members
             .state(&node)
             .filter(|state| *state >= MemberState::Leaving)
@@ -68,7 +80,7 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
             return Ok(state == MemberState::Removed);
         }
         let change = MemberChange::Leave(node.clone(), members.version);
-        members.changed(&change).map_err(refusal)?;
+        map.check_removal(&node, |_, _| Ok(())).map_err(refusal)?;
         if node == *router.env.network.node() {
             // Not `Invalid`, so that a client tries its other endpoints.
             return Err(KvError::unavailable(format!(
@@ -77,12 +89,12 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
         }
         let others = survey(router, &node).await;
         if members.stored().is_none() {
-            ability::check_configured(&others, &members, &node).map_err(KvError::invalid)?;
+            ability::check_configured(&others, members, &node).map_err(KvError::invalid)?;
         }
         let is_late = Instant::now() >= end;
         let is_informed =
             |other: &NodeStatus| !other.unreachable.is_empty() || other.members_version >= members.version;
-        match members.check_removal(&node, |member, role| ability::check(&others, member, role)) {
+        match map.check_removal(&node, |member, role| ability::check(&others, member, role)) {
             Err(refused) if is_late => return Err(refusal(refused)),
             // Otherwise a node might know none of the successors yet.
             Ok(()) if is_late || others.iter().all(is_informed) => match send(router, &change).await {
@@ -127,7 +139,7 @@ async fn prepare(router: &Arc<Router>) -> KvResult<()> {
 }
 
 /// Makes a change, and waits until this router has learnt it.
-async fn send(router: &Router, change: &MemberChange) -> KvResult<()> {
+pub(crate) async fn send(router: &Router, change: &MemberChange) -> KvResult<()> {
     let configured = Members::configured(router.configured.iter().cloned());
     let unconfirmed =
         |last| format!("no adjudicator confirmed the change of the members ({last}); try again");
@@ -164,7 +176,13 @@ pub(crate) async fn complete_changes(router: &Arc<Router>) -> Infallible {
     {
         sleep(POLL_INTERVAL).await;
         let mut steps = Vec::new();
-        for node in router.nodes().into_iter().filter(is_changing) {
+        let known = map.borrow().clone();
+        let may_change = |node: &Member| match node.state {
+            MemberState::Joining => known.members.can_activate(node),
+            MemberState::Leaving => known.duty_of(&node.name).is_none(),
+            MemberState::Active | MemberState::Removed => false,
+        };
+        for node in router.nodes().into_iter().filter(may_change) {
             let is_overdue = node.state == MemberState::Leaving
                 && leaving_since
                     .entry(node.name.clone())

@@ -67,6 +67,15 @@ impl Router {
         stored.unwrap_or_else(|| Members::configured(self.configured.iter().cloned()))
     }
 
+    /// The range map with [`Self::members`].
+    pub(crate) fn map_with_members(&self) -> RangeMap {
+        let mut map = RangeMap::clone(&self.map.borrow());
+        if map.members.stored().is_none() {
+            map.members = Members::configured(self.configured.iter().cloned());
+        }
+        map
+    }
+
     /// The members that are not removed, each with the address at which this router calls it. Those
     /// of the configuration come first, in its order.
     pub(crate) fn nodes(&self) -> Vec<Member> {

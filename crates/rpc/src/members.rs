@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use meridian_types::{Member, MemberChange, MemberState, Members, NodeName, Placement, RangeMap};
+use meridian_types::{DiskId, Member, MemberChange, MemberState, Members, NodeName, Placement, RangeMap};
 use prost::Message;
 use tokio::sync::watch;
 
@@ -60,6 +60,7 @@ impl From<&Member> for MapMember {
             start,
             end,
             state: state.into(),
+            disk: member.disk.map(DiskId::to_bytes).unwrap_or_default(),
         }
     }
 }
@@ -82,6 +83,7 @@ impl TryFrom<MapMember> for Member {
             address: member.address,
             roles: roles.map_err(KvError::invalid)?,
             keys: range_from_bytes(member.start, member.end),
+            disk: DiskId::from_slice(&member.disk),
             state,
         })
     }
@@ -155,6 +157,7 @@ mod tests {
             address: "h:1".to_owned(),
             roles: [Role::Storage].into(),
             keys: KeyRange::new("a".into(), "m".into()),
+            disk: None,
             state: MemberState::Leaving,
         };
         let members = Members {

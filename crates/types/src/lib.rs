@@ -33,7 +33,8 @@ pub use lock::{
     LockWaiting, LockerId,
 };
 pub use members::{
-    Member, MemberChange, MemberState, Members, Placement, PlacementChange, PlacementStep, Replica,
+    JournalShape, Member, MemberChange, MemberState, Members, Placement, PlacementChange, PlacementStep,
+    Replica,
 };
 pub use program::{Program, StartProgram};
 pub use range_map::{

@@ -9,7 +9,9 @@
 //! one wrongly.
 
 mod changes;
+mod journal;
 mod placing;
+mod removal;
 mod replicas;
 #[cfg(test)]
 mod tests;
@@ -17,10 +19,11 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use changes::MemberChange;
+pub use journal::JournalShape;
 pub use placing::{PlacementChange, PlacementStep};
 pub use replicas::{Placement, Replica};
 
-use crate::{Adjudicators, KeyRange, NodeName, Role};
+use crate::{Adjudicators, DiskId, KeyRange, NodeName, Role};
 
 /// How far a node is a part of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +32,7 @@ pub enum MemberState {
     Joining,
     /// It gets work.
     Active,
-    /// It gets no new work, finishes what it has, and stops.
+    /// It gets no new work, hands over what it has, and stops.
     Leaving,
     /// The others refuse its calls, and keep nothing for it.
     Removed,
@@ -60,6 +63,9 @@ pub struct Member {
     pub roles: BTreeSet<Role>,
     /// The keys that it holds, if it is a storage node.
     pub keys: KeyRange,
+    /// The disk with which a journal node has joined. `None` for those that the cluster was created
+    /// with, whose disks the configuration names.
+    pub disk: Option<DiskId>,
     /// Its state.
     pub state: MemberState,
 }
@@ -73,6 +79,15 @@ impl Member {
     /// Whether it has the role, and gets work.
     pub fn serves(&self, role: Role) -> bool {
         self.state == MemberState::Active && self.has(role)
+    }
+
+    /// Whether it calls nodes with this role, and only those of its region.
+    fn needs(&self, role: Role) -> bool {
+        match role {
+            Role::Storage => self.has(Role::Query),
+            Role::Query => self.has(Role::Router) || self.has(Role::Sql),
+            _ => false,
+        }
     }
 
     /// In what the node's own configuration differs so that others would be misled. They do not

@@ -71,6 +71,7 @@ pub(super) fn sample() -> ClusterStatusResponse {
     };
     ClusterStatusResponse {
         nodes: vec![alive, dead],
+        members: Vec::new(),
     }
 }
 

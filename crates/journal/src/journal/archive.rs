@@ -25,6 +25,16 @@ impl Holds {
         self.0.values().max()?.1
     }
 
+    /// The archivers that have the latest settings, if these name an archive.
+    pub fn informed(&self) -> impl Iterator<Item = &NodeName> {
+        let latest = self.0.values().max().filter(|(_, archived)| archived.is_some());
+        let latest = latest.map(|(changed, _)| *changed);
+        let holds = self.0.iter();
+        let informed =
+            holds.filter(move |(_, (changed, archived))| Some(*changed) == latest && archived.is_some());
+        informed.map(|(node, _)| node)
+    }
+
     /// Forgets what these archivers have said.
     pub fn forget(&mut self, is_gone: impl Fn(&NodeName) -> bool) {
         self.0.retain(|node, _| !is_gone(node));

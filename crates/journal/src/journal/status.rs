@@ -159,6 +159,8 @@ impl Journal {
             .checkpoints
             .nodes()
             .map(|node| (format!("keeps_for_{node}"), 1));
+        let informed = state.holds.informed();
+        let counted = counted.chain(informed.map(|node| (format!("archive_known_to_{node}"), 1)));
         ServiceStatus {
             role: role.to_owned(),
             state: match &state.phase {

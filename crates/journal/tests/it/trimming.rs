@@ -787,6 +787,7 @@ async fn store_members(link: &mut Link, lsn: u64, storage: &[&str], committed: u
         address: String::new(),
         roles: [Role::Storage].into(),
         keys: KeyRange::all(),
+        disk: None,
         state: MemberState::Joining,
     };
     let members = Members {

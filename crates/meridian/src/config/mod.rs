@@ -208,6 +208,7 @@ impl NodeSection {
             address: self.address.clone(),
             roles: self.roles.iter().copied().collect(),
             keys: self.storage_keys.range().unwrap_or_default(),
+            disk: None,
             state: MemberState::Active,
         }
     }

@@ -1,9 +1,11 @@
 //! Tells from the status of a node whether it can be relied on (R31). No I/O.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
+use meridian_rpc::convert::range_from_bytes;
 use meridian_rpc::v1::{NodeStatus, ServiceStatus};
-use meridian_types::{Member, Members, NodeName, Role};
+use meridian_types::{Member, Members, NodeName, Role, StreamId};
 
 const READY: &str = "ready";
 
@@ -11,13 +13,36 @@ fn service(status: &NodeStatus, role: Role) -> Option<&ServiceStatus> {
     status.services.iter().find(|service| service.role == role.name())
 }
 
-/// Whether a joining node can get work in all of its roles. Without an archive, an archiver has no
-/// status.
+/// Whether a joining node can get work in all of its roles.
 pub(super) fn is_ready(status: &NodeStatus, member: &Member) -> bool {
-    let mut roles = member.roles.iter().filter(|role| **role != Role::Archive);
-    status.unreachable.is_empty()
-        && status.node == member.name.0
-        && roles.all(|role| service(status, *role).is_some_and(|service| service.state == READY))
+    let is_ready = |role: &Role| match (role, service(status, *role)) {
+        // Without an archive, an archiver has no status.
+        (Role::Archive, _) => true,
+        (_, None) => false,
+        // The first query processor of a region gets no calls before its node is active.
+        (Role::Router | Role::Sql, Some(_)) if member.has(Role::Query) => true,
+        // It trims by the members in its own log (R30).
+        (Role::Journal, Some(journal)) => {
+            let mut streams = journal.streams.iter();
+            journal.state == READY
+                && streams.any(|stream| stream.stream == StreamId::META.0 && stream.committed_lsn > 0)
+        }
+        (_, Some(service)) => service.state == READY,
+    };
+    status.unreachable.is_empty() && status.node == member.name.0 && member.roles.iter().all(is_ready)
+}
+
+/// Whether an archiver lacks the newest settings of an archive that is being written. The journal
+/// nodes know those of an archiver that has died.
+fn lacks_archive(nodes: &[NodeStatus], archiver: &NodeStatus) -> bool {
+    const KNOWS: &str = "archive_known_to_";
+    let has_archive = |status: &NodeStatus| service(status, Role::Archive).is_some();
+    let mut journals = nodes.iter().filter_map(|status| service(status, Role::Journal));
+    let is_behind = journals.any(|journal| {
+        journal.figures.keys().any(|name| name.starts_with(KNOWS))
+            && !journal.figures.contains_key(&format!("{KNOWS}{}", archiver.node))
+    });
+    is_behind || (!has_archive(archiver) && nodes.iter().any(has_archive))
 }
 
 /// Says why a member cannot take over the work of another one in this role.
@@ -26,13 +51,11 @@ pub(super) fn check(nodes: &[NodeStatus], member: &Member, role: Role) -> Result
     let Some(status) = answered.find(|status| status.node == member.name.0) else {
         return Err("does not answer".to_owned());
     };
-    let is_archived = || {
-        nodes
-            .iter()
-            .any(|status| service(status, Role::Archive).is_some())
-    };
     match (role, service(status, role)) {
-        (Role::Archive, None) if is_archived() => Err("does not have the settings of the archive yet".to_owned()),
+        (Role::Archive, _) if lacks_archive(nodes, status) => Err(
+            "does not have the settings of the archive (if no running node has them, repeat `kv-cli archive start`)"
+                .to_owned(),
+        ),
         (Role::Archive, _) => Ok(()),
         (_, None) => Err(format!("does not run the role {role}")),
         (_, Some(service)) if service.state != READY => Err(format!("is not ready ({})", service.state)),
@@ -44,10 +67,29 @@ pub(super) fn check(nodes: &[NodeStatus], member: &Member, role: Role) -> Result
     }
 }
 
+/// Refuses to store addresses that the first node of another machine could not call.
+pub(super) fn check_reachable(members: &Members, new: &Member) -> Result<(), String> {
+    let is_loopback = |node: &Member| {
+        let host = node.address.rsplit_once(':').map_or("", |(host, _)| host);
+        let host = host.trim_matches(['[', ']']);
+        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    };
+    match members
+        .present()
+        .find(|node| is_loopback(node) != is_loopback(new))
+    {
+        Some(other) if is_loopback(other) => Err(format!(
+            "{} cannot join: other machines cannot reach {} at {}. Give it another `address` in its file, and restart it",
+            new.name, other.name, other.address
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Refuses to store configured members whose storage nodes are not those that the journal nodes
 /// count, apart from `changing`. One that is left out would be removed without a check. Also
 /// refuses those that a running node differs from: it would stop as soon as they are stored.
-pub(super) fn check_configured(
+pub(crate) fn check_configured(
     nodes: &[NodeStatus],
     members: &Members,
     changing: &NodeName,
@@ -100,7 +142,12 @@ fn difference(status: &NodeStatus, member: &Member) -> Option<&'static str> {
         Role::Archive => member.has(*role),
         _ => service(status, *role).is_some(),
     };
+    let keys = status.storage_keys.clone();
     member.difference(&Member {
+        keys: keys.map_or_else(
+            || member.keys.clone(),
+            |keys| range_from_bytes(keys.start, keys.end),
+        ),
         region: status.region.clone(),
         roles: Role::ALL.into_iter().filter(has).collect(),
         ..member.clone()
@@ -120,6 +167,7 @@ mod tests {
             address: String::new(),
             roles: [Role::Storage].into(),
             keys: KeyRange::all(),
+            disk: None,
             state: MemberState::Active,
         }
     }
@@ -168,6 +216,50 @@ mod tests {
         assert!(refusal("", &["storage", "query"], "new").contains("`roles`"));
         assert!(refusal("", &[], "new").contains("`roles`"));
         assert!(refusal("north", &["storage"], "new").contains("`region`"));
+
+        let half = NodeStatus {
+            node: "s".to_owned(),
+            services: vec![ServiceStatus {
+                role: "storage".to_owned(),
+                ..ServiceStatus::default()
+            }],
+            storage_keys: Some(meridian_rpc::v1::StorageKeys {
+                start: "m".into(),
+                end: "".into(),
+            }),
+            ..NodeStatus::default()
+        };
+        assert_eq!(difference(&half, &member()), Some("storage_keys"));
+    }
+
+    #[test]
+    fn a_loopback_address_is_not_stored_for_a_node_of_another_machine() {
+        let at = |address: &str| Member {
+            address: address.to_owned(),
+            ..member()
+        };
+        let may_join = |first, new| check_reachable(&Members::configured([at(first)]), &at(new)).is_ok();
+        assert!(may_join("127.0.0.1:1", "[::1]:2") && may_join("a:1", "b:1"));
+        assert!(!may_join("localhost:1", "b:1"));
+    }
+
+    #[test]
+    fn the_journal_remembers_an_archive_whose_only_archiver_is_dead() {
+        let may_succeed = |knowing: &[&str]| {
+            let figures = knowing.iter().map(|node| (format!("archive_known_to_{node}"), 1));
+            let successor = NodeStatus {
+                node: "s".to_owned(),
+                services: vec![ServiceStatus {
+                    role: "journal".to_owned(),
+                    figures: figures.collect(),
+                    ..ServiceStatus::default()
+                }],
+                ..NodeStatus::default()
+            };
+            check(&[successor], &member(), Role::Archive).is_ok()
+        };
+        assert!(may_succeed(&[]) && may_succeed(&["dead", "s"]));
+        assert!(!may_succeed(&["dead"]));
     }
 
     #[test]

@@ -165,6 +165,7 @@ impl World {
             region: "here".to_owned(),
             roles: [Role::Query].into(),
             keys: KeyRange::all(),
+            disk: None,
             state: MemberState::Active,
         });
         let started = meridian_router::start(

@@ -1,7 +1,7 @@
 //! Refuses nodes of this cluster that must not take part in it.
 //!
-//! Majorities of different sets of voters need not overlap, so nodes that count different journal
-//! nodes could commit two histories. A program that does not support the cluster version could
+//! Majorities of different sets of voters need not overlap, so nodes that begin with different
+//! journal nodes could commit two histories. A program that does not support the cluster version could
 //! misread what the others write. A node that was decommissioned must not return.
 
 use std::sync::Arc;
@@ -15,7 +15,10 @@ use super::{NODE, SUPPORTED, VOTERS};
 use crate::error::KvError;
 
 /// A removed node may still read the range map, from which it learns that it has to stop.
-const FEED: &str = "/meridian.internal.v1.Journal/Feed";
+const READ_MAP: [&str; 2] = [
+    "/meridian.internal.v1.Journal/Feed",
+    "/meridian.internal.v1.Joining/Map",
+];
 
 /// What a node demands of the nodes that call it.
 #[derive(Debug)]
@@ -60,7 +63,9 @@ impl Membership {
         let Some(caller) = headers.get(NODE).and_then(|name| name.to_str().ok()) else {
             return Ok(());
         };
-        if self.map.borrow().members.state(&caller.into()) != Some(MemberState::Removed) || path == FEED {
+        if self.map.borrow().members.state(&caller.into()) != Some(MemberState::Removed)
+            || READ_MAP.contains(&path)
+        {
             return Ok(());
         }
         Err(KvError::invalid(format!(
@@ -68,7 +73,7 @@ impl Membership {
         )))
     }
 
-    /// The journal nodes.
+    /// The journal nodes that the cluster was created with.
     pub fn voters(&self) -> &[NodeName] {
         &self.voters
     }
@@ -97,8 +102,8 @@ impl Membership {
         }
         match text(VOTERS) {
             Some(theirs) if theirs != self.listed => Err(KvError::unavailable(format!(
-                "{caller} is configured with the journal nodes {theirs}, but {node} with {}. The journal nodes of a \
-                 cluster cannot be changed: give every node the configuration with those that it was created with",
+                "{caller} is configured with the journal nodes {theirs}, but {node} with {}. Give every node the line \
+                 `voters` that `meridian init` wrote, and add further journal nodes with `meridian serve --join`",
                 self.listed
             ))),
             _ => Ok(()),

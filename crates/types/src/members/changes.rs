@@ -1,11 +1,7 @@
-//! Decides which nodes may join and leave (R30, R31).
+//! Changes the states of members, and decides which nodes may join (R30).
 
 use super::{Member, MemberState, Members};
-use crate::mutation::{Rule, is_broken};
-use crate::{ChangeRefused, NodeName, Role};
-
-const FIXED_VOTERS: &str = "the journal nodes of a cluster are fixed. One can move to another machine, and \
-    `meridian init --replace-lost-disk` replaces its disk";
+use crate::{ChangeRefused, KeyRange, NodeName, Role};
 
 /// A change of the members. Each can be repeated without effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +11,7 @@ pub enum MemberChange {
     /// A joining node is ready.
     Activate(NodeName),
     /// Decommissions a node. The sender has found the others able to do its work, with
-    /// [`Members::check_removal`] at this version of the members.
+    /// [`RangeMap::check_removal`](crate::RangeMap::check_removal) at this version of the members.
     Leave(NodeName, u64),
     /// A leaving node has stopped.
     Remove(NodeName),
@@ -26,7 +22,8 @@ pub enum MemberChange {
 }
 
 impl Members {
-    /// The members after a change; the same ones if they contain it already.
+    /// The members after a change; the same ones if they contain it already. The range map checks
+    /// whether a node may leave.
     pub fn changed(&self, change: &MemberChange) -> Result<Self, ChangeRefused> {
         use MemberState::{Active, Joining, Leaving, Removed};
         let (member, state) = match change {
@@ -44,7 +41,6 @@ impl Members {
                         "the members have changed meanwhile: try again".to_owned(),
                     ));
                 }
-                self.check_removal(node, |_, _| Ok(()))?;
                 (member, Leaving)
             }
             MemberChange::Remove(node) => match self.member(node)? {
@@ -64,7 +60,7 @@ impl Members {
         Ok(next)
     }
 
-    fn member(&self, node: &NodeName) -> Result<&Member, ChangeRefused> {
+    pub(super) fn member(&self, node: &NodeName) -> Result<&Member, ChangeRefused> {
         let unknown = || ChangeRefused(format!("there is no node {node}: `kv-cli status` lists them"));
         self.nodes.get(node).ok_or_else(unknown)
     }
@@ -80,6 +76,11 @@ impl Members {
                 "a member at {} has this name. Choose another",
                 known.address
             )),
+            Some(known) if new.disk.is_some() && new.disk != known.disk => Some(format!(
+                "it is a member with another journal disk, whose promises an empty one has forgotten. Mount \
+                 the right disk, or, if that is lost, run `meridian init --replace-lost-disk {}`",
+                new.name
+            )),
             Some(known) => known
                 .difference(new)
                 .map(|what| format!("a member with this name differs in `{what}`. Choose another name")),
@@ -92,16 +93,19 @@ impl Members {
     }
 
     fn obstacle_to_new(&self, new: &Member) -> Option<String> {
-        let region = &new.region;
-        Some(if new.has(Role::Journal) {
-            FIXED_VOTERS.to_owned()
+        Some(if new.has(Role::Journal) && new.disk.is_none() {
+            "its journal directory was used before, but it is no member. Start it on an empty directory"
+                .to_owned()
         } else if let Some(other) = self.present().find(|other| other.address == new.address) {
             format!(
                 "{} has the address {}. Choose another, or decommission that node first",
                 other.name, new.address
             )
-        } else if self.serving(Role::Query).all(|other| other.region != *region) {
-            format!("region {region} is a witness or does not exist. Name an active region")
+        } else if let Some(role) = self.awaited_by(new) {
+            format!(
+                "region {} has no node with the role {role}. Let one join first",
+                new.region
+            )
         } else if new.has(Role::Archive) && self.archiving_role() != Role::Archive {
             "the storage nodes of this cluster write the archive. Remove the role archive".to_owned()
         } else if new.has(Role::Storage)
@@ -116,91 +120,32 @@ impl Members {
     }
 
     /// The storage nodes from whose checkpoints this one can fill its store.
-    fn sources_of<'a>(&'a self, new: &'a Member) -> impl Iterator<Item = &'a Member> {
+    pub(super) fn sources_of<'a>(&'a self, new: &'a Member) -> impl Iterator<Item = &'a Member> {
         self.serving(Role::Storage)
             .filter(|other| self.active_keys(other).any(|keys| keys.includes(&new.keys)))
     }
 
-    /// Whether other members can do all the work of this one. `check_able` says why an active
-    /// member cannot be relied on in a role at present.
-    pub fn check_removal(
-        &self,
-        node: &NodeName,
-        check_able: impl Fn(&Member, Role) -> Result<(), String>,
-    ) -> Result<(), ChangeRefused> {
-        let member = self.member(node)?;
-        // Nothing relies on a node that gets no work.
-        if member.state != MemberState::Active {
-            return Ok(());
-        }
-        let archives = member.has(self.archiving_role()).then_some(Role::Archive);
-        let mut roles = member.roles.iter().copied().chain(archives);
-        roles
-            .try_for_each(|role| self.check_successors(member, role, &check_able))
-            .map_err(|why| ChangeRefused(format!("{node} cannot be decommissioned: {why}")))
+    /// A role that the node needs in its region, and that no member has there.
+    pub fn awaited_by(&self, new: &Member) -> Option<Role> {
+        let near = || {
+            self.present()
+                .chain([new])
+                .filter(|node| node.region == new.region)
+        };
+        let mut needed = Role::ALL.into_iter().filter(|role| new.needs(*role));
+        needed.find(|role| !near().any(|node| node.has(*role)))
     }
 
-    fn check_successors(
-        &self,
-        member: &Member,
-        role: Role,
-        check_able: &impl Fn(&Member, Role) -> Result<(), String>,
-    ) -> Result<(), String> {
-        let region = &member.region;
-        let others: Vec<&Member> = match role {
-            Role::Journal => return Err(FIXED_VOTERS.to_owned()),
-            Role::Sql => return Ok(()),
-            Role::Archive => self.serving(self.archiving_role()).collect(),
-            Role::Adjudicator | Role::Storage | Role::Query | Role::Router => self
-                .serving(role)
-                .filter(|other| other.region == *region)
-                .collect(),
+    /// Whether a joining node would find all keys in its region, if it reads any. Storage nodes with
+    /// a query processor count while they join, or each would wait for the others.
+    pub fn can_activate(&self, new: &Member) -> bool {
+        let counts = |node: &&Member| match node.state {
+            MemberState::Joining => node.has(Role::Query),
+            state => state == MemberState::Active,
         };
-        let (mut able, mut reasons) = (Vec::new(), Vec::new());
-        for other in others.into_iter().filter(|other| other.name != member.name) {
-            match check_able(other, role) {
-                Err(why) if !is_broken(Rule::Successors) => reasons.push(format!("{} {why}", other.name)),
-                _ => able.push(&other.keys),
-            }
-        }
-        let lack = match role {
-            Role::Storage => {
-                self.check_copies_continue(member)?;
-                let key = member.keys.first_outside(able);
-                key.map(|key| match key.0.is_empty() {
-                    true => format!("no other storage node of region {region} can take over its keys"),
-                    false => format!("no other storage node of region {region} can take over key {key}"),
-                })
-            }
-            Role::Archive => able
-                .is_empty()
-                .then(|| "no other node can write the archive".to_owned()),
-            _ => able
-                .is_empty()
-                .then(|| format!("no other node of region {region} can take over the role {role}")),
-        };
-        match lack {
-            None => Ok(()),
-            Some(lack) if reasons.is_empty() => {
-                Err(format!("{lack}. Let one join, and wait until it is active"))
-            }
-            Some(lack) => Err(format!("{lack}: {}", reasons.join("; "))),
-        }
-    }
-
-    /// Refuses to take away the only store from which a joining node can copy.
-    fn check_copies_continue(&self, leaving: &Member) -> Result<(), String> {
-        let is_stranded = |new: &&Member| {
-            new.state == MemberState::Joining
-                && new.has(Role::Storage)
-                && self.sources_of(new).all(|source| source.name == leaving.name)
-        };
-        match self.nodes.values().find(is_stranded) {
-            Some(new) => Err(format!(
-                "{} copies its store. Wait until that node is active",
-                new.name
-            )),
-            None => Ok(()),
-        }
+        let storage = self.present().filter(|node| node.has(Role::Storage));
+        let near = storage.filter(|node| node.region == new.region).filter(counts);
+        let held = near.map(|node| &node.keys).collect();
+        !new.needs(Role::Storage) || KeyRange::all().first_outside(held).is_none()
     }
 }

@@ -182,6 +182,7 @@ mod tests {
             address: name.to_owned(),
             roles: [Role::Storage, Role::Query].into(),
             keys: KeyRange::all(),
+            disk: None,
             state: MemberState::Active,
         }
     }

@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::{ClusterVersion, Key, RangeMap};
+use crate::{ClusterVersion, GroupId, Key, RangeMap, StreamGroup, StreamId};
 
 const NEEDED: [Role; 4] = [Role::Adjudicator, Role::Storage, Role::Query, Role::Router];
 const REGIONS: [&str; 2] = ["a", "b"];
@@ -14,6 +14,7 @@ fn node(name: &str, roles: &[Role]) -> Member {
         address: format!("{name}:1"),
         roles: roles.iter().copied().collect(),
         keys: KeyRange::all(),
+        disk: None,
         state: MemberState::Active,
     }
 }
@@ -45,8 +46,36 @@ fn with_active(members: &Members, new: Member) -> Members {
     joined.changed(&MemberChange::Activate(name)).unwrap()
 }
 
+fn map_of(members: &Members) -> RangeMap {
+    let map = RangeMap {
+        members: members.clone(),
+        ..map()
+    };
+    map.with_cluster_version(ClusterVersion::ELASTIC).unwrap()
+}
+
 fn refusal(members: &Members, change: MemberChange) -> String {
-    members.changed(&change).unwrap_err().0
+    map_of(members).with_members(members, &change).unwrap_err().0
+}
+
+fn journal(name: &str, disk: u128) -> Member {
+    Member {
+        disk: Some(DiskId(uuid::Uuid::from_u128(disk))),
+        ..node(name, &[Role::Journal])
+    }
+}
+
+/// A cluster that was created with the first journal nodes, and that the others have joined.
+fn grown(founders: &[&str], joined: &[&str]) -> RangeMap {
+    let founders = founders.iter().map(|name| node(name, &[Role::Journal]));
+    let first = Members::configured(founders.chain([node("a", &NEEDED)]));
+    joined.iter().fold(map_of(&first), |map, name| {
+        let map = map
+            .with_members(&first, &MemberChange::Join(journal(name, 1)))
+            .unwrap();
+        map.with_members(&first, &MemberChange::Activate((*name).into()))
+            .unwrap()
+    })
 }
 
 fn leave(members: &Members, name: &str) -> MemberChange {
@@ -61,11 +90,10 @@ fn a_refused_join_names_its_reason() {
         ..node(name, &NEEDED)
     };
     for (new, reason) in [
-        (
-            node("a2", &[Role::Journal]),
-            "journal nodes of a cluster are fixed",
-        ),
-        (node("w2", &[Role::Router]), "region w is a witness"),
+        (node("a2", &[Role::Journal]), "it is no member"),
+        (journal("w1", 1), "--replace-lost-disk w1"),
+        (node("w2", &[Role::Router]), "no node with the role query"),
+        (node("c1", &[Role::Query]), "no node with the role storage"),
         (
             node("a2", &[Role::Archive]),
             "storage nodes of this cluster write",
@@ -92,7 +120,7 @@ fn a_refused_join_names_its_reason() {
 #[test]
 fn a_node_leaves_only_if_able_ones_take_over_all_of_its_work() {
     let members = configured();
-    assert!(refusal(&members, leave(&members, "w1")).contains("are fixed"));
+    assert!(refusal(&members, leave(&members, "w1")).contains("no other journal node"));
     assert!(refusal(&members, leave(&members, "a1")).contains("the role adjudicator"));
     let members = with_active(
         &members,
@@ -101,13 +129,20 @@ fn a_node_leaves_only_if_able_ones_take_over_all_of_its_work() {
     let members = with_active(&members, holding("a3", "", "m"));
     assert!(refusal(&members, leave(&members, "a1")).contains("key m"));
     let members = with_active(&members, holding("a4", "g", ""));
-    assert!(members.changed(&leave(&members, "a1")).is_ok());
+    assert!(
+        map_of(&members)
+            .with_members(&members, &leave(&members, "a1"))
+            .is_ok()
+    );
 
     let all_but_a4 = |other: &Member, _: Role| match other.name.0 == "a4" {
         true => Err("does not answer".to_owned()),
         false => Ok(()),
     };
-    let said = members.check_removal(&"a1".into(), all_but_a4).unwrap_err().0;
+    let said = map_of(&members)
+        .check_removal(&"a1".into(), all_but_a4)
+        .unwrap_err()
+        .0;
     assert!(said.ends_with("key m: a4 does not answer"), "{said}");
 }
 
@@ -150,6 +185,105 @@ fn the_first_change_stores_the_configuration_and_needs_the_cluster_version() {
     };
     let earlier = map().split(&"f".into()).unwrap();
     assert_eq!(recorded.updated(&earlier).unwrap().members, joined.members);
+}
+
+#[test]
+fn journal_nodes_and_regions_need_the_cluster_version() {
+    for new in [journal("a2", 1), node("c1", &NEEDED)] {
+        let join = MemberChange::Join(new);
+        let said = map().with_members(&configured(), &join).unwrap_err().0;
+        assert!(said.contains("raise-version"), "{said}");
+        assert!(map_of(&configured()).with_members(&configured(), &join).is_ok());
+    }
+}
+
+#[test]
+fn a_journal_node_joins_again_only_with_its_own_disk() {
+    let map = grown(&["a1"], &["a2"]);
+    assert_eq!(map.journal.groups, [(GroupId(0), ["a1".into()].into())].into());
+    let again = |new| map.with_members(&configured(), &MemberChange::Join(new));
+    assert_eq!(again(journal("a2", 1)), Ok(map.clone()));
+    assert_eq!(again(node("a2", &[Role::Journal])), Ok(map.clone()));
+    assert!(again(journal("a2", 2)).is_err());
+}
+
+#[test]
+fn the_shape_of_groups_follows_the_nodes_and_their_regions() {
+    for (founders, joined, expected) in [
+        ("a1", "a2", "2 of a1"),
+        ("a1", "a2 a3", "1 of a3"),
+        ("a1", "a2 a3 a4 a5 a6 a7 a8 a9", "3 of a3"),
+        ("a1 a2 a3 a4 a5", "a6", "1 of a5"),
+        ("a1", "b1", "1 of a1"),
+        ("a1 a2 a3", "b1 b2 b3", "1 of a3"),
+        ("a1 a2 a3", "b1 w1", "1 of a1 b1 w1"),
+        ("a1 b1 w1", "a2 b2 w2 a3", "2 of a1 b1 w1"),
+        ("a1 a2 a3 a4 a5", "b1 b2 w1", "1 of a2 b2 w1"),
+        ("b1 c1 d1", "a1", "1 of a1 b1 c1"),
+    ] {
+        let names = |names: &'static str| Vec::from_iter(names.split(' '));
+        let shape = grown(&names(founders), &names(joined)).journal_shape();
+        let seats = shape
+            .seats
+            .iter()
+            .map(|(region, seats)| format!(" {region}{seats}"));
+        assert_eq!(
+            format!("{} of{}", shape.groups, seats.collect::<String>()),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_journal_node_leaves_only_if_its_streams_stay_as_safe() {
+    let refusal = |map: &RangeMap, node: &str, silent: &str| {
+        let check_able = |other: &Member, _: Role| match other.name.0 == silent {
+            true => Err("does not answer".to_owned()),
+            false => Ok(()),
+        };
+        map.check_removal(&node.into(), check_able)
+            .err()
+            .map(|refused| refused.0)
+            .unwrap_or_default()
+    };
+    assert!(refusal(&grown(&["a1", "a2", "a3"], &[]), "a1", "").contains("never shrinks"));
+    let four = grown(&["a1", "a2", "a3"], &["a4"]);
+    assert_eq!(refusal(&four, "a1", "a1"), "");
+    assert_eq!(refusal(&four, "a4", "a2"), "", "a spare");
+    assert!(refusal(&four, "a1", "a2").contains("decommissioned yet"));
+    let regions = grown(&["a1", "b1", "w1"], &["a2"]);
+    assert_eq!(refusal(&regions, "a1", ""), "");
+    assert!(refusal(&regions, "w1", "").contains("loss of any one region"));
+}
+
+#[test]
+fn a_leaving_journal_node_is_removed_only_after_its_last_stream() {
+    let map = grown(&["a1"], &["a2"]);
+    let mut map = map
+        .with_members(&configured(), &leave(&map.members, "a1"))
+        .unwrap();
+    map.journal.groups.insert(GroupId(1), ["a2".into()].into());
+    let remove = MemberChange::Remove("a1".into());
+    for stream in (0..=2).map(StreamId) {
+        assert!(map.with_members(&configured(), &remove).is_err());
+        let moved = StreamGroup {
+            group: GroupId(1),
+            moving_to: None,
+        };
+        map.journal.streams.insert(stream, moved);
+    }
+    assert!(map.with_members(&configured(), &remove).is_ok());
+}
+
+#[test]
+fn a_region_is_taken_apart_only_if_it_is_drained_or_incomplete() {
+    let may_leave = |map: &RangeMap, node: &str| map.check_removal(&node.into(), |_, _| Ok(())).is_ok();
+    let members = with_active(&configured(), node("c1", &[Role::Storage]));
+    assert!(may_leave(&map_of(&members), "c1"));
+    let map = map_of(&with_active(&members, node("c2", &[Role::Query])));
+    assert!(!may_leave(&map, "c1") && may_leave(&map, "c2") && !may_leave(&map, "b1"));
+    let drained = map.with_drained("b", &Adjudicators::new()).unwrap();
+    assert!(may_leave(&drained, "b1") && !may_leave(&drained, "a1"));
 }
 
 fn any_change() -> impl Strategy<Value = MemberChange> {

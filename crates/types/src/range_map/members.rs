@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::changes::refused;
 use super::{ChangeRefused, RangeMap};
-use crate::{ClusterVersion, MemberChange, Members, NodeName, Role};
+use crate::{ClusterVersion, Member, MemberChange, Members, NodeName, Role};
 
 /// Adjudicators with their regions, in an order that is the same for all nodes with the same
 /// configuration.
@@ -60,24 +60,48 @@ impl RangeMap {
                 ClusterVersion::ELASTIC
             ));
         }
-        let mut members = self.members.stored().unwrap_or(configured).changed(change)?;
+        let before = self.members.stored().unwrap_or(configured);
+        let mut members = before.changed(change)?;
         members.version = members.version.max(1);
         if members == self.members {
             return Ok(self.clone());
         }
-        let mut next = Self {
-            members,
-            ..self.next()
-        };
-        let before = self.members.stored().unwrap_or(configured);
-        let mut journals = next.members.nodes.values().filter(|node| node.has(Role::Journal));
+        let mut next = self.next();
+        next.members.clone_from(before);
+        match change {
+            MemberChange::Join(new) | MemberChange::JoinEmpty(new) => next.check_version_allows(new)?,
+            MemberChange::Leave(node, _) => next.check_removal(node, |_, _| Ok(()))?,
+            MemberChange::Remove(node) => {
+                if let Some(duty) = next.duty_of(node) {
+                    return refused(format!("{node} cannot be removed: {duty}"));
+                }
+            }
+            MemberChange::Activate(_) | MemberChange::Place(_) => {}
+        }
+        let mut journals = members.nodes.values().filter(|node| node.has(Role::Journal));
         if journals.any(|node| before.state(&node.name) != Some(node.state)) {
             next.store_first_group(before);
         }
+        next.members = members;
         Ok(Self {
             version: next.version,
             ..next.with_adjudicators(&next.members.adjudicators())?
         })
+    }
+
+    /// Refuses a new journal node, or a new region, that older programs would not know.
+    fn check_version_allows(&self, new: &Member) -> Result<(), ChangeRefused> {
+        let mut queries = self.members.serving(Role::Query);
+        let needs_version = new.has(Role::Journal) || queries.all(|other| other.region != new.region);
+        let is_new = self.members.state(&new.name).is_none();
+        if is_new && needs_version && self.cluster_version < ClusterVersion::ELASTIC {
+            return refused(format!(
+                "{} cannot join: journal nodes and regions can be added from cluster version {} on. Upgrade all nodes, then run `kv-cli raise-version`",
+                new.name,
+                ClusterVersion::ELASTIC
+            ));
+        }
+        Ok(())
     }
 
     /// The adjudicators among the stored members; without those, the configured ones.
@@ -106,7 +130,11 @@ impl RangeMap {
         let mut next = self.next();
         next.drained.insert(region.to_owned(), nodes);
         let is_left = |(node, _): &(NodeName, String)| !next.is_drained(node);
-        if !adjudicators.iter().any(is_left) {
+        // A region that is still being built cannot take the clients.
+        let mut routers = self.members.serving(Role::Router);
+        let has_router = self.members.stored().is_none()
+            || routers.any(|router| !next.drained.contains_key(&router.region));
+        if !adjudicators.iter().any(is_left) || !has_router {
             return refused(format!("no other region would be left: {region} is not drained"));
         }
         Ok(next)

@@ -1,0 +1,136 @@
+//! Decides whether a node may begin to leave (R31), and when it may stop.
+
+use super::{Member, MemberState, Members};
+use crate::mutation::{Rule, is_broken};
+use crate::{ChangeRefused, NodeName, RangeMap, Role};
+
+/// The roles with which a region serves clients by itself.
+const OF_A_REGION: [Role; 4] = [Role::Adjudicator, Role::Storage, Role::Query, Role::Router];
+
+/// Why the other members cannot do some work of a node.
+struct Lack {
+    what: String,
+    /// Those that could, each with why it cannot be relied on at present.
+    unable: Vec<String>,
+}
+
+impl RangeMap {
+    /// Why a leaving node must keep running. No change gives it a duty again.
+    pub fn duty_of(&self, node: &NodeName) -> Option<String> {
+        let stream = self.journal_duty_of(node)?;
+        Some(format!("it is still a voter of stream {stream}"))
+    }
+
+    /// Whether other members can do all the work of this one. `check_able` says why an active
+    /// member cannot be relied on in a role at present.
+    pub fn check_removal(
+        &self,
+        node: &NodeName,
+        check_able: impl Fn(&Member, Role) -> Result<(), String>,
+    ) -> Result<(), ChangeRefused> {
+        let member = self.members.member(node)?;
+        // Nothing relies on a node that gets no work.
+        if member.state != MemberState::Active {
+            return Ok(());
+        }
+        self.members.check_copies_continue(member)?;
+        let archives = member.has(self.members.archiving_role()).then_some(Role::Archive);
+        let mut roles = member.roles.iter().copied().chain(archives);
+        let checked = roles.try_for_each(|role| self.check_successors(member, role, &check_able));
+        checked.map_err(|Lack { what, unable }| {
+            // Programs that wait for a removal know the second refusal by its first words.
+            ChangeRefused(match unable.is_empty() {
+                true => format!(
+                    "{node} cannot be decommissioned: {what}. Let one join, and wait until it is active"
+                ),
+                false => format!(
+                    "{node} cannot be decommissioned yet: {what}: {}",
+                    unable.join("; ")
+                ),
+            })
+        })
+    }
+
+    fn check_successors(
+        &self,
+        member: &Member,
+        role: Role,
+        check_able: &impl Fn(&Member, Role) -> Result<(), String>,
+    ) -> Result<(), Lack> {
+        let is_regional = OF_A_REGION.contains(&role) && self.needs_in_region(member, role);
+        let others = self.members.serving(match role {
+            Role::Sql => return Ok(()),
+            Role::Archive => self.members.archiving_role(),
+            role => role,
+        });
+        let others = others.filter(|other| other.name != member.name);
+        // A spare journal node may only not be needed for the streams of another one.
+        let is_spare = role == Role::Journal && self.journal_duty_of(&member.name).is_none();
+        let (mut able, mut unable) = (Vec::new(), Vec::new());
+        for other in others.filter(|other| !is_regional || other.region == member.region) {
+            match check_able(other, role) {
+                Err(why) if !is_spare && !is_broken(Rule::Successors) => {
+                    unable.push(format!("{} {why}", other.name));
+                }
+                _ => able.push(other),
+            }
+        }
+        let place = match is_regional {
+            true => format!(" of region {}", member.region),
+            false => String::new(),
+        };
+        let lack = match role {
+            Role::Journal => self.check_journal_successors(&able).err(),
+            Role::Storage => {
+                let key = member
+                    .keys
+                    .first_outside(able.iter().map(|other| &other.keys).collect());
+                key.map(|key| match key.0.is_empty() {
+                    true => format!("no other storage node{place} can take over its keys"),
+                    false => format!("no other storage node{place} can take over key {key}"),
+                })
+            }
+            _ if !able.is_empty() => None,
+            Role::Archive => Some("no other node can write the archive".to_owned()),
+            _ => Some(format!("no other node{place} can take over the role {role}")),
+        };
+        lack.map_or(Ok(()), |what| Err(Lack { what, unable }))
+    }
+
+    /// Whether the member's region needs the role. One that is drained, or is still being built,
+    /// can be taken apart, from its routers down to its storage nodes.
+    fn needs_in_region(&self, member: &Member, role: Role) -> bool {
+        let (members, region) = (&self.members, &member.region);
+        let mut others = members.present().filter(|other| other.name != member.name);
+        let has_user = others.any(|other| other.region == *region && other.needs(role));
+        let is_open = |region: &String| members.is_complete(region) && !self.drained.contains_key(region);
+        let mut elsewhere = members
+            .serving(Role::Router)
+            .filter(|other| other.region != *region);
+        has_user || is_open(region) || !elsewhere.any(|other| is_open(&other.region))
+    }
+}
+
+impl Members {
+    /// Whether the region has active nodes of all roles that its clients need.
+    pub fn is_complete(&self, region: &str) -> bool {
+        let has = |role: &Role| self.serving(*role).any(|node| node.region == region);
+        OF_A_REGION.iter().all(has)
+    }
+
+    /// Refuses to take away the only store from which a joining node can copy.
+    fn check_copies_continue(&self, leaving: &Member) -> Result<(), ChangeRefused> {
+        let is_stranded = |new: &&Member| {
+            new.state == MemberState::Joining
+                && new.has(Role::Storage)
+                && self.sources_of(new).all(|source| source.name == leaving.name)
+        };
+        match self.nodes.values().find(is_stranded) {
+            Some(new) if leaving.has(Role::Storage) => Err(ChangeRefused(format!(
+                "{} cannot be decommissioned yet: {} copies its store. Wait until that node is active",
+                leaving.name, new.name
+            ))),
+            _ => Ok(()),
+        }
+    }
+}

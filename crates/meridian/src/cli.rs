@@ -34,6 +34,9 @@ pub enum Command {
     /// Work with a configuration file.
     #[command(subcommand)]
     Config(ConfigCommand),
+    /// What the Helm chart runs in Kubernetes.
+    #[command(subcommand)]
+    Statefulset(StatefulSetCommand),
     /// Print the script with which a Unix shell completes commands and options.
     Completions {
         /// The shell.
@@ -52,6 +55,60 @@ pub enum Command {
 pub enum ConfigCommand {
     /// Check the file: print each problem, its line, and what to do.
     Check(CheckArgs),
+}
+
+/// The subcommands of `meridian statefulset`.
+#[derive(Debug, Subcommand)]
+pub enum StatefulSetCommand {
+    /// Prepare a pod's volume: keep its node, or let it create the cluster, join it, or replace a
+    /// lost disk.
+    Prepare {
+        /// The pods.
+        #[command(flatten)]
+        release: ReleaseArgs,
+        /// The name of this pod.
+        #[arg(long)]
+        pod: String,
+        /// The configuration, with one node that has no name, address and data_dir.
+        #[arg(long, value_name = "FILE")]
+        template: PathBuf,
+        /// Where the volume is mounted. The configuration is written to node/cluster.toml there.
+        #[arg(long)]
+        dir: PathBuf,
+        /// A directory with ca.crt, and with tls.crt and tls.key of the nodes.
+        #[arg(long, value_name = "DIR")]
+        node_secret: Option<PathBuf>,
+    },
+    /// Decommission the nodes of all pods but those named, and wait until they are removed.
+    Shrink(ReleaseArgs),
+}
+
+/// The pods of a Helm release.
+#[derive(Debug, Args)]
+pub struct ReleaseArgs {
+    /// The names of all pods. The first one may create the cluster.
+    #[arg(long, value_delimiter = ',', required = true)]
+    pub pods: Vec<String>,
+    /// The DNS domain of the pods.
+    #[arg(long)]
+    pub domain: String,
+    /// The Service of the routers.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub router: String,
+    /// A directory with ca.crt, and with tls.crt and tls.key of an administrator.
+    #[arg(long, value_name = "DIR")]
+    pub admin_secret: Option<PathBuf>,
+}
+
+impl From<ReleaseArgs> for meridian::statefulset::Release {
+    fn from(args: ReleaseArgs) -> Self {
+        Self {
+            pods: args.pods,
+            domain: args.domain,
+            router: args.router,
+            admin_secret: args.admin_secret,
+        }
+    }
 }
 
 /// The subcommands of `meridian cert`.
@@ -125,9 +182,9 @@ pub struct ServeArgs {
     /// The cluster's configuration file.
     #[arg(long, env = "MERIDIAN_CONFIG", default_value = "cluster.toml")]
     pub config: PathBuf,
-    /// The name of the node to run.
+    /// The name of the node to run. Default: the only one in the configuration.
     #[arg(long, env = "MERIDIAN_NODE")]
-    pub node: String,
+    pub node: Option<String>,
     /// Add the node to a running cluster, through the router at this address. The configuration is
     /// a copy of the cluster's, with a section for this node. Ignored once the node has joined.
     #[arg(long, env = "MERIDIAN_JOIN", value_name = "HOST:PORT")]
@@ -209,9 +266,9 @@ pub struct HealthArgs {
     /// The cluster's configuration file.
     #[arg(long, env = "MERIDIAN_CONFIG", default_value = "cluster.toml")]
     pub config: PathBuf,
-    /// The name of the node to ask.
+    /// The name of the node to ask. Default: the only one in the configuration.
     #[arg(long, env = "MERIDIAN_NODE")]
-    pub node: String,
+    pub node: Option<String>,
     /// What to ask about: ready, live, or one of the node's roles.
     #[arg(long, default_value = "ready", value_name = "SERVICE")]
     pub service: String,

@@ -21,6 +21,7 @@
 //! - [`restore`]: creates a cluster from an [`archive`].
 //! - [`node`]: starts and stops the services of one node, in any process.
 //! - [`join`], [`members`]: how a node becomes a member of a running cluster, and ceases to be one.
+//! - [`statefulset`]: makes the pods of Kubernetes members.
 //! - [`simulated`]: what a simulation gives a node in place of its machine.
 //! - [`security`]: the encryption and access control of a node.
 //! - [`serve`]: runs one node as a process, with health checks, reflection and a clean shutdown.
@@ -57,6 +58,7 @@ pub mod serve;
 mod services;
 pub mod shutdown;
 pub mod simulated;
+pub mod statefulset;
 pub mod status;
 mod version_gate;
 pub mod voters;

@@ -9,13 +9,16 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use clap::Parser;
-use cli::{CertArgs, CertCommand, Cli, Command, ConfigCommand, HealthArgs, InitArgs, ServeArgs};
+use cli::{
+    CertArgs, CertCommand, Cli, Command, ConfigCommand, HealthArgs, InitArgs, ServeArgs, StatefulSetCommand,
+};
 use meridian::certificates::Certificates;
 use meridian::config::{Loaded, check};
 use meridian::error::Error;
 use meridian::init::{self, InitOptions, SecurityChoice};
 use meridian::new_identity::{self, CopyOptions};
 use meridian::serve::{self, ServeOptions};
+use meridian::statefulset::{self, PrepareOptions};
 use meridian::{logging, probe, shutdown};
 use tokio_util::sync::CancellationToken;
 
@@ -32,6 +35,7 @@ fn main() -> ExitCode {
         Command::Health(args) => health(&args),
         Command::Cert(command) => certificate(command),
         Command::Config(ConfigCommand::Check(args)) => check(&args.config),
+        Command::Statefulset(command) => in_kubernetes(command),
         Command::Completions { shell } => manual::completions(shell),
         Command::Man { dir } => manual::man(dir),
     };
@@ -56,8 +60,8 @@ fn serve(args: ServeArgs) -> Result<(), Error> {
         .build()
         .map_err(|error| Error::Usage(format!("cannot start the runtime: {error}")))?;
     let options = ServeOptions {
+        node: chosen_node(args.node, &args.config)?,
         config: args.config,
-        node: args.node,
         roles: args.role,
         listen: args.listen,
         data_dir: args.data_dir,
@@ -156,17 +160,57 @@ fn report(lines: init::Report) -> Result<(), Error> {
     Ok(())
 }
 
-fn health(args: &HealthArgs) -> Result<(), Error> {
+/// The named node, or else the only one.
+fn chosen_node(named: Option<String>, config: &Path) -> Result<String, Error> {
+    match named {
+        Some(name) => Ok(name),
+        None => Ok(Loaded::read(config)?.file.only_node()?.name.clone()),
+    }
+}
+
+/// Runs a command that needs only one thread.
+fn block_on(command: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| Error::Usage(format!("cannot start the runtime: {error}")))?;
-    runtime.block_on(probe::ask(
-        &args.config,
-        &args.node,
-        args.at.as_deref(),
-        &args.service,
-    ))
+    runtime.block_on(command)
+}
+
+fn health(args: &HealthArgs) -> Result<(), Error> {
+    let node = chosen_node(args.node.clone(), &args.config)?;
+    block_on(probe::ask(&args.config, &node, args.at.as_deref(), &args.service))
+}
+
+fn in_kubernetes(command: StatefulSetCommand) -> Result<(), Error> {
+    logging::init("info", logging::LogFormat::default()).map_err(Error::Usage)?;
+    // The first process of a container is not ended by a signal that it does not handle.
+    let stop = CancellationToken::new();
+    shutdown::watch_signals(&stop, RELEASE_TIMEOUT)
+        .map_err(|error| Error::Usage(format!("cannot handle signals: {error}")))?;
+    let work = async {
+        match command {
+            StatefulSetCommand::Shrink(release) => statefulset::shrink(&release.into()).await,
+            StatefulSetCommand::Prepare {
+                release,
+                pod,
+                template,
+                dir,
+                node_secret,
+            } => {
+                let options = PrepareOptions {
+                    release: release.into(),
+                    pod,
+                    template,
+                    dir,
+                    node_secret,
+                };
+                statefulset::prepare(&options).await
+            }
+        }
+    };
+    let stopped = || Err(Error::Usage("stopped before it was done".to_owned()));
+    block_on(async { stop.run_until_cancelled(work).await.unwrap_or_else(stopped) })
 }
 
 fn check(path: &Path) -> Result<(), Error> {

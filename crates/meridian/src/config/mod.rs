@@ -311,6 +311,17 @@ impl File {
         })
     }
 
+    /// The node of a file that has only one.
+    pub fn only_node(&self) -> Result<&NodeSection, Error> {
+        match self.nodes.as_slice() {
+            [node] => Ok(node),
+            nodes => Err(Error::Usage(format!(
+                "the configuration has {} nodes: name one with --node",
+                nodes.len()
+            ))),
+        }
+    }
+
     /// The names of all nodes with the role, in the order in which `node` should try them: itself,
     /// its region, the others. Where the order is free, each node starts with a different one, to
     /// spread the load.

@@ -1,0 +1,62 @@
+# The image of deploy/image/build.sh, in a registry of yours.
+image:
+  repository: meridian
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Each pool is a StatefulSet of equal nodes. It may override anything in `poolDefaults`. Change
+# `replicas` with `helm upgrade`, which decommissions nodes before their pods are deleted.
+pools:
+  node:
+    replicas: 3
+
+# The first pod of this pool creates the cluster, if the volumes of all pods are empty. It needs the
+# roles journal, adjudicator, storage, query and router.
+firstPool: node
+
+poolDefaults:
+  # `roles` and `region` of a pool cannot be changed later: add another pool.
+  roles: [journal, adjudicator, storage, query, router, sql]
+  region: local
+  volumeSize: 100Gi
+  # Default: that of the Kubernetes cluster.
+  storageClass: ""
+  # The node derives its caches and limits from the limit of memory.
+  resources:
+    requests: {cpu: "1", memory: 4Gi}
+    limits: {memory: 4Gi}
+  # `required` keeps the pool's pods on different machines. With `preferred`, the loss of one machine
+  # may take a majority of a journal group.
+  antiAffinity: required
+  nodeSelector: {}
+  tolerations: []
+  # Further lines for the [[node]] section of the configuration, in TOML.
+  configuration: ""
+
+# Further tables of the configuration, in TOML, such as [cluster.settings] or [cluster.sql].
+configuration: ""
+
+# A UUID. Default: one that follows from the namespace and the release's name. It never changes.
+clusterId: ""
+
+tls:
+  # Without TLS, everyone who reaches a pod can read and change everything.
+  enabled: true
+  # The chart creates an authority at the installation, and renews the certificates at each upgrade.
+  days: 365
+  # Or name Secrets of your own with ca.crt, tls.crt and tls.key, as cert-manager writes them.
+  # docs/kubernetes.md says which names the certificates need.
+  nodeSecret: ""
+  adminSecret: ""
+  # Further DNS names by which clients reach the Services.
+  hosts: []
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+clusterDomain: cluster.local
+log: info
+podAnnotations: {}

@@ -21,7 +21,7 @@
 //! | `voted` | adjudicator | stream, epoch, txn, attempt, home, home_epoch, start, lower, promise, written, deleted, checked, earlier | it votes yes on an attempt whose home is another stream, possibly again |
 //! | `prepare_ended` | adjudicator | stream, epoch, txn, attempt, home, home_epoch, outcome, commit, lsn | it applies the outcome of an attempt that it has voted on; `unknown`: the home has forgotten it |
 //! | `lock_queued`, `lock_left` | adjudicator | stream, epoch, session, scope, key, mode | a locker gets a place in the queue of a key, or leaves it without the lock (R23); turns log nothing |
-//! | `lock_granted` | adjudicator | stream, epoch, session, scope, key, mode, firm, ahead | a lock is recorded, which ends its place; `ahead`: it was entitled to pass earlier waiters |
+//! | `lock_granted` | adjudicator | stream, epoch, session, scope, key, mode, firm, ahead, mirror | a lock is recorded, which ends its place; `ahead`: it was entitled to pass earlier waiters; `mirror`: the key is another range's (R36) |
 //! | `lock_yielded` | adjudicator | stream, epoch, session, scope, key, mode | this lock lets the following grant or commit pass |
 //! | `lock_released` | adjudicator | stream, epoch, session, scope, key, mode | a lock ends |
 //! | `lock_deadlock` | adjudicator | stream, epoch, session, scope, cycle | a wait has closed a cycle, and leaves its queues next |

@@ -8,6 +8,9 @@
 //! A lock only decides what waits. Conflict checks never rely on one, so the table may be lost at
 //! any time, and a full table grants without recording.
 //!
+//! A lock on a key before the range is a mirror of one that the key's owner has granted (R36). It
+//! waits for nothing, and only holds up checks.
+//!
 //! The table has no clock: call [`LockTable::advance`] before anything else in a step.
 
 mod commits;
@@ -139,6 +142,8 @@ pub struct LockTable {
     last_wait: WaitId,
     size_bytes: usize,
     limit_bytes: usize,
+    /// The first key of the range.
+    start: Key,
     now: Duration,
 }
 
@@ -151,6 +156,17 @@ impl LockTable {
             events: records_events.then(Vec::new),
             ..Self::default()
         }
+    }
+
+    /// The table of a range that begins with this key.
+    #[must_use]
+    pub fn starting_at(self, start: Key) -> Self {
+        Self { start, ..self }
+    }
+
+    /// Whether locks on this key are mirrors (R36).
+    pub fn is_mirrored(&self, key: &Key) -> bool {
+        *key < self.start
     }
 
     /// Whether nothing is held or waited for.
@@ -239,6 +255,7 @@ impl LockTable {
             events: self.events.take(),
             last_wait: self.last_wait,
             limit_bytes: self.limit_bytes,
+            start: self.start.clone(),
             now: self.now,
             ..Self::default()
         };
@@ -270,7 +287,8 @@ impl LockTable {
             if !self.holds(requester.locker, lock) {
                 let one = std::slice::from_ref(lock);
                 let requester = self.as_upgrade(requester, one);
-                if self.blocked_until(WaitId::NEW, requester, lock).is_some() {
+                // The release of the last holder may reach a mirror after the next one's lock.
+                if !self.is_mirrored(&lock.key) && self.blocked_until(WaitId::NEW, requester, lock).is_some() {
                     continue;
                 }
                 if let Some(at) = newer(&lock.key) {

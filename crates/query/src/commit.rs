@@ -93,6 +93,8 @@ pub(crate) struct Prepared {
     options: CommitOptions,
     /// Locks have held it up for so long that only firm ones still do (R24).
     has_waited: bool,
+    /// Mirrors may check its control keys (R36).
+    uses_mirrors: bool,
     home: StreamId,
     /// The writes to all ranges, encoded as in the journal.
     write_set: bytes::Bytes,
@@ -156,9 +158,21 @@ impl Prepared {
     /// Groups the keys again if the range map has changed. The home stays the same (R1).
     fn regroup(&mut self, map: &RangeMap) -> KvResult<()> {
         if !self.matches_map(map) {
-            self.plan = Plan::new(map, &self.written, &self.deleted, &self.reads)?;
+            self.plan = Plan::new(map, &self.written, &self.deleted, &self.reads, self.uses_mirrors)?;
         }
         Ok(())
+    }
+
+    /// Whether the commit was held up by the mirror of a lock, which its own locks may let it pass.
+    /// Only the key's owner knows these, so the next attempt asks that one.
+    fn leaves_mirrors(&mut self, error: &KvError, map: &RangeMap) -> KvResult<bool> {
+        let is_at_mirror = matches!(error, KvError::Conflict { key, .. } if self.plan.checks_at_mirror(key));
+        if !(is_at_mirror && verdict::is_locked(error) && self.options.locker().is_some()) {
+            return Ok(false);
+        }
+        self.uses_mirrors = false;
+        self.plan = Plan::new(map, &self.written, &self.deleted, &self.reads, false)?;
+        Ok(true)
     }
 }
 
@@ -250,7 +264,7 @@ impl Processor {
         }
         options.complete(txn, work.earlier, work.additions)?;
         options.fit(&write_set, &reads)?;
-        let plan = Plan::new(&self.owners.map(), &written, &deleted, &reads)?;
+        let plan = Plan::new(&self.owners.map(), &written, &deleted, &reads, true)?;
         let home = plan.choose_home(|stream| self.round_trip(stream))?;
         txn.set_home(home);
         if !plan.is_single_range(home) {
@@ -264,6 +278,7 @@ impl Processor {
             is_blind,
             options,
             has_waited: false,
+            uses_mirrors: true,
             home,
             write_set,
             written,

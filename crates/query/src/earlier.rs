@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::internal::EarlierCheck;
 use meridian_rpc::{convert, v1};
-use meridian_types::{Key, KeyRange, Timestamp, limits};
+use meridian_types::{Key, KeyRange, KnownKeys, Timestamp, limits};
 
 use crate::buffer::{ENTRY_OVERHEAD, check_bound, check_key, compact};
 use crate::read_set::ReadSet;
@@ -83,14 +83,17 @@ impl EarlierChecks {
             .try_for_each(|range| reads.add(range))
     }
 
-    /// The checks in one range from snapshots before `start`, the oldest first.
-    pub(crate) fn within(&self, keys: &KeyRange, start: Timestamp) -> Vec<EarlierCheck> {
+    /// The checks of one owner's keys from snapshots before `start`, the oldest first.
+    pub(crate) fn within(&self, keys: &KnownKeys<'_>, start: Timestamp) -> Vec<EarlierCheck> {
         let mut checks: BTreeMap<Timestamp, EarlierCheck> = BTreeMap::new();
-        for (key, since) in self.keys.range::<[u8], _>(keys.bounds()) {
+        let all = self.keys.iter().take_while(|_| keys.mirror.is_some());
+        let mirrored = all.filter(|(key, _)| keys.mirrors(&key.0));
+        for (key, since) in mirrored.chain(self.keys.range::<[u8], _>(keys.own.bounds())) {
             checks.entry(*since).or_default().keys.push(key.0.clone());
         }
         for (range, since) in &self.ranges {
-            if let Some(part) = range.intersection(keys) {
+            let whole = || keys.includes(range).then(|| range.clone());
+            if let Some(part) = range.intersection(keys.own).or_else(whole) {
                 checks.entry(*since).or_default().ranges.push(part.into());
             }
         }
@@ -133,8 +136,9 @@ mod tests {
             keys: vec![key.into()],
             ranges: ranges.into_iter().map(Into::into).collect(),
         };
+        let (own, mirror) = (&range("", "m"), None);
         assert_eq!(
-            checks.within(&range("", "m"), Timestamp(30)),
+            checks.within(&KnownKeys { own, mirror }, Timestamp(30)),
             [check(10, "b", vec![]), check(20, "a", vec![range("k", "m")])]
         );
 

@@ -7,6 +7,7 @@
 //! request ──> steps ──> owner 1: done ──> owner 2: waits for up to a second ──> WAITING
 //! request ──> deadlock? ──> owner 2: done ──> owners of the watched keys ──> DONE
 //! ```
+//! A lock that holds up checks is copied to the mirrors of its key as soon as it is granted (R36).
 //!
 //! | module | purpose |
 //! |---|---|
@@ -129,13 +130,37 @@ impl Processor {
         request: &LockRequest,
         limits: Limits,
     ) -> Result<LockResponse, Failed> {
-        let steps = request::steps(map, request)?;
-        let calls = steps.iter().map(|step| self.ask_step(request, step, 0, limits));
-        join_all(calls)
-            .await
-            .into_iter()
-            .try_for_each(|answer| answer.map(drop))?;
+        let mut steps = request::steps(map, request)?;
+        let mirrors_of = |step: &Step| request::mirrors(map, request, &step.positions);
+        let mirrors: Vec<Step> = steps.iter().flat_map(mirrors_of).collect();
+        steps.extend(mirrors);
+        self.tell(request, &steps, limits).await?;
         Ok(response(Status::Done))
+    }
+
+    async fn tell(&self, request: &LockRequest, steps: &[Step], limits: Limits) -> Result<(), Failed> {
+        let calls = steps.iter().map(|step| self.ask_step(request, step, 0, limits));
+        let mut answers = join_all(calls).await.into_iter();
+        answers.try_for_each(|answer| answer.map(drop))
+    }
+
+    /// Copies the granted locks at these positions to their mirrors, as a renewal would.
+    async fn copy_to_mirrors(
+        &self,
+        map: &RangeMap,
+        request: &LockRequest,
+        granted: &[u32],
+        limits: Limits,
+    ) -> Result<(), Failed> {
+        let steps = request::mirrors(map, request, granted);
+        if steps.is_empty() {
+            return Ok(());
+        }
+        let renewal = LockRequest {
+            action: Action::Renew.into(),
+            ..request.clone()
+        };
+        Box::pin(self.tell(&renewal, &steps, limits)).await
     }
 
     async fn take_in_order(
@@ -160,13 +185,13 @@ impl Processor {
                 return Ok(unfinished(whole, answer, is_try));
             }
             merge_timestamps(&mut whole, &answer);
-            if is_try {
-                let position = |index: &u32| step.positions.get(*index as usize);
-                whole.taken.extend(answer.taken.iter().filter_map(position));
-                continue;
+            let (before, position) = (whole.taken.len(), |index: &u32| step.positions.get(*index as usize));
+            match is_try {
+                true => whole.taken.extend(answer.taken.iter().filter_map(position)),
+                false => whole.taken.extend(&step.positions),
             }
-            whole.taken.extend(&step.positions);
-            if rest.len() > 0 && Instant::now() >= limits.steps {
+            self.copy_to_mirrors(map, request, &whole.taken[before..], limits).await?;
+            if !is_try && rest.len() > 0 && Instant::now() >= limits.steps {
                 return Ok(unfinished(whole, response(Status::Waiting), is_try));
             }
         }

@@ -1,4 +1,7 @@
 //! Groups the keys of a commit by range, and chooses the home.
+//!
+//! R36: a write of a mirrored key goes to all of its mirrors. A check of one goes to a mirror that
+//! takes part anyway, unless the key's own range does.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -7,7 +10,8 @@ use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::{DeletedRange, ReadRange};
 use meridian_rpc::shorten::ShortKey;
-use meridian_types::{Key, KeyRange, RangeMap, RangeMapEntry, StreamId};
+use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{Key, KeyRange, KnownKeys, Mirror, RangeMap, RangeMapEntry, StreamId};
 
 /// What a transaction writes and checks in one range.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -18,13 +22,25 @@ pub(crate) struct RangePart {
     pub(crate) written: Range<usize>,
     /// The reads to be checked there.
     pub(crate) reads: Vec<ReadRange>,
-    /// The parts of the deleted ranges there.
+    /// The parts of the deleted ranges there, and those that it mirrors.
     pub(crate) deleted: Vec<DeletedRange>,
+    /// The written keys of other ranges that it mirrors.
+    pub(crate) mirrored: Vec<Key>,
+    /// Whether it checks what it mirrors, in place of a range that does not take part.
+    stands_in: bool,
 }
 
 impl RangePart {
     fn is_written(&self) -> bool {
-        !self.written.is_empty() || !self.deleted.is_empty()
+        !self.written.is_empty() || self.deleted.iter().any(|part| part.start >= self.keys.start.0)
+    }
+
+    /// The keys that it checks.
+    pub(crate) fn checked_keys(&self) -> KnownKeys<'_> {
+        KnownKeys {
+            own: &self.keys,
+            mirror: self.stands_in.then(|| Mirror::of(&self.keys)).flatten(),
+        }
     }
 }
 
@@ -38,12 +54,14 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Groups keys and ranges by the ranges of the map. `written` must be sorted.
+    /// Groups keys and ranges by the ranges of the map. `written` must be sorted. Without
+    /// `uses_mirrors`, every key is checked in its own range.
     pub(crate) fn new(
         map: &RangeMap,
         written: &[Key],
         deleted: &[KeyRange],
         reads: &[KeyRange],
+        uses_mirrors: bool,
     ) -> KvResult<Self> {
         debug_assert!(written.is_sorted(), "the keys of a range must be neighbours");
         let mut plan = Self {
@@ -57,13 +75,6 @@ impl Plan {
             let keys = &mut plan.part_mut(entry).written;
             *keys = position - keys.len()..position + 1;
         }
-        for range in reads {
-            for entry in map.overlapping(range) {
-                if let Some(read) = entry.keys.intersection(range) {
-                    plan.part_mut(entry).reads.push(read.into());
-                }
-            }
-        }
         for range in deleted {
             for entry in map.overlapping(range) {
                 if let Some(part) = entry.keys.intersection(range) {
@@ -71,7 +82,64 @@ impl Plan {
                 }
             }
         }
+        let has_mirrors = !map.reshaping.mirroring.is_empty();
+        if has_mirrors && !is_broken(Rule::MirroredWrites) {
+            plan.add_mirrored_writes(map, written, deleted);
+        }
+        // Control keys come last, when it is known which ranges take part.
+        let may_move = |read: &&KeyRange| uses_mirrors && map.mirrors_of(&read.start).next().is_some();
+        for read in reads.iter().filter(|read| !may_move(read)) {
+            plan.add_read(map, read);
+        }
+        for read in reads.iter().filter(may_move) {
+            match plan.stand_in(map, read) {
+                Some(part) => {
+                    part.reads.push(read.clone().into());
+                    part.stands_in = true;
+                }
+                None => plan.add_read(map, read),
+            }
+        }
         Ok(plan)
+    }
+
+    fn add_read(&mut self, map: &RangeMap, range: &KeyRange) {
+        for entry in map.overlapping(range) {
+            if let Some(read) = entry.keys.intersection(range) {
+                self.part_mut(entry).reads.push(read.into());
+            }
+        }
+    }
+
+    fn add_mirrored_writes(&mut self, map: &RangeMap, written: &[Key], deleted: &[KeyRange]) {
+        for key in written {
+            for entry in map.mirrors_of(key) {
+                self.part_mut(entry).mirrored.push(key.clone());
+            }
+        }
+        for entry in map.entries.iter().take_while(|_| !deleted.is_empty()) {
+            let parts = map.mirror(entry).map(|mirror| mirror.parts_of(deleted));
+            for part in parts.into_iter().flatten() {
+                self.part_mut(entry).deleted.push(part.into());
+            }
+        }
+    }
+
+    /// A part that can check the read, unless the read's own range takes part.
+    fn stand_in(&mut self, map: &RangeMap, read: &KeyRange) -> Option<&mut RangePart> {
+        if self.find(map.lookup(&read.start)?.stream).is_ok() {
+            return None;
+        }
+        let includes = |entry: &&RangeMapEntry| map.mirror(entry).is_some_and(|mirror| mirror.includes(read));
+        let mut mirrors = map.mirrors_of(&read.start).filter(includes);
+        let index = mirrors.find_map(|entry| self.find(entry.stream).ok())?;
+        Some(&mut self.parts[index].1)
+    }
+
+    /// Whether a mirror checks this key.
+    pub(crate) fn checks_at_mirror(&self, key: &Key) -> bool {
+        let mut parts = self.parts.iter();
+        parts.any(|(_, part)| part.checked_keys().mirrors(key.as_ref()))
     }
 
     /// Adds the part if it is missing.
@@ -164,7 +232,7 @@ mod tests {
     #[test]
     fn keys_and_reads_are_grouped_by_the_ranges_of_the_map() {
         let reads = [range("b", Some("c")), range("f", Some("p")), range("x", None)];
-        let plan = Plan::new(&map(), &keys(&["a", "fz", "g", "o"]), &[], &reads).unwrap();
+        let plan = Plan::new(&map(), &keys(&["a", "fz", "g", "o"]), &[], &reads, true).unwrap();
         let part = |stream| plan.part(StreamId(stream)).unwrap();
         let read = |start, end| ReadRange::from(range(start, end));
         assert_eq!(part(1).written, 0..2);
@@ -180,7 +248,7 @@ mod tests {
     #[test]
     fn a_deleted_range_is_split_at_the_borders_of_the_map() {
         let deleted = [range("f", Some("q"))];
-        let plan = Plan::new(&map(), &[], &deleted, &[]).unwrap();
+        let plan = Plan::new(&map(), &[], &deleted, &[], true).unwrap();
         let part = |stream| plan.part(StreamId(stream)).unwrap().deleted.clone();
         let deleted = |start, end| vec![DeletedRange::from(range(start, Some(end)))];
         assert_eq!(
@@ -193,7 +261,7 @@ mod tests {
     #[test]
     fn the_home_is_the_farthest_written_range() {
         let reads = [range("x", None)];
-        let plan = Plan::new(&map(), &keys(&["a", "g", "h"]), &[], &reads).unwrap();
+        let plan = Plan::new(&map(), &keys(&["a", "g", "h"]), &[], &reads, true).unwrap();
         let home = |delays: [u64; 3]| {
             let delay = |stream: StreamId| {
                 let index = usize::try_from(stream.0).unwrap() - 1;
@@ -207,8 +275,60 @@ mod tests {
         // About equally far: the one with the most writes.
         assert_eq!(home([60, 55, 0]), 2);
         assert_eq!(home([0, 0, 0]), 2);
-        let even = Plan::new(&map(), &keys(&["a", "z"]), &[], &[]).unwrap();
+        let even = Plan::new(&map(), &keys(&["a", "z"]), &[], &[], true).unwrap();
         assert_eq!(even.choose_home(|_| Duration::ZERO).unwrap(), StreamId(1));
         assert!(Plan::default().choose_home(|_| Duration::ZERO).is_err());
+    }
+
+    fn in_table(rest: &[u8]) -> Key {
+        [&b"\xffSt\0\0\x40\0"[..], rest].concat().into()
+    }
+
+    /// The first range has the table's control keys. The others begin at the rows g and p.
+    fn split_table() -> RangeMap {
+        let borders = [b"\0\0\0\x01g", b"\0\0\0\x01p"].map(|row| in_table(row));
+        let mut map = RangeMap::divided(borders, |_| Vec::new());
+        map.reshaping.mirroring = [StreamId(2), StreamId(3)].into();
+        map
+    }
+
+    fn streams(plan: &Plan) -> Vec<u64> {
+        plan.streams().map(|stream| stream.0).collect()
+    }
+
+    #[test]
+    fn control_keys_are_checked_where_the_row_is_written() {
+        let markers = KeyRange::new(in_table(b"\0\0\0\0sh"), in_table(b"\0\0\0\0sh\x02"));
+        let (version, fence) = (in_table(b""), in_table(b"\0\0"));
+        let reads = [KeyRange::point(version.clone()), KeyRange::point(fence), markers];
+        let row = [in_table(b"\0\0\0\x01h")];
+        let plan = Plan::new(&split_table(), &row, &[], &reads, true).unwrap();
+        assert_eq!(streams(&plan), [2]);
+        assert_eq!(plan.part(StreamId(2)).unwrap().reads.len(), 3);
+        assert!(plan.checks_at_mirror(&version));
+
+        let mut unaware = split_table();
+        unaware.reshaping.mirroring.remove(&StreamId(2));
+        for (map, uses_mirrors) in [(split_table(), false), (unaware, true)] {
+            let plan = Plan::new(&map, &row, &[], &reads, uses_mirrors).unwrap();
+            assert_eq!(streams(&plan), [1, 2]);
+            assert!(!plan.checks_at_mirror(&version));
+        }
+    }
+
+    #[test]
+    fn a_write_of_a_control_key_reaches_its_mirrors_which_are_no_homes() {
+        let version = in_table(b"");
+        let keys = [version.clone()];
+        let written = Plan::new(&split_table(), &keys, &[], &[], true).unwrap();
+        assert_eq!(written.part(StreamId(3)).unwrap().mirrored, keys);
+        let deleted = Plan::new(&split_table(), &[], &[KeyRange::point(version)], &[], true).unwrap();
+        for plan in [written, deleted] {
+            assert_eq!(streams(&plan), [1, 2, 3]);
+            assert_eq!(plan.written_streams(), [StreamId(1)]);
+        }
+        let marker = [in_table(b"\0\0\0\0sq\0marker")];
+        let plan = Plan::new(&split_table(), &marker, &[], &[], true).unwrap();
+        assert_eq!(streams(&plan), [1, 3]);
     }
 }

@@ -43,6 +43,8 @@ pub enum LockEvent {
         claim: Claim,
         is_firm: bool,
         is_ahead: bool,
+        /// The owner of another range has granted it (R36).
+        is_mirror: bool,
     },
     Yielded(Claim),
     Released(Claim),
@@ -84,6 +86,7 @@ pub(super) fn read(name: &str, fields: &Fields) -> Result<Event, String> {
             claim: claim(fields)?,
             is_firm: fields.flag("firm")?,
             is_ahead: fields.flag("ahead")?,
+            is_mirror: fields.flag("mirror")?,
         },
         "lock_yielded" => LockEvent::Yielded(claim(fields)?),
         "lock_released" => LockEvent::Released(claim(fields)?),
@@ -164,9 +167,11 @@ impl fmt::Display for LockEvent {
                 claim,
                 is_firm,
                 is_ahead,
+                is_mirror,
             } => {
                 let firm = if *is_firm { ", firm" } else { "" };
-                write!(f, "{claim}{firm}{}", if *is_ahead { ", ahead" } else { "" })
+                let mirror = if *is_mirror { ", mirror" } else { "" };
+                write!(f, "{claim}{firm}{mirror}{}", if *is_ahead { ", ahead" } else { "" })
             }
             Self::Deadlock { session, cycle } => write!(f, "{} {}", ShortSession(*session), Cycle(cycle)),
             Self::Dropped => Ok(()),

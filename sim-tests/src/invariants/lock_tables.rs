@@ -14,6 +14,7 @@ pub(super) struct Entry<'a> {
     /// The event that made it.
     pub(super) index: usize,
     pub(super) is_firm: bool,
+    pub(super) is_mirror: bool,
 }
 
 /// The locks of one owner.
@@ -46,6 +47,7 @@ impl<'a> Table<'a> {
             claim,
             index,
             is_firm,
+            is_mirror: matches!(event, LockEvent::Granted { is_mirror: true, .. }),
         };
         match event {
             LockEvent::Queued(claim) => self.queued.push(entry(claim, false)),

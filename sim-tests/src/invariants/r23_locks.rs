@@ -2,7 +2,7 @@
 //! conflict:
 //!
 //! - **Exclusion.** One is not granted while the other is held and has not yielded. A firm lock
-//!   never yields.
+//!   never yields. Mirrors of locks (R36) may overlap.
 //! - **Queues.** One is not granted while the other has waited for longer, unless the owner names
 //!   one of the rule's exceptions.
 //! - **Grants.** For every answer with `newest`, and every committed T that writes one of its keys
@@ -29,7 +29,7 @@ pub fn exclusion(log: &Log<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     replay(log, |index, event, table, _| {
         let (what, against) = match event {
-            LockEvent::Granted { claim, .. } => {
+            LockEvent::Granted { claim, is_mirror: false, .. } => {
                 let mut holders = table.unyielded();
                 (
                     "is passed by a grant",
@@ -173,6 +173,7 @@ mod tests {
             claim: claim(session, "k", ForUpdate),
             is_firm: true,
             is_ahead: true,
+            is_mirror: false,
         })
     }
 

@@ -3,12 +3,13 @@
 //!
 //! - If its mode excludes writes, the transaction does not write its key. Exempt are a session that
 //!   holds the key in a mode that permits writes, and additions beside locks for additions.
+//!   The mirror of a lock (R36) holds up no write.
 //! - If its mode excludes checks, the transaction does not check exactly its key. Exempt is a
 //!   session that holds the key in a mode that excludes writes.
 
 use meridian_types::{KeyRange, Lock, LockMode};
 
-use super::lock_tables::{Table, replay};
+use super::lock_tables::{Entry, Table, replay};
 use super::{Log, Violation};
 use crate::events::{LockEvent, Passed, Short};
 
@@ -22,7 +23,7 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
             return;
         };
         let mut others = (table.unyielded()).filter(|held| held.claim.locker.session != passed.session);
-        if let Some(held) = others.find(|held| forbids(&held.claim.lock, passed, table)) {
+        if let Some(held) = others.find(|held| forbids(held, passed, table)) {
             let what = format!("{} passes the lock {}", Short(passed.txn), held.claim);
             violations.push(Violation::shown(NAME, what, log.events, [held.index, index]));
         }
@@ -30,7 +31,8 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
     violations
 }
 
-fn forbids(Lock { key, mode }: &Lock, passed: &Passed, table: &Table<'_>) -> bool {
+fn forbids(held: &Entry<'_>, passed: &Passed, table: &Table<'_>) -> bool {
+    let Lock { key, mode } = &held.claim.lock;
     let holds = |is_enough: fn(LockMode) -> bool| {
         let mut own = table.held.iter().map(|held| held.claim);
         own.any(|own| {
@@ -41,7 +43,7 @@ fn forbids(Lock { key, mode }: &Lock, passed: &Passed, table: &Table<'_>) -> boo
     let adds = passed.added.contains(key) || holds(|own| own == LockMode::ForAddition);
     let may_write = holds(LockMode::permits_writes) || (*mode == LockMode::ForAddition && adds);
     let checks = passed.checked.contains(&KeyRange::point(key.clone()));
-    (mode.excludes_writes() && writes && !may_write)
+    (mode.excludes_writes() && writes && !may_write && !held.is_mirror)
         || (mode.excludes_checks() && checks && !holds(LockMode::excludes_writes))
 }
 

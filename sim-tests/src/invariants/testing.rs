@@ -198,6 +198,7 @@ pub fn granted(session: u64, key: &str, mode: LockMode) -> Event {
         claim: claim(session, key, mode),
         is_firm: false,
         is_ahead: false,
+        is_mirror: false,
     })
 }
 

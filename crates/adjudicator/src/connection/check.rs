@@ -15,7 +15,8 @@ use meridian_rpc::internal::{
     WriteSet,
 };
 use meridian_rpc::write_set;
-use meridian_types::{Attempt, Key, KeyRange, LockerId, NodeName, RangeMap, StreamId, Timestamp, limits};
+use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{Attempt, Key, KeyRange, KnownKeys, LockerId, NodeName, RangeMap, StreamId, Timestamp, limits};
 use tokio::time::Instant;
 
 use crate::context::Context;
@@ -95,47 +96,37 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
         return Err(invalid(format!("node {node} is not upgraded")));
     }
     let map = ctx.map.borrow();
-    let Some(range) = map.keys(attempt.home) else {
+    let Some(known) = map.known_keys(attempt.home) else {
         return Err(wrong_epoch(None));
     };
+    let range = known.own;
     let participants = participants(&map, attempt.home, request.participants)?;
     check_sizes(&set.writes)?;
-    let (earlier, earlier_bytes) = extras::earlier(range, request.earlier)?;
+    let (earlier, earlier_bytes) = extras::earlier(&known, request.earlier)?;
     let addition_bytes: usize = request
         .addition_reads
         .iter()
         .map(|key| key.len() + KEY_OVERHEAD_BYTES)
         .sum();
-    let adding = extras::additions(range, &set, request.additions, request.addition_reads)?;
+    let adding = extras::additions(&known, &set, request.additions, request.addition_reads)?;
     let WriteSet { writes, deleted } = set;
-    let (reads, read_bytes) = check_reads(range, request.reads)?;
+    let (reads, read_bytes) = check_reads(&known, request.reads)?;
     let keys = writes.into_iter().map(|write| Key(write.key));
-    let (written, elsewhere): (Vec<Key>, Vec<Key>) = keys.partition(|key| range.contains(key.as_ref()));
+    let (mut written, mut elsewhere): (Vec<Key>, Vec<Key>) = keys.partition(|key| range.contains(key.as_ref()));
     let all_deleted = deleted_ranges(deleted)?;
     let here = all_deleted
         .iter()
         .filter_map(|deleted| range.intersection(deleted));
-    let deleted: Vec<KeyRange> = here.collect();
+    let mut deleted: Vec<KeyRange> = here.collect();
     if written.is_empty() && deleted.is_empty() {
         return Err(invalid("the home must be one of the ranges that are written"));
     }
-    // No owner would check a key outside the named ranges.
-    let named: Vec<&KeyRange> = participants
-        .keys()
-        .filter_map(|stream| map.keys(*stream))
-        .collect();
-    let is_named = |key: &Key| named.iter().any(|keys| keys.contains(key.as_ref()));
-    if !elsewhere.iter().all(is_named) {
-        return Err(invalid(
-            "a written key is neither in the home's range nor in that of a participant",
-        ));
-    }
-    let is_touched = |stream| stream == attempt.home || participants.contains_key(&stream);
-    let is_covered = |deleted: &KeyRange| map.overlapping(deleted).all(|range| is_touched(range.stream));
-    if !all_deleted.iter().all(is_covered) {
-        return Err(invalid(
-            "a deleted range is not covered by the ranges of the home and the participants",
-        ));
+    check_covered(&map, attempt.home, &participants, &elsewhere, &all_deleted)?;
+    // R36. Mirrored keys lie before the range, so its keys stay sorted.
+    if let Some(mirror) = known.mirror.filter(|_| !is_broken(Rule::MirroredWrites)) {
+        let mirrored = elsewhere.extract_if(.., |key| mirror.contains(key.as_ref()));
+        written.splice(..0, mirrored);
+        deleted.extend(mirror.parts_of(&all_deleted));
     }
     let checked = Checked {
         attempt,
@@ -163,6 +154,34 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
     Ok((attempt.home, checked))
 }
 
+/// No owner would check a write outside the named ranges.
+fn check_covered(
+    map: &RangeMap,
+    home: StreamId,
+    participants: &BTreeMap<StreamId, NodeName>,
+    elsewhere: &[Key],
+    all_deleted: &[KeyRange],
+) -> Result<(), Refused> {
+    let named: Vec<&KeyRange> = participants
+        .keys()
+        .filter_map(|stream| map.keys(*stream))
+        .collect();
+    let is_named = |key: &Key| named.iter().any(|keys| keys.contains(key.as_ref()));
+    if !elsewhere.iter().all(is_named) {
+        return Err(invalid(
+            "a written key is neither in the home's range nor in that of a participant",
+        ));
+    }
+    let is_touched = |stream| stream == home || participants.contains_key(&stream);
+    let is_covered = |deleted: &KeyRange| map.overlapping(deleted).all(|range| is_touched(range.stream));
+    match all_deleted.iter().all(is_covered) {
+        true => Ok(()),
+        false => Err(invalid(
+            "a deleted range is not covered by the ranges of the home and the participants",
+        )),
+    }
+}
+
 /// A request to another range that the transaction touches.
 pub(super) fn check_prepare(ctx: &Context, request: PrepareRequest) -> Result<(StreamId, Checked), Refused> {
     let (name, deleted) = match request.deleting {
@@ -179,13 +198,13 @@ pub(super) fn check_prepare(ctx: &Context, request: PrepareRequest) -> Result<(S
     }
     check_count(request.keys.len())?;
     let map = ctx.map.borrow();
-    let Some(range) = map.keys(stream) else {
+    let Some(known) = map.known_keys(stream) else {
         return Err(wrong_epoch(None));
     };
     let mut bytes = 0;
     for key in &request.keys {
         check_key(key)?;
-        if !range.contains(key) {
+        if !known.contains(key) {
             return Err(invalid(format!(
                 "a written key is not in the range of stream {stream}"
             )));
@@ -193,7 +212,11 @@ pub(super) fn check_prepare(ctx: &Context, request: PrepareRequest) -> Result<(S
         bytes += key.len() + KEY_OVERHEAD_BYTES;
     }
     let deleted = deleted_ranges(deleted)?;
-    let is_here = |deleted: &KeyRange| range.intersection(deleted).as_ref() == Some(deleted);
+    let is_mirrored = |deleted: &KeyRange| {
+        let deleted = std::slice::from_ref(deleted);
+        known.mirror.is_some_and(|mirror| mirror.parts_of(deleted) == deleted)
+    };
+    let is_here = |deleted: &KeyRange| known.own.includes(deleted) || is_mirrored(deleted);
     if !deleted.iter().all(is_here) {
         return Err(invalid(format!(
             "a deleted range is not in the range of stream {stream}"
@@ -205,8 +228,8 @@ pub(super) fn check_prepare(ctx: &Context, request: PrepareRequest) -> Result<(S
         .iter()
         .map(|range| bound_bytes(range) + KEY_OVERHEAD_BYTES)
         .sum::<usize>();
-    let (reads, read_bytes) = check_reads(range, request.reads)?;
-    let (earlier, earlier_bytes) = extras::earlier(range, request.earlier)?;
+    let (reads, read_bytes) = check_reads(&known, request.reads)?;
+    let (earlier, earlier_bytes) = extras::earlier(&known, request.earlier)?;
     let checked = Checked {
         attempt,
         start: Timestamp(request.start),
@@ -294,7 +317,7 @@ fn check_sizes(writes: &[WriteRecord]) -> Result<(), Refused> {
 
 /// The reads that a transaction wants checked, and their bytes. A read outside the owner's range is
 /// refused: this owner does not know the writes there (I2s).
-fn check_reads(keys: &KeyRange, reads: Vec<ReadRange>) -> Result<(Vec<KeyRange>, usize), Refused> {
+fn check_reads(keys: &KnownKeys<'_>, reads: Vec<ReadRange>) -> Result<(Vec<KeyRange>, usize), Refused> {
     if reads.len() > limits::MAX_TXN_READS {
         let (got, limit) = (reads.len(), limits::MAX_TXN_READS);
         return Err(invalid(format!("{got} reads to check, the limit is {limit}")));
@@ -310,7 +333,7 @@ fn check_reads(keys: &KeyRange, reads: Vec<ReadRange>) -> Result<(Vec<KeyRange>,
 }
 
 /// The bytes of a span whose writes the owner has to know.
-fn check_span(keys: &KeyRange, span: &KeyRange) -> Result<usize, Refused> {
+fn check_span(keys: &KnownKeys<'_>, span: &KeyRange) -> Result<usize, Refused> {
     if !keys.includes(span) {
         return Err(invalid("a read to check is not in the owner's range"));
     }

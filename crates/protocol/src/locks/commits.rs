@@ -35,6 +35,10 @@ impl LockTable {
         let deleted: Vec<Key> = deleted.map(|(key, _)| key.clone()).collect();
         let mut locked = None;
         for key in commit.written.iter().chain(&deleted) {
+            // The key's own owner votes too, and knows who may write it.
+            if self.is_mirrored(key) {
+                continue;
+            }
             // Holders of ForAddition would wait for each other if their commits had lost the hint,
             // as those across ranges do.
             let adds = commit.added.binary_search(key).is_ok()

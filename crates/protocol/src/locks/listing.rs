@@ -27,6 +27,7 @@ impl LockTable {
         let held = self
             .held()
             .take_while(|_| !only_waiting)
+            .filter(|(lock, _)| !self.is_mirrored(&lock.key))
             .map(|(lock, hold)| LockEntry {
                 lock,
                 locker: hold.locker,

@@ -159,6 +159,13 @@ impl Processor {
             if let Some(why) = verdict.retried_because() {
                 self.figures.count_retry(why);
             }
+            if let Verdict::Refused(error) | Verdict::Locked(error, _) = &verdict
+                && prepared.leaves_mirrors(error, &map)?
+            {
+                state.mark_aborted();
+                state.last_error = Some(error.clone());
+                continue;
+            }
             let pause = match verdict {
                 Verdict::Committed(commit) => return Ok(commit),
                 Verdict::Unknown => return Err(KvError::OutcomeUnknown { token }),

@@ -8,7 +8,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::internal::EarlierCheck;
 use meridian_rpc::v1::{Addition, CommitRequest, Locker};
-use meridian_types::{KeyRange, Timestamp, limits};
+use meridian_types::{KeyRange, KnownKeys, Timestamp, limits};
 use prost::Message;
 use tokio::sync::Semaphore;
 
@@ -137,14 +137,14 @@ impl CommitOptions {
     }
 
     /// The checks in one range from snapshots before `start`.
-    pub(super) fn earlier(&self, keys: &KeyRange, start: Timestamp) -> Vec<EarlierCheck> {
+    pub(super) fn earlier(&self, keys: &KnownKeys<'_>, start: Timestamp) -> Vec<EarlierCheck> {
         let earlier = self.extras.as_ref().and_then(|extras| extras.earlier.as_ref());
         earlier.map_or_else(Vec::new, |earlier| earlier.within(keys, start))
     }
 
     /// The additions and their reads, for a commit that touches only the range `home`. None if that
     /// range could not check all of these reads.
-    pub(super) fn additions(&self, home: &KeyRange) -> (Vec<Addition>, Vec<Bytes>) {
+    pub(super) fn additions(&self, home: &KnownKeys<'_>) -> (Vec<Addition>, Vec<Bytes>) {
         let is_usable = |extras: &&Extras| {
             !extras.additions.is_empty() && extras.addition_reads.iter().all(|key| home.contains(key))
         };

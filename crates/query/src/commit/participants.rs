@@ -171,8 +171,8 @@ fn prepare_request(
         start: prepared.start.0,
         blind: prepared.is_blind,
         stream: stream.0,
-        keys: prepared.written[part.written.clone()]
-            .iter()
+        keys: (part.mirrored.iter())
+            .chain(&prepared.written[part.written.clone()])
             .map(|key| key.0.clone())
             .collect(),
         reads: part.reads.clone(),
@@ -182,6 +182,6 @@ fn prepare_request(
         locker: prepared.options.locker(),
         has_waited: prepared.has_waited,
         ignores_locks: prepared.options.ignores_locks(),
-        earlier: prepared.options.earlier(&part.keys, prepared.start),
+        earlier: prepared.options.earlier(&part.checked_keys(), prepared.start),
     }
 }

@@ -298,7 +298,7 @@ fn decide_request(
     let options = &prepared.options;
     let only_part = part.filter(|_| voters.is_empty());
     let (additions, addition_reads) = only_part
-        .map(|part| options.additions(&part.keys))
+        .map(|part| options.additions(&part.checked_keys()))
         .unwrap_or_default();
     let is_refreshed = prepared.first_start < prepared.start;
     DecideRequest {
@@ -316,7 +316,7 @@ fn decide_request(
         has_waited: prepared.has_waited,
         ignores_locks: prepared.options.ignores_locks(),
         earlier: part
-            .map(|part| options.earlier(&part.keys, prepared.start))
+            .map(|part| options.earlier(&part.checked_keys(), prepared.start))
             .unwrap_or_default(),
         first_start: if is_refreshed { prepared.first_start.0 } else { 0 },
         additions,

@@ -5,7 +5,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::shorten::ShortKey;
 use meridian_rpc::v1::lock_request::Action;
-use meridian_rpc::v1::{KeySpan, LockRequest};
+use meridian_rpc::v1::{KeySpan, Lock, LockRequest};
 use meridian_types::{Key, KeyRange, LockMode, RangeMap, StreamId, is_table_key, limits};
 
 use crate::buffer::{check_bound, check_key};
@@ -124,12 +124,42 @@ pub(super) fn steps(map: &RangeMap, request: &LockRequest) -> KvResult<Vec<Step>
     Ok(steps)
 }
 
+/// R36: the ranges that mirror those of these locks that hold up checks, each with its locks.
+pub(super) fn mirrors(map: &RangeMap, request: &LockRequest, positions: &[u32]) -> Vec<Step> {
+    let is_strong = |lock: &&Lock| LockMode::from_wire(lock.mode).is_some_and(LockMode::excludes_checks);
+    let mut steps: Vec<Step> = Vec::new();
+    for position in positions {
+        let Some(lock) = request.locks.get(*position as usize).filter(is_strong) else {
+            continue;
+        };
+        let key = Key(lock.key.clone());
+        for entry in map.mirrors_of(&key) {
+            match steps.iter_mut().find(|step| step.stream == entry.stream) {
+                Some(step) => step.positions.push(*position),
+                None => steps.push(Step {
+                    positions: vec![*position],
+                    ..Step::new(entry.stream)
+                }),
+            }
+        }
+    }
+    steps
+}
+
 /// Splits the watched keys by range. They count only once all locks are granted, so the last step
-/// gets those of its range, and the returned steps follow it.
+/// gets those that its range holds or mirrors, and the returned steps follow it.
 pub(super) fn watch(map: &RangeMap, request: &LockRequest, steps: &mut [Step]) -> Vec<Step> {
     let mut later: Vec<Step> = Vec::new();
+    let last = steps.last().and_then(|step| map.by_stream(step.stream));
+    let mirror = last.and_then(|entry| map.mirror(entry));
     for span in &request.watched {
         let range = KeyRange::from(span.clone());
+        if let Some(step) = steps.last_mut()
+            && mirror.is_some_and(|mirror| mirror.includes(&range))
+        {
+            step.watched.push(span.clone());
+            continue;
+        }
         for entry in map.overlapping(&range) {
             let Some(part) = entry.keys.intersection(&range).map(KeySpan::from) else {
                 continue;
@@ -149,8 +179,6 @@ pub(super) fn watch(map: &RangeMap, request: &LockRequest, steps: &mut [Step]) -
 
 #[cfg(test)]
 mod tests {
-    use meridian_rpc::v1::Lock;
-
     use super::*;
 
     fn map() -> RangeMap {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use meridian_protocol::adjudication::{Additions, EarlierCheck};
 use meridian_rpc::internal::{self, Refused, WriteSet};
 use meridian_rpc::v1;
-use meridian_types::{Addition, Key, KeyRange, LockerId, Timestamp, limits};
+use meridian_types::{Addition, Key, KeyRange, KnownKeys, LockerId, Timestamp, limits};
 
 use super::{KEY_OVERHEAD_BYTES, check_span, invalid};
 use crate::request::AddingWrites;
@@ -22,7 +22,7 @@ pub(super) fn locker(locker: Option<v1::Locker>) -> Result<Option<LockerId>, Ref
 
 /// The checks from earlier snapshots, and their bytes.
 pub(super) fn earlier(
-    range: &KeyRange,
+    range: &KnownKeys<'_>,
     named: Vec<internal::EarlierCheck>,
 ) -> Result<(Vec<EarlierCheck>, usize), Refused> {
     let got: usize = named
@@ -58,7 +58,7 @@ pub(super) fn earlier(
 
 /// The additions of a request with the values that it writes for them, if it has any.
 pub(super) fn additions(
-    range: &KeyRange,
+    range: &KnownKeys<'_>,
     set: &WriteSet,
     named: Vec<v1::Addition>,
     reads: Vec<bytes::Bytes>,

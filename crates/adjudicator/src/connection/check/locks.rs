@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meridian_protocol::locks::LockAction;
 use meridian_rpc::internal::range_lock_request::Request;
 use meridian_rpc::internal::{RangeLockRequest, Refused};
 use meridian_types::{KeyRange, LOCK_LEASE, StreamId, limits};
@@ -23,7 +24,7 @@ pub(in crate::connection) fn check_locks(
 ) -> Result<(StreamId, LockQuestion), Refused> {
     let stream = StreamId(request.stream);
     let map = ctx.map.borrow();
-    let Some(range) = map.keys(stream) else {
+    let Some(known) = map.known_keys(stream) else {
         return Err(wrong_epoch(None));
     };
     let wait = Duration::from_millis(request.wait_ms).min(LOCK_LEASE / WAITS_IN_A_LEASE);
@@ -50,8 +51,11 @@ pub(in crate::connection) fn check_locks(
         .collect();
     let request = lock_messages::from_wire(message).map_err(|error| invalid(error.to_string()))?;
     let mut bytes = KEY_OVERHEAD_BYTES;
+    // R36: only the key's own owner has a queue.
+    let may_be_mirror = !matches!(request.action, LockAction::Take(_));
     for lock in &request.locks {
-        if !range.contains(lock.key.as_ref()) {
+        let key = lock.key.as_ref();
+        if !(known.own.contains(key) || may_be_mirror && known.mirrors(key)) {
             return Err(invalid(format!(
                 "a locked key is not in the range of stream {stream}"
             )));
@@ -59,7 +63,7 @@ pub(in crate::connection) fn check_locks(
         bytes += lock.key.0.len() + KEY_OVERHEAD_BYTES;
     }
     for span in &watched {
-        bytes += check_span(range, span)?;
+        bytes += check_span(&known, span)?;
     }
     let call = LockCall {
         request,

@@ -22,7 +22,7 @@ impl Owner {
                 LockChange::Granted { is_firm, is_ahead } => {
                     tracing::trace!(
                         target: events::TARGET, event = "lock_granted", stream, epoch, session, scope, ?key, mode,
-                        firm = is_firm, ahead = is_ahead
+                        firm = is_firm, ahead = is_ahead, mirror = self.locks.is_mirrored(&key)
                     );
                     continue;
                 }

@@ -140,6 +140,7 @@ impl Owner {
         } else {
             Duration::ZERO
         };
+        let locks = LockTable::new(locks::TABLE_BYTES, logs_events).starting_at(range.keys.start.clone());
         let mut owner = Self {
             stream,
             range,
@@ -147,7 +148,7 @@ impl Owner {
             adjudication,
             log,
             answers: PendingAnswers::default(),
-            locks: LockTable::new(locks::TABLE_BYTES, logs_events),
+            locks,
             locks_restored_at: Instant::now() + restoring,
             parked: ParkedRequests::default(),
             lifecycle: Lifecycle::new(recovered.sealed),

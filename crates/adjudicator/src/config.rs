@@ -97,7 +97,8 @@ pub struct Balance {
     /// Its splits are undone after both sides had no commit for so many seconds. The default
     /// outlasts a weekend, because each split and merge makes the range map larger.
     pub merge_after_s: u64,
-    /// It does not split if there are so many ranges. Each one needs memory at its owner.
+    /// It does not split if there are so many ranges. Each one needs memory at its owner. By
+    /// default it is [`Self::AUTOMATIC`].
     pub max_ranges: usize,
 }
 
@@ -108,12 +109,15 @@ impl Default for Balance {
             interval_ms: 4_000,
             busy_commits_per_s: 5_000,
             merge_after_s: 3 * 86_400,
-            max_ranges: 16,
+            max_ranges: Self::AUTOMATIC,
         }
     }
 }
 
 impl Balance {
+    /// As `max_ranges`: the limit follows the number of adjudicators and journal groups.
+    pub const AUTOMATIC: usize = usize::MAX;
+
     pub(crate) fn interval(&self) -> Duration {
         Duration::from_millis(self.interval_ms)
     }

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use meridian_rpc::internal::{LoadSample, StreamLoad};
-use meridian_types::StreamId;
+use meridian_types::{Key, KeyRange, StreamId, TableKey};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
@@ -48,13 +48,14 @@ impl Meter {
     }
 
     /// Counts a request from this region. Each has the same chance to be in the sample.
-    pub(crate) fn count(&self, work: &CommitWork, region: &str) {
+    /// `has_mirrors`: whether both parts of a split table would know its control keys (R36).
+    pub(crate) fn count(&self, work: &CommitWork, region: &str, has_mirrors: impl Fn() -> bool) {
         let state = &mut *self.lock();
         state.requests += 1;
         if state.samples.len() < SAMPLES {
-            state.samples.push(sample(work, region));
+            state.samples.push(sample(work, region, has_mirrors()));
         } else if let Some(replaced) = state.samples.get_mut(state.rng.random_range(0..state.requests)) {
-            *replaced = sample(work, region);
+            *replaced = sample(work, region, has_mirrors());
         }
     }
 
@@ -97,19 +98,42 @@ pub(crate) fn writers(samples: &[LoadSample]) -> BTreeMap<&str, usize> {
     counts
 }
 
-fn sample(work: &CommitWork, region: &str) -> LoadSample {
+fn is_control(key: &Key) -> bool {
+    TableKey::parse(key.as_ref()).is_some_and(|key| key.is_control())
+}
+
+/// Whether a span begins with a control key, and ends before the rows of that table.
+fn is_control_span(span: &KeyRange) -> bool {
+    let end = span.end.as_ref().and_then(|end| TableKey::parse(end.as_ref()));
+    is_control(&span.start)
+        && end.is_some_and(|end| {
+            span.start.0.starts_with(end.table) && end.index().is_none_or(|(index, _)| index == 0)
+        })
+}
+
+/// The least and the greatest key of a request.
+fn extent(work: &CommitWork, skips_control: bool) -> Option<(&[u8], &[u8])> {
     let ranges = work.reads.iter().chain(&work.deleted);
+    let ranges = ranges.filter(move |range| !(skips_control && is_control_span(range)));
     let bounds = ranges.flat_map(|range| {
         [
             range.start.as_ref(),
             range.end.as_ref().map_or(&[0xff; KEY_BYTES], AsRef::as_ref),
         ]
     });
-    let keys = work.written.iter().map(AsRef::as_ref).chain(bounds);
+    let written = work.written.iter();
+    let written = written.filter(move |key| !(skips_control && is_control(key)));
+    let keys = written.map(AsRef::as_ref).chain(bounds);
+    keys.clone().min().zip(keys.max())
+}
+
+fn sample(work: &CommitWork, region: &str, has_mirrors: bool) -> LoadSample {
+    let extent = extent(work, has_mirrors).or_else(|| extent(work, false));
+    let (first, last) = extent.unwrap_or_default();
     let cut = |key: &[u8]| Bytes::copy_from_slice(&key[..key.len().min(KEY_BYTES)]);
     LoadSample {
-        first: keys.clone().min().map(cut).unwrap_or_default(),
-        last: keys.max().map(cut).unwrap_or_default(),
+        first: cut(first),
+        last: cut(last),
         region: region.to_owned(),
     }
 }

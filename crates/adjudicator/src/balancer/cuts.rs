@@ -1,7 +1,7 @@
 //! Finds the key at which to split a range, from a sample of its commit requests.
 
 use meridian_rpc::internal::LoadSample;
-use meridian_types::Key;
+use meridian_types::{Key, TableKey};
 
 use crate::meter::writers;
 
@@ -10,12 +10,19 @@ use crate::meter::writers;
 pub(super) const LEAST_EVIDENCE: usize = 16;
 /// Keys belong to a region if it sends so many requests for each one of all others: 80 %.
 const DOMINANCE: usize = 4;
+/// The numbers of a table's indexes. The others hold its guard keys, large values and statistics.
+const INDEXES: std::ops::Range<u32> = 1..u32::MAX - 1;
 
 /// Requests in the order of their first keys.
 pub(super) struct Sample(Vec<LoadSample>);
 
 impl Sample {
-    pub(super) fn new(mut samples: Vec<LoadSample>) -> Self {
+    /// `start`: the first key of the range. Mirrored keys lie before it, and count as that key.
+    pub(super) fn new(mut samples: Vec<LoadSample>, start: &Key) -> Self {
+        let keys = samples.iter_mut();
+        let keys = keys.flat_map(|sample| [&mut sample.first, &mut sample.last]);
+        keys.filter(|key| **key < start.0)
+            .for_each(|key| key.clone_from(&start.0));
         samples.sort_by(|a, b| a.first.cmp(&b.first));
         Self(samples)
     }
@@ -42,11 +49,13 @@ impl Sample {
         })
     }
 
-    /// The key that halves the load, as well as a third to two thirds allows.
+    /// The key that halves the load, as well as a third to two thirds allows. It lies inside a table
+    /// only if no other key does that.
     pub(super) fn median(&self) -> Option<Key> {
         let all = Some(self.0.len()).filter(|all| *all >= LEAST_EVIDENCE)?;
-        let mut places = (0..all / 6).flat_map(|away| [all / 2 - away, all / 2 + away]);
-        places.find_map(|place| self.cut_before(place))
+        let places = (0..all / 6).flat_map(|away| [all / 2 - away, all / 2 + away]);
+        let cuts = places.filter_map(|place| self.cut_before(place));
+        cuts.min_by_key(|cut| TableKey::parse(cut.as_ref()).is_some_and(|cut| !cut.rest.is_empty()))
     }
 
     /// Whether at most a fifth of the requests lie between two keys.
@@ -72,14 +81,32 @@ impl Sample {
         (best.0 >= LEAST_EVIDENCE).then_some((best.1, best.2))
     }
 
-    /// The shortest key between two neighbours. `None` if more than a tenth of the requests would
-    /// then need both ranges, which costs more than a split gains.
+    /// The shortest key between two neighbours, or for SQL the key of a table or row. `None` if more
+    /// than a tenth of the requests would then need both ranges, which costs more than a split gains.
     fn cut_before(&self, place: usize) -> Option<Key> {
         let (before, after) = self.0.split_at_checked(place)?;
         let right = Key(after.first()?.first.clone());
         let (crossing, left): (Vec<_>, Vec<_>) = before.iter().partition(|sample| sample.last >= right.0);
         let left = Key(left.iter().map(|sample| &sample.last).max()?.clone());
         let is_worth_it = before.last()?.first != right.0 && crossing.len() <= self.0.len() / 10;
-        is_worth_it.then(|| Key(right.0.slice(..=left.common_prefix_len(&right))))
+        match (TableKey::parse(left.as_ref()), TableKey::parse(right.as_ref())) {
+            _ if !is_worth_it => None,
+            (Some(before), Some(after)) if before.table == after.table => {
+                let [one, other] = [before, after].map(|key| key.index().map(|(index, _)| index));
+                let is_in_index = one == other && one.is_some_and(|index| INDEXES.contains(&index));
+                (is_in_index && self.gains_from_cut(after.table, &right)).then(|| right.clone())
+            }
+            (_, Some(after)) => Some(after.table.into()),
+            _ => Some(Key(right.0.slice(..=left.common_prefix_len(&right)))),
+        }
+    }
+
+    /// Whether a cut is worth it for the requests of one table alone. So a table that is little used,
+    /// or written together with its indexes, stays whole beside busier ones.
+    fn gains_from_cut(&self, table: &[u8], cut: &Key) -> bool {
+        let own = self.0.iter().filter(|sample| sample.first.starts_with(table));
+        let (before, after): (Vec<_>, Vec<_>) = own.partition(|sample| sample.first < cut.0);
+        let crossing = before.iter().filter(|sample| sample.last >= cut.0).count();
+        before.len().min(after.len()) >= LEAST_EVIDENCE && crossing <= (before.len() + after.len()) / 10
     }
 }

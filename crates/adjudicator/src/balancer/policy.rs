@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use meridian_rpc::internal::LoadResponse;
-use meridian_types::{NodeName, RangeId, RangeMap, RangeMapEntry, Rebalance};
+use meridian_types::{ClusterVersion, Key, NodeName, NumberedKey, RangeId, RangeMap, RangeMapEntry, Rebalance};
 
 use super::cuts::Sample;
 use crate::config::Balance;
@@ -21,6 +21,10 @@ const IMBALANCE: u64 = 3;
 /// Retired streams stay in the map for ever. With so many, the balancer stops merging, and
 /// `max_ranges` then bounds its splits.
 const MAX_RETIRED: usize = 200;
+/// The automatic limit of ranges is at least this.
+const LEAST_RANGES: usize = 16;
+/// It allows so many for each adjudicator or journal group. Halving cannot even out fewer.
+const RANGES_EACH: usize = 4;
 
 /// What every adjudicator has measured.
 pub(super) type ClusterLoad = BTreeMap<NodeName, LoadResponse>;
@@ -63,6 +67,8 @@ struct Cluster<'a> {
     /// In the order of the keys.
     ranges: Vec<Range<'a>>,
     may_split: bool,
+    /// The number of journal groups.
+    groups: u64,
 }
 
 impl Policy {
@@ -84,7 +90,7 @@ impl Policy {
     pub(super) fn round(&mut self, map: &RangeMap, load: &ClusterLoad) -> Option<Proposal> {
         self.round += 1;
         let may_merge = map.reshaping.retired.len() < MAX_RETIRED;
-        let cluster = Cluster::new(map, load, map.entries.len() < self.config.max_ranges)?;
+        let cluster = Cluster::new(map, load, map.entries.len() < self.max_ranges(map))?;
         self.remember(&cluster);
         let mut due = Vec::new();
         for (place, range) in cluster.ranges.iter().enumerate() {
@@ -93,6 +99,7 @@ impl Policy {
             let priority = (for_writers.is_some(), range.rate);
             let proposal = for_writers
                 .or_else(|| cluster.spread(range, self.config.busy_commits_per_s))
+                .or_else(|| cluster.fill_groups(range, self.config.busy_commits_per_s))
                 .or_else(|| self.merge(map, before?, range))
                 .filter(|proposal| match proposal.change {
                     Rebalance::Split(_) => map.may_rebalance(range.entry.id),
@@ -103,6 +110,14 @@ impl Policy {
         due.into_iter()
             .max_by_key(|(priority, _)| *priority)
             .map(|(_, proposal)| proposal)
+    }
+
+    fn max_ranges(&self, map: &RangeMap) -> usize {
+        match self.config.max_ranges {
+            Balance::AUTOMATIC if map.cluster_version < ClusterVersion::ELASTIC => LEAST_RANGES,
+            Balance::AUTOMATIC => LEAST_RANGES.max(RANGES_EACH * map.adjudicators().len().max(groups(map))),
+            limit => limit,
+        }
     }
 
     fn remember(&mut self, cluster: &Cluster<'_>) {
@@ -169,6 +184,14 @@ impl Policy {
     }
 }
 
+/// How many journal groups the cluster can form.
+fn groups(map: &RangeMap) -> usize {
+    match map.cluster_version >= ClusterVersion::ELASTIC {
+        true => map.journal_shape().groups.max(1),
+        false => 1,
+    }
+}
+
 impl<'a> Cluster<'a> {
     fn new(map: &'a RangeMap, load: &'a ClusterLoad, may_split: bool) -> Option<Self> {
         let range = |entry: &'a RangeMapEntry| {
@@ -178,17 +201,19 @@ impl<'a> Cluster<'a> {
                 .flat_map(|node| &node.streams)
                 .filter(|part| part.stream == entry.stream.0);
             let largest = parts.clone().max_by_key(|part| part.requests_per_s);
+            let samples = largest.map(|part| part.samples.clone()).unwrap_or_default();
             Some(Range {
                 entry,
                 owner: entry.candidates.first()?,
                 rate: parts.map(|part| part.requests_per_s).sum(),
-                sample: Sample::new(largest.map(|part| part.samples.clone()).unwrap_or_default()),
+                sample: Sample::new(samples, &entry.keys.start),
             })
         };
         Some(Self {
             load,
             ranges: map.entries.iter().map(range).collect::<Option<_>>()?,
             may_split,
+            groups: groups(map) as u64,
         })
     }
 
@@ -226,11 +251,7 @@ impl<'a> Cluster<'a> {
             && let Some((key, region)) = range.sample.between_writers()
             && self.least_busy(range, region).is_some()
         {
-            let reason = format!("split {id} at {key}: region {region} writes keys of its own");
-            return Some(Proposal {
-                change: Rebalance::Split(key),
-                reason,
-            });
+            return Some(split(id, key, &format!("region {region} writes keys of its own")));
         }
         let (region, share) = range.sample.main_writer()?;
         let to = self
@@ -271,9 +292,28 @@ impl<'a> Cluster<'a> {
             .sample
             .median()
             .filter(|_| self.may_split && range.rate > *helpful.end())?;
-        Some(Proposal {
-            reason: format!("split {id} at {key}: {why}"),
-            change: Rebalance::Split(key),
-        })
+        Some(split(id, key, &why))
+    }
+
+    /// A range is in one journal group, so a busy cluster needs a busy range for each. Routers then
+    /// spread the ranges over the groups.
+    fn fill_groups(&self, range: &Range<'a>, busy: u64) -> Option<Proposal> {
+        let (groups, total) = (self.groups, self.ranges.iter().map(|range| range.rate).sum::<u64>());
+        let share = total / groups;
+        let counts = |range: &&Range<'a>| range.rate * RANGES_EACH as u64 >= share;
+        let used = self.ranges.iter().filter(counts).count() as u64;
+        if !self.may_split || groups == 1 || total < busy || used >= groups || range.rate < share {
+            return None;
+        }
+        let why = format!("{groups} journal groups share {total} commits/s");
+        Some(split(range.entry.id, range.sample.median()?, &why))
+    }
+}
+
+/// `kv-cli` finds the key in the reason, and shows it with the name of its table.
+fn split(range: RangeId, key: Key, why: &str) -> Proposal {
+    Proposal {
+        reason: format!("split {range} at {}: {why}", NumberedKey(key.as_ref())),
+        change: Rebalance::Split(key),
     }
 }

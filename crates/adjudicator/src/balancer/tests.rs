@@ -1,7 +1,7 @@
 //! The policy against workloads, round by round.
 
 use meridian_rpc::internal::{LoadResponse, LoadSample, StreamLoad};
-use meridian_types::{Key, NodeName, RangeId, RangeMap, StreamEnd, Timestamp};
+use meridian_types::{ClusterVersion, Key, KeyRange, Member, MemberState, Members, Role, NodeName, RangeId, RangeMap, StreamEnd, TableKey, Timestamp};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -225,7 +225,7 @@ fn pins_and_the_borders_of_operators_stay() {
     assert_eq!(world.run(10 * MINUTE, 0, own_keys), 1);
     assert_eq!(
         world.map.entries[1].keys,
-        meridian_types::KeyRange {
+        KeyRange {
             start: "m".into(),
             end: None
         }
@@ -241,4 +241,59 @@ fn the_number_of_ranges_is_limited() {
     });
     world.run(5 * MINUTE, HOT, |rng| put("a", any_key(rng)));
     assert_eq!(world.owners().len(), 2);
+}
+
+fn table_key(table: u8, index: u8, rng: &mut StdRng) -> bytes::Bytes {
+    let prefix = [0xff, b'S', b't', 0, 0, 0, table, 0, 0, 0, index];
+    [&prefix[..], any_key(rng).as_bytes()].concat().into()
+}
+
+/// A write of a row, and of an entry in the index with this number.
+fn row(table: u8, last_index: u8, rng: &mut StdRng) -> LoadSample {
+    let first = table_key(table, 1, rng);
+    LoadSample {
+        last: match last_index {
+            1 => first.clone(),
+            index => table_key(table, index, rng),
+        },
+        first,
+        region: "a".to_owned(),
+    }
+}
+
+/// For each border, its table and how many bytes it has within that.
+fn borders_after(mut draw: impl FnMut(&mut StdRng) -> LoadSample) -> Vec<(u32, usize)> {
+    let mut world = World::new(&["a1", "a2"]);
+    world.run(2 * MINUTE, HOT, &mut draw);
+    let borders = world.map.entries.iter().skip(1);
+    let borders = borders.map(|entry| TableKey::parse(entry.keys.start.as_ref()).unwrap());
+    borders.map(|key| (key.storage, key.rest.len())).collect()
+}
+
+#[test]
+fn a_table_is_split_at_a_row_if_nothing_else_helps() {
+    assert_eq!(borders_after(|rng| row(1, 1, rng)), [(1, 4 + 6)]);
+    let two_tables = |rng: &mut StdRng| row(if rng.random_bool(0.42) { 1 } else { 2 }, 1, rng);
+    assert_eq!(borders_after(two_tables), [(2, 0)]);
+    assert_eq!(borders_after(|rng| row(1, 2, rng)), [], "each write needs the index");
+}
+
+#[test]
+fn a_busy_cluster_gets_a_range_for_each_journal_group() {
+    for (groups, rate, ranges) in [(1, HOT, 1), (3, HOT, 3), (3, 500, 1), (18, 10 * HOT, 18)] {
+        let mut world = World::new(&["a1"]);
+        world.map.cluster_version = ClusterVersion::ELASTIC;
+        world.map.members = Members::configured((0..3 * groups).map(|number| Member {
+            name: NodeName(format!("j{number}")),
+            region: "a".to_owned(),
+            address: String::new(),
+            roles: [Role::Journal].into(),
+            keys: KeyRange::all(),
+            disk: None,
+            state: MemberState::Active,
+        }));
+        world.run(10 * MINUTE, rate, |rng| put("a", any_key(rng)));
+        let found = world.owners().len();
+        assert!((ranges..=ranges + ranges / 4).contains(&found), "{groups}: {found}");
+    }
 }

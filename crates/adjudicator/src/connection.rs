@@ -107,9 +107,21 @@ async fn reserve(
 }
 
 /// Passes a commit request on, or refuses it if it has failed its checks.
-fn admit(ctx: &Context, registry: &Registry, checked: Result<(StreamId, Checked), Refused>, reply: ReplyTo, region: &str) {
+fn admit(
+    ctx: &Context,
+    registry: &Registry,
+    checked: Result<(StreamId, Checked), Refused>,
+    reply: ReplyTo,
+    region: &str,
+) {
     match checked {
-        Ok((stream, checked)) => enqueue(ctx, registry, stream, Work::Commit(checked.into_work(reply)), region),
+        Ok((stream, checked)) => enqueue(
+            ctx,
+            registry,
+            stream,
+            Work::Commit(checked.into_work(reply)),
+            region,
+        ),
         Err(refused) => reply.refused(refused),
     }
 }

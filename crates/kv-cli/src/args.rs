@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
-pub use self::cluster::{Dev, Fault, FaultAction, NodeAction, RegionAction, Wait};
+pub use self::cluster::{Border, Dev, Fault, FaultAction, NodeAction, RegionAction, Wait};
 pub use self::data::{Atomic, Bench, Put, RangeArgs, Trace, Traced};
 use crate::access::{RoleAction, UserAction};
 use crate::address;
@@ -192,21 +192,9 @@ pub enum Action {
         wait: Wait,
     },
     /// Split a range in two.
-    Split {
-        /// The first key of the new range.
-        key: OsString,
-        /// When to return.
-        #[command(flatten)]
-        wait: Wait,
-    },
+    Split(Border),
     /// Merge a range into the one before it.
-    Merge {
-        /// The first key of the range.
-        key: OsString,
-        /// When to return.
-        #[command(flatten)]
-        wait: Wait,
-    },
+    Merge(Border),
     /// Move all ranges and clients out of a region before maintenance, and back afterwards.
     #[command(subcommand)]
     Region(RegionAction),

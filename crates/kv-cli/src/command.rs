@@ -10,6 +10,7 @@ use meridian_client::{AtomicOperation, CommitToken, Key, KeyRange, RangeChange};
 use crate::args::seconds;
 use crate::failure::Failure;
 pub use crate::help::HELP;
+use crate::key_names::TableRow;
 use crate::text::{escape, parse_token};
 use crate::value::Source;
 use crate::words::Word;
@@ -100,6 +101,15 @@ pub enum Command {
     ChangeRanges(RangeChange),
     /// Change the key ranges, and wait until the change is complete.
     CompleteChange(RangeChange),
+    /// Split or merge ranges at a place in a table.
+    ChangeAtRow {
+        /// The place.
+        row: TableRow,
+        /// Otherwise it is a merge.
+        is_split: bool,
+        /// Wait until the change is complete.
+        waits: bool,
+    },
     /// Remove a node, and wait until it is gone.
     Decommission(String),
     /// Raise the cluster version.

@@ -43,6 +43,7 @@ Cluster
   adopt                              let the adjudicators of the configuration own ranges
   raise-version                      finish an upgrade: older programs cannot run afterwards
   split KEY | merge KEY              start a new range at KEY, or undo that
+  split --table TABLE VALUE          the same at a primary key; also with merge
   bench [SECONDS]                    measure reads and commits between regions
   fault                              show links and stopped nodes (only with dev)
   fault cut | heal LINK              cut a link or heal it: A-B, A>B, or all of a region

@@ -20,6 +20,7 @@ pub mod failure;
 pub mod faults;
 mod help;
 mod interrupt;
+pub mod key_names;
 pub mod login;
 mod manual;
 pub mod min_latency;

@@ -7,6 +7,7 @@ use meridian_client::{Client, Key, RangeChange};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::failure::{Code, Failure};
+use crate::key_names::TableRow;
 use crate::ranges::{self, View};
 use crate::shell::remark;
 use crate::text::escape;
@@ -40,6 +41,15 @@ pub(crate) async fn complete(client: &Client, change: &RangeChange, limit: Durat
             "the cluster continues with it: `ranges` shows the result, `doctor` which nodes are missing",
         ))
     })
+}
+
+/// The split or merge at a place in a table.
+pub(crate) async fn at_row(client: &Client, row: &TableRow, is_split: bool) -> Result<RangeChange, Failure> {
+    let key = row.key(client).await?;
+    match is_split {
+        true => row.check_split(client).await.map(|()| RangeChange::Split(key)),
+        false => Ok(RangeChange::Merge(key)),
+    }
 }
 
 async fn request(client: &Client, change: &RangeChange, end: Instant) -> Result<u64, Failure> {

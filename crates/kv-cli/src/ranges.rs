@@ -5,17 +5,24 @@ use std::io;
 
 use meridian_client::proto::{ClusterStatusResponse, NodeStatus, OwnedRangeStatus};
 
+use crate::key_names::KeyNames;
 use crate::output::{Format, Printer};
 use crate::status::{range_json, services};
 use crate::text::{escape, utc};
 
 /// Prints the key ranges, one line each. A range without an owner is shown with the node that will
 /// take it. Ranges that a split or merge has replaced are left out.
-pub fn print(printer: &mut Printer, mut status: ClusterStatusResponse) -> io::Result<()> {
+pub fn print(printer: &mut Printer, mut status: ClusterStatusResponse, names: &KeyNames) -> io::Result<()> {
     status.nodes.sort_by(|a, b| a.node.cmp(&b.node));
     let views = best_views(&status.nodes);
     if printer.format() != Format::Json {
-        let rows: Vec<_> = views.iter().map(|view| view_row(&status.nodes, view)).collect();
+        // Scripts get the keys themselves.
+        let show = |key: &[u8]| match printer.format() {
+            Format::Table => names.show(key),
+            _ => escape(key),
+        };
+        let rows = views.iter().map(|view| view_row(&status.nodes, view, &show));
+        let rows: Vec<_> = rows.collect();
         printer.columns(None, &VIEW_COLUMNS, &rows)?;
         let drained = drained(&status.nodes);
         if printer.format() == Format::Table && !drained.is_empty() {
@@ -25,24 +32,27 @@ pub fn print(printer: &mut Printer, mut status: ClusterStatusResponse) -> io::Re
                 .collect();
             printer.columns(Some("\ndrained regions"), &["region"], &rows)?;
         }
-        return print_balancer_log(printer, &status.nodes);
+        return print_balancer_log(printer, &status.nodes, names);
     }
     for View { node, range } in views {
         let mut object = range_json(range);
         object.insert("node".to_owned(), node.node.clone().into());
         object.insert("region".to_owned(), node.region.clone().into());
+        for (field, key) in [("start_name", &range.start), ("end_name", &range.end)] {
+            object.extend(names.name(key).map(|name| (field.to_owned(), name.into())));
+        }
         printer.object(object)?;
     }
     Ok(())
 }
 
-fn print_balancer_log(printer: &mut Printer, nodes: &[NodeStatus]) -> io::Result<()> {
+fn print_balancer_log(printer: &mut Printer, nodes: &[NodeStatus], names: &KeyNames) -> io::Result<()> {
     let logs = services(nodes).map(|(_, service)| &service.balancer_log);
     let newest = logs.max_by_key(|log| log.last().map(|note| note.at));
     let rows: Vec<_> = newest
         .into_iter()
         .flatten()
-        .map(|note| vec![utc(note.at), note.reason.clone()])
+        .map(|note| vec![utc(note.at), names.in_reason(&note.reason, nodes)])
         .collect();
     if printer.format() != Format::Table || rows.is_empty() {
         return Ok(());
@@ -120,7 +130,11 @@ const VIEW_COLUMNS: [&str; 13] = [
     "pinned",
 ];
 
-fn view_row(nodes: &[NodeStatus], View { node, range }: &View<'_>) -> Vec<String> {
+fn view_row(
+    nodes: &[NodeStatus],
+    View { node, range }: &View<'_>,
+    show: &dyn Fn(&[u8]) -> String,
+) -> Vec<String> {
     let is_owned = range.role == "owner";
     let behind = |lsn: u64| range.last_lsn.saturating_sub(lsn);
     let region_of = |name: &str| {
@@ -156,8 +170,8 @@ fn view_row(nodes: &[NodeStatus], View { node, range }: &View<'_>) -> Vec<String
     };
     vec![
         range.range.to_string(),
-        escape(&range.start),
-        escape(&range.end),
+        show(&range.start),
+        show(&range.end),
         range.stream.to_string(),
         match range.role.as_str() {
             "owner" => node.node.clone(),

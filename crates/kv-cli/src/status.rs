@@ -6,11 +6,16 @@ use meridian_client::proto::{ClusterStatusResponse, NodeStatus, OwnedRangeStatus
 use serde_json::{Map, Value, json};
 
 use crate::doctor::{self, Severity};
+use crate::key_names::KeyNames;
 use crate::output::{Format, Printer, put_bytes};
 use crate::text::{escape, grouped, utc};
 
 /// Prints the status of the whole cluster.
-pub fn print_status(printer: &mut Printer, mut status: ClusterStatusResponse) -> io::Result<()> {
+pub fn print_status(
+    printer: &mut Printer,
+    mut status: ClusterStatusResponse,
+    names: &KeyNames,
+) -> io::Result<()> {
     status
         .nodes
         .sort_by(|a, b| (&a.region, &a.node).cmp(&(&b.region, &b.node)));
@@ -23,7 +28,7 @@ pub fn print_status(printer: &mut Printer, mut status: ClusterStatusResponse) ->
             if nodes.iter().any(|node| node.members_version > 0) {
                 printer.columns(Some("\nmembers"), &MEMBER_COLUMNS, &member_rows(nodes))?;
             }
-            printer.columns(Some("\nranges"), &RANGE_COLUMNS, &range_rows(nodes))?;
+            printer.columns(Some("\nranges"), &RANGE_COLUMNS, &range_rows(nodes, names))?;
             printer.columns(Some("\njournal"), &STREAM_COLUMNS, &stream_rows(nodes))?;
             printer.columns(Some("\nstorage"), &APPLIED_COLUMNS, &applied_rows(nodes))?;
             let pins = pin_rows(nodes);
@@ -59,7 +64,7 @@ fn alarms(printer: &mut Printer, nodes: &[NodeStatus]) -> io::Result<()> {
 
 const NODE_COLUMNS: [&str; 7] = ["node", "region", "address", "role", "state", "clock", "version"];
 const MEMBER_COLUMNS: [&str; 4] = ["node", "region", "roles", "state"];
-const RANGE_COLUMNS: [&str; 11] = [
+const RANGE_COLUMNS: [&str; 12] = [
     "range",
     "stream",
     "node",
@@ -71,6 +76,7 @@ const RANGE_COLUMNS: [&str; 11] = [
     "lease until",
     "closed to",
     "replicas",
+    "from",
 ];
 const STREAM_COLUMNS: [&str; 8] = [
     "stream",
@@ -148,7 +154,7 @@ fn member_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
     nodes.iter().map(row).collect()
 }
 
-fn range_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
+fn range_rows(nodes: &[NodeStatus], names: &KeyNames) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
     for (node, service) in services(nodes) {
         for range in &service.ranges {
@@ -170,6 +176,7 @@ fn range_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
                 utc(range.lease_end),
                 utc(range.closed),
                 replicas.join(" "),
+                names.show(&range.start),
             ]);
         }
     }

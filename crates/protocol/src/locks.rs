@@ -288,7 +288,8 @@ impl LockTable {
                 let one = std::slice::from_ref(lock);
                 let requester = self.as_upgrade(requester, one);
                 // The release of the last holder may reach a mirror after the next one's lock.
-                if !self.is_mirrored(&lock.key) && self.blocked_until(WaitId::NEW, requester, lock).is_some() {
+                if !self.is_mirrored(&lock.key) && self.blocked_until(WaitId::NEW, requester, lock).is_some()
+                {
                     continue;
                 }
                 if let Some(at) = newer(&lock.key) {

@@ -185,12 +185,15 @@ impl Processor {
                 return Ok(unfinished(whole, answer, is_try));
             }
             merge_timestamps(&mut whole, &answer);
-            let (before, position) = (whole.taken.len(), |index: &u32| step.positions.get(*index as usize));
+            let (before, position) = (whole.taken.len(), |index: &u32| {
+                step.positions.get(*index as usize)
+            });
             match is_try {
                 true => whole.taken.extend(answer.taken.iter().filter_map(position)),
                 false => whole.taken.extend(&step.positions),
             }
-            self.copy_to_mirrors(map, request, &whole.taken[before..], limits).await?;
+            self.copy_to_mirrors(map, request, &whole.taken[before..], limits)
+                .await?;
             if !is_try && rest.len() > 0 && Instant::now() >= limits.steps {
                 return Ok(unfinished(whole, response(Status::Waiting), is_try));
             }

@@ -171,7 +171,11 @@ impl fmt::Display for LockEvent {
             } => {
                 let firm = if *is_firm { ", firm" } else { "" };
                 let mirror = if *is_mirror { ", mirror" } else { "" };
-                write!(f, "{claim}{firm}{mirror}{}", if *is_ahead { ", ahead" } else { "" })
+                write!(
+                    f,
+                    "{claim}{firm}{mirror}{}",
+                    if *is_ahead { ", ahead" } else { "" }
+                )
             }
             Self::Deadlock { session, cycle } => write!(f, "{} {}", ShortSession(*session), Cycle(cycle)),
             Self::Dropped => Ok(()),

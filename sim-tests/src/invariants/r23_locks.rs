@@ -29,7 +29,11 @@ pub fn exclusion(log: &Log<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     replay(log, |index, event, table, _| {
         let (what, against) = match event {
-            LockEvent::Granted { claim, is_mirror: false, .. } => {
+            LockEvent::Granted {
+                claim,
+                is_mirror: false,
+                ..
+            } => {
                 let mut holders = table.unyielded();
                 (
                     "is passed by a grant",

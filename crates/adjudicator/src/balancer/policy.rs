@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use meridian_rpc::internal::LoadResponse;
-use meridian_types::{ClusterVersion, Key, NodeName, NumberedKey, RangeId, RangeMap, RangeMapEntry, Rebalance};
+use meridian_types::{
+    ClusterVersion, Key, NodeName, NumberedKey, RangeId, RangeMap, RangeMapEntry, Rebalance,
+};
 
 use super::cuts::Sample;
 use crate::config::Balance;
@@ -298,7 +300,10 @@ impl<'a> Cluster<'a> {
     /// A range is in one journal group, so a busy cluster needs a busy range for each. Routers then
     /// spread the ranges over the groups.
     fn fill_groups(&self, range: &Range<'a>, busy: u64) -> Option<Proposal> {
-        let (groups, total) = (self.groups, self.ranges.iter().map(|range| range.rate).sum::<u64>());
+        let (groups, total) = (
+            self.groups,
+            self.ranges.iter().map(|range| range.rate).sum::<u64>(),
+        );
         let share = total / groups;
         let counts = |range: &&Range<'a>| range.rate * RANGES_EACH as u64 >= share;
         let used = self.ranges.iter().filter(counts).count() as u64;

@@ -1,7 +1,10 @@
 //! The policy against workloads, round by round.
 
 use meridian_rpc::internal::{LoadResponse, LoadSample, StreamLoad};
-use meridian_types::{ClusterVersion, Key, KeyRange, Member, MemberState, Members, Role, NodeName, RangeId, RangeMap, StreamEnd, TableKey, Timestamp};
+use meridian_types::{
+    ClusterVersion, Key, KeyRange, Member, MemberState, Members, NodeName, RangeId, RangeMap, Role,
+    StreamEnd, TableKey, Timestamp,
+};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -275,7 +278,11 @@ fn a_table_is_split_at_a_row_if_nothing_else_helps() {
     assert_eq!(borders_after(|rng| row(1, 1, rng)), [(1, 4 + 6)]);
     let two_tables = |rng: &mut StdRng| row(if rng.random_bool(0.42) { 1 } else { 2 }, 1, rng);
     assert_eq!(borders_after(two_tables), [(2, 0)]);
-    assert_eq!(borders_after(|rng| row(1, 2, rng)), [], "each write needs the index");
+    assert_eq!(
+        borders_after(|rng| row(1, 2, rng)),
+        [],
+        "each write needs the index"
+    );
 }
 
 #[test]
@@ -294,6 +301,9 @@ fn a_busy_cluster_gets_a_range_for_each_journal_group() {
         }));
         world.run(10 * MINUTE, rate, |rng| put("a", any_key(rng)));
         let found = world.owners().len();
-        assert!((ranges..=ranges + ranges / 4).contains(&found), "{groups}: {found}");
+        assert!(
+            (ranges..=ranges + ranges / 4).contains(&found),
+            "{groups}: {found}"
+        );
     }
 }

@@ -16,7 +16,9 @@ use meridian_rpc::internal::{
 };
 use meridian_rpc::write_set;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Attempt, Key, KeyRange, KnownKeys, LockerId, NodeName, RangeMap, StreamId, Timestamp, limits};
+use meridian_types::{
+    Attempt, Key, KeyRange, KnownKeys, LockerId, NodeName, RangeMap, StreamId, Timestamp, limits,
+};
 use tokio::time::Instant;
 
 use crate::context::Context;
@@ -112,7 +114,8 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
     let WriteSet { writes, deleted } = set;
     let (reads, read_bytes) = check_reads(&known, request.reads)?;
     let keys = writes.into_iter().map(|write| Key(write.key));
-    let (mut written, mut elsewhere): (Vec<Key>, Vec<Key>) = keys.partition(|key| range.contains(key.as_ref()));
+    let (mut written, mut elsewhere): (Vec<Key>, Vec<Key>) =
+        keys.partition(|key| range.contains(key.as_ref()));
     let all_deleted = deleted_ranges(deleted)?;
     let here = all_deleted
         .iter()
@@ -214,7 +217,9 @@ pub(super) fn check_prepare(ctx: &Context, request: PrepareRequest) -> Result<(S
     let deleted = deleted_ranges(deleted)?;
     let is_mirrored = |deleted: &KeyRange| {
         let deleted = std::slice::from_ref(deleted);
-        known.mirror.is_some_and(|mirror| mirror.parts_of(deleted) == deleted)
+        known
+            .mirror
+            .is_some_and(|mirror| mirror.parts_of(deleted) == deleted)
     };
     let is_here = |deleted: &KeyRange| known.own.includes(deleted) || is_mirrored(deleted);
     if !deleted.iter().all(is_here) {

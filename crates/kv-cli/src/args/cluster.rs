@@ -1,5 +1,6 @@
 //! The arguments of the commands that start and change a cluster.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -13,6 +14,23 @@ pub struct Wait {
     /// Return when the change is recorded, without waiting until it is complete.
     #[arg(long)]
     pub no_wait: bool,
+}
+
+/// `split` and `merge`.
+#[derive(Clone, Debug, Args)]
+pub struct Border {
+    /// The first key of the range after the border.
+    pub key: OsString,
+    /// KEY names a table of SQL: TABLE, SCHEMA.TABLE or DATABASE.SCHEMA.TABLE.
+    #[arg(long)]
+    pub table: bool,
+    /// With --table: the first values of a primary key. Without them, the border is the beginning
+    /// of the table.
+    #[arg(value_name = "VALUE", requires = "table", allow_negative_numbers = true)]
+    pub values: Vec<String>,
+    /// When to return.
+    #[command(flatten)]
+    pub wait: Wait,
 }
 
 /// `dev`.

@@ -5,9 +5,10 @@ use std::os::unix::ffi::OsStrExt;
 
 use meridian_client::{AtomicOperation, Key, RangeChange};
 
-use super::{Action, Atomic, NodeAction, Put, RangeArgs, RegionAction, Traced, Wait};
+use super::{Action, Atomic, Border, NodeAction, Put, RangeArgs, RegionAction, Traced, Wait};
 use crate::command::{self, Command, Scan};
 use crate::failure::Failure;
+use crate::key_names::TableRow;
 use crate::text::parse_token;
 use crate::value::Source;
 
@@ -54,8 +55,8 @@ impl Action {
                 target: fault.target.clone(),
             }],
             Self::Move { range, node, wait } => vec![wait.command(command::move_range(range, node.clone())?)],
-            Self::Split { key: at, wait } => vec![wait.command(RangeChange::Split(key(at)?.0))],
-            Self::Merge { key: at, wait } => vec![wait.command(RangeChange::Merge(key(at)?.0))],
+            Self::Split(border) => vec![border.command(true)?],
+            Self::Merge(border) => vec![border.command(false)?],
             Self::Region(RegionAction::Drain { region }) => vec![command::drain(region.clone())],
             Self::Region(RegionAction::Undrain { region }) => vec![command::undrain(region.clone())],
             Self::Node(NodeAction::Decommission { name }) => vec![Command::Decommission(name.clone())],
@@ -119,6 +120,24 @@ impl Atomic {
             operation,
             operand: self.number,
         })
+    }
+}
+
+impl Border {
+    fn command(&self, is_split: bool) -> Result<Command, Failure> {
+        if self.table {
+            let row = TableRow {
+                table: self.key.to_string_lossy().into_owned(),
+                values: self.values.clone(),
+            };
+            let waits = !self.wait.no_wait;
+            return Ok(Command::ChangeAtRow { row, is_split, waits });
+        }
+        let at = key(&self.key)?.0;
+        Ok(self.wait.command(match is_split {
+            true => RangeChange::Split(at),
+            false => RangeChange::Merge(at),
+        }))
     }
 }
 

@@ -11,10 +11,13 @@ mod statements;
 use std::io::Write;
 use std::time::Duration;
 
-use meridian_client::{Client, Error, KvError, Outcome, Timestamp, Trace, Transaction, Txn, TxnOptions};
+use meridian_client::{
+    Client, Error, KvError, Outcome, RangeChange, Timestamp, Trace, Transaction, Txn, TxnOptions,
+};
 
 use crate::command::{Command, HELP, Past, Tracing};
 use crate::failure::{Code, Failure};
+use crate::key_names::KeyNames;
 use crate::output::Printer;
 use crate::text::escape;
 use crate::{doctor, faults, range_change, ranges, region_bench, status, trace};
@@ -118,13 +121,15 @@ impl Shell {
             Command::Outcome(token) => self.outcome(token).await,
             Command::Status => {
                 let status = self.client.cluster_status().await?;
-                Ok(status::print_status(&mut self.printer, status)?)
+                let names = KeyNames::of(&self.client, &status.nodes).await;
+                Ok(status::print_status(&mut self.printer, status, &names)?)
             }
             Command::Doctor => self.doctor().await,
             Command::Verify => crate::verify::once(&self.client, &mut self.printer).await,
             Command::Ranges => {
                 let status = self.client.cluster_status().await?;
-                Ok(ranges::print(&mut self.printer, status)?)
+                let names = KeyNames::of(&self.client, &status.nodes).await;
+                Ok(ranges::print(&mut self.printer, status, &names)?)
             }
             Command::Region(region) => self.region(region).await,
             Command::Fault { action, target } => {
@@ -135,9 +140,11 @@ impl Shell {
                 let clients = self.regions.clients(&self.client).await?;
                 region_bench::measure(&clients, time, &mut self.printer).await
             }
-            Command::ChangeRanges(change) => {
-                let version = self.client.change_ranges(change).await?;
-                Ok(self.printer.number("version", version)?)
+            Command::ChangeRanges(change) => return self.change_ranges(change, false).await,
+            Command::CompleteChange(change) => return self.change_ranges(change, true).await,
+            Command::ChangeAtRow { row, is_split, waits } => {
+                let change = range_change::at_row(&self.client, &row, is_split).await?;
+                return self.change_ranges(change, waits).await;
             }
             Command::Decommission(node) => {
                 crate::decommission::complete(&self.client, &node, self.timeout).await?;
@@ -148,15 +155,19 @@ impl Shell {
                 let version = self.client.raise_cluster_version().await?;
                 Ok(self.printer.number("cluster_version", version.into())?)
             }
-            Command::CompleteChange(change) => {
-                let version = range_change::complete(&self.client, &change, self.timeout).await?;
-                Ok(self.printer.number("version", version)?)
-            }
             Command::Trace(tracing) => return self.trace(tracing).await,
             Command::Help => Ok(self.printer.text(HELP)?),
             Command::Exit => Ok(()),
         };
         result.map_err(|failure| self.explain(failure))
+    }
+
+    async fn change_ranges(&mut self, change: RangeChange, waits: bool) -> Result<(), Failure> {
+        let version = match waits {
+            true => range_change::complete(&self.client, &change, self.timeout).await?,
+            false => self.client.change_ranges(change).await?,
+        };
+        Ok(self.printer.number("version", version)?)
     }
 
     async fn trace(&mut self, tracing: Tracing) -> Result<(), Failure> {

@@ -27,6 +27,7 @@ use meridian_files::Files;
 use meridian_rpc::internal::HoldRequest;
 use meridian_rpc::internal::archiver_server::ArchiverServer;
 use meridian_rpc::internal::commit_log_client::CommitLogClient;
+use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::thread::run_on_thread;
 use meridian_rpc::v1::{ArchiveState, ServiceStatus};
@@ -61,7 +62,7 @@ pub struct Config {
     pub files: Arc<dyn Files>,
     /// All archivers, in the same order at each.
     pub archivers: Vec<NodeName>,
-    /// All journal nodes, the nearest first.
+    /// The journal nodes that the cluster was created with, the nearest first.
     pub journals: Vec<NodeName>,
     /// All query processors, the nearest first.
     pub queries: Vec<NodeName>,
@@ -144,6 +145,7 @@ impl Archiver {
     /// Repeats what others may have missed or forgotten: the journal nodes, what the archive still
     /// needs; the other archivers, the settings.
     async fn report(&self) {
+        let nodes = JournalNodes::new(&self.env.network, self.config.journals.clone());
         loop {
             self.exchange_settings().await;
             let request = HoldRequest {
@@ -151,7 +153,9 @@ impl Archiver {
                 archived: self.settings().map(|_| self.progress.borrow().head.0),
                 changed: self.state.borrow().changed,
             };
-            let reports = self.config.journals.iter().map(|journal| async {
+            // Also those without a stream: one may move there at any time.
+            let journals = nodes.all(&self.owners.map());
+            let reports = journals.iter().map(|journal| async {
                 let mut client = CommitLogClient::new(self.env.network.transport(journal));
                 timeout(REPORT_INTERVAL, client.hold(request.clone())).await
             });

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use meridian_protocol::quorum::majority;
 use meridian_rpc::Env;
 use meridian_rpc::internal::commit_log_client::CommitLogClient;
 use meridian_rpc::internal::{FetchRequest, FetchResponse};
+use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::owner::Owners;
 use meridian_types::limits::MAX_MESSAGE_BYTES;
 use meridian_types::{Lsn, NodeName, StreamId, Timestamp};
@@ -40,21 +40,23 @@ pub enum ReadError {
 pub struct CommitReader {
     env: Env,
     owners: Owners,
-    /// Those that did not answer move to the end.
-    journals: Vec<NodeName>,
+    journals: JournalNodes,
+    /// Those that are asked last, in this order, because they did not answer.
+    avoided: Vec<NodeName>,
     merge: Merge,
     /// The cut that the last batch did not reach.
     unfinished: Option<Cut>,
 }
 
 impl CommitReader {
-    /// A reader of the transactions after `position`. `journals`: all journal nodes, the nearest
-    /// first.
-    pub fn new(env: Env, owners: Owners, journals: Vec<NodeName>, position: Timestamp) -> Self {
+    /// A reader of the transactions after `position`. `founders`, the nearest first, hold every
+    /// stream while the map has no journal groups.
+    pub fn new(env: Env, owners: Owners, founders: Vec<NodeName>, position: Timestamp) -> Self {
         Self {
+            journals: JournalNodes::new(&env.network, founders),
+            avoided: Vec::new(),
             env,
             owners,
-            journals,
             merge: Merge::after(position),
             unfinished: None,
         }
@@ -99,8 +101,10 @@ impl CommitReader {
         let fetches = wanted.iter().zip(&mut silent);
         let answers =
             join_all(fetches.map(|((stream, last), silent)| self.fetch(*stream, *last, silent))).await;
-        self.journals
-            .sort_by_key(|journal| silent.iter().any(|silent| silent.contains(journal)));
+        for journal in silent.into_iter().flatten() {
+            self.avoided.retain(|avoided| *avoided != journal);
+            self.avoided.push(journal);
+        }
         for ((stream, _), answer) in wanted.iter().zip(answers) {
             let answer = answer?;
             let added = self.merge.add(*stream, Lsn(answer.after_lsn), answer.entries);
@@ -132,7 +136,9 @@ impl CommitReader {
             } else {
                 usize::MAX
             };
-            let answering = self.journals.iter().filter(|journal| !silent.contains(journal));
+            // The stream may have moved since the last round.
+            let voters = self.voters(stream);
+            let answering = voters.iter().filter(|journal| !silent.contains(journal));
             for journal in answering.take(asked).collect::<Vec<_>>() {
                 match self.ask(journal, request).await {
                     Ok(FetchResponse {
@@ -140,12 +146,7 @@ impl CommitReader {
                     }) => trimmed.push(Timestamp(base.last_commit)),
                     Ok(answer) if answer.after_lsn > last.0 || !answer.entries.is_empty() => {
                         // A journal node that lacks what another one has goes to the end, too.
-                        silent.extend(
-                            self.journals
-                                .iter()
-                                .take_while(|other| *other != journal)
-                                .cloned(),
-                        );
+                        silent.extend(voters.iter().take_while(|other| *other != journal).cloned());
                         return Ok(answer);
                     }
                     Ok(_) => {}
@@ -157,7 +158,7 @@ impl CommitReader {
             }
         }
         if let Some(through) = trimmed.iter().min()
-            && (silent.is_empty() || trimmed.len() >= majority(self.journals.len()))
+            && (silent.is_empty() || trimmed.len() >= self.journals.majority(&self.owners.map(), stream))
         {
             return Err(ReadError::Trimmed { through: *through });
         }
@@ -165,6 +166,13 @@ impl CommitReader {
         Err(ReadError::Unavailable(format!(
             "no journal node sends the entries of stream {stream} after {last}: {why}"
         )))
+    }
+
+    /// The journal nodes of the stream, in the order in which they are asked.
+    fn voters(&self, stream: StreamId) -> Vec<NodeName> {
+        let mut voters = self.journals.voters(&self.owners.map(), stream);
+        voters.sort_by_key(|voter| self.avoided.iter().position(|avoided| avoided == voter));
+        voters
     }
 
     async fn ask(&self, journal: &NodeName, request: FetchRequest) -> Result<FetchResponse, String> {

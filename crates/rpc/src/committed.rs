@@ -1,5 +1,5 @@
 //! Tracks which journal entries are committed, as the nearest journal node reports them. Each
-//! process has one follower, shared by all tasks that wait for a record.
+//! process has one follower for each journal group, shared by all tasks that wait for a record.
 //!
 //! ```text
 //! journal node ──Watch──> follower task ──> positions ──> tasks waiting for (stream, epoch, lsn)
@@ -7,7 +7,7 @@
 //! A region learns that another region's record is committed one network delay after the record has
 //! its quorum, which is earlier than the answer of the record's owner can arrive.
 //!
-//! The follower reads from the nearest journal node. If a task has waited for a while and another
+//! A follower reads from its group's nearest node. If a task has waited for a while and another
 //! node already reports the entry (because the nearest is cut off from the owner or is being
 //! rebuilt), the follower switches to that node until the nearest has caught up.
 //!
@@ -16,17 +16,18 @@
 
 mod follower;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use meridian_types::{Epoch, Lsn, NodeName, Position, StreamId};
+use meridian_types::{Epoch, Lsn, NodeName, Position, RangeMap, StreamId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::dormant::Dormant;
 use crate::env::Env;
+use crate::journals::{JournalNodes, by_group, keep_running};
 
 use follower::Follower;
 
@@ -75,23 +76,30 @@ struct WatchState {
 }
 
 impl CommittedWatch {
-    /// Follows one journal node until `stop` is cancelled. `journals` lists the nearest node first;
-    /// the others are used only while it does not answer or is behind.
-    pub fn start(env: &Env, journals: Vec<NodeName>, stop: CancellationToken) -> Self {
+    /// Follows one node of each journal group until `stop` is cancelled: the nearest, unless it does
+    /// not answer or is behind. The groups are those in the map of the network; until it has any,
+    /// `founders` hold every stream, the nearest first.
+    pub fn start(env: &Env, founders: Vec<NodeName>, stop: CancellationToken) -> Self {
         let watch = Self::default();
-        let follower = Follower {
-            network: env.network.clone(),
-            watch: watch.clone(),
-            journals,
+        let nodes = JournalNodes::new(&env.network, founders);
+        let (env, changes, shared) = (env.clone(), env.network.map(), watch.clone());
+        let start = move |group: &Group, stop: CancellationToken| {
+            let follower = Follower {
+                network: env.network.clone(),
+                watch: shared.clone(),
+                journals: group.journals.clone(),
+                streams: group.streams.clone(),
+            };
+            let rng = env.rng();
+            crate::carry::spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = Dormant::new(stop.cancelled()) => {}
+                    () = follower.run(rng) => {}
+                }
+            });
         };
-        let rng = env.rng();
-        crate::carry::spawn(async move {
-            tokio::select! {
-                biased;
-                () = Dormant::new(stop.cancelled()) => {}
-                () = follower.run(rng) => {}
-            }
-        });
+        keep_running(changes, stop, move |map| groups(&nodes, map), start);
         watch
     }
 
@@ -179,6 +187,27 @@ impl CommittedWatch {
     fn positions(&self) -> BTreeMap<StreamId, Position> {
         self.shared.lock().last.clone()
     }
+}
+
+/// What one follower watches.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Group {
+    journals: Vec<NodeName>,
+    /// Sorted. Empty: all streams.
+    streams: Vec<StreamId>,
+}
+
+/// A node may be in several groups, so each follower names its streams.
+fn groups(nodes: &JournalNodes, map: &RangeMap) -> BTreeSet<Group> {
+    if map.journal.groups.is_empty() {
+        let (journals, streams) = (nodes.all(map), Vec::new());
+        return [Group { journals, streams }].into();
+    }
+    let group = |(group, streams)| Group {
+        journals: nodes.of_group(map, group),
+        streams,
+    };
+    by_group(map, map.streams()).into_iter().map(group).collect()
 }
 
 /// Derives the status of an entry from the last committed entry of its stream. All lower entries of

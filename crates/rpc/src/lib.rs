@@ -19,6 +19,7 @@ pub mod fair;
 pub mod groups;
 pub mod guard;
 pub mod handle;
+pub mod journals;
 pub mod listen;
 pub mod locks;
 pub mod members;

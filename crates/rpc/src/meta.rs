@@ -1,141 +1,27 @@
 //! Encodes the range map, and keeps every node's copy of it current.
-//!
-//! ```text
-//! owner of the meta stream ── MAP entries ──> journal nodes ── Feed ──> Follower ──> watch::Sender<Arc<RangeMap>>
-//! ```
-//! A node follows every journal node, not only the nearest, because the nearest may be cut off from
-//! the stream's owner. This costs little: the meta stream is almost idle. Journal nodes feed only
-//! committed entries, so the newest version is right whichever node sends it.
+
+mod follower;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_types::{
     Adjudicators, Balance, ClusterVersion, Key, KeyRange, Lsn, NodeName, RangeId, RangeMap, RangeMapEntry,
-    Reshape, Reshaping, RetiredStream, StreamEnd, StreamId, StreamOrigin, Timestamp, TxnId, limits,
+    Reshape, Reshaping, RetiredStream, StreamEnd, StreamId, StreamOrigin, Timestamp, TxnId,
 };
 use prost::Message;
-use rand::Rng;
-use rand::rngs::StdRng;
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tonic::Status;
 
-use crate::env::Env;
 use crate::error::{KvError, KvResult};
-use crate::internal::entry::Kind;
-use crate::internal::feed_event::Event;
-use crate::internal::journal_client::JournalClient;
 use crate::internal::{
-    AdjudicatorNode, Adjudicators as ProtoAdjudicators, FeedRequest, FeedStart, MapDrained, MapOrigin,
-    MapPosition, MapRange, MapRecord, MapReshape, MapRetired, MapSealed,
+    AdjudicatorNode, Adjudicators as ProtoAdjudicators, MapDrained, MapOrigin, MapPosition, MapRange,
+    MapRecord, MapReshape, MapRetired, MapSealed,
 };
-use crate::network::Network;
 use crate::v1::BalancerNote;
+
+pub use follower::follow;
 
 /// Precedes a map with a raised cluster version. No protobuf message begins with it.
 const VERSIONED: &[u8] = &[0];
-const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-
-/// Keeps `map` at the newest version that any journal node sends, until `stop` is cancelled.
-pub fn follow(
-    env: &Env,
-    journals: &[NodeName],
-    map: &watch::Sender<Arc<RangeMap>>,
-    stop: &CancellationToken,
-) {
-    for journal in journals {
-        let follower = Follower {
-            subscriber: env.node.clone(),
-            network: env.network.clone(),
-            journal: journal.clone(),
-            map: map.clone(),
-            after: Lsn(0),
-        };
-        let (rng, stop) = (env.rng(), stop.clone());
-        tokio::spawn(async move {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                () = follower.run(rng) => {}
-            }
-        });
-    }
-}
-
-struct Follower {
-    subscriber: NodeName,
-    network: Network,
-    journal: NodeName,
-    map: watch::Sender<Arc<RangeMap>>,
-    /// The last entry of the meta stream received from this journal node.
-    after: Lsn,
-}
-
-impl Follower {
-    async fn run(mut self, mut rng: StdRng) {
-        let mut pause = FIRST_PAUSE;
-        loop {
-            let before = self.after;
-            if let Err(status) = self.follow().await {
-                tracing::debug!(journal = %self.journal, %status, "cannot follow the range map");
-            }
-            if self.after > before {
-                pause = FIRST_PAUSE;
-            }
-            tokio::time::sleep(pause.mul_f64(rng.random_range(0.5..=1.0))).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
-        }
-    }
-
-    async fn follow(&mut self) -> Result<(), Status> {
-        let mut client = JournalClient::new(self.network.transport(&self.journal))
-            .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
-        let call = client.feed(FeedRequest {
-            subscriber: format!("{}.map", self.subscriber),
-            streams: vec![FeedStart {
-                stream: StreamId::META.0,
-                after_lsn: self.after.0,
-            }],
-        });
-        let opened = tokio::time::timeout(OPEN_TIMEOUT, call).await;
-        let mut feed = opened
-            .map_err(|_| Status::deadline_exceeded("it did not answer in time"))??
-            .into_inner();
-        while let Some(batch) = feed.message().await? {
-            for event in batch.events {
-                let Some(Event::Entry(fed)) = event.event else {
-                    continue;
-                };
-                let Some(entry) = fed.entry.filter(|_| fed.stream == StreamId::META.0) else {
-                    continue;
-                };
-                if entry.kind() == Kind::Map {
-                    self.learn(&decode(&entry.payload)?);
-                }
-                self.after = self.after.max(Lsn(entry.lsn));
-            }
-        }
-        Ok(())
-    }
-
-    fn learn(&self, map: &RangeMap) {
-        self.map.send_if_modified(|current| {
-            let Some(map) = current.updated(map) else {
-                return false;
-            };
-            tracing::info!(
-                version = map.version, ranges = map.entries.len(), cluster_version = %map.cluster_version, "range map"
-            );
-            *current = Arc::new(map);
-            true
-        });
-    }
-}
 
 /// Encodes the map as the payload of a MAP entry.
 pub fn encode(map: &RangeMap) -> Bytes {

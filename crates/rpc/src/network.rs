@@ -209,6 +209,11 @@ impl Network {
         &self.inner.identity.node
     }
 
+    /// The region of the node that calls.
+    pub fn region(&self) -> &str {
+        &self.inner.identity.region
+    }
+
     /// The range map that has the members.
     pub fn map(&self) -> watch::Receiver<Arc<RangeMap>> {
         self.inner.map.clone()

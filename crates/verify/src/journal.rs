@@ -18,6 +18,7 @@ use meridian_changes::Cut;
 use meridian_rpc::Env;
 use meridian_rpc::internal::commit_log_client::CommitLogClient;
 use meridian_rpc::internal::{FetchRequest, FetchResponse};
+use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::owner::Owners;
 use meridian_types::limits::MAX_MESSAGE_BYTES;
 use meridian_types::{Lsn, NodeName, StreamId, Timestamp};
@@ -45,7 +46,7 @@ const WINDOW_BYTES: usize = 32 << 20;
 pub(crate) struct JournalCheck {
     env: Env,
     owners: Owners,
-    journals: Vec<NodeName>,
+    journals: JournalNodes,
     /// The commits up to here were checked before this call.
     first: Timestamp,
     /// The commits up to here are checked.
@@ -71,9 +72,9 @@ impl JournalCheck {
     pub(crate) fn new(env: Env, owners: Owners, members: &Members, position: &[u8]) -> Self {
         let first = Timestamp(position.try_into().map_or(0, u64::from_be_bytes));
         Self {
+            journals: JournalNodes::new(&env.network, members.journals.clone()),
             env,
             owners,
-            journals: members.journals.clone(),
             first,
             through: first,
             is_first_pass: first == Timestamp::ZERO,
@@ -163,7 +164,7 @@ impl JournalCheck {
         let copies = self.copies(id, last, findings).await;
         if copies.is_empty() {
             let what = format!("the newest commits are not checked: no journal node sends stream {id}");
-            return Err(Finding::unchecked(RULE, what).on(&self.journals));
+            return Err(Finding::unchecked(RULE, what).on(&self.voters(id)));
         }
         let agreed = reconcile(id, end, &copies, findings);
         if let Some(trimmed) = agreed.trimmed {
@@ -192,7 +193,11 @@ impl JournalCheck {
         Ok(bytes)
     }
 
-    /// The answers of all journal nodes that lead past `last`. Reports the other nodes.
+    fn voters(&self, id: StreamId) -> Vec<NodeName> {
+        self.journals.voters(&self.owners.map(), id)
+    }
+
+    /// The answers of the stream's journal nodes that lead past `last`. Reports the other nodes.
     async fn copies(
         &mut self,
         id: StreamId,
@@ -204,12 +209,8 @@ impl JournalCheck {
             after_lsn: last.0,
             after_commit: self.first.0,
         };
-        let mut asked: Vec<NodeName> = self
-            .journals
-            .iter()
-            .filter(|node| !self.absent.contains(*node))
-            .cloned()
-            .collect();
+        let mut asked = self.voters(id);
+        asked.retain(|node| !self.absent.contains(node));
         let (mut copies, mut silent) = (Vec::new(), Vec::new());
         for round in 0..=PAUSES_MS.len() {
             let mut fetches = Vec::new();
@@ -238,8 +239,10 @@ impl JournalCheck {
             // Nothing is left out: the stream is not read at all.
             return copies;
         }
+        // The stream may have left some of them meanwhile.
+        let voters = self.voters(id);
         for (nodes, why) in [(silent, "it does not answer"), (asked, "it is behind")] {
-            for node in nodes {
+            for node in nodes.into_iter().filter(|node| voters.contains(node)) {
                 findings.push(
                     Finding::unchecked(RULE, format!("some of its entries are not compared: {why}"))
                         .on([&node]),

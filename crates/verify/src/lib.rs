@@ -36,7 +36,7 @@ pub use service::Verifier;
 /// The nodes of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// The journal nodes.
+    /// The journal nodes that the cluster was created with.
     pub journals: Vec<NodeName>,
     /// The storage nodes, each with the keys that it holds.
     pub storage: Vec<(NodeName, KeyRange)>,

@@ -17,7 +17,8 @@ use meridian_rpc::internal::{
 use meridian_rpc::write_set;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{
-    Attempt, Key, KeyRange, KnownKeys, LockerId, NodeName, RangeMap, StreamId, Timestamp, limits,
+    Attempt, ClusterVersion, Key, KeyRange, KnownKeys, LockerId, NodeName, RangeMap, StreamId, Timestamp,
+    limits,
 };
 use tokio::time::Instant;
 
@@ -92,7 +93,9 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
     if set.writes.is_empty() && set.deleted.is_empty() {
         return Err(invalid("a transaction that writes nothing needs no decision"));
     }
+    // Nodes that left the journal report no more, and a raised version proves the upgrade.
     if !set.deleted.is_empty()
+        && ctx.map.borrow().cluster_version < ClusterVersion::ELASTIC
         && let Some(node) = ctx.outdated.any()
     {
         return Err(invalid(format!("node {node} is not upgraded")));

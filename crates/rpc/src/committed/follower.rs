@@ -26,12 +26,14 @@ const NEAREST_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// commits take.
 const LONG_WAIT: Duration = Duration::from_millis(300);
 
-/// Reads committed positions from one journal node at a time, the nearest if possible.
+/// Reads committed positions from one node of a journal group at a time, the nearest if possible.
 pub(super) struct Follower {
     pub(super) network: Network,
     pub(super) watch: CommittedWatch,
     /// The nearest first.
     pub(super) journals: Vec<NodeName>,
+    /// Sorted. Empty: all streams.
+    pub(super) streams: Vec<StreamId>,
 }
 
 /// Why the follower stops reading from a node.
@@ -67,7 +69,8 @@ impl Follower {
     async fn open(&self, node: &NodeName) -> Result<Messages<WatchBatch>, Status> {
         let mut client = JournalClient::new(self.network.transport(node))
             .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
-        let call = client.watch(direct::subscription(WatchRequest::default()));
+        let streams = self.streams.iter().map(|stream| stream.0).collect();
+        let call = client.watch(direct::subscription(WatchRequest { streams }));
         match tokio::time::timeout(OPEN_TIMEOUT, call).await {
             Ok(opened) => Ok(direct::replies(opened?)),
             Err(_) => Err(Status::deadline_exceeded("it did not answer in time")),
@@ -123,7 +126,7 @@ impl Follower {
         let mut before = None;
         loop {
             tokio::time::sleep(NEAREST_RETRY_INTERVAL.mul_f64(rng.random_range(0.5..=1.0))).await;
-            let mut wanted = self.watch.positions();
+            let mut wanted = self.watched(self.watch.positions());
             // An idle stream may be known further here than on a node that has not heard from its
             // owner since. Such streams do not count.
             let before = before.get_or_insert_with(|| wanted.clone());
@@ -141,7 +144,7 @@ impl Follower {
     async fn node_ahead(&self, index: usize, rng: &mut StdRng) -> (usize, Messages<WatchBatch>) {
         loop {
             tokio::time::sleep(LONG_WAIT).await;
-            let awaited = || self.watch.overdue_since(Instant::now() - LONG_WAIT);
+            let awaited = || self.watched(self.watch.overdue_since(Instant::now() - LONG_WAIT));
             if awaited().is_empty() {
                 continue;
             }
@@ -194,6 +197,12 @@ impl Follower {
             .any(|(stream, wanted)| reports(&batch, *stream, *wanted));
         self.note(&batch);
         is_reported
+    }
+
+    /// Leaves out the streams of other groups.
+    fn watched(&self, mut positions: BTreeMap<StreamId, Position>) -> BTreeMap<StreamId, Position> {
+        positions.retain(|stream, _| self.streams.is_empty() || self.streams.binary_search(stream).is_ok());
+        positions
     }
 
     fn note(&self, batch: &WatchBatch) {

@@ -20,9 +20,10 @@ use crate::internal::{
     FeedRequest, FenceRequest, FenceResponse, ReadRequest, ReadResponse, StateRequest, StateResponse,
     WatchBatch, WatchRequest,
 };
+use crate::journals::tests::grouped;
 use crate::network::{LocalNodes, Network, TcpDialer};
 
-const STREAM: StreamId = StreamId(3);
+const STREAM: StreamId = StreamId(1);
 
 /// Reports the position of one stream. Its response streams end when the sender is dropped.
 struct FakeJournal(watch::Receiver<Position>);
@@ -86,6 +87,7 @@ impl Journal for FakeJournal {
 struct World {
     nodes: LocalNodes,
     watch: CommittedWatch,
+    map: watch::Sender<Arc<RangeMap>>,
     _stop: tokio_util::sync::DropGuard,
 }
 
@@ -99,6 +101,8 @@ impl World {
             region: String::new(),
         };
         let network = Network::new(&identity, nodes.clone(), Arc::new(TcpDialer::default()));
+        let map = watch::Sender::new(Arc::default());
+        let network = network.with_members(map.subscribe());
         let clock = Arc::new(ManualClock::new(Timestamp(1_000_000), Duration::from_micros(1)));
         let env = Env::new("qp".into(), "a".to_owned(), clock, network, 7);
         let stop = CancellationToken::new();
@@ -106,6 +110,7 @@ impl World {
         Self {
             nodes,
             watch,
+            map,
             _stop: stop.drop_guard(),
         }
     }
@@ -148,8 +153,8 @@ async fn waiters_are_answered_in_any_order_and_removed_when_dropped() {
         let watch = watch.clone();
         tokio::spawn(async move { watch.wait(StreamId(stream), Epoch(epoch), Lsn(lsn)).await })
     };
-    let (first, second) = (waiting(3, 2, 5), waiting(3, 2, 5));
-    let (later, other, newer) = (waiting(3, 2, 6), waiting(4, 2, 5), waiting(3, 3, 5));
+    let (first, second) = (waiting(1, 2, 5), waiting(1, 2, 5));
+    let (later, other, newer) = (waiting(1, 2, 6), waiting(4, 2, 5), waiting(1, 3, 5));
     tokio::task::yield_now().await;
     watch.learn(STREAM, Position::new(2, 5));
     // Another node may report an older position later.
@@ -220,4 +225,19 @@ async fn the_follower_leaves_a_node_that_is_behind_until_it_has_caught_up() {
         .expect("the nearest is followed again");
     nearest.send_replace(Position::new(1, lsn));
     assert_eq!(world.wait(1, lsn).await, RecordStatus::Committed);
+}
+
+#[tokio::test]
+async fn a_stream_is_followed_into_another_group() {
+    let world = World::start();
+    let founder = world.serve("j-1", Position::new(1, 1));
+    let _joined = world.serve("j-7", Position::new(1, 2));
+    assert_eq!(world.wait(1, 1).await, RecordStatus::Committed);
+    world
+        .map
+        .send_replace(Arc::new(grouped(&[&["j-1", "j-2"], &["j-7"]])));
+    assert_eq!(world.wait(1, 2).await, RecordStatus::Committed);
+    world.nodes.remove(&"j-1".into());
+    let left = tokio::time::timeout(Duration::from_secs(5), founder.closed());
+    left.await.expect("the former voter is not watched any more");
 }

@@ -295,6 +295,12 @@ pub enum Event {
         written: Vec<Key>,
         deleted: Vec<KeyRange>,
     },
+    Skipped {
+        stream: StreamId,
+        after: Lsn,
+        at: Position,
+        last_commit: Timestamp,
+    },
     Complete(Closure),
     NearlyComplete {
         closure: Closure,
@@ -366,6 +372,7 @@ impl Event {
             Self::Checkpointed { .. } => "checkpointed",
             Self::Followed { .. } => "followed",
             Self::Applied { .. } => "applied",
+            Self::Skipped { .. } => "skipped",
             Self::Complete(_) => "complete",
             Self::NearlyComplete { .. } => "nearly_complete",
             Self::LookedUp { .. } => "looked_up",

@@ -137,6 +137,8 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::ClosureLease => "R13: closures reach beyond the lease",
         Rule::ClosureFloor => "R13: closures do not raise the floor",
         Rule::ClosureOrder => "R14: closures overtake the entries that they depend on",
+        Rule::GroupDependency => "R14: closures overtake the entries of other journal groups",
+        Rule::FeedFilter => "R37: a filtered feed drops deleted ranges that begin outside its keys",
         Rule::FeedCommitted => "R14: storage nodes get entries that are not committed",
         Rule::TakeoverFloor => "R18: a new owner's floor ignores leases",
         Rule::TakeoverWindow => "R18: a new owner's `window_low` is zero",

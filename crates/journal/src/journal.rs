@@ -47,6 +47,7 @@ use closures::RecentClosures;
 use commits::CommittedStreams;
 
 pub use append::MAX_OWNER_BYTES;
+pub use commits::Seen;
 pub use fetch::{Detail, Fetched, ReadSpan};
 pub use status::Figures;
 pub use trimming::TrimPlan;

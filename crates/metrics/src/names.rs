@@ -313,6 +313,8 @@ families! {
         "Memory used by the requests of those reads.";
     STORAGE_CLOSES: COUNTER "meridian_storage_closes_asked_total" [] STORAGE ALWAYS,
         "Requests to an owner to close its range.";
+    STORAGE_FEED_BYTES: COUNTER "meridian_storage_feed_bytes_total" [] STORAGE ALWAYS,
+        "Size of the messages that the node received from journal nodes' feeds.";
     STORAGE_FEEDS: COUNTER "meridian_storage_feeds_opened_total" [] STORAGE ALWAYS,
         "Times that the node connected to a journal node's feed.";
     STORAGE_BYTES: GAUGE "meridian_storage_store_bytes" [] STORAGE ALWAYS,

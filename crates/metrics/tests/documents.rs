@@ -143,6 +143,7 @@ fn the_dashboard_is_json_and_shows_almost_all_metrics() {
         "meridian_journal_log_bytes",
         "meridian_journal_stream_promised_epoch",
         "meridian_storage_open_read_bytes",
+        "meridian_storage_feed_bytes_total",
         "meridian_storage_feeds_opened_total",
     ];
     assert_eq!(left, known);

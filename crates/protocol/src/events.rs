@@ -48,6 +48,7 @@
 //! | `restored` | storage node | stream, epoch, lsn | it starts with everything applied up to this entry (0 for nothing), or was restored from a checkpoint that holds everything up to there |
 //! | `followed` | storage node | stream, lsn | it begins to follow a stream that is new since its start, with everything applied up to this entry |
 //! | `applied` | storage node | stream, epoch, lsn, commit, written, deleted | it applies an entry; `commit` is 0 and the lists are empty unless it is a transaction's |
+//! | `skipped` | storage node | stream, after_lsn, epoch, lsn, commit | it passes the entries after `after_lsn` up to this one, which write none of its keys (R37); `commit` is the last commit timestamp of the stream up to there |
 //! | `checkpointed` | storage node | node, stream, epoch, lsn, horizon | a checkpoint is durable and was read back; up to this entry, it holds every write of its keys that reads from the horizon on can see. One event per stream, also for the checkpoint that it finds when it starts |
 //! | `complete` | storage node | range, epoch, x, after | it accepts a closure, after everything that it was sent before (R14) |
 //! | `nearly_complete` | storage node | range, epoch, x, after, in_flight | it accepts a closure except for these keys, which entries in flight of the range's own stream may write |

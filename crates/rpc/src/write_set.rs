@@ -7,11 +7,15 @@
 //! A [`CommitBasis`] follows. Its fields have other numbers, so a decoder of either message skips
 //! the other one.
 
+mod within;
+
 use bytes::{Buf, Bytes};
 use meridian_types::Timestamp;
 use prost::Message;
 
 use crate::internal::{CommitBasis, WriteSet};
+
+pub use within::within;
 
 /// Precedes a write set that deletes ranges.
 const DELETES_RANGES: u8 = 0;

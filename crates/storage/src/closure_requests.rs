@@ -136,7 +136,6 @@ impl ClosureRequester {
     ) -> BoxFuture<'static, (RangeId, Timestamp, CloseAnswer)> {
         Figures::add(&self.shared.figures.closes_asked, 1);
         let (shared, streams) = (self.shared.clone(), self.streams.clone());
-        let journal = shared.following();
         async move {
             let Some(stream) = stream_of(&shared, range) else {
                 return (
@@ -149,7 +148,7 @@ impl ClosureRequester {
                 Ok(owner) => owner,
                 Err(error) => return (range, want.at, CloseAnswer::Failed(error.to_string())),
             };
-            let applied = shared.applied_of(stream);
+            let (applied, journal) = (shared.applied_of(stream), shared.following(stream));
             let request = CloseThroughRequest {
                 stream: stream.0,
                 timestamp: want.at.0,
@@ -179,13 +178,14 @@ impl ClosureRequester {
                         };
                         let in_flight = in_flight.filter(|in_flight| in_flight.keys.len() <= MAX_IN_FLIGHT);
                         let in_flight = in_flight.map(|in_flight| InFlight {
-                            stream,
                             applied,
                             keys: Arc::new(in_flight.keys.into_iter().map(Key).collect()),
                         });
-                        let answered = closure
-                            .filter(fits)
-                            .map(|closure| OwnerAnswer { closure, in_flight });
+                        let answered = closure.filter(fits).map(|closure| OwnerAnswer {
+                            stream,
+                            closure,
+                            in_flight,
+                        });
                         CloseAnswer::Closed(Timestamp(closed), answered)
                     }
                 }

@@ -5,8 +5,8 @@
 //! journal   ... 48 49 50 | 51' 52' 53'    restored from an older copy: others were committed in the places of 51 and 52
 //! ```
 //! If the store continued here, it would treat 51' and 52' as applied and miss them for ever,
-//! unnoticed. But applied entries were committed, so they are on a majority of the journal nodes
-//! for good (I7). If a majority has something else or nothing at the position of the store's last
+//! unnoticed. But applied entries were committed, so they are on a majority of the stream's
+//! group for good (I7). If a majority has something else or nothing at the position of the store's last
 //! entry, the store followed another history.
 //!
 //! Entries are compared by epoch, lsn and the last commit timestamp up to them. Epoch and lsn alone
@@ -22,11 +22,11 @@ use futures::{FutureExt, StreamExt, stream};
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{ReadRequest, StateRequest, StreamState};
+use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::{KvError, Network, Transport};
-use meridian_types::{NodeName, Position, RangeMap, StreamId, Timestamp, limits};
+use meridian_types::{GroupId, NodeName, Position, RangeMap, StreamId, Timestamp, limits};
 use tokio::time::timeout;
 
-use crate::applier::streams;
 use crate::restore::TrimmedStream;
 use crate::store::Progress;
 
@@ -47,6 +47,8 @@ enum EntryMatch {
     Trimmed(Position),
     /// Another entry, or none.
     Different,
+    /// The same at a node that the stream may have left, so it proves nothing.
+    Behind,
     /// Unknown: the node did not answer, is being rebuilt, or holds nothing of the stream.
     Unknown,
 }
@@ -90,11 +92,12 @@ pub(crate) enum FeedCheck {
 #[derive(Clone)]
 pub(crate) struct JournalHistory {
     network: Network,
-    journals: Vec<NodeName>,
+    journals: JournalNodes,
 }
 
 impl JournalHistory {
-    pub fn new(network: Network, journals: Vec<NodeName>) -> Self {
+    pub fn new(network: Network, founders: Vec<NodeName>) -> Self {
+        let journals = JournalNodes::new(&network, founders);
         Self { network, journals }
     }
 
@@ -104,11 +107,11 @@ impl JournalHistory {
         if applied.is_empty() {
             return FeedCheck::Continues;
         }
-        let Some(held) = self.compare(journal, applied).await else {
+        let Some(held) = self.compare(journal, applied, map).await else {
             return FeedCheck::NoAnswer;
         };
         let continues = || {
-            let streams = streams(map);
+            let streams = map.streams();
             let trimmed = held.iter().find_map(|(stream, held)| match held {
                 EntryMatch::Trimmed(base) if streams.contains(stream) => Some(TrimmedStream {
                     stream: *stream,
@@ -123,9 +126,9 @@ impl JournalHistory {
         }
         // Ignore ended streams: nothing follows in them, so it does not matter if the node lacks
         // their end.
-        let mut lacking = held
-            .iter()
-            .filter(|(stream, held)| **held == EntryMatch::Different && !map.is_retired(**stream));
+        let mut lacking = held.iter().filter(|(stream, held)| {
+            matches!(held, EntryMatch::Different | EntryMatch::Behind) && !map.is_retired(**stream)
+        });
         match (self.check(applied, map).await, lacking.next()) {
             (HistoryMatch::Differs(stream), _) => FeedCheck::OtherHistory(stream),
             (HistoryMatch::Unknown(stream), _) | (HistoryMatch::Matches, Some((&stream, _))) => {
@@ -135,16 +138,31 @@ impl JournalHistory {
         }
     }
 
-    /// Compares the applied entries with all journal nodes.
+    /// Compares the applied entries with the journal nodes of their streams.
     pub async fn check(&self, applied: &Applied, map: &RangeMap) -> HistoryMatch {
-        let answers = self.journals.iter().map(|journal| self.compare(journal, applied));
-        let answers = join_all(answers).await.into_iter();
-        let answers: Vec<_> = answers.map(Option::unwrap_or_default).collect();
-        combine(applied, map, &answers)
+        let mut asked: BTreeMap<NodeName, Applied> = BTreeMap::new();
+        for (stream, progress) in applied {
+            for voter in self.journals.voters(map, *stream) {
+                asked.entry(voter).or_default().insert(*stream, *progress);
+            }
+        }
+        let mut answers = Vec::new();
+        for (journal, applied) in &asked {
+            answers.push(self.compare(journal, applied, map));
+        }
+        let answers: Vec<_> = join_all(answers).await.into_iter().flatten().collect();
+        combine(applied, map, &answers, |stream| {
+            self.journals.majority(map, stream)
+        })
     }
 
     /// Compares the applied entries with one journal node. `None` if it does not answer.
-    async fn compare(&self, journal: &NodeName, applied: &Applied) -> Option<BTreeMap<StreamId, EntryMatch>> {
+    async fn compare(
+        &self,
+        journal: &NodeName,
+        applied: &Applied,
+        map: &RangeMap,
+    ) -> Option<BTreeMap<StreamId, EntryMatch>> {
         let mut states = self.states(journal, applied).await?;
         let mut held = BTreeMap::new();
         let mut to_look_up = Vec::new();
@@ -176,12 +194,26 @@ impl JournalHistory {
             *held = match states.get(stream) {
                 // A disk that is being rebuilt has only a part of the log.
                 Some(state) if !state.rejoining => {
-                    compare_with_ends(state, progress).unwrap_or(EntryMatch::Different)
+                    match compare_with_ends(state, progress).unwrap_or(EntryMatch::Different) {
+                        EntryMatch::Different if !self.is_settled(state, map) => EntryMatch::Behind,
+                        compared => compared,
+                    }
                 }
                 _ => EntryMatch::Unknown,
             };
         }
         Some(held)
+    }
+
+    /// Whether the stream is in the group that was asked and in no other, as far as the map and this
+    /// node's log say. Otherwise its newest entries may be on a majority of another group only.
+    fn is_settled(&self, state: &StreamState, map: &RangeMap) -> bool {
+        let stream = StreamId(state.stream);
+        let is_of_group = match &state.voters {
+            Some(voters) => voters.next.is_empty() && self.journals.are_voters(map, stream, &voters.current),
+            None => map.journal.of(stream).group == GroupId::default(),
+        };
+        is_of_group && !state.voters_unknown && map.journal.of(stream).moving_to.is_none()
     }
 
     async fn states(&self, journal: &NodeName, applied: &Applied) -> Option<BTreeMap<StreamId, StreamState>> {
@@ -292,17 +324,21 @@ fn compare_with_ends(state: &StreamState, applied: Progress) -> Option<EntryMatc
     }
 }
 
-/// Combines the answers of all journal nodes. Ended streams need no match, because nothing follows
-/// in them.
-fn combine(applied: &Applied, map: &RangeMap, answers: &[BTreeMap<StreamId, EntryMatch>]) -> HistoryMatch {
-    let majority = answers.len() / 2 + 1;
+/// Combines the answers of the streams' journal nodes. Ended streams need no match, because nothing
+/// follows in them.
+fn combine(
+    applied: &Applied,
+    map: &RangeMap,
+    answers: &[BTreeMap<StreamId, EntryMatch>],
+    majority: impl Fn(StreamId) -> usize,
+) -> HistoryMatch {
     let count = |stream: &StreamId, is_wanted: fn(&EntryMatch) -> bool| {
         let held = answers.iter().filter_map(|answer| answer.get(stream));
         held.filter(|held| is_wanted(held)).count()
     };
     let mut streams = applied.keys();
     let is_different = |held: &EntryMatch| *held == EntryMatch::Different;
-    if let Some(stream) = streams.find(|stream| count(stream, is_different) >= majority) {
+    if let Some(stream) = streams.find(|stream| count(stream, is_different) >= majority(**stream)) {
         return HistoryMatch::Differs(*stream);
     }
     let mut streams = applied.keys().filter(|stream| !map.is_retired(**stream));
@@ -337,12 +373,13 @@ mod tests {
             &[(ONE, applied(1, 5, 5))].into(),
             &RangeMap::single(vec![]),
             &answers,
+            |_| answers.len() / 2 + 1,
         )
     }
 
     #[test]
     fn only_a_majority_proves_that_an_entry_was_never_committed() {
-        use EntryMatch::{Different as Other, Same, Unknown};
+        use EntryMatch::{Behind, Different as Other, Same, Unknown};
         assert_eq!(combined(&[Same, Unknown, Unknown]), HistoryMatch::Matches);
         assert_eq!(combined(&[Other, Same, Same]), HistoryMatch::Matches, "one lags");
         assert_eq!(
@@ -355,6 +392,11 @@ mod tests {
             combined(&[Other, Same, Other]),
             HistoryMatch::Differs(ONE),
             "one node was not restored with the others"
+        );
+        assert_eq!(
+            combined(&[Other, Behind, Behind]),
+            HistoryMatch::Unknown(ONE),
+            "it has moved"
         );
         assert_eq!(combined(&[Unknown, Unknown, Unknown]), HistoryMatch::Unknown(ONE));
         assert_eq!(

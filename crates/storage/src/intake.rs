@@ -1,4 +1,4 @@
-//! Checks the events of a feed (R14, I3, I6) and gathers them into batches. No I/O.
+//! Checks the events of feeds (R14, I3, I6) and gathers them into batches. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,7 +9,7 @@ use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::events;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::feed_event::Event;
-use meridian_rpc::internal::{Closure, Entry, FeedEvent, Trimmed as TrimmedEvent};
+use meridian_rpc::internal::{Closure, Entry, FeedEvent, SkippedEntries, Trimmed as TrimmedEvent};
 use meridian_rpc::write_set;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Epoch, Key, KeyRange, Lsn, Position, RangeId, RangeMap, StreamId, Timestamp};
@@ -31,20 +31,23 @@ pub(crate) struct Intake {
     gathered: Gathered,
     /// Holds back closures from owners until their entries have arrived.
     gate: FeedGate,
+    /// Whether there are several feeds, so that their closures may have to wait too.
+    pub has_partial_feeds: bool,
 }
 
 /// An owner's answer to a request to close its range.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnerAnswer {
+    /// The stream of the range.
+    pub stream: StreamId,
     pub closure: Closure,
     /// Keys that entries in flight may write.
     pub in_flight: Option<InFlight>,
 }
 
-/// The keys that entries of a stream may write which were not applied when the owner was asked.
+/// The keys that entries of the stream may write which were not applied when the owner was asked.
 #[derive(Clone, Debug)]
 pub(crate) struct InFlight {
-    pub stream: StreamId,
     /// The last entry that was applied then.
     pub applied: Lsn,
     pub keys: Arc<BTreeSet<Key>>,
@@ -79,6 +82,7 @@ impl Intake {
             progress,
             closed: ClosedMap::new(),
             has_closed: false,
+            has_partial_feeds: false,
             gathered: Gathered::default(),
         }
     }
@@ -103,6 +107,11 @@ impl Intake {
         self.has_closed
     }
 
+    /// Whether a closure waits for an entry of one of these streams.
+    pub fn awaits(&self, is_among: impl Fn(StreamId) -> bool) -> bool {
+        self.gate.awaits(is_among)
+    }
+
     /// Accepts one event. A faulty event has no effect, and earlier events stay valid.
     pub fn take(&mut self, event: FeedEvent, map: &RangeMap) -> Result<(), FeedFault> {
         match event.event {
@@ -112,6 +121,7 @@ impl Intake {
                     .ok_or_else(|| FeedFault::Broken("an event without its entry".into()))?;
                 self.take_entry(StreamId(fed.stream), entry, map)
             }
+            Some(Event::Skipped(run)) => self.take_skipped(run),
             Some(Event::Closure(closure)) => self.take_closure(closure),
             Some(Event::Trimmed(trimmed)) => Err(self.take_trimmed(&trimmed)),
             None => Err(FeedFault::Broken("an event without content".into())),
@@ -126,9 +136,7 @@ impl Intake {
         if let Some(closure) = self.gate.offer(closure.clone()) {
             self.accept_closure(&closure);
         } else if let Some(in_flight) = answered.in_flight
-            && self
-                .gate
-                .lacks_only(&closure, in_flight.stream, in_flight.applied)
+            && self.gate.lacks_only(&closure, answered.stream, in_flight.applied)
         {
             self.accept_closure_except(&closure, in_flight.keys);
         }
@@ -186,13 +194,59 @@ impl Intake {
             lsn = position.lsn.0, commit = if kind == Kind::Commit { timestamp } else { 0 }, written = ?Keys(self.gathered.batch.versions.get(versions..).unwrap_or_default()),
             deleted = ?Ranges(self.gathered.batch.deletions.get(deletions..).unwrap_or_default())
         );
+        self.advance(stream, before, after);
+        Ok(())
+    }
+
+    /// R37: passes entries that write no key of this node. Each commit is still compared with the one
+    /// before it (I3), by the nodes that hold its keys.
+    fn take_skipped(&mut self, run: SkippedEntries) -> Result<(), FeedFault> {
+        let stream = StreamId(run.stream);
+        let before = self.progress.get(&stream).copied().unwrap_or_default();
+        let position = run.last.map(Position::from).unwrap_or_default();
+        let (follows, commit) = (Lsn(run.after_lsn), Timestamp(run.last_commit));
+        let broken = |what: String| Err(FeedFault::Broken(format!("stream {stream}: {what}")));
+        if position.lsn <= follows {
+            return broken(format!("a run of entries after {follows} ends at {position}"));
+        }
+        if position.lsn <= before.position.lsn {
+            return Ok(());
+        }
+        if follows > before.position.lsn || position.epoch < before.position.epoch {
+            let applied = before.position;
+            return broken(format!(
+                "the entries after {follows} up to {position} do not follow {applied}"
+            ));
+        }
+        if follows == before.position.lsn && Timestamp::ZERO < commit && commit <= before.last_commit {
+            let last = before.last_commit;
+            return broken(format!(
+                "commit {commit} before entry {position} does not rise above {last} (I3)"
+            ));
+        }
+        let last_commit = before.last_commit.max(commit);
+        tracing::trace!(
+            target: events::TARGET, event = "skipped", stream = stream.0, after_lsn = before.position.lsn.0,
+            epoch = position.epoch.0, lsn = position.lsn.0, commit = last_commit.0
+        );
+        self.advance(
+            stream,
+            before,
+            Progress {
+                position,
+                last_commit,
+            },
+        );
+        Ok(())
+    }
+
+    fn advance(&mut self, stream: StreamId, before: Progress, after: Progress) {
         self.progress.insert(stream, after);
         self.gathered.batch.progress.insert(stream, after);
-        self.gathered.entries += 1;
-        for closure in self.gate.on_sent(stream, position.lsn) {
+        self.gathered.entries += after.position.lsn.0 - before.position.lsn.0;
+        for closure in self.gate.on_sent(stream, after.position.lsn) {
             self.accept_closure(&closure);
         }
-        Ok(())
     }
 
     fn take_writes(&mut self, stream: StreamId, entry: &Entry, map: &RangeMap) -> Result<(), FeedFault> {
@@ -285,6 +339,18 @@ impl Intake {
     }
 
     fn take_closure(&mut self, closure: Closure) -> Result<(), FeedFault> {
+        if self.has_partial_feeds {
+            // R14: a journal node knows nothing of the entries that other groups have sent.
+            let closure = from_wire(closure);
+            let passed = match is_broken(Rule::GroupDependency) {
+                true => Some(closure),
+                false => self.gate.offer(closure),
+            };
+            if let Some(closure) = passed {
+                self.accept_closure(&closure);
+            }
+            return Ok(());
+        }
         // The journal node must ensure R14. Check it, because with an early closure reads would
         // miss writes.
         for after in &closure.after {

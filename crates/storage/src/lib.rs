@@ -9,7 +9,7 @@
 //! | `readiness` | decides when the node can answer reads as of its start |
 //! | `applier`, `intake` | follow the journal's feed, check it (R14, I3, I6) and apply it |
 //! | [`store`] | keeps the versions, in fjall, in sled or in memory |
-//! | `feed_selection` | chooses the journal node to follow |
+//! | `feeds` | keeps a feed open to the nearest node of each journal group |
 //! | `reads` | answers reads: waits for closures (R5), evaluates (R6), waits for the clock (R4) |
 //! | `closure_requests` | asks owners to close ranges for waiting reads (R15) |
 //! | `retention` | removes versions that no read can see any more |
@@ -27,7 +27,7 @@ mod closure_streams;
 mod config;
 mod ended_streams;
 mod error;
-mod feed_selection;
+mod feeds;
 mod history;
 mod intake;
 mod pins;

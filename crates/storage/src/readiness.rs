@@ -7,6 +7,9 @@
 //! never have become committed, and restarted journal nodes do not feed old entries until the
 //! stream has an owner. So the node also asks the owners to close its ranges, as reads do (R15),
 //! and is ready when they are closed through its start.
+//!
+//! With journal groups only the owners count. A majority of one group says nothing about a stream
+//! that has left it, or about streams that an old map lacks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,7 +58,8 @@ async fn catch_up(shared: &Shared, network: &Network, journals: &[NodeName]) -> 
     let began = Instant::now();
     let mut wanted = None;
     loop {
-        if wanted.is_none() {
+        let has_groups = || !shared.owners.map().journal.groups.is_empty();
+        if wanted.is_none() && !has_groups() {
             wanted = last_commits(network, journals).await;
         }
         // Until it follows a feed, the node has not checked that the journal matches its store.
@@ -63,6 +67,7 @@ async fn catch_up(shared: &Shared, network: &Network, journals: &[NodeName]) -> 
         let is_filled = is_following && shared.restore_status().is_none() && !shared.store.is_incomplete()?;
         if let Some(wanted) = &wanted
             && is_filled
+            && !has_groups()
             && has(shared, wanted)?
         {
             return Ok(());
@@ -71,7 +76,7 @@ async fn catch_up(shared: &Shared, network: &Network, journals: &[NodeName]) -> 
         if open.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
         }
-        if is_filled && began.elapsed() >= PATIENCE {
+        if is_filled && (began.elapsed() >= PATIENCE || has_groups()) {
             for range in open.into_iter().flatten() {
                 shared.wanted.add(range, start, Instant::now() + ASKED);
             }

@@ -274,6 +274,7 @@ impl Service for StorageService {
             ("versions_applied", &figures.versions_applied),
             ("versions_dropped", &figures.versions_dropped),
             ("feeds_opened", &figures.feeds_opened),
+            ("feed_bytes", &figures.feed_bytes),
             ("closes_asked", &figures.closes_asked),
             ("reads", &figures.reads),
             ("reads_waited", &figures.reads_waited),

@@ -15,7 +15,7 @@ use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::PinResponse;
 use meridian_rpc::{Env, KvError};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{ClusterVersion, KeyRange, Lsn, NodeName, RangeId, StreamId, Timestamp};
+use meridian_types::{ClusterVersion, GroupId, KeyRange, Lsn, NodeName, RangeId, StreamId, Timestamp};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -49,8 +49,8 @@ pub(crate) struct Shared {
     pub checkpoints: Checkpoints,
     /// The current step while the store is being restored.
     restore_status: Mutex<Option<String>>,
-    /// The journal node whose feed is followed, if any.
-    following: Mutex<Option<NodeName>>,
+    /// The journal node whose feed is followed in each group.
+    following: Mutex<BTreeMap<GroupId, NodeName>>,
     pub figures: Figures,
     /// Ends all tasks of the node.
     pub shutdown: CancellationToken,
@@ -79,6 +79,7 @@ pub(crate) struct Figures {
     /// The timestamp of the newest deletion that was applied, of a key or a range.
     pub newest_deletion: AtomicU64,
     pub feeds_opened: AtomicU64,
+    pub feed_bytes: AtomicU64,
     pub closes_asked: AtomicU64,
     pub reads: AtomicU64,
     pub reads_waited: AtomicU64,
@@ -203,14 +204,15 @@ impl Shared {
         )))
     }
 
-    /// Sets the journal node whose feed is followed.
-    pub fn follow(&self, journal: Option<NodeName>) {
-        *lock(&self.following) = journal;
+    /// Sets the journal nodes whose feeds are followed.
+    pub fn follow(&self, journals: BTreeMap<GroupId, NodeName>) {
+        *lock(&self.following) = journals;
     }
 
-    /// The journal node whose feed is followed.
-    pub fn following(&self) -> Option<NodeName> {
-        lock(&self.following).clone()
+    /// The journal node from which the stream is fed.
+    pub fn following(&self, stream: StreamId) -> Option<NodeName> {
+        let group = self.owners.map().journal.of(stream).group;
+        lock(&self.following).get(&group).cloned()
     }
 
     /// The timestamp through which the range is closed here.

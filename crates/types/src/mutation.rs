@@ -88,6 +88,11 @@ pub enum Rule {
     ClosureFloor,
     /// R14: a closure is sent, and relied on, only after everything that it depends on.
     ClosureOrder,
+    /// R14: a storage node holds a closure back until it has the entries of other journal groups.
+    GroupDependency,
+    /// R37: a filtered feed has every deleted range that overlaps its keys (broken: only those that
+    /// begin there).
+    FeedFilter,
     /// R14: storage nodes are sent committed entries only.
     FeedCommitted,
     /// R18: a new owner's floor is above every lease in the log.
@@ -282,7 +287,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 123] = [
+    pub const ALL: [Self; 125] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -317,6 +322,8 @@ impl Rule {
         Self::ClosureLease,
         Self::ClosureFloor,
         Self::ClosureOrder,
+        Self::GroupDependency,
+        Self::FeedFilter,
         Self::FeedCommitted,
         Self::TakeoverFloor,
         Self::TakeoverWindow,
@@ -445,6 +452,8 @@ impl Rule {
             Self::ClosureLease => "closure-lease",
             Self::ClosureFloor => "closure-floor",
             Self::ClosureOrder => "closure-order",
+            Self::GroupDependency => "group-dependency",
+            Self::FeedFilter => "feed-filter",
             Self::FeedCommitted => "feed-committed",
             Self::TakeoverFloor => "takeover-floor",
             Self::TakeoverWindow => "takeover-window",

@@ -257,6 +257,12 @@ fn storage(name: &str, fields: &Fields) -> Result<Event, String> {
             written: fields.keys("written")?,
             deleted: fields.ranges_if_any("deleted")?,
         },
+        "skipped" => Event::Skipped {
+            stream: fields.stream()?,
+            after: Lsn(fields.number("after_lsn")?),
+            at: fields.position()?,
+            last_commit: fields.timestamp("commit")?,
+        },
         "complete" => Event::Complete(closure(fields)?),
         "nearly_complete" => Event::NearlyComplete {
             closure: closure(fields)?,

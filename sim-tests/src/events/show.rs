@@ -248,6 +248,9 @@ fn show_record(f: &mut fmt::Formatter<'_>, event: &Event) -> fmt::Result {
             let (floor, low) = (Seconds(*floor), Seconds(*window_low));
             write!(f, "{at} floor {floor} window_low {low}{how}")
         }
+        Event::Skipped {
+            stream, after, at, ..
+        } => write!(f, "{stream} after {after} up to {at}"),
         Event::Followed { stream, lsn } => write!(f, "{stream} after {lsn}"),
         Event::Named { stream, epoch, map } => write!(f, "{epoch} of {stream}: version {map}"),
         Event::Mapped { at, map, .. } => {

@@ -57,7 +57,7 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
             Event::Followed { stream, lsn } => {
                 nodes.entry(name).or_default().applied.insert(*stream, *lsn);
             }
-            Event::Applied { stream, at, .. } => {
+            Event::Applied { stream, at, .. } | Event::Skipped { stream, at, .. } => {
                 nodes.entry(name).or_default().applied.insert(*stream, at.lsn);
             }
             Event::Complete(closure) => {

@@ -175,6 +175,7 @@ fn stream_of(event: &Event) -> Option<StreamId> {
         | Event::Accepted { stream, .. }
         | Event::Persisted { stream, .. }
         | Event::Begun { stream, .. }
+        | Event::Skipped { stream, .. }
         | Event::Applied { stream, .. } => Some(*stream),
         _ => None,
     }

@@ -92,7 +92,7 @@ fn taken(log: &Log<'_>) -> Vec<Violation> {
             Event::Followed { stream, lsn } => {
                 applied.insert((&**node, *stream), *lsn);
             }
-            Event::Applied { stream, at, .. } => {
+            Event::Applied { stream, at, .. } | Event::Skipped { stream, at, .. } => {
                 applied.insert((&**node, *stream), at.lsn);
                 if counted.get(stream).is_none_or(|counted| *counted < at.lsn) {
                     let what = format!("{node} is fed {at}, which no node has counted as committed");

@@ -121,7 +121,9 @@ impl StreamLog {
             | Event::Mapped { at, .. } => {
                 self.records.entry(*at).or_default().push(index);
             }
-            Event::Answered { at, .. } | Event::Applied { at, .. } => self.claim(*at, index, None),
+            Event::Answered { at, .. } | Event::Applied { at, .. } | Event::Skipped { at, .. } => {
+                self.claim(*at, index, None)
+            }
             Event::Counted { owner, at, .. } => self.count(index, node, disk, *owner, *at),
             Event::Recovered { promised, last, .. } => {
                 if let Some(what) = self.replica(node, disk).recover(*promised, *last) {

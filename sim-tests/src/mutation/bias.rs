@@ -56,6 +56,9 @@ impl Mutation {
                 storage::thin_checkpoints,
             ),
             Self::Rule(Rule::HeldKeys) => ("storage nodes with different keys", storage::shared_keys),
+            Self::Rule(Rule::FeedFilter) => {
+                ("storage nodes with different keys, deletions", storage::filtering)
+            }
             Self::Rule(Rule::Pins) => ("an eager balancer, an operator who moves and pins", ranges::pins),
             Self::Rule(Rule::WindowLow) => ("little memory for recent writes", owners::little_memory),
             Self::Rule(Rule::TakeoverFloor | Rule::ClosureLease) => (

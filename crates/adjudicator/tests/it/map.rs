@@ -116,6 +116,7 @@ async fn next_closure(cluster: &Cluster, range: u64) -> Closure {
     let request = FeedRequest {
         subscriber: "s1".to_owned(),
         streams: streams.collect(),
+        ..FeedRequest::default()
     };
     let mut feed = cluster.journal("j1").feed(request).await.unwrap().into_inner();
     loop {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use meridian_protocol::closing::Closure;
 use meridian_types::RangeId;
 
-/// RecentThe most closures kept per range. A subscriber that is further behind misses some, which
+/// The most closures kept per range. A subscriber that is further behind misses some, which
 /// later ones imply.
 const KEPT_PER_RANGE: usize = 16;
 /// The most dependencies that all kept closures may have together (64 MiB). Beyond it, the node
@@ -42,16 +42,14 @@ impl RecentClosures {
         kept.push_back((self.arrived, closure));
     }
 
-    /// The closures after number `seen`, and the newest number.
-    pub fn after(&self, seen: u64) -> (Vec<Closure>, u64) {
+    /// The closures of the `wanted` ranges after number `seen`, and the newest number.
+    pub fn after(&self, seen: u64, wanted: impl Fn(RangeId) -> bool) -> (Vec<Closure>, u64) {
         if seen == self.arrived {
             return (Vec::new(), seen);
         }
-        let mut newer: Vec<&(u64, Closure)> = self
-            .by_range
-            .values()
-            .flatten()
-            .filter(|(number, _)| *number > seen)
+        let ranges = self.by_range.iter().filter(|(range, _)| wanted(**range));
+        let mut newer: Vec<&(u64, Closure)> = ranges
+            .flat_map(|(_, kept)| kept.iter().rev().take_while(|(number, _)| *number > seen))
             .collect();
         newer.sort_unstable_by_key(|(number, _)| *number);
         (

@@ -1,10 +1,12 @@
-//! Records which streams' committed positions rose, so that watchers can fetch the changes at their
-//! own pace.
+//! Records which streams' committed positions rose, so that watchers and feeds can fetch the changes
+//! at their own pace.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use meridian_types::{Position, StreamId};
+use meridian_protocol::closing::Closure;
+use meridian_rpc::KvError;
+use meridian_types::{Lsn, Position, RangeId, StreamId};
 
 use super::Journal;
 
@@ -38,7 +40,35 @@ impl CommittedStreams {
     }
 }
 
+/// How far a feed has looked at the changes.
+#[derive(Default)]
+pub struct Seen {
+    commits: u64,
+    closures: u64,
+}
+
 impl Journal {
+    /// Calls `on_committed` for each stream whose committed position rose since `seen`, and returns
+    /// the new closures of the `wanted` ranges.
+    pub fn changes(
+        &self,
+        seen: &mut Seen,
+        wanted: impl Fn(RangeId) -> bool,
+        mut on_committed: impl FnMut(StreamId, Lsn),
+    ) -> Result<Vec<Closure>, KvError> {
+        let state = self.lock();
+        state.check_serving()?;
+        for (number, id) in state.commits.after(seen.commits) {
+            seen.commits = number;
+            if let Some(stream) = state.streams.get(&id) {
+                on_committed(id, stream.log.committed());
+            }
+        }
+        let closures;
+        (closures, seen.closures) = state.closures.after(seen.closures, wanted);
+        Ok(closures)
+    }
+
     /// The committed positions that rose after number `seen`, for the `wanted` streams, and the
     /// last number that was examined. The positions stay true whatever happens to this node (I7).
     pub fn committed_after(

@@ -1,6 +1,5 @@
 //! Reads entries: new ones from memory, others from the files.
 
-use meridian_protocol::closing::Closure;
 use meridian_rpc::KvError;
 use meridian_rpc::internal::Entry;
 use meridian_types::mutation::{Rule, is_broken};
@@ -51,11 +50,6 @@ enum Wanted {
 }
 
 impl Journal {
-    /// The closures that arrived after number `seen`, and the newest number.
-    pub fn closures_after(&self, seen: u64) -> (Vec<Closure>, u64) {
-        self.lock().closures.after(seen)
-    }
-
     /// Reads about `budget` bytes of committed entries after `after`, at least one if there is any.
     /// Of the meta stream, begins with the newest range map: each map is whole, and a cluster may
     /// have had thousands.

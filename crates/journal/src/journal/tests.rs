@@ -275,7 +275,7 @@ fn the_dependencies_of_closures_are_bounded() {
             closures.push(closure, 100_000);
         }
     }
-    let (kept, _) = closures.after(0);
+    let (kept, _) = closures.after(0, |_| true);
     let dependencies: usize = kept.iter().map(|closure| closure.after.len()).sum();
     assert!(dependencies <= 4 << 20, "{dependencies} are kept");
     let newest = kept

@@ -1,5 +1,7 @@
 //! Feeds one subscriber: committed entries of its streams, merged with closures (R14).
 
+mod filter;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -12,11 +14,13 @@ use meridian_rpc::internal::feed_event::Event;
 use meridian_rpc::internal::{self, Entry, FeedBatch, FeedEntry, FeedEvent, FeedRequest, StreamLsn};
 use meridian_types::{LogBase, Lsn, StreamId};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::push::{Next, QUEUE, push};
-use crate::journal::{Fetched, Journal};
+use super::push::{Next, QUEUE, Wait, push};
+use crate::journal::{Fetched, Journal, Seen};
+use filter::Filter;
 
 /// The approximate size of an event without its payload, in bytes.
 const OVERHEAD_BYTES: usize = 64;
@@ -28,10 +32,13 @@ struct Subscriber {
     name: String,
     journal: Arc<Journal>,
     gate: FeedGate,
-    streams: Vec<StreamId>,
-    /// The stream that the next batch begins with, so that a busy one does not delay the others.
-    turn: usize,
-    closures_seen: u64,
+    filter: Option<Filter>,
+    /// The committed position of each of its streams.
+    committed: BTreeMap<StreamId, Lsn>,
+    /// The streams that were not sent up to there, each once. They take turns, so that a busy one
+    /// does not delay the others.
+    behind: VecDeque<StreamId>,
+    seen: Seen,
     /// Closures whose dependencies were all sent, at most one per range.
     ready: VecDeque<Closure>,
 }
@@ -57,10 +64,14 @@ pub fn serve(
     let subscriber = Subscriber {
         name: request.subscriber.clone(),
         journal,
-        streams: starts.keys().copied().collect(),
-        gate: FeedGate::new(starts),
-        turn: 0,
-        closures_seen: 0,
+        filter: request.filter.as_ref().map(Filter::new),
+        committed: starts.clone(),
+        gate: match request.is_partial {
+            true => FeedGate::partial(starts),
+            false => FeedGate::new(starts),
+        },
+        behind: VecDeque::new(),
+        seen: Seen::default(),
         ready: VecDeque::new(),
     };
     let (batches, output) = mpsc::channel(QUEUE);
@@ -74,7 +85,12 @@ async fn send(mut subscriber: Subscriber, batches: mpsc::Sender<Result<FeedBatch
     push(&journal, batches, || {
         let batch = subscriber.next_batch()?;
         Ok(match batch.events.last().and_then(|last| last.event.as_ref()) {
-            None => Next::Nothing,
+            None => Next::Nothing(
+                subscriber
+                    .filter
+                    .as_ref()
+                    .map_or_else(Wait::default, Filter::wait),
+            ),
             Some(Event::Trimmed(_)) => Next::Last(batch),
             Some(_) => Next::Message(batch),
         })
@@ -88,46 +104,75 @@ impl Subscriber {
     /// `Trimmed` if the next entry of a stream is trimmed.
     fn next_batch(&mut self) -> Result<FeedBatch, KvError> {
         let mut events = Vec::new();
-        let (closures, seen) = self.journal.closures_after(self.closures_seen);
-        self.closures_seen = seen;
-        for closure in closures {
+        self.note_changes()?;
+        let mut budget = self.journal.config().batch_bytes;
+        self.take_ready(&mut events, &mut budget);
+        while budget > 0
+            && let Some(stream) = self.behind.pop_front()
+        {
+            match self
+                .journal
+                .read_committed(stream, self.gate.sent(stream), budget)?
+            {
+                Fetched::Entries(entries) => {
+                    budget = budget.saturating_sub(entries.iter().map(size).sum());
+                    self.take_entries(stream, entries, &mut events);
+                    self.take_ready(&mut events, &mut budget);
+                }
+                Fetched::Trimmed(base) => {
+                    tracing::info!(subscriber = self.name, %stream, base = %base.position, "feed refused: trimmed");
+                    events.push(trimmed_event(stream, base));
+                    return Ok(FeedBatch { events });
+                }
+            }
+        }
+        if let Some(filter) = &mut self.filter {
+            filter.end_batch(!self.behind.is_empty(), Instant::now(), &mut events);
+        }
+        Ok(FeedBatch { events })
+    }
+
+    /// Learns which streams have new entries, and gives new closures to the gate.
+    fn note_changes(&mut self) -> Result<(), KvError> {
+        let wanted = |range| self.filter.as_ref().is_none_or(|filter| filter.has_range(range));
+        let on_committed = |stream, lsn: Lsn| {
+            let Some(known) = self.committed.get_mut(&stream) else {
+                return;
+            };
+            let sent = self.gate.sent(stream);
+            if *known <= sent && sent < lsn {
+                self.behind.push_back(stream);
+            }
+            *known = lsn.max(*known);
+        };
+        for closure in self.journal.changes(&mut self.seen, wanted, on_committed)? {
             if let Some(closure) = self.gate.offer(closure) {
                 self.make_ready(closure);
             }
         }
-        let mut budget = self.journal.config().batch_bytes;
-        self.take_ready(&mut events, &mut budget);
-        let count = self.streams.len();
-        for index in 0..count {
-            if budget == 0 {
-                self.turn = (self.turn + index) % count;
-                break;
-            }
-            let Some(stream) = self.streams.get((self.turn + index) % count).copied() else {
-                continue;
-            };
-            let fetched = self
-                .journal
-                .read_committed(stream, self.gate.sent(stream), budget)?;
-            let entries = match fetched {
-                Fetched::Entries(entries) => entries,
-                Fetched::Trimmed(base) => {
-                    tracing::info!(subscriber = self.name, %stream, base = %base.position, "feed refused: trimmed");
-                    events.push(trimmed_event(stream, base));
-                    break;
-                }
-            };
-            let Some(last) = entries.last().map(|entry| Lsn(entry.lsn)) else {
-                continue;
-            };
-            budget = budget.saturating_sub(entries.iter().map(size).sum());
-            events.extend(entries.into_iter().map(|entry| entry_event(stream, entry)));
-            for closure in self.gate.on_sent(stream, last) {
-                self.make_ready(closure);
-            }
-            self.take_ready(&mut events, &mut budget);
+        Ok(())
+    }
+
+    fn take_entries(&mut self, stream: StreamId, entries: Vec<Entry>, events: &mut Vec<FeedEvent>) {
+        let Some(last) = entries.last().map(|entry| Lsn(entry.lsn)) else {
+            // A full disk has undone them. The stream's next commit brings it back.
+            self.committed.insert(stream, self.gate.sent(stream));
+            return;
+        };
+        match &mut self.filter {
+            Some(filter) => filter.take(stream, entries, events),
+            None => events.extend(entries.into_iter().map(|entry| entry_event(stream, entry))),
         }
-        Ok(FeedBatch { events })
+        if self
+            .committed
+            .get(&stream)
+            .is_some_and(|committed| last < *committed)
+        {
+            self.behind.push_back(stream);
+        }
+        for closure in self.gate.on_sent(stream, last) {
+            self.make_ready(closure);
+        }
     }
 
     /// Queues a closure for sending. It replaces an earlier one of its range, which it implies.
@@ -144,6 +189,9 @@ impl Subscriber {
             && let Some(closure) = self.ready.pop_front()
         {
             *budget = budget.saturating_sub(OVERHEAD_BYTES + closure.after.len() * DEPENDENCY_BYTES);
+            if let Some(filter) = &mut self.filter {
+                filter.before_closure(&closure, events);
+            }
             events.push(closure_event(closure));
         }
     }

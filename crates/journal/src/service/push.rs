@@ -1,8 +1,11 @@
 //! Sends batches on a stream whenever there is progress, until the caller disconnects.
 
+use std::time::Duration;
+
 use meridian_rpc::KvError;
 use meridian_rpc::dormant::Dormant;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
 
 use super::stopped_status;
@@ -18,7 +21,16 @@ pub enum Next<T> {
     /// This message, and then end the stream.
     Last(T),
     /// Nothing; wait for progress.
-    Nothing,
+    Nothing(Wait),
+}
+
+/// How to wait for progress.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Wait {
+    /// When to go on without any.
+    pub until: Option<Instant>,
+    /// How long to gather more after the first.
+    pub gather: Duration,
 }
 
 /// Sends what `next` returns, and waits for progress when there is nothing. Ends after the last
@@ -37,7 +49,13 @@ pub async fn push<T: Send>(
             Ok(Next::Message(message)) => (Ok(message), false),
             Ok(Next::Last(message)) => (Ok(message), true),
             Err(error) => (Err(error), true),
-            Ok(Next::Nothing) => {
+            Ok(Next::Nothing(wait)) => {
+                let due = async {
+                    match wait.until {
+                        Some(until) => sleep_until(until).await,
+                        None => std::future::pending().await,
+                    }
+                };
                 tokio::select! {
                     biased;
                     () = &mut stopped => {
@@ -46,6 +64,10 @@ pub async fn push<T: Send>(
                     }
                     () = &mut caller_gone => break,
                     changed = progress.changed() => if changed.is_err() { break },
+                    () = due => continue,
+                }
+                if !wait.gather.is_zero() {
+                    sleep(wait.gather).await;
                 }
                 continue;
             }

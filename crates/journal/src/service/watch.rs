@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::push::{Next, QUEUE, push};
+use super::push::{Next, QUEUE, Wait, push};
 use crate::journal::Journal;
 
 /// Sends the committed positions of the requested streams: first all of them in at least one batch,
@@ -57,7 +57,7 @@ async fn send(
                 return Ok(Next::Message(WatchBatch { committed }));
             }
             if looked == before {
-                return Ok(Next::Nothing);
+                return Ok(Next::Nothing(Wait::default()));
             }
         }
     })

@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use meridian_journal::Config;
 use meridian_rpc::internal::append_reply::Result as Reply;
-use meridian_rpc::internal::{Closure, ReadRequest, StreamLsn};
+use meridian_rpc::internal::feed_event::Event;
+use meridian_rpc::internal::{
+    Closure, FeedFilter, FeedRequest, FeedStart, ReadRequest, StreamLsn, WriteRecord, WriteSet,
+};
+use meridian_rpc::write_set;
 
 use crate::support::*;
 
@@ -197,4 +201,102 @@ async fn many_closures_are_sent_in_several_messages() {
     }
     ranges.sort_unstable();
     assert_eq!(ranges, (1..=100).collect::<Vec<u64>>());
+}
+
+fn from_the_beginning() -> FeedRequest {
+    FeedRequest {
+        streams: vec![FeedStart {
+            stream: STREAM,
+            after_lsn: 0,
+        }],
+        ..FeedRequest::default()
+    }
+}
+
+#[tokio::test]
+async fn a_partial_feed_leaves_the_streams_of_other_groups_to_its_subscriber() {
+    let world = World::default();
+    let _node = world.start("j1", &registered("j1", 1)).await;
+    let mut link = Link::open(world.client("j1"), "a1").await;
+    let request = FeedRequest {
+        is_partial: true,
+        ..from_the_beginning()
+    };
+    let mut feed = world.subscribe("j1", request).await;
+    let mut foreign = closure(NOW, 1);
+    foreign.after.push(StreamLsn { stream: 9, lsn: 1 });
+    link.send(vec![], vec![foreign.clone()]).await;
+    assert!(feed.is_silent().await, "it still waits for the feed's own stream");
+    assert_eq!(
+        link.append(append(1, (0, 0), vec![opened(1, 1)], 1)).await,
+        matched(1, 1)
+    );
+    assert_eq!(feed.next_lsn().await, 1);
+    assert_eq!(feed.next_closure().await, foreign);
+}
+
+#[tokio::test]
+async fn a_filtered_feed_has_the_writes_and_closures_of_its_keys_and_all_positions() {
+    let payload = |keys: &[&'static str]| {
+        let writes = keys.iter().map(|key| WriteRecord {
+            key: (*key).into(),
+            value: Some(vec![0; 200].into()),
+        });
+        write_set::encode(&WriteSet {
+            writes: writes.collect(),
+            deleted: Vec::new(),
+        })
+    };
+    let skipped_to = async |feed: &mut Feed, mut after: u64, last: u64| {
+        while after < last {
+            let Event::Skipped(run) = feed.next().await else {
+                panic!("no run after {after}");
+            };
+            assert_eq!(run.after_lsn, after);
+            after = run.last.unwrap().lsn;
+            assert_eq!(run.last_commit, NOW + after);
+        }
+    };
+    for config in [small_config(), files_only()] {
+        let world = World::default();
+        let files = Arc::new(registered("j1", 1));
+        let _node = world.try_start(config, "j1", files).await.unwrap();
+        let mut link = Link::open(world.client("j1"), "a1").await;
+        let mut entries: Vec<_> = (1..=9).map(|lsn| commit(1, lsn, &payload(&["a"]))).collect();
+        entries.push(commit(1, 10, &payload(&["a", "k", "z"])));
+        assert_eq!(link.append(append(1, (0, 0), entries, 10)).await, matched(1, 10));
+        let filter = Some(FeedFilter {
+            start: "k".into(),
+            end: "l".into(),
+            ranges: vec![1],
+            urgent_streams: Vec::new(),
+        });
+        let mut feed = world
+            .subscribe(
+                "j1",
+                FeedRequest {
+                    filter,
+                    ..from_the_beginning()
+                },
+            )
+            .await;
+        skipped_to(&mut feed, 0, 9).await;
+        let Event::Entry(fed) = feed.next().await else {
+            panic!("entry 10 is missing");
+        };
+        assert_eq!(fed.entry.unwrap().payload, payload(&["k"]));
+
+        let foreign = |lsn| append(1, (1, lsn - 1), vec![commit(1, lsn, &payload(&["z"]))], lsn);
+        let other_range = Closure {
+            range: 2,
+            ..closure(NOW, 0)
+        };
+        link.send(vec![foreign(11)], vec![other_range, closure(NOW + 11, 11)])
+            .await;
+        skipped_to(&mut feed, 10, 11).await;
+        assert_eq!(feed.next_closure().await, closure(NOW + 11, 11));
+        // Nothing follows this one.
+        link.send(vec![foreign(12)], vec![]).await;
+        skipped_to(&mut feed, 11, 12).await;
+    }
 }

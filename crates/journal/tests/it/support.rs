@@ -174,7 +174,12 @@ impl World {
         let request = FeedRequest {
             subscriber: "s1".to_owned(),
             streams: vec![stream],
+            ..FeedRequest::default()
         };
+        self.subscribe(node, request).await
+    }
+
+    pub async fn subscribe(&self, node: &str, request: FeedRequest) -> Feed {
         Feed {
             batches: self.client(node).feed(request).await.unwrap().into_inner(),
             events: Vec::new(),

@@ -332,6 +332,7 @@ async fn only_the_newest_map_of_the_meta_stream_stays_and_is_fed() {
     let subscribe = |after_lsn| FeedRequest {
         subscriber: "a9.map".to_owned(),
         streams: vec![FeedStart { stream: 0, after_lsn }],
+        ..FeedRequest::default()
     };
     let mut feed = world.client("j1").feed(subscribe(0)).await.unwrap().into_inner();
     let batch = feed.message().await.unwrap().unwrap();

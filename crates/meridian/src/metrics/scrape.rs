@@ -67,6 +67,7 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("storage", "read_bytes_open", &names::STORAGE_OPEN_BYTES, &[]),
     ("storage", "closes_asked", &names::STORAGE_CLOSES, &[]),
     ("storage", "feeds_opened", &names::STORAGE_FEEDS, &[]),
+    ("storage", "feed_bytes", &names::STORAGE_FEED_BYTES, &[]),
     ("storage", "disk_bytes", &names::STORAGE_BYTES, &[]),
     (
         "storage",

@@ -26,6 +26,11 @@ pub struct FeedGate {
     /// The highest `x` let through, per range.
     passed: BTreeMap<RangeId, Timestamp>,
     backfilling: BTreeSet<RangeId>,
+    /// The lowest entry of a stream that a held closure of a range waits for. Each held closure has
+    /// at least one, so that an entry need not be compared with all closures.
+    awaited: BTreeMap<(StreamId, RangeId), Lsn>,
+    /// Closures wait only for the streams in `sent`.
+    is_partial: bool,
 }
 
 impl FeedGate {
@@ -34,6 +39,15 @@ impl FeedGate {
         Self {
             sent: positions.into_iter().collect(),
             ..Self::default()
+        }
+    }
+
+    /// The same for a subscriber that gets the other streams from other journal groups. Closures do
+    /// not wait for those here, so the subscriber needs a gate of its own.
+    pub fn partial(positions: impl IntoIterator<Item = (StreamId, Lsn)>) -> Self {
+        Self {
+            is_partial: true,
+            ..Self::new(positions)
         }
     }
 
@@ -52,7 +66,8 @@ impl FeedGate {
             self.pass(&closure);
             return Some(closure);
         }
-        let held = self.held.entry(closure.range).or_default();
+        let (range, lacking) = (closure.range, self.first_lacking(&closure));
+        let held = self.held.entry(range).or_default();
         if held.contains(&closure) {
             return None;
         }
@@ -60,6 +75,7 @@ impl FeedGate {
             held.pop_back();
         }
         held.push_back(closure);
+        self.await_entry(range, lacking);
         None
     }
 
@@ -71,11 +87,22 @@ impl FeedGate {
             return Vec::new();
         }
         *sent = lsn;
-        let ranges: Vec<RangeId> = self.held.keys().copied().collect();
-        ranges
-            .into_iter()
-            .filter_map(|range| self.release(range))
-            .collect()
+        let of_stream = self
+            .awaited
+            .range((stream, RangeId(0))..=(stream, RangeId(u64::MAX)));
+        let reached = of_stream.filter(|(_, awaited)| **awaited <= lsn);
+        let ranges: Vec<RangeId> = reached.map(|((_, range), _)| *range).collect();
+        let release = |range| {
+            self.awaited.remove(&(stream, range));
+            self.release(range)
+        };
+        ranges.into_iter().filter_map(release).collect()
+    }
+
+    /// Whether a held closure lacks an entry of one of these streams.
+    pub fn awaits(&self, is_among: impl Fn(StreamId) -> bool) -> bool {
+        let mut after = self.held.values().flatten().flat_map(|closure| &closure.after);
+        after.any(|(stream, lsn)| is_among(*stream) && self.lacks(*stream, *lsn))
     }
 
     /// Holds back the closures of a newly subscribed range until its older entries were sent.
@@ -98,15 +125,27 @@ impl FeedGate {
             && others.all(|(other, lsn)| self.sent(*other) >= *lsn)
     }
 
+    /// Passes the highest held closure that is satisfied, and notes what the others wait for.
     fn release(&mut self, range: RangeId) -> Option<Closure> {
-        let satisfied = self
-            .held
-            .get(&range)?
-            .iter()
-            .filter(|held| self.is_satisfied(held));
-        let best = satisfied.max_by_key(|closure| closure.x)?.clone();
-        self.pass(&best);
-        Some(best)
+        let held = self.held.get(&range)?.iter();
+        let satisfied = held.filter(|held| self.is_satisfied(held));
+        let best = satisfied.max_by_key(|closure| closure.x).cloned();
+        if let Some(best) = &best {
+            self.pass(best);
+        }
+        for index in 0..self.held.get(&range).map_or(0, VecDeque::len) {
+            let closure = self.held.get(&range).and_then(|held| held.get(index));
+            let lacking = closure.and_then(|closure| self.first_lacking(closure));
+            self.await_entry(range, lacking);
+        }
+        best
+    }
+
+    fn await_entry(&mut self, range: RangeId, entry: Option<(StreamId, Lsn)>) {
+        if let Some((stream, lsn)) = entry {
+            let lowest = self.awaited.entry((stream, range)).or_insert(lsn);
+            *lowest = lsn.min(*lowest);
+        }
     }
 
     fn pass(&mut self, closure: &Closure) {
@@ -121,10 +160,19 @@ impl FeedGate {
 
     fn is_satisfied(&self, closure: &Closure) -> bool {
         !self.backfilling.contains(&closure.range)
-            && closure
-                .after
-                .iter()
-                .all(|(stream, lsn)| self.sent(*stream) >= *lsn || is_broken(Rule::ClosureOrder))
+            && (self.first_lacking(closure).is_none() || is_broken(Rule::ClosureOrder))
+    }
+
+    fn first_lacking(&self, closure: &Closure) -> Option<(StreamId, Lsn)> {
+        let mut after = closure.after.iter().copied();
+        after.find(|(stream, lsn)| self.lacks(*stream, *lsn))
+    }
+
+    fn lacks(&self, stream: StreamId, lsn: Lsn) -> bool {
+        match self.sent.get(&stream) {
+            Some(sent) => *sent < lsn,
+            None => !self.is_partial && lsn > Lsn(0),
+        }
     }
 }
 

@@ -172,6 +172,7 @@ fn deletions_are_cut_to_the_keys_of_the_node_and_stay_above_closures() {
 fn answered(closed: u64, after: u64) -> OwnerAnswer {
     match closure(closed, after).event {
         Some(Event::Closure(closure)) => OwnerAnswer {
+            stream: StreamId(1),
             closure,
             in_flight: None,
         },
@@ -182,7 +183,6 @@ fn answered(closed: u64, after: u64) -> OwnerAnswer {
 /// An answer that also names the keys in flight after `applied`.
 fn answered_but_for(closed: u64, after: u64, applied: u64, keys: &[&str]) -> OwnerAnswer {
     let in_flight = InFlight {
-        stream: StreamId(1),
         applied: Lsn(applied),
         keys: Arc::new(keys.iter().map(|key| Key::from(*key)).collect()),
     };
@@ -258,4 +258,64 @@ fn a_closure_before_its_entries_breaks_the_feed() {
     intake.take(entry(1, 1, Kind::Commit, 9, &["a"]), &map).unwrap();
     intake.take(closure(10, 1), &map).unwrap();
     assert_eq!(intake.drain().closures, [(RangeId(1), Timestamp(10))]);
+}
+
+fn skipped(stream: u64, after_lsn: u64, (epoch, lsn): (u64, u64), last_commit: u64) -> FeedEvent {
+    let run = SkippedEntries {
+        stream,
+        after_lsn,
+        last: Some(Position::new(epoch, lsn).into()),
+        last_commit,
+    };
+    FeedEvent {
+        event: Some(Event::Skipped(run)),
+    }
+}
+
+#[test]
+fn a_run_of_skipped_entries_is_checked_and_counts_like_its_entries() {
+    let (mut intake, map) = intake();
+    intake.offer(answered(60, 5));
+    intake.take(skipped(1, 0, (2, 3), 30), &map).unwrap();
+    for (run, what) in [
+        (skipped(1, 4, (2, 5), 50), "gap"),
+        (skipped(1, 3, (1, 5), 50), "epoch falls"),
+        (skipped(1, 3, (2, 5), 30), "I3"),
+        (skipped(1, 3, (2, 3), 0), "empty"),
+        (entry(2, 4, Kind::Commit, 30, &["a"]), "I3 after a run"),
+    ] {
+        assert!(is_broken(intake.take(run, &map)), "{what}");
+    }
+    // A run may begin with entries that were taken before, and may have no commit.
+    intake.take(skipped(1, 1, (2, 4), 30), &map).unwrap();
+    intake.take(skipped(1, 4, (2, 5), 0), &map).unwrap();
+    let gathered = intake.drain();
+    let expected = Progress {
+        position: Position::new(2, 5),
+        last_commit: Timestamp(30),
+    };
+    assert_eq!(gathered.batch.progress, [(StreamId(1), expected)].into());
+    assert_eq!(
+        (gathered.entries, gathered.closures),
+        (5, vec![(RangeId(1), Timestamp(60))])
+    );
+}
+
+#[test]
+fn a_closure_of_one_feed_waits_for_the_entries_of_the_others() {
+    let (mut intake, map) = intake();
+    intake.has_partial_feeds = true;
+    let mut early = answered(10, 0).closure;
+    early
+        .after
+        .extend([2, 3].map(|stream| StreamLsn { stream, lsn: 2 }));
+    let event = Some(Event::Closure(early));
+    intake.take(FeedEvent { event }, &map).unwrap();
+    for (stream, lsn) in [(2, 1), (2, 2), (3, 1), (3, 2)] {
+        assert!(intake.awaits(|awaited| awaited == StreamId(stream)));
+        assert!(intake.drain().closures.is_empty());
+        intake.take(skipped(stream, lsn - 1, (1, lsn), 0), &map).unwrap();
+    }
+    assert_eq!(intake.drain().closures, [(RangeId(1), Timestamp(10))]);
+    assert!(!intake.awaits(|_| true));
 }

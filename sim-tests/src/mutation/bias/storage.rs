@@ -67,3 +67,10 @@ pub(super) fn shared_keys(plan: &mut Plan) {
     let rng = &mut StdRng::seed_from_u64(plan.seed);
     plan.shards = Shards::divided(rng, &plan.node_counts, &plan.regions, &plan.clients, plan.keys);
 }
+
+/// Clients delete ranges across the borders of storage nodes.
+pub(super) fn filtering(plan: &mut Plan) {
+    sweeping(plan);
+    shared_keys(plan);
+    plan.has_locks = true;
+}

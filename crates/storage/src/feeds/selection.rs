@@ -1,4 +1,4 @@
-//! Chooses the journal node whose feed this node follows: the nearest one that keeps up.
+//! Chooses the node of a journal group whose feed is followed: the nearest one that keeps up.
 //!
 //! The node returns to a nearer journal node when that one holds everything that is applied here.
 //! It leaves the current one when reads wait for entries that another journal node has and the
@@ -16,37 +16,24 @@ use meridian_rpc::internal::{StateRequest, StateResponse};
 use meridian_types::{Lsn, NodeName, RangeId, StreamId, Timestamp};
 use tokio::time::{sleep, timeout};
 
-use crate::applier::streams;
+use super::subscription::Subscription;
 use crate::shared::Shared;
 
 /// The timeout of a state request to a journal node.
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Compares the journal nodes with one another and with this node.
+/// Compares the nodes of a group with one another and with this node.
 #[derive(Clone)]
-pub(crate) struct FeedSelector {
-    shared: Arc<Shared>,
-    network: Network,
-    journals: Vec<NodeName>,
+pub(super) struct FeedSelector {
+    pub shared: Arc<Shared>,
+    pub network: Network,
+    pub subscription: Arc<Subscription>,
 }
 
 /// The last committed entry of each stream.
 type Committed = BTreeMap<StreamId, Lsn>;
 
 impl FeedSelector {
-    pub fn new(shared: Arc<Shared>, network: Network, journals: Vec<NodeName>) -> Self {
-        Self {
-            shared,
-            network,
-            journals,
-        }
-    }
-
-    /// Whether the journal node reports that its replaced disk is still being rebuilt.
-    pub async fn is_being_rebuilt(&self, journal: &NodeName) -> bool {
-        self.state(journal).await.is_some_and(|state| state.rejoining)
-    }
-
     /// Waits until a nearer journal node than the one at `place` has everything that is applied
     /// here, and returns its index. Checks every `pause`.
     pub async fn wait_for_nearer(self, place: usize, pause: Duration) -> usize {
@@ -55,8 +42,9 @@ impl FeedSelector {
         }
         loop {
             sleep(pause).await;
-            for (nearer, journal) in self.journals.iter().enumerate().take(place) {
-                let applied = self.shared.applied();
+            for (nearer, journal) in self.subscription.journals.iter().enumerate().take(place) {
+                let mut applied = self.shared.applied();
+                applied.retain(|stream, _| self.subscription.has(*stream));
                 if let Some(committed) = self.committed(journal).await
                     && !is_ahead(&applied, &committed)
                 {
@@ -76,8 +64,12 @@ impl FeedSelector {
             if !self.is_stuck(&before) {
                 continue;
             }
-            let others: Vec<_> = (0..self.journals.len()).filter(|other| *other != place).collect();
-            let asked = others.iter().filter_map(|other| self.journals.get(*other));
+            let others: Vec<_> = (0..self.subscription.journals.len())
+                .filter(|other| *other != place)
+                .collect();
+            let asked = others
+                .iter()
+                .filter_map(|other| self.subscription.journals.get(*other));
             let committed = join_all(asked.map(|journal| self.committed(journal))).await;
             let applied = self.shared.applied();
             let further = others.into_iter().zip(committed).find_map(|(other, committed)| {
@@ -93,7 +85,7 @@ impl FeedSelector {
                 continue;
             }
             // Stay with a journal node that has the entries and only sends them slowly.
-            let present = match self.journals.get(place) {
+            let present = match self.subscription.journals.get(place) {
                 Some(journal) => self.committed(journal).await,
                 None => None,
             };
@@ -131,10 +123,10 @@ impl FeedSelector {
         )
     }
 
-    async fn state(&self, journal: &NodeName) -> Option<StateResponse> {
-        let map = self.shared.owners.map();
+    /// The state of the group's streams at one of its nodes. `None` if it does not answer.
+    pub async fn state(&self, journal: &NodeName) -> Option<StateResponse> {
         let request = StateRequest {
-            streams: streams(&map).into_iter().map(|stream| stream.0).collect(),
+            streams: self.subscription.streams.iter().map(|stream| stream.0).collect(),
             ..StateRequest::default()
         };
         let mut client = JournalClient::new(self.network.transport(journal));

@@ -1,0 +1,103 @@
+//! Opens a feed, after checking that the journal node continues from what was applied.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use meridian_rpc::KvError;
+use meridian_rpc::direct::{self, Messages};
+use meridian_rpc::internal::journal_client::JournalClient;
+use meridian_rpc::internal::{FeedBatch, FeedRequest, FeedStart, StateResponse, StreamState};
+use meridian_types::{LogBase, Lsn, NodeName, StreamId, limits};
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::selection::FeedSelector;
+use super::{FeedEnd, Restore};
+use crate::history::{FeedCheck, JournalHistory};
+use crate::restore::TrimmedStream;
+use crate::store::Progress;
+
+/// The timeout for opening a feed.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One attempt to open a feed.
+pub(super) struct Opening {
+    pub group: FeedSelector,
+    pub journal: NodeName,
+    /// The last accepted entry of each stream of the group.
+    pub applied: BTreeMap<StreamId, Progress>,
+    /// `None` if the streams come straight from other open feeds.
+    pub history: Option<JournalHistory>,
+    /// Whether a node that is being rebuilt will do.
+    pub takes_any: bool,
+}
+
+impl Opening {
+    pub async fn open(self) -> Result<Messages<FeedBatch>, FeedEnd> {
+        if let Some(history) = &self.history {
+            self.check(history).await?;
+        }
+        let (shared, subscription) = (&self.group.shared, &self.group.subscription);
+        let start = |stream: &StreamId| FeedStart {
+            stream: stream.0,
+            after_lsn: self.lsn(*stream).0,
+        };
+        let request = FeedRequest {
+            subscriber: shared.node.to_string(),
+            streams: subscription.streams.iter().map(start).collect(),
+            is_partial: subscription.is_partial,
+            filter: subscription.filter.clone(),
+        };
+        let mut client = JournalClient::new(self.group.network.transport(&self.journal))
+            .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
+        match timeout(OPEN_TIMEOUT, client.feed(direct::subscription(request))).await {
+            Ok(Ok(feed)) => Ok(direct::replies(feed)),
+            Ok(Err(status)) => Err(FeedEnd::Broken(describe(&status))),
+            Err(_) => Err(FeedEnd::Broken(format!(
+                "did not open the feed in {OPEN_TIMEOUT:?}"
+            ))),
+        }
+    }
+
+    async fn check(&self, history: &JournalHistory) -> Result<(), FeedEnd> {
+        let broken = |why: &str| FeedEnd::Broken(why.to_owned());
+        let no_answer = || broken("it does not answer what it holds");
+        let state = self.group.state(&self.journal).await.ok_or_else(no_answer)?;
+        if state.rejoining && !self.takes_any {
+            return Err(broken("it is being rebuilt"));
+        }
+        let map = self.group.shared.owners.map();
+        let trimmed = match history.check_feed(&self.journal, &self.applied, &map).await {
+            // A feed says this too, but another feed may have closed a range by then.
+            FeedCheck::Continues if self.group.subscription.is_partial => self.trimmed(&state),
+            FeedCheck::Continues => None,
+            FeedCheck::Trimmed(trimmed) => Some(trimmed),
+            FeedCheck::OtherHistory(stream) => return Err(FeedEnd::Restore(Restore::OtherHistory(stream))),
+            FeedCheck::NoAnswer => return Err(no_answer()),
+            FeedCheck::Lags(stream) => {
+                return Err(broken(&format!(
+                    "it lacks what was applied here of stream {stream}"
+                )));
+            }
+        };
+        trimmed.map_or(Ok(()), |trimmed| Err(FeedEnd::Restore(Restore::Trimmed(trimmed))))
+    }
+
+    /// A stream whose next entry is trimmed, also if nothing of it was applied.
+    fn trimmed(&self, state: &StateResponse) -> Option<TrimmedStream> {
+        let trimmed = |state: &StreamState| {
+            let (stream, base) = (StreamId(state.stream), LogBase::from(state.base?).position);
+            (base.lsn > self.lsn(stream)).then_some(TrimmedStream { stream, base })
+        };
+        state.streams.iter().find_map(trimmed)
+    }
+
+    fn lsn(&self, stream: StreamId) -> Lsn {
+        self.applied.get(&stream).map_or(Lsn(0), |at| at.position.lsn)
+    }
+}
+
+pub(super) fn describe(status: &Status) -> String {
+    KvError::from_status(status).map_or_else(|| status.to_string(), |error| error.to_string())
+}

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_protocol::closing::Closure;
-use meridian_types::{Epoch, Key, KeyRange, Lsn, Position, RangeMap, StreamId, Timestamp, TxnId};
+use meridian_types::{Epoch, Key, KeyRange, Lsn, Position, RangeMap, ReplicaId, StreamId, Timestamp, TxnId};
 
 pub use fields::Fields;
 pub use locks::{Claim, Cycle, LockEvent, Passed, ShortSession};
@@ -331,6 +331,9 @@ pub enum Event {
     Expired {
         horizon: Timestamp,
     },
+    Deleted {
+        replica: ReplicaId,
+    },
 }
 
 impl Event {
@@ -380,6 +383,7 @@ impl Event {
             Self::Shown { .. } => "shown",
             Self::Pinned { .. } => "pinned",
             Self::Expired { .. } => "expired",
+            Self::Deleted { .. } => "deleted",
         }
     }
 

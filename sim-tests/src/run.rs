@@ -1,22 +1,19 @@
 //! Runs one simulation, from the first start of the cluster to the verdict.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use meridian_archive::objects::MemoryObjects;
-use meridian_client::{Key, KeyRange, Timestamp};
-use meridian_storage::store::{Direction, HidingStore, VersionStore};
 use turmoil::Sim;
 
 use crate::cluster::time::{SimTime, TICK};
-use crate::cluster::{Cluster, Role, Shared, distances};
+use crate::cluster::{Cluster, Shared, contents, distances};
 use crate::faults::{FARTHEST, Faults};
 use crate::history::{Outcome, Txn};
 use crate::invariants::clients::convergence::agree;
-use crate::invariants::{self, Content, Evidence, Log, Violation, i10_archive};
+use crate::invariants::{self, Evidence, Log, Violation, i10_archive};
 use crate::mutation::Mutation;
 use crate::plan::Plan;
 use crate::seams;
@@ -244,9 +241,8 @@ impl Simulation {
             )));
         }
         let nodes = self.cluster.nodes.clone();
-        let shards = self.shared.plan.shards.clone();
         // If they still differ, the convergence check reports it.
-        self.until(CONVERGE_LIMIT, || agree(&shards, &contents(&shared, &nodes)))?;
+        self.until(CONVERGE_LIMIT, || agree(&contents::of(&shared, &nodes)))?;
         self.wait_for_archive()
     }
 
@@ -311,7 +307,7 @@ impl Simulation {
             .rev()
             .find(|txn| txn.client == AUDITOR && txn.is_committed());
         let stores = if is_done {
-            contents(&self.shared, &self.cluster.nodes)
+            contents::of(&self.shared, &self.cluster.nodes)
         } else {
             Vec::new()
         };
@@ -334,7 +330,7 @@ impl Simulation {
             unreadable: &unreadable,
         };
         self.violations.extend(invariants::check(&evidence));
-        let additions = self.workload.additions.check(&self.shared.plan, &stores);
+        let additions = self.workload.additions.check(&stores);
         self.violations.extend(additions);
         if is_done {
             let log = Log::new(&events, &map);
@@ -368,37 +364,4 @@ impl Simulation {
             lines,
         }
     }
-}
-
-/// The newest versions at each active storage node.
-fn contents(shared: &Shared, nodes: &[Rc<crate::cluster::node::Node>]) -> Vec<(String, Content)> {
-    let storage = nodes.iter().filter(|node| node.has(Role::Storage));
-    storage
-        .filter(|node| shared.state_of(node.name()) == Some(meridian_types::MemberState::Active))
-        .map(|node| (node.name().to_owned(), content(node)))
-        .collect()
-}
-
-fn content(node: &crate::cluster::node::Node) -> Content {
-    let mut content = Content::new();
-    // A store that cannot be opened counts as empty, and so differs from the others.
-    let Ok(store) = node.storage_disk.versions.store().and_then(HidingStore::new) else {
-        return content;
-    };
-    let mut visit = |key: Key, version: meridian_protocol::visibility::Version<bytes::Bytes>| {
-        if let Some(value) = version.value {
-            let value = String::from_utf8_lossy(&value).into_owned();
-            content.insert(key, (version.timestamp.0, value));
-        }
-        ControlFlow::Continue(())
-    };
-    // Keys that cannot be read count as missing.
-    let _ = store.walk(
-        &KeyRange::all(),
-        Timestamp::MAX,
-        Direction::Forward,
-        usize::MAX,
-        &mut visit,
-    );
-    content
 }

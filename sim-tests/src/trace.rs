@@ -14,8 +14,8 @@ use std::io::{BufWriter, Write as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_protocol::events::TARGET;
-use meridian_types::Timestamp;
 use meridian_types::mutation::PATHS;
+use meridian_types::{ReplicaId, Timestamp};
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
@@ -210,6 +210,8 @@ struct Spans {
 
 /// The id of all spans that name no node.
 const NAMELESS: u64 = 1;
+/// The id of a replica's span is this plus the id of the replica.
+const REPLICAS: u64 = 1 << 32;
 
 impl Spans {
     fn id(&mut self, name: &str) -> u64 {
@@ -223,10 +225,21 @@ impl Spans {
 
     /// The node of the outermost span that names one.
     fn node(&self) -> Arc<str> {
-        let id = self.entered.iter().find(|id| **id > NAMELESS);
+        let id = self
+            .entered
+            .iter()
+            .find(|id| (NAMELESS + 1..REPLICAS).contains(*id));
         let place = id.and_then(|id| usize::try_from(id - NAMELESS - 1).ok());
         let node = place.and_then(|place| self.nodes.get(place));
         node.cloned().unwrap_or_else(|| "-".into())
+    }
+
+    /// Adds the placed replica whose code runs, if any.
+    fn with_replica(&self, name: Arc<str>) -> Arc<str> {
+        match self.entered.iter().rev().find_map(|id| id.checked_sub(REPLICAS)) {
+            Some(replica) => format!("{name}/{}", ReplicaId(replica)).into(),
+            None => name,
+        }
     }
 }
 
@@ -247,7 +260,7 @@ impl Subscriber for Lines {
 
     fn new_span(&self, attributes: &Attributes<'_>) -> Id {
         let mut name = NodeName(None, self);
-        if attributes.metadata().name() == "node" {
+        if attributes.metadata().name() == "node" || attributes.metadata().name() == "replica" {
             attributes.record(&mut name);
         }
         Id::from_u64(name.0.unwrap_or(NAMELESS))
@@ -282,8 +295,10 @@ impl Subscriber for Lines {
         let node = self.spans().node();
         if metadata.target() == TARGET {
             let service = service(node, metadata.module_path().unwrap_or_default());
-            return self.trace.event(&service, &fields());
+            let name = self.spans().with_replica(service);
+            return self.trace.event(&name, &fields());
         }
+        let node = self.spans().with_replica(node);
         let target = metadata.target().trim_start_matches("meridian_");
         let mut line = format!("{node:<13} {:<5} {target}:", metadata.level());
         event.record(&mut Text(&mut line));
@@ -303,10 +318,16 @@ fn service(node: Arc<str>, module: &str) -> Arc<str> {
     }
 }
 
-/// Reads the node's name from a span, as an id.
+/// Reads the name of a node or a replica from a span, as an id.
 struct NodeName<'a>(Option<u64>, &'a Lines);
 
 impl Visit for NodeName<'_> {
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        if field.name() == "id" {
+            self.0 = Some(REPLICAS + value);
+        }
+    }
+
     fn record_str(&mut self, field: &Field, value: &str) {
         if field.name() == "name" {
             self.0 = Some(self.1.spans().id(value));

@@ -128,9 +128,9 @@ async fn storage(
         return Ok(meridian_storage::start(config, env, owners, journals, shutdown).await?);
     };
     config.disk_space = None;
-    let (store, files) = (machine.store.clone(), machine.checkpoints.clone());
-    Ok(meridian_storage::start_with_store(
-        config, env, owners, journals, store, files, shutdown,
+    let disks = machine.storage.clone();
+    Ok(meridian_storage::start_on(
+        config, env, owners, journals, disks, shutdown,
     )?)
 }
 

@@ -9,7 +9,7 @@ use meridian_archive::objects::Objects;
 use meridian_journal::DiskIdentity;
 use meridian_journal::files::Files;
 use meridian_rpc::FaultPoints;
-use meridian_storage::store::VersionStore;
+use meridian_storage::Disks;
 
 /// The disks of a node's roles, its object store and its fault points.
 pub struct Simulated {
@@ -23,10 +23,8 @@ pub struct Simulated {
     pub replaces_lost_disk: bool,
     /// The directory of the journal.
     pub journal: Arc<dyn Files>,
-    /// The store.
-    pub store: Arc<dyn VersionStore>,
-    /// The directory of checkpoints.
-    pub checkpoints: Arc<dyn Files>,
+    /// The stores and checkpoints of its replicas.
+    pub storage: Arc<dyn Disks>,
     /// The directory of the archiver.
     pub archiver: Arc<dyn Files>,
     /// The object store of the archive.

@@ -57,6 +57,9 @@
 //! | `shown` | storage node | at, newest | it answers a read, after the wait of R4 |
 //! | `pinned` | storage node | id, sequence, at, horizon, lease_ms | it accepts a request for a pin (R27); `at` is 0 to end it |
 //! | `expired` | storage node | horizon | retention raises its horizon to this, unless it is higher already |
+//! | `deleted` | storage node | replica | it begins to delete the files of a replica |
+//!
+//! The events of a replica that the cluster has placed lie in a span `replica` with its `id`.
 //!
 //! A transaction id is one number (u128); `outcome` is `committed`, `aborted` or `unknown`.
 

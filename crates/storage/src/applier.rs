@@ -118,6 +118,7 @@ impl Applier {
     /// then the node must restart first.
     async fn restore_trimmed(&mut self, trimmed: TrimmedStream) -> Result<(), String> {
         if self.intake.has_closed() {
+            self.shared.needs_restart.store(true, Ordering::Relaxed);
             return Err(format!(
                 "the journal was trimmed up to {} in stream {} while this node followed it from {}: start \
                  the node again, it is then filled from a checkpoint",
@@ -141,6 +142,7 @@ impl Applier {
             at.position
         );
         if self.intake.has_closed() {
+            self.shared.needs_restart.store(true, Ordering::Relaxed);
             return Err(format!(
                 "{what}. Start the node again: it then restores its store to match the journal"
             ));
@@ -318,7 +320,8 @@ impl Applier {
             let figures = &self.shared.figures;
             let applied = (gathered.batch.versions.len() + gathered.batch.deletions.len()) as u64;
             Figures::add(&figures.entries_applied, gathered.entries);
-            Figures::add(&figures.versions_applied, applied);
+            let before = figures.versions_applied.fetch_add(applied, Ordering::Relaxed);
+            self.shared.usage.note_applied(&gathered.batch, before);
             if let Some(at) = gathered.batch.newest_deletion() {
                 figures.newest_deletion.fetch_max(at.0, Ordering::Relaxed);
             }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_types::{ClusterId, ClusterVersion, KeyRange, NodeName, StartProgram, limits};
+use meridian_types::{ClusterId, ClusterVersion, KeyRange, NodeName, ReplicaId, StartProgram, limits};
 use serde::{Deserialize, Serialize};
 
 use crate::store::{Base, Engine};
@@ -27,6 +27,10 @@ pub struct Config {
     /// The keys that the node holds. Follows from the cluster's configuration.
     #[serde(skip)]
     pub keys: KeyRange,
+    /// The replica that `data_dir` and `keys` belong to. The node derives the configurations of its
+    /// other replicas from its own. Not an operator's setting.
+    #[serde(skip)]
+    pub replica: ReplicaId,
     /// The other storage nodes of all regions, the nearest first. The node asks them for a
     /// checkpoint if the journal was trimmed. Follows from the cluster's configuration.
     #[serde(skip)]
@@ -157,6 +161,7 @@ impl Default for Config {
             cluster: None,
             known_version: ClusterVersion::FIRST,
             keys: KeyRange::all(),
+            replica: ReplicaId::CONFIGURED,
             peers: Vec::new(),
             origin: Origin::Empty,
             programs: None,

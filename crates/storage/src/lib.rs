@@ -1,8 +1,11 @@
 //! A storage node: it applies the journal's entries as versions of keys, and answers reads at a
-//! timestamp.
+//! timestamp. It runs one replica for each of its shards; most modules see only one.
 //!
 //! | module | does |
 //! |---|---|
+//! | `supervisor`, `disks`, `replica` | start, stop and delete replicas, as the range map says |
+//! | `node`, `status` | what the replicas of a node share, and their sum |
+//! | `usage` | estimates the size and the load of a replica, and where to split it |
 //! | `checkpoint` | writes the versions to a file, verifies it, and reports it to the journal |
 //! | `restore` | fills the store from a checkpoint, for example where the journal was trimmed |
 //! | `history` | checks that the journal contains what the store has applied |
@@ -25,25 +28,33 @@ mod checkpoint;
 mod closure_requests;
 mod closure_streams;
 mod config;
+mod disks;
 mod ended_streams;
 mod error;
 mod feeds;
 mod history;
 mod intake;
+mod node;
 mod pins;
 mod readiness;
 mod reads;
+mod replica;
 mod restore;
 mod retention;
 mod service;
 mod shared;
+mod sources;
+mod status;
 pub mod store;
+mod supervisor;
 #[cfg(test)]
 mod test_node;
+mod usage;
 mod wanted_closures;
 
 pub use checkpoint::InitialCheckpoint;
 pub use config::{Config, DiskSpace, Origin, Peer, Writer};
+pub use disks::{Disks, OpenError, ReplicaDisk};
 pub use error::{FeedFault, StoreError};
-pub use service::{run, start, start_with_store};
+pub use service::{run, start, start_on, start_with_store};
 pub use store::Engine;

@@ -32,7 +32,7 @@ struct Pin {
     expires: Instant,
 }
 
-/// The pins of a storage node.
+/// The pins of a storage node. They hold for all of its replicas, later ones too.
 pub(crate) struct Pins {
     /// By user and id.
     pins: BTreeMap<(String, u64), Pin>,
@@ -61,12 +61,12 @@ impl Pins {
         }
     }
 
-    /// Takes, moves, renews or ends a pin.
-    pub fn set(&mut self, user: String, request: PinRequest, now: Instant) -> KvResult<()> {
+    /// Takes, moves, renews or ends a pin. Returns `false` if a later request has overtaken this one.
+    pub fn set(&mut self, user: String, request: PinRequest, now: Instant) -> KvResult<bool> {
         self.pins.retain(|_, pin| pin.expires > now);
         let name = (user, request.id);
         match self.pins.get(&name) {
-            Some(pin) if pin.sequence > request.sequence => return Ok(()),
+            Some(pin) if pin.sequence > request.sequence => return Ok(false),
             None if self.pins.keys().filter(|(user, _)| *user == name.0).count() >= MAX_USER_PINS => {
                 let what = format!("this user has {MAX_USER_PINS} pinned snapshots, the limit");
                 return Err(KvError::overloaded(what, self.lease));
@@ -80,7 +80,7 @@ impl Pins {
             expires: now + self.lease,
         };
         self.pins.insert(name, pin);
-        Ok(())
+        Ok(true)
     }
 
     /// The oldest snapshot that is pinned, with its user and holder.

@@ -35,6 +35,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_millis(200);
 /// How long a request to close a range stays active after each check.
 const ASKED: Duration = Duration::from_secs(1);
+/// A placed replica is ready when catching up has taken less than this, or after so many rounds.
+const CLOSE_BEHIND: Duration = Duration::from_secs(1);
+const MAX_ROUNDS: usize = 8;
 
 /// The last commit of each stream.
 type Commits = BTreeMap<StreamId, Timestamp>;
@@ -45,12 +48,25 @@ pub(crate) async fn run(shared: Arc<Shared>, network: Network, journals: Vec<Nod
     let caught_up = tokio::select! {
         biased;
         () = shutdown.cancelled() => return,
-        caught_up = catch_up(&shared, &network, &journals) => caught_up,
+        caught_up = come_close(&shared, &network, &journals) => caught_up,
     };
     match caught_up {
         Ok(()) => shared.figures.caught_up.store(true, Ordering::Relaxed),
         Err(error) => shared.fail(error.to_string()),
     }
+}
+
+/// A placed replica gets reads as soon as it is ready, and may have copied for an hour. So it also
+/// catches up with what was written meanwhile.
+async fn come_close(shared: &Shared, network: &Network, journals: &[NodeName]) -> Result<(), StoreError> {
+    for _ in 0..MAX_ROUNDS {
+        let began = Instant::now();
+        catch_up(shared, network, journals).await?;
+        if !shared.is_placed() || began.elapsed() < CLOSE_BEHIND {
+            break;
+        }
+    }
+    Ok(())
 }
 
 async fn catch_up(shared: &Shared, network: &Network, journals: &[NodeName]) -> Result<(), StoreError> {

@@ -89,8 +89,7 @@ impl Retention {
     }
 
     fn note_figures(&self) {
-        let bytes = self.shared.store.disk_bytes();
-        self.shared.figures.disk_bytes.store(bytes, Ordering::Relaxed);
+        self.shared.set_disk_bytes(self.shared.store.disk_bytes());
     }
 
     fn release(&mut self) -> Result<(), StoreError> {
@@ -134,7 +133,13 @@ impl Retention {
         let (horizon, removable) = (self.shared.horizon(), self.removable);
         let map = self.shared.owners.map();
         let mut swept_below = horizon;
-        for range in &map.entries {
+        // The configured replica may still have keys of an earlier configuration.
+        let stored = match self.shared.is_placed() {
+            true => self.shared.config.keys.clone(),
+            false => KeyRange::all(),
+        };
+        let ranges: Vec<_> = map.overlapping(&stored).collect();
+        for range in ranges {
             // Versions of one key can arrive out of order, from several streams. So a tombstone may
             // only go when no older version that it hides can still arrive.
             let below = removable.min(self.shared.closed(range.id));
@@ -210,7 +215,10 @@ impl Retention {
         let pause = self
             .effort
             .pause_after(work, self.sweep_began.elapsed(), newest_deletion);
+        // One replica pauses after another, so that all together take no more than one would.
+        let turn = self.shared.common.sweeping.lock().await;
         sleep(shortest.max(pause)).await;
+        drop(turn);
         self.move_horizon()
     }
 

@@ -1,7 +1,7 @@
-//! The state that the tasks of a storage node share.
+//! The state that the tasks of one replica share.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -10,23 +10,26 @@ use meridian_metrics::{Histogram, names};
 use meridian_protocol::closing::ClosedMap;
 use meridian_protocol::events;
 use meridian_protocol::visibility::{Horizon, SnapshotTooOld};
-use meridian_rpc::internal::UserPin;
 use meridian_rpc::owner::Owners;
-use meridian_rpc::v1::PinResponse;
 use meridian_rpc::{Env, KvError};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{ClusterVersion, GroupId, KeyRange, Lsn, NodeName, RangeId, StreamId, Timestamp};
+use meridian_types::{
+    ClusterVersion, GroupId, KeyRange, Lsn, NodeName, RangeId, ReplicaId, StreamId, Timestamp,
+};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::Span;
 
 use crate::checkpoint::Checkpoints;
 use crate::config::{Config, Origin};
 use crate::error::StoreError;
+use crate::node::Common;
 use crate::pins::Pins;
-use crate::reads::Pace;
-use crate::store::cached::{self, Lookups};
+use crate::store::cached::{CachedStore, Lookups};
 use crate::store::{HidingStore, Progress, VersionStore};
+use crate::usage::Usage;
 use crate::wanted_closures::WantedClosures;
 
 /// Older reads do not need the range to be closed up to the present.
@@ -34,7 +37,7 @@ const STRONG_READ: Duration = Duration::from_secs(1);
 /// When clients may retry at an overloaded node.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
-/// The shared state of one storage node.
+/// The shared state of one replica.
 pub(crate) struct Shared {
     pub config: Config,
     pub node: NodeName,
@@ -45,19 +48,29 @@ pub(crate) struct Shared {
     /// that a closure depends on.
     pub closed: watch::Sender<ClosedMap>,
     pub wanted: WantedClosures,
-    pub pace: Pace,
+    /// What it shares with the other replicas of its node.
+    pub common: Arc<Common>,
+    /// The cache of newest versions within `store`.
+    cache: Option<Arc<CachedStore>>,
+    pub usage: Usage,
+    /// Whether query processors are meant to read it. Only a preference: R5 holds in any state.
+    pub is_active: AtomicBool,
+    /// The connections that may read it.
+    pub readers: TaskTracker,
+    /// Names it in the protocol events of reads.
+    pub read_span: Span,
+    /// Whether starting it again is likely to cure its failure.
+    pub needs_restart: AtomicBool,
     pub checkpoints: Checkpoints,
     /// The current step while the store is being restored.
     restore_status: Mutex<Option<String>>,
     /// The journal node whose feed is followed in each group.
     following: Mutex<BTreeMap<GroupId, NodeName>>,
     pub figures: Figures,
-    /// Ends all tasks of the node.
+    /// Ends all tasks of the replica.
     pub shutdown: CancellationToken,
     /// Reads below this are refused (R6). Raised before any version below it is removed.
     horizon: AtomicU64,
-    /// Locked while retention raises the horizon, so that it cannot overtake a new pin.
-    pub pins: Mutex<Pins>,
     /// The closed timestamps that owners reported since the feed was opened. The closures may still
     /// be on their way.
     announced: Mutex<ClosedMap>,
@@ -101,9 +114,9 @@ pub(crate) struct Figures {
     pub fills: AtomicU64,
     /// Lookups of keys, in memory and in the engine.
     pub lookups: Arc<Lookups>,
-    /// Reads that run or wait, and the bytes of their requests.
-    pub reads_open: AtomicUsize,
-    pub read_bytes_open: AtomicUsize,
+    /// The progress of a copy of another replica's checkpoint, and its size.
+    pub copied_bytes: AtomicU64,
+    pub copy_bytes: AtomicU64,
     pub times: Times,
 }
 
@@ -142,6 +155,7 @@ impl Shared {
         owners: Owners,
         store: Arc<dyn VersionStore>,
         checkpoints: Checkpoints,
+        common: Arc<Common>,
         shutdown: CancellationToken,
     ) -> Result<Self, StoreError> {
         let mut horizon = store.horizon()?;
@@ -151,14 +165,27 @@ impl Shared {
             .map(|(stream, progress)| (stream, progress.position.lsn));
         let applied = applied.collect();
         let figures = Figures::default();
-        let cached = cached::with_cache(store, config.newest_cache_bytes, figures.lookups.clone());
-        let mut store = HidingStore::new(cached)?;
+        let cache = (config.newest_cache_bytes > 0).then(|| {
+            let lookups = figures.lookups.clone();
+            Arc::new(CachedStore::new(
+                store.clone(),
+                config.newest_cache_bytes,
+                lookups,
+            ))
+        });
+        let mut store = match &cache {
+            Some(cache) => HidingStore::new(cache.clone())?,
+            None => HidingStore::new(store)?,
+        };
+        let read_span = match config.replica {
+            ReplicaId::CONFIGURED => Span::none(),
+            id => tracing::trace_span!(target: events::TARGET, parent: None, "replica", id = id.0),
+        };
         if let Origin::Fork(base) = &config.origin {
             store = store.over(base.clone());
             horizon = horizon.max(base.at());
         }
         Ok(Self {
-            pins: Mutex::new(Pins::new(&config, Instant::now())),
             config,
             node: env.node.clone(),
             clock: env.clock.clone(),
@@ -166,7 +193,13 @@ impl Shared {
             store: Arc::new(store),
             closed: watch::Sender::new(ClosedMap::new()),
             wanted: WantedClosures::default(),
-            pace: Pace::default(),
+            common,
+            cache,
+            usage: Usage::default(),
+            is_active: AtomicBool::new(true),
+            readers: TaskTracker::new(),
+            read_span,
+            needs_restart: AtomicBool::new(false),
             checkpoints,
             restore_status: Mutex::default(),
             following: Mutex::default(),
@@ -177,6 +210,32 @@ impl Shared {
             applied: Mutex::new(applied),
             failure: Mutex::default(),
         })
+    }
+
+    /// Whether the cluster has placed it, and not the node's configuration.
+    pub fn is_placed(&self) -> bool {
+        self.config.replica != ReplicaId::CONFIGURED
+    }
+
+    /// Whether it can answer reads as of its start.
+    pub fn is_ready(&self) -> bool {
+        !self.shutdown.is_cancelled()
+            && self.restore_status().is_none()
+            && self.figures.feed_connected.load(Ordering::Relaxed)
+            && self.figures.caught_up.load(Ordering::Relaxed)
+    }
+
+    /// Limits its cache to an equal part of the node's.
+    pub fn share_cache_among(&self, replicas: usize) {
+        if let Some(cache) = &self.cache {
+            cache.resize(self.config.newest_cache_bytes / replicas.max(1) as u64);
+        }
+    }
+
+    /// Records the size of its store, which is a part of the node's.
+    pub fn set_disk_bytes(&self, bytes: u64) {
+        let before = self.figures.disk_bytes.swap(bytes, Ordering::Relaxed);
+        Figures::add(&self.common.disk_bytes, bytes.wrapping_sub(before));
     }
 
     /// R16: records reads of these ranges at `at`, whether or not they have to wait.
@@ -237,12 +296,12 @@ impl Shared {
             .disk_space
             .and_then(|space| space(&self.config.data_dir));
         let wanted_free = |total| total / 100 * u64::from(self.config.pin_min_free_percent);
-        let mut pins = lock(&self.pins);
+        let mut pins = lock(&self.common.pins);
         let now = self.clock.now();
         let mut horizon = Horizon::default();
         horizon.advance(now, self.config.retention());
         pins.is_disk_short = space.is_some_and(|(total, free)| free < wanted_free(total));
-        let bytes = self.figures.disk_bytes.load(Ordering::Relaxed);
+        let bytes = self.common.disk_bytes.load(Ordering::Relaxed);
         if let Some(pin) = pins.status(Instant::now(), bytes)
             && pins.is_disk_short
             && (self.horizon()..horizon.at()).contains(&Timestamp(pin.at))
@@ -258,7 +317,7 @@ impl Shared {
 
     /// The highest horizon that pins allow.
     pub fn pin_limit(&self) -> Timestamp {
-        self.limit_of(&lock(&self.pins))
+        self.limit_of(&lock(&self.common.pins))
     }
 
     fn limit_of(&self, pins: &Pins) -> Timestamp {
@@ -268,17 +327,6 @@ impl Shared {
         let has_pins = map.entries.is_empty() || version >= ClusterVersion::LARGE_TRANSACTIONS;
         let limit = pins.limit(Instant::now(), self.clock.now().earliest, has_pins);
         limit.unwrap_or(Timestamp::MAX)
-    }
-
-    /// Takes, renews or ends a pin.
-    pub fn pin(&self, UserPin { user, pin }: UserPin) -> Result<PinResponse, KvError> {
-        let pin = pin.unwrap_or_default();
-        let (id, sequence, at) = (pin.id, pin.sequence, pin.at);
-        let mut pins = lock(&self.pins);
-        pins.set(user, pin, Instant::now())?;
-        let (horizon, lease_ms) = (self.horizon().0, self.config.pin_lease_ms);
-        tracing::trace!(target: events::TARGET, event = "pinned", id, sequence, at, horizon, lease_ms);
-        Ok(PinResponse { horizon, lease_ms })
     }
 
     /// Refuses a read below the horizon (R6). Called before a read and again after its evaluation,
@@ -355,11 +403,12 @@ impl Shared {
         lock(&self.restore_status).clone()
     }
 
-    /// Stops the node after a fatal error. Keeps the first error and ends all tasks.
+    /// Stops the replica after a fatal error. Keeps the first error and ends all tasks. Its node
+    /// stops too, unless a restart of the replica can help.
     pub fn fail(&self, why: String) {
         let mut failure = lock(&self.failure);
         if failure.is_none() {
-            tracing::error!(node = %self.node, why, "storage node stops");
+            tracing::error!(node = %self.node, replica = %self.config.replica, why, "storage stops");
             *failure = Some(why);
         }
         drop(failure);
@@ -378,13 +427,13 @@ impl Shared {
     }
 
     /// Admits a read of `bytes`, or refuses it as overload.
-    pub fn permit_read(self: &Arc<Self>, bytes: usize) -> Result<ReadPermit, KvError> {
+    pub fn permit_read(&self, bytes: usize) -> Result<ReadPermit, KvError> {
         let permit = ReadPermit {
-            shared: self.clone(),
+            common: self.common.clone(),
             bytes,
         };
-        let reads = self.figures.reads_open.fetch_add(1, Ordering::Relaxed) + 1;
-        let open_bytes = self.figures.read_bytes_open.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let reads = self.common.reads_open.fetch_add(1, Ordering::Relaxed) + 1;
+        let open_bytes = self.common.read_bytes_open.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if reads <= self.config.max_reads && open_bytes <= self.config.max_read_bytes {
             return Ok(permit);
         }
@@ -399,15 +448,16 @@ impl Shared {
 
 /// Counts one admitted read until it is dropped.
 pub(crate) struct ReadPermit {
-    shared: Arc<Shared>,
+    common: Arc<Common>,
     bytes: usize,
 }
 
 impl Drop for ReadPermit {
     fn drop(&mut self) {
-        let figures = &self.shared.figures;
-        figures.reads_open.fetch_sub(1, Ordering::Relaxed);
-        figures.read_bytes_open.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.common.reads_open.fetch_sub(1, Ordering::Relaxed);
+        self.common
+            .read_bytes_open
+            .fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

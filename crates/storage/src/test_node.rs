@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::checkpoint::Checkpoints;
 use crate::config::Config;
+use crate::node::Common;
 use crate::shared::Shared;
 use crate::store::VersionStore;
 
@@ -42,7 +43,16 @@ impl TestNode {
         let keys = config.keys.clone();
         let checkpoints = Checkpoints::open(Arc::new(files.clone()), "st1".into(), None, keys).unwrap();
         let owners = Owners::new(network, map.subscribe());
-        let shared = Shared::new(config, &env, owners, store, checkpoints, CancellationToken::new());
+        let common = Arc::new(Common::new(&config));
+        let shared = Shared::new(
+            config,
+            &env,
+            owners,
+            store,
+            checkpoints,
+            common,
+            CancellationToken::new(),
+        );
         let shared = Arc::new(shared.unwrap());
         // The tests stand in for the applier.
         shared.figures.feed_connected.store(true, Ordering::Relaxed);

@@ -1,17 +1,22 @@
 //! A node's disk, which survives crashes, and its faults.
 
 mod files;
+mod replicas;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_journal::files::{Fault, Files, MemoryFiles};
 use meridian_journal::wal::segment_number;
+use meridian_storage::Disks;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::versions::{Versions, VersionsCopy};
+use super::stores::{Stores, StoresCopy};
+use super::versions::Versions;
+use super::watched::Record;
 use files::{DiskFaults, FaultyFiles};
+use replicas::ReplicaDisks;
 
 /// A power loss keeps or loses blocks of this size as a whole.
 const BLOCK_BYTES: usize = 512;
@@ -39,7 +44,7 @@ pub struct TornBlocks {
 /// A snapshot of a node's volume, taken while the node runs.
 pub struct DiskCopy {
     files: MemoryFiles,
-    versions: VersionsCopy,
+    stores: StoresCopy,
 }
 
 /// A node's disk.
@@ -48,8 +53,8 @@ pub struct Disk {
     files: Mutex<MemoryFiles>,
     /// The faults of the disk.
     state: Arc<Mutex<DiskFaults>>,
-    /// A storage node's versions.
-    pub versions: Versions,
+    /// The versions of a storage node's replicas.
+    pub stores: Arc<Stores>,
 }
 
 impl Disk {
@@ -58,13 +63,22 @@ impl Disk {
         Self {
             files: Mutex::default(),
             state: Arc::new(Mutex::new(DiskFaults::new(lies))),
-            versions,
+            stores: Arc::new(Stores::new(versions)),
         }
     }
 
     /// The directory as the node uses it, with faults.
     pub fn files(&self) -> Arc<dyn Files> {
         Arc::new(FaultyFiles::new(self.directory(), self.state.clone()))
+    }
+
+    /// The disk as a storage node uses it, with faults. What it stores is added to `record`.
+    pub fn replicas(&self, record: Record) -> Arc<dyn Disks> {
+        Arc::new(ReplicaDisks {
+            files: FaultyFiles::new(self.directory(), self.state.clone()),
+            stores: self.stores.clone(),
+            record,
+        })
     }
 
     /// The directory itself, without faults.
@@ -79,7 +93,7 @@ impl Disk {
 
     /// Call this when the process ended by itself.
     pub fn process_ended(&self) {
-        self.versions.close();
+        self.stores.all().iter().for_each(|versions| versions.close());
         self.replace(self.directory().after_process_death());
         self.state().process_died();
     }
@@ -87,7 +101,7 @@ impl Disk {
     /// Call this when the process was killed. The journal keeps what it wrote; the store may lose
     /// what it did not flush.
     pub fn process_died(&self, rng: &mut StdRng) {
-        self.versions.crash(rng);
+        self.stores.all().iter().for_each(|versions| versions.crash(rng));
         self.process_ended();
     }
 
@@ -99,14 +113,14 @@ impl Disk {
         let torn = torn(&before, &after);
         self.replace(after);
         self.state().process_died();
-        self.versions.crash(rng);
+        self.stores.all().iter().for_each(|versions| versions.crash(rng));
         torn
     }
 
     /// Loses everything on the disk.
     pub fn lose(&self) {
         self.replace(MemoryFiles::new());
-        self.versions.lose();
+        self.stores.lose();
     }
 
     /// Copies what is durable, and each written block that is not synced with probability
@@ -114,14 +128,14 @@ impl Disk {
     pub fn copy(&self, rng: &mut StdRng, survives: f64) -> Option<DiskCopy> {
         Some(DiskCopy {
             files: self.directory().after_power_loss(|| rng.random_bool(survives)),
-            versions: self.versions.copy()?,
+            stores: self.stores.copy()?,
         })
     }
 
     /// Replaces everything on the disk by an older copy, while no process uses it.
     pub fn put_back(&self, copy: DiskCopy) {
         self.replace(copy.files);
-        self.versions.put_back(copy.versions);
+        self.stores.put_back(copy.stores);
     }
 
     /// Whether a journal node marked its disk as outdated, so that no process starts on it again.

@@ -2,6 +2,7 @@
 
 pub mod clock;
 mod config;
+pub mod contents;
 pub mod disk;
 pub mod distances;
 pub mod members;
@@ -11,6 +12,7 @@ pub mod object_store;
 pub mod points;
 pub mod process;
 pub mod sockets;
+pub mod stores;
 pub mod time;
 pub mod versions;
 pub mod watched;
@@ -261,7 +263,7 @@ impl Cluster {
     pub fn stop(&self) {
         for node in self.nodes.iter().filter(|node| node.has(Role::Storage)) {
             node.kill();
-            node.storage_disk.versions.remove();
+            node.storage_disk.stores.lose();
         }
     }
 

@@ -360,7 +360,7 @@ impl Node {
             tls: None,
             seed,
         };
-        let node = meridian::node::Node::start_simulated(start, self.machine(seed, members)?);
+        let node = meridian::node::Node::start_simulated(start, self.machine(seed, members));
         let node = node.await.map_err(failure)?;
         self.journal.replace(node.service(Role::Journal));
         local.register(identity.node.clone(), node.routes.clone());
@@ -393,30 +393,21 @@ impl Node {
         ended
     }
 
-    fn machine(&self, seed: u64, members: Members) -> Result<Simulated, ServiceFailure> {
-        let store = self
-            .storage_disk
-            .versions
-            .store()
-            .map_err(|error| ServiceFailure {
-                role: Role::Storage.name(),
-                what: error.to_string(),
-            })?;
+    fn machine(&self, seed: u64, members: Members) -> Simulated {
         // A disk that replaced another one has an id of its own.
         let present = meridian_journal::disk::load_from(&self.disk.directory());
         let rng = StdRng::seed_from_u64(derive(seed, "object store"));
-        Ok(Simulated {
+        Simulated {
             members,
             fault_points: self.shared.points.of(self.name()),
             disk: present.unwrap_or_else(|_| self.identity.clone()),
             replaces_lost_disk: self.loss.get() == DiskLoss::MayReplace,
             journal: self.disk.files(),
-            store: self.shared.stored.watch(store),
-            checkpoints: self.storage_disk.files(),
+            storage: self.storage_disk.replicas(self.shared.stored.clone()),
             archiver: self.archiver_disk.files(),
             objects: Arc::new(object_store::connect(&self.shared, rng)),
             sizes: self.shared.plan.archive.sizes,
-        })
+        }
     }
 }
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use meridian_storage::store::{FjallStore, MemoryStore, SledStore, VersionStore};
 use meridian_storage::{Engine, StoreError};
+use meridian_types::ReplicaId;
 use meridian_types::mutation::PATHS;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -23,7 +24,7 @@ const CACHE_BYTES: u64 = 4 << 20;
 /// Longer than any run: only the simulation flushes.
 const FLUSH_INTERVAL_MS: u64 = 3_600_000;
 
-/// The versions of one node.
+/// The versions of one replica.
 pub enum Versions {
     /// In memory.
     Memory(Mutex<MemoryStore>),
@@ -93,6 +94,20 @@ impl Versions {
             dir,
             period,
             open: Mutex::default(),
+        }
+    }
+
+    /// An empty store of the same kind, for another replica of the node.
+    pub fn beside(&self, replica: ReplicaId) -> Self {
+        match self {
+            Self::Memory(_) => Self::in_memory(),
+            Self::OnDisk {
+                engine, dir, period, ..
+            } => {
+                let mut dir = dir.clone().into_os_string();
+                dir.push(format!("-{replica}"));
+                Self::in_dir(*engine, dir.into(), *period)
+            }
         }
     }
 

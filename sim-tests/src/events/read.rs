@@ -295,6 +295,9 @@ fn storage(name: &str, fields: &Fields) -> Result<Event, String> {
         "expired" => Event::Expired {
             horizon: fields.timestamp("horizon")?,
         },
+        "deleted" => Event::Deleted {
+            replica: meridian_types::ReplicaId(fields.number("replica")?),
+        },
         other => return Err(format!("unknown event {other:?}: {fields}")),
     })
 }

@@ -272,6 +272,7 @@ fn show_record(f: &mut fmt::Formatter<'_>, event: &Event) -> fmt::Result {
         Event::Trimmed { at, .. } | Event::Begun { at, .. } | Event::Checkpointed { at, .. } => {
             write!(f, "up to {at}")
         }
+        Event::Deleted { replica } => write!(f, "{replica}"),
         Event::Restored { at, .. } => write!(f, "up to {at}"),
         Event::Applied {
             at,

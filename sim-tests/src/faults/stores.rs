@@ -61,12 +61,14 @@ impl Faults {
         let storage = cluster.nodes.iter().filter(|node| node.has(Role::Storage));
         for node in storage.filter(|node| node.is_running()) {
             let _span = tracing::info_span!("node", name = node.name()).entered();
-            let versions = &node.storage_disk.versions;
             let (writes_out, compacts) = (self.rng.random_bool(0.7), self.rng.random_bool(0.5));
-            let mut result = versions.merge(writes_out, compacts);
-            if self.rng.random_bool(0.35) {
-                result = result.and_then(|()| versions.flush());
-            }
+            let result = node.storage_disk.stores.all().iter().try_for_each(|versions| {
+                versions.merge(writes_out, compacts)?;
+                match self.rng.random_bool(0.35) {
+                    true => versions.flush(),
+                    false => Ok(()),
+                }
+            });
             if let Err(error) = result {
                 self.shared
                     .alarm(format!("{}: its engine fails: {error}", node.name()));

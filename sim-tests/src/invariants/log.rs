@@ -26,7 +26,7 @@ pub struct Log<'a> {
     pub maps: BTreeMap<u64, &'a RangeMap>,
     /// All ranges that ever existed. The keys and stream of a range never change.
     pub ranges: BTreeMap<RangeId, (StreamId, &'a KeyRange)>,
-    /// The keys of storage nodes that do not hold all keys.
+    /// The keys of replicas, by their names. One that is absent holds all keys.
     pub held: BTreeMap<String, KeyRange>,
     /// The names of all storage nodes.
     pub storage: Vec<String>,
@@ -76,6 +76,18 @@ impl<'a> Log<'a> {
         let ranges = log.maps.values().flat_map(|map| &map.entries);
         log.ranges = ranges
             .map(|range| (range.id, (range.stream, &range.keys)))
+            .collect();
+        let placed = log
+            .maps
+            .values()
+            .flat_map(|map| map.members.placement.nodes.values().flatten());
+        log.held = placed
+            .map(|replica| {
+                (
+                    super::replica_name(&replica.node, replica.id),
+                    replica.keys.clone(),
+                )
+            })
             .collect();
         log
     }

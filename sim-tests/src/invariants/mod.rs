@@ -39,13 +39,14 @@ pub mod r3_r4_waits;
 pub mod r6_newest_version;
 pub mod range_changes;
 mod replica;
+pub mod replica_removal;
 mod stream_log;
 #[cfg(test)]
 mod testing;
 
 use std::collections::BTreeMap;
 
-use meridian_types::{Key, RangeMap, TxnId};
+use meridian_types::{Key, KeyRange, NodeName, RangeMap, ReplicaId, TxnId};
 
 use crate::cluster::Role;
 use crate::cluster::watched::Values;
@@ -130,6 +131,25 @@ impl Violation {
 /// The newest value of each key at a storage node, with its timestamp.
 pub type Content = BTreeMap<Key, (u64, String)>;
 
+/// What one replica holds.
+pub struct Stored {
+    /// See [`replica_name`].
+    pub name: String,
+    /// The keys that it is to hold.
+    pub keys: KeyRange,
+    /// What it has of them.
+    pub content: Content,
+}
+
+/// The name under which a replica of a node logs its events, such as `storage-1/p3`.
+pub fn replica_name(node: &NodeName, replica: ReplicaId) -> String {
+    let number = node.0.rsplit('-').next().unwrap_or_default();
+    match replica {
+        ReplicaId::CONFIGURED => format!("storage-{number}"),
+        placed => format!("storage-{number}/{placed}"),
+    }
+}
+
 /// Everything known about a run after its end.
 pub struct Evidence<'a> {
     /// The choices of the seed.
@@ -141,7 +161,7 @@ pub struct Evidence<'a> {
     /// What the auditor read at the end; `None` if the run did not get that far.
     pub audit: Option<&'a Txn>,
     /// What the storage nodes hold.
-    pub stores: &'a [(String, Content)],
+    pub stores: &'a [Stored],
     /// Every version that they ever held.
     pub values: &'a Values,
     /// The protocol events that services logged.
@@ -153,7 +173,7 @@ pub struct Evidence<'a> {
 /// Checks all invariants.
 pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
     let mut log = Log::new(evidence.events, evidence.map);
-    log.held = evidence.plan.shards.divided_nodes();
+    log.held.extend(evidence.plan.shards.divided_nodes());
     log.storage = evidence.plan.node_counts.names(Role::Storage);
     let tombstones = evidence.values.iter().filter(|(_, value)| value.is_none());
     log.tombstones = tombstones.map(|(place, _)| place.clone()).collect();
@@ -189,6 +209,7 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
         journal_nodes::check,
         journal_trimming::check,
         r30_members::check,
+        replica_removal::check,
         range_changes::check,
         balancer::check,
     ];

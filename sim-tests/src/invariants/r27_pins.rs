@@ -28,8 +28,10 @@ pub fn check(log: &Log<'_>, retention: Duration, lease: Duration) -> Vec<Violati
     let mut violations = Vec::new();
     for (index, logged) in log.all() {
         let (node, now) = (&*logged.node, logged.at);
+        // A node takes pins for all of its replicas.
+        let host = node.split('/').next().unwrap_or(node);
         match logged.event {
-            Event::Restored { .. } => drop(started.insert(node, now)),
+            Event::Restored { .. } => started.extend([(node, now), (host, now)]),
             Event::Pinned {
                 id,
                 sequence,
@@ -59,7 +61,7 @@ pub fn check(log: &Log<'_>, retention: Duration, lease: Duration) -> Vec<Violati
             }
             Event::Expired { horizon } => {
                 let taken = || {
-                    pins.get(node)
+                    pins.get(host)
                         .into_iter()
                         .flat_map(BTreeMap::values)
                         .filter(|pin| pin.at != Timestamp::ZERO)

@@ -20,7 +20,7 @@ use turmoil::Sim;
 use super::recorded::text;
 use super::{Connect, Connector, Control, Phase};
 use crate::cluster::Shared;
-use crate::invariants::{Content, Violation};
+use crate::invariants::{Stored, Violation};
 use crate::plan::{ADDER_HOST, Plan};
 use crate::seams::derive;
 
@@ -49,13 +49,13 @@ pub struct Additions {
 
 impl Additions {
     /// The violations of the run. `stores` is what the storage nodes hold at its end.
-    pub fn check(&self, plan: &Plan, stores: &[(String, Content)]) -> Vec<Violation> {
-        for (node, content) in stores {
+    pub fn check(&self, stores: &[Stored]) -> Vec<Violation> {
+        for Stored { name, keys, content } in stores {
             for operation in OPERATIONS {
                 let key = key(operation);
-                if plan.shards.of(node).contains(&key.0) {
+                if keys.contains(&key.0) {
                     let value = content.get(&key).map(|(_, value)| value.clone());
-                    self.judge(node, operation, self.acknowledged(operation), value);
+                    self.judge(name, operation, self.acknowledged(operation), value);
                 }
             }
         }

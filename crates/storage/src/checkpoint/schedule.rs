@@ -35,7 +35,7 @@ pub(crate) struct CheckpointScheduler {
 /// Starts the scheduler on a thread or in a task, as configured.
 pub(crate) fn spawn(workers: &mut JoinSet<()>, worker: CheckpointScheduler) {
     if worker.shared.config.checkpoint_writer == Writer::Task {
-        workers.spawn(worker.run());
+        workers.spawn(tracing::Instrument::in_current_span(worker.run()));
         return;
     }
     let shared = worker.shared.clone();

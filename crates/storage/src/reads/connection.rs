@@ -1,21 +1,27 @@
-//! Serves one reader's stream. A single task owns the input, all reads and the output. If the
-//! reader disconnects, its reads are dropped with the task.
+//! Serves one reader's stream. A single task owns the input, the reads at all replicas, and the
+//! output. If the reader disconnects, its reads are dropped with the task.
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 
 use futures::{FutureExt, StreamExt};
 use meridian_rpc::KvError;
 use meridian_rpc::direct::Messages;
 use meridian_rpc::dormant::Dormant;
-use meridian_rpc::internal::{StorageReadBatch, StorageReadReplyBatch};
-use tokio::sync::mpsc;
+use meridian_rpc::internal::storage_read::Read;
+use meridian_rpc::internal::storage_read_reply::Result as Answer;
+use meridian_rpc::internal::{StorageRead, StorageReadBatch, StorageReadReply, StorageReadReplyBatch};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until};
-use tokio_util::task::TaskTracker;
 use tonic::Status;
 
-use super::open::{OpenReads, Reading};
+use super::dispatch;
+use super::lane::{Access, Lane};
+use super::open::OUT_BATCH_BYTES;
 use super::prefetch::Prefetcher;
-use crate::shared::{Figures, Shared};
+use crate::node::Node;
+use crate::shared::Figures;
 
 /// The most reads in one message. Query processors never send more.
 const MAX_BATCH_READS: usize = 16_384;
@@ -23,33 +29,50 @@ const MAX_BATCH_READS: usize = 16_384;
 pub(super) type Output = mpsc::Sender<Result<StorageReadReplyBatch, Status>>;
 
 pub(super) struct Connection {
-    shared: Arc<Shared>,
-    reads: OpenReads,
-    prefetcher: Prefetcher<Reading>,
+    node: Arc<Node>,
+    /// One for each replica that runs, or still has reads of this connection.
+    lanes: Vec<Lane>,
+    /// The threads on which all lanes prefetch.
+    threads: Arc<Semaphore>,
+    /// The answers that are sent next.
+    replies: Vec<StorageReadReply>,
     out: Output,
+}
+
+/// What the lanes wait for.
+#[derive(Default)]
+struct Outlook {
+    /// The number of lanes that are not idle.
+    busy: usize,
+    has_running: bool,
+    has_waiting: bool,
+    /// Too many answers wait for the clock.
+    is_full: bool,
+    wake: Option<Instant>,
 }
 
 /// The reader has disconnected.
 struct ReaderGone;
 
 impl Connection {
-    pub fn new(shared: Arc<Shared>, tasks: TaskTracker, out: Output) -> Self {
+    pub fn new(node: Arc<Node>, out: Output) -> Self {
         Self {
-            prefetcher: Prefetcher::new(shared.clone(), tasks),
-            reads: OpenReads::new(shared.clone()),
-            shared,
+            threads: Arc::new(Semaphore::new(node.config.prefetch_threads.into())),
+            node,
+            lanes: Vec::new(),
+            replies: Vec::new(),
             out,
         }
     }
 
     /// Answers reads until the reader disconnects, everything is answered, or the node shuts down.
     pub async fn run(mut self, mut input: Messages<StorageReadBatch>) {
-        let shutdown = self.shared.shutdown.clone();
+        let shutdown = self.node.shutdown.clone();
         let out = self.out.clone();
         let ended = tokio::select! {
             biased;
             () = Dormant::new(shutdown.cancelled()) => {
-                let status = Status::from(KvError::unavailable(format!("storage node {} stops", self.shared.node)));
+                let status = Status::from(KvError::unavailable(format!("storage node {} stops", self.node.name)));
                 // Do not wait for a reader that does not read.
                 let _ = out.try_send(Err(status));
                 return;
@@ -58,66 +81,111 @@ impl Connection {
             ended = self.serve(&mut input) => ended,
         };
         if ended.is_err() {
-            tracing::debug!(node = %self.shared.node, "reader disconnected");
+            tracing::debug!(node = %self.node.name, "reader disconnected");
         }
     }
 
     async fn serve(&mut self, input: &mut Messages<StorageReadBatch>) -> Result<(), ReaderGone> {
         let mut is_open = true;
-        let mut closed = self.shared.closed.subscribe();
-        let mut map = self.shared.owners.map_changes();
+        let mut table_change = self.follow_table();
+        let mut map = self.node.owners.map_changes();
         loop {
-            self.reads.resume_ready();
-            self.flush().await?;
-            let (has_running, has_waiting) = (self.reads.has_running(), self.reads.has_waiting());
-            if !is_open && !has_running && !has_waiting && self.prefetcher.is_empty() {
+            self.resume_and_send().await?;
+            let outlook = self.outlook();
+            if !is_open && outlook.busy == 0 {
                 return Ok(());
             }
-            let wake = self.reads.next_wake();
-            let has_room = self.reads.has_room();
+            let (wake, has_room) = (outlook.wake, !outlook.is_full);
             tokio::select! {
                 biased;
-                changed = closed.changed(), if has_waiting => changed.map_err(|_| ReaderGone)?,
-                Ok(()) = map.changed(), if has_waiting => self.reads.follow_map(),
+                () = &mut table_change => table_change = self.follow_table(),
+                () = news(&mut self.lanes), if outlook.busy > 0 => {}
+                Ok(()) = map.changed(), if outlook.has_waiting => {
+                    self.lanes.iter_mut().for_each(|lane| lane.reads.follow_map());
+                }
                 () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
                 message = input.next(), if is_open && has_room => is_open = self.receive(message).await?,
-                fetched = self.prefetcher.next(), if !self.prefetcher.is_empty() => self.reads.on_fetched(fetched),
-                () = tokio::task::yield_now(), if has_room && has_running => {}
+                () = tokio::task::yield_now(), if outlook.has_running => {}
             }
             // A read is not lone if another message has arrived already.
             if is_open
                 && has_room
-                && self.shared.pace.is_slow()
+                && self.node.common.pace.is_slow()
                 && let Some(message) = input.next().now_or_never()
             {
                 is_open = self.receive(message).await?;
             }
-            // Also if new requests never cease.
-            while !self.prefetcher.is_empty()
-                && let Some(fetched) = self.prefetcher.next().now_or_never()
-            {
-                self.reads.on_fetched(fetched);
+            let is_alone =
+                self.replies.is_empty() && self.lanes.iter().filter(|lane| !lane.is_idle()).count() == 1;
+            for lane in self.lanes.iter_mut().filter(|lane| lane.access != Access::Ended) {
+                lane.run_slice(is_alone);
             }
-            self.run_slice();
         }
     }
 
-    /// Works on the running reads, and has the data fetched that they need from the disk.
-    fn run_slice(&mut self) {
-        self.reads.run_slice();
-        let mut on_disk = self.reads.take_on_disk();
-        if let [(reading, lookups)] = &on_disk[..]
-            && !self.reads.has_work()
-            && self.prefetcher.fetch_if_lone(lookups, reading.at)
-        {
-            self.reads.on_fetched(on_disk.pop().map(|(reading, _)| reading));
-            self.reads.run_slice();
-            on_disk = self.reads.take_on_disk();
+    /// Matches the lanes with the replicas that run. The returned future ends when these change.
+    fn follow_table(&mut self) -> Dormant<'static> {
+        let mut changes = self.node.table.subscribe();
+        let running: Vec<_> = changes.borrow_and_update().running().cloned().collect();
+        for lane in &mut self.lanes {
+            if !running.iter().any(|shared| Arc::ptr_eq(shared, &lane.shared)) {
+                lane.access = match lane.shared.shutdown.is_cancelled() {
+                    true => Access::Ended,
+                    false => Access::Draining,
+                };
+            }
         }
-        for (reading, lookups) in on_disk {
-            let (at, deadline) = (reading.at, reading.deadline);
-            self.prefetcher.start(reading, lookups, at, deadline);
+        for shared in running {
+            if !self.lanes.iter().any(|lane| Arc::ptr_eq(&shared, &lane.shared)) {
+                let prefetcher = Prefetcher::new(
+                    shared.clone(),
+                    self.node.connections.clone(),
+                    self.threads.clone(),
+                );
+                self.lanes.push(Lane::new(shared, prefetcher));
+            }
         }
+        Dormant::new(async move {
+            // The connection keeps the sender alive.
+            let _ = changes.changed().await;
+        })
+    }
+
+    fn outlook(&self) -> Outlook {
+        let mut outlook = Outlook::default();
+        for Lane { reads, .. } in self.lanes.iter().filter(|lane| !lane.is_idle()) {
+            outlook.busy += 1;
+            outlook.has_running |= reads.has_running() && reads.has_room();
+            outlook.has_waiting |= reads.has_waiting();
+            outlook.is_full |= !reads.has_room();
+            outlook.wake = outlook.wake.into_iter().chain(reads.next_wake()).min();
+        }
+        outlook
+    }
+
+    /// Continues the reads that need not wait any more, and sends all answers: those of several
+    /// replicas in one message, as far as they fit.
+    async fn resume_and_send(&mut self) -> Result<(), ReaderGone> {
+        let mut bytes = 0;
+        for lane in &mut self.lanes {
+            match lane.access {
+                _ if lane.is_idle() => continue,
+                Access::Ended => lane.reads.refuse_all(),
+                Access::Open | Access::Draining => lane.reads.resume_ready(),
+            }
+            bytes += lane.reads.reply_bytes();
+            if bytes > OUT_BATCH_BYTES {
+                send(&self.out, &mut self.replies).await?;
+                bytes = lane.reads.reply_bytes();
+            }
+            match self.replies.is_empty() {
+                true => self.replies = lane.reads.take_replies(),
+                false => self.replies.extend(lane.reads.take_replies()),
+            }
+        }
+        self.lanes
+            .retain(|lane| lane.access == Access::Open || !lane.is_idle());
+        send(&self.out, &mut self.replies).await
     }
 
     /// Returns whether more messages may follow.
@@ -142,25 +210,60 @@ impl Connection {
             let _ = self.out.send(Err(error.into())).await;
             return Err(ReaderGone);
         }
-        Figures::add(&self.shared.figures.reads, batch.reads.len() as u64);
-        for read in batch.reads {
-            if self.reads.admit(read) {
-                Figures::add(&self.shared.figures.reads_waited, 1);
-            }
-        }
+        batch.reads.into_iter().for_each(|read| self.admit(read));
         Ok(())
     }
 
-    async fn flush(&mut self) -> Result<(), ReaderGone> {
-        let replies = self.reads.take_replies();
-        if replies.is_empty() {
-            return Ok(());
+    fn admit(&mut self, read: StorageRead) {
+        let id = read.id;
+        if let Some(Read::Pin(pin)) = read.read {
+            return self.answer(id, self.node.pin(pin).map(Answer::Pinned));
         }
-        self.out
-            .send(Ok(StorageReadReplyBatch { replies }))
-            .await
-            .map_err(|_| ReaderGone)
+        let open = self
+            .lanes
+            .iter()
+            .enumerate()
+            .filter(|(_, lane)| lane.access == Access::Open);
+        let chosen = dispatch::choose(open.map(|(place, lane)| (&*lane.shared, place)), &read);
+        let Some(lane) = chosen.and_then(|place| self.lanes.get_mut(place)) else {
+            return self.answer(id, Err(dispatch::refusal(&self.node.name, &read)));
+        };
+        dispatch::count(&lane.shared, &read);
+        if lane.reads.admit(read) {
+            Figures::add(&lane.shared.figures.reads_waited, 1);
+        }
     }
+
+    /// Answers a request that no replica takes.
+    fn answer(&mut self, id: u64, answer: Result<Answer, KvError>) {
+        Figures::add(&self.node.common.other_requests, 1);
+        self.replies.push(StorageReadReply {
+            id,
+            result: Some(answer.unwrap_or_else(|error| Answer::Error(error.to_proto()))),
+            trace: None,
+        });
+    }
+}
+
+/// Ends when a lane can go on.
+async fn news(lanes: &mut [Lane]) {
+    poll_fn(|cx| {
+        let mut has_news = false;
+        for lane in lanes.iter_mut() {
+            has_news |= lane.has_news(cx);
+        }
+        if has_news { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+}
+
+async fn send(out: &Output, replies: &mut Vec<StorageReadReply>) -> Result<(), ReaderGone> {
+    if replies.is_empty() {
+        return Ok(());
+    }
+    let replies = std::mem::take(replies);
+    let sent = out.send(Ok(StorageReadReplyBatch { replies })).await;
+    sent.map_err(|_| ReaderGone)
 }
 
 #[cfg(test)]

@@ -101,6 +101,16 @@ impl Job {
         is_free || (is_broken(Rule::InFlight) && closed.reach(range) >= at)
     }
 
+    /// Whether it reads only these keys. Unlike [`Self::span`], this does not allocate.
+    pub fn lies_within(&self, held: &KeyRange) -> bool {
+        match self {
+            _ if *held == KeyRange::all() => true,
+            Self::Get(get) => get.keys.iter().all(|key| held.contains(key)),
+            Self::Scan(scan) => held.includes(&scan.span()),
+            Self::Changes(changes) => held.includes(&changes.span()),
+        }
+    }
+
     /// The smallest range with all keys that remain to be read.
     pub fn span(&self) -> Option<KeyRange> {
         match self {

@@ -2,8 +2,10 @@
 
 mod changes;
 mod connection;
+mod dispatch;
 mod evaluation;
 mod job;
+mod lane;
 mod open;
 mod prefetch;
 mod scan;
@@ -15,14 +17,14 @@ use std::sync::Arc;
 use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::internal::storage_server::Storage;
 use meridian_rpc::internal::{CheckpointRequest, StorageReadBatch, StorageReadReplyBatch};
+use meridian_types::ReplicaId;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::checkpoint::{self, PartStream};
 use crate::config::Origin;
-use crate::shared::Shared;
+use crate::node::Node;
 use connection::Connection;
 
 pub(crate) use prefetch::Pace;
@@ -33,11 +35,7 @@ const OUT_BATCHES: usize = 4;
 
 /// The RPC service.
 #[derive(Clone)]
-pub(crate) struct Reads {
-    pub shared: Arc<Shared>,
-    /// The tasks of all connections. The node ends after them.
-    pub tasks: TaskTracker,
-}
+pub(crate) struct Reads(pub Arc<Node>);
 
 #[tonic::async_trait]
 impl Storage for Reads {
@@ -48,15 +46,15 @@ impl Storage for Reads {
         request: Request<Streaming<StorageReadBatch>>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let (out, answers) = mpsc::channel(OUT_BATCHES);
-        let connection = Connection::new(self.shared.clone(), self.tasks.clone(), out);
+        let connection = Connection::new(self.0.clone(), out);
         let (requests, responder) = direct::accept(request);
-        self.tasks.spawn(connection.run(requests));
+        self.0.connections.spawn(connection.run(requests));
         let answers = Box::pin(ReceiverStream::new(answers));
-        if matches!(self.shared.config.origin, Origin::Fork(_)) {
+        if matches!(self.0.config.origin, Origin::Fork(_)) {
             // A read may wait for the archive, which must not hold up the task of its caller.
             return Ok(responder.respond(answers));
         }
-        Ok(responder.respond_with(answers, shortcut::to(&self.shared)))
+        Ok(responder.respond_with(answers, shortcut::to(&self.0)))
     }
 
     type CheckpointStream = PartStream;
@@ -65,6 +63,7 @@ impl Storage for Reads {
         &self,
         request: Request<CheckpointRequest>,
     ) -> Result<Response<Self::CheckpointStream>, Status> {
-        checkpoint::serve(&self.shared, request.into_inner()).map(Response::new)
+        let source = self.0.replica(ReplicaId(request.get_ref().replica))?;
+        checkpoint::serve(&source, request.into_inner()).map(Response::new)
     }
 }

@@ -21,7 +21,7 @@ use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{ClosedAnswer, ReadTrace, StorageRead, StorageReadReply};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{KeyRange, RangeId, Timestamp, limits};
+use meridian_types::{RangeId, Timestamp, limits};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -31,7 +31,7 @@ use super::waiting::{DelayedAnswer, Wait, WaitingReads};
 use crate::shared::{Figures, ReadPermit, Shared};
 
 /// The size at which a batch of answers is sent, in bytes, about.
-const OUT_BATCH_BYTES: usize = 1 << 20;
+pub(super) const OUT_BATCH_BYTES: usize = 1 << 20;
 /// The most bytes of answers that wait for the clock (R4), about. Beyond it, the node accepts no
 /// more requests.
 const MAX_HELD_BYTES: usize = 16 << 20;
@@ -115,6 +115,11 @@ impl OpenReads {
         self.waiting.held_bytes() < MAX_HELD_BYTES
     }
 
+    /// The size of the answers that may be sent.
+    pub fn reply_bytes(&self) -> usize {
+        self.reply_bytes
+    }
+
     /// The answers that may be sent.
     pub fn take_replies(&mut self) -> Vec<StorageReadReply> {
         self.reply_bytes = 0;
@@ -175,10 +180,6 @@ impl OpenReads {
                 self.reply(id, Answer::Closed(ClosedAnswer { closed: closed.0 }));
                 return Ok(false);
             }
-            Some(Read::Pin(pin)) => {
-                self.reply(id, Answer::Pinned(self.shared.pin(pin)?));
-                return Ok(false);
-            }
             Some(read) => read,
         };
         let at = Timestamp(at);
@@ -193,8 +194,7 @@ impl OpenReads {
         let permit = self.shared.permit_read(bytes)?;
         let (job, ranges) = Job::new(read, &map, &self.shared.config)?;
         self.shared.admit(job.oldest(at))?;
-        // The span allocates, and a node with all keys refuses none.
-        if self.shared.config.keys != KeyRange::all()
+        if !job.lies_within(&self.shared.config.keys)
             && let Some(keys) = job.span()
         {
             self.shared.check_held(&keys)?;
@@ -267,6 +267,7 @@ impl OpenReads {
     /// Continues reads whose range is closed, sends answers whose time has come, and fails reads
     /// whose deadline has passed.
     pub fn resume_ready(&mut self) {
+        let _replica = self.shared.read_span.clone().entered();
         for range in self.waiting.ranges() {
             let complete = {
                 let closed = self.shared.closed.borrow();
@@ -310,6 +311,16 @@ impl OpenReads {
         }
     }
 
+    /// Sends all reads elsewhere, because the replica has stopped.
+    pub fn refuse_all(&mut self) {
+        let (node, replica) = (&self.shared.node, self.shared.config.replica);
+        let error = KvError::unavailable(format!("storage node {node} has stopped replica {replica}"));
+        let waiting = std::mem::take(&mut self.waiting).into_readings();
+        for reading in waiting.chain(std::mem::take(&mut self.running)) {
+            self.reply(reading.id, Answer::Error(error.to_proto()));
+        }
+    }
+
     fn expire(&mut self, reading: &Reading, waiting_for: String) {
         Figures::add(&self.shared.figures.reads_timed_out, 1);
         let error = KvError::DeadlineExceeded { waiting_for };
@@ -321,6 +332,7 @@ impl OpenReads {
         if self.running.is_empty() {
             return;
         }
+        let _replica = self.shared.read_span.clone().entered();
         let now = Instant::now();
         let mut steps = 0;
         while steps < SLICE_STEPS
@@ -346,7 +358,7 @@ impl OpenReads {
             let began = Instant::now();
             let stepped = reading.job.step(&*self.shared.store, reading.at, chunk);
             if self.shared.config.prefetch_threads > 0 {
-                self.shared.pace.note_step(began.elapsed() > slow);
+                self.shared.common.pace.note_step(began.elapsed() > slow);
             }
             steps += cost;
             match stepped {
@@ -364,7 +376,7 @@ impl OpenReads {
 
     /// Returns the read, or sets it aside for the prefetcher if its next step needs the disk.
     fn unless_on_disk(&mut self, mut reading: Reading) -> Option<Reading> {
-        if std::mem::take(&mut reading.is_prefetched) || !self.shared.pace.is_slow() {
+        if std::mem::take(&mut reading.is_prefetched) || !self.shared.common.pace.is_slow() {
             return Some(reading);
         }
         let lookups = reading.job.lookups(&*self.shared.store, reading.at, SLICE_STEPS);

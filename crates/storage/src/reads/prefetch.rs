@@ -10,6 +10,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -164,13 +165,13 @@ pub(super) struct Prefetcher<R> {
 }
 
 impl<R: Send + 'static> Prefetcher<R> {
-    pub fn new(shared: Arc<Shared>, tasks: TaskTracker) -> Self {
+    pub fn new(shared: Arc<Shared>, tasks: TaskTracker, threads: Arc<Semaphore>) -> Self {
         let max_threads = shared.config.prefetch_threads.into();
         Self {
             shared,
             tasks,
             max_threads,
-            threads: Arc::new(Semaphore::new(max_threads)),
+            threads,
             under_way: FuturesUnordered::new(),
         }
     }
@@ -182,7 +183,7 @@ impl<R: Send + 'static> Prefetcher<R> {
     /// Runs these lookups on the calling thread if they are a single key, no other is under way,
     /// and the disk is quick. Returns whether it did.
     pub fn fetch_if_lone(&self, lookups: &[Lookup], at: Timestamp) -> bool {
-        let pace = &self.shared.pace;
+        let pace = &self.shared.common.pace;
         match lookups {
             [key @ Lookup::Key(_)] if self.is_empty() && pace.is_disk_quick() => {
                 pace.note_prefetch(key.run(&*self.shared.store, at));
@@ -218,13 +219,15 @@ impl<R: Send + 'static> Prefetcher<R> {
             .push(all.collect().map(|times| (read, times)).boxed());
     }
 
-    /// A read whose data was fetched; `None` if none is under way. Safe to cancel.
-    pub async fn next(&mut self) -> Option<R> {
-        let (read, times) = self.under_way.next().await?;
+    /// A read whose data was fetched; `None` if none is under way.
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<R>> {
+        let Some((read, times)) = ready!(self.under_way.poll_next_unpin(cx)) else {
+            return Poll::Ready(None);
+        };
         for took in times {
-            self.shared.pace.note_prefetch(took);
+            self.shared.common.pace.note_prefetch(took);
         }
-        Some(read)
+        Poll::Ready(Some(read))
     }
 }
 

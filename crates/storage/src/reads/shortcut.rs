@@ -12,8 +12,9 @@ use meridian_rpc::internal::{StorageRead, StorageReadReply};
 use meridian_types::Timestamp;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 
+use super::dispatch;
 use super::open::OpenReads;
-use crate::shared::{Figures, Shared};
+use crate::node::Node;
 
 /// The most keys or rows. Larger reads would delay the other operations of the caller's session.
 const MAX_KEYS: u64 = 128;
@@ -21,13 +22,13 @@ const MAX_KEYS: u64 = 128;
 const MAX_FURTHER: usize = 32;
 
 /// Holds the node weakly: a query processor may outlive it, and its store must close.
-pub(super) fn to(shared: &Arc<Shared>) -> Shortcut<StorageRead, StorageReadReply> {
-    let shared = Arc::downgrade(shared);
-    Arc::new(move |read| answer_now(&shared.upgrade()?, read))
+pub(super) fn to(node: &Arc<Node>) -> Shortcut<StorageRead, StorageReadReply> {
+    let node = Arc::downgrade(node);
+    Arc::new(move |read| answer_now(&*node.upgrade()?, read))
 }
 
-fn answer_now(shared: &Arc<Shared>, read: &StorageRead) -> Option<StorageReadReply> {
-    let is_small = match read.read.as_ref()? {
+fn answer_now(node: &Node, asked: &StorageRead) -> Option<StorageReadReply> {
+    let is_small = match asked.read.as_ref()? {
         Read::Get(get) => get.keys.len() as u64 <= MAX_KEYS,
         Read::Scan(scan) => {
             scan.limit <= MAX_KEYS && scan.program.is_empty() && scan.further.len() <= MAX_FURTHER
@@ -35,15 +36,22 @@ fn answer_now(shared: &Arc<Shared>, read: &StorageRead) -> Option<StorageReadRep
         Read::Closed(_) => true,
         Read::FirstChange(_) | Read::Pin(_) => false,
     };
-    if !is_small || shared.shutdown.is_cancelled() {
+    if !is_small {
+        return None;
+    }
+    let shared = {
+        let table = node.table.borrow();
+        dispatch::choose(table.running().map(|shared| (&**shared, shared)), asked)?.clone()
+    };
+    if shared.shutdown.is_cancelled() {
         return None;
     }
     // Under writes this is so for the first read of nearly every transaction.
-    if Timestamp(read.at) > shared.closed.borrow().furthest() {
+    if Timestamp(asked.at) > shared.closed.borrow().furthest() {
         return None;
     }
     // Most scans without a limit are short too. A long one is noticed after a few rows.
-    let (mut read, mut is_cut) = (read.clone(), false);
+    let (mut read, mut is_cut) = (asked.clone(), false);
     if let Some(Read::Scan(scan)) = &mut read.read
         && scan.limit == 0
     {
@@ -63,6 +71,6 @@ fn answer_now(shared: &Arc<Shared>, read: &StorageRead) -> Option<StorageReadRep
         page.more = false;
     }
     tracing::trace!(target: PATHS, path = "shortcut");
-    Figures::add(&shared.figures.reads, 1);
+    dispatch::count(&shared, asked);
     Some(reply)
 }

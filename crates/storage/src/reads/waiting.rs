@@ -124,6 +124,14 @@ impl WaitingReads {
         self.remove(number)
     }
 
+    /// All reads, whatever they wait for.
+    pub fn into_readings(self) -> impl Iterator<Item = Reading> {
+        self.reads.into_values().map(|entry| match entry.wait {
+            Wait::ForClosure(_, reading) => reading,
+            Wait::ForTime(_, held) => held.reading,
+        })
+    }
+
     /// The next deadline.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|(deadline, _)| *deadline)

@@ -8,7 +8,6 @@ use meridian_files::{File, is_full};
 use meridian_rpc::internal::storage_client::StorageClient;
 use meridian_rpc::internal::{CheckpointPart, CheckpointRequest};
 use meridian_rpc::{Env, KvError};
-use meridian_types::{NodeName, Role};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
@@ -19,6 +18,7 @@ use crate::checkpoint::{
 use crate::error::CheckpointFault;
 use crate::history::{HistoryMatch, JournalHistory};
 use crate::shared::Shared;
+use crate::sources::{self, Source};
 use crate::store::describe_keys;
 
 /// The timeout for one part.
@@ -75,7 +75,22 @@ pub(super) async fn from_peers(
 ) -> Result<Arc<Checkpoint>, RestoreError> {
     let (mut copy, mut turn) = (None, 0_usize);
     loop {
-        let peers = peers(shared, env);
+        let peers = sources::of(shared, env);
+        if peers.is_empty()
+            && shared
+                .owners
+                .map()
+                .members
+                .placement
+                .nodes
+                .contains_key(&shared.node)
+        {
+            shared.set_restore_status(Some(
+                "waiting for another replica that holds all of its keys".to_owned(),
+            ));
+            sleep(PAUSE).await;
+            continue;
+        }
         let peer = turn.checked_rem(peers.len()).and_then(|place| peers.get(place));
         let peer = peer.ok_or_else(|| RestoreError::NoPeer(no_peer(shared, trimmed)))?;
         let before = copy.as_ref().map(Copy::key);
@@ -108,18 +123,6 @@ pub(super) async fn from_peers(
     }
 }
 
-/// The other storage nodes that hold all keys of this one, the nearest first.
-fn peers(shared: &Shared, env: &Env) -> Vec<NodeName> {
-    let (map, keys) = (shared.owners.map(), &shared.config.keys);
-    let Some(members) = map.members.stored() else {
-        let peers = shared.config.peers.iter().filter(|peer| peer.keys.includes(keys));
-        return peers.map(|peer| peer.name.clone()).collect();
-    };
-    let (near, far) = members.near_and_far(Role::Storage, &env.node, &env.region);
-    let peers = near.into_iter().chain(far);
-    meridian_rpc::members::names(peers.filter(|peer| peer.name != env.node && peer.keys.includes(keys)))
-}
-
 fn no_peer(shared: &Shared, trimmed: TrimmedStream) -> String {
     if trimmed == TrimmedStream::NOTHING {
         return format!(
@@ -147,7 +150,7 @@ async fn fetch(
     shared: &Shared,
     env: &Env,
     history: &JournalHistory,
-    peer: &NodeName,
+    peer: &Source,
     trimmed: TrimmedStream,
     copy: &mut Option<Copy>,
 ) -> Result<(), Stopped> {
@@ -162,10 +165,10 @@ async fn fetch(
             .into(),
         offset: copy.as_ref().map_or(0, |copy| copy.at),
         copied: Vec::new(),
-        replica: 0,
+        replica: peer.replica.0,
     };
     let late = |_| Stopped::Peer(format!("no answer in {PART_TIMEOUT:?}"));
-    let mut client = StorageClient::new(env.network.transport(peer));
+    let mut client = StorageClient::new(env.network.transport(&peer.node));
     let mut parts = timeout(PART_TIMEOUT, client.checkpoint(request))
         .await
         .map_err(late)??

@@ -41,7 +41,7 @@ pub(super) fn note_damage(dir: &Path, what: &str) {
 }
 
 /// The damage that an earlier process recorded, if any.
-pub(super) fn noted_damage(dir: &Path) -> Option<String> {
+pub(crate) fn noted_damage(dir: &Path) -> Option<String> {
     let noted = fs::read(dir.join(DAMAGED)).ok()?;
     Some(String::from_utf8_lossy(&noted).into_owned())
 }
@@ -104,6 +104,11 @@ fn move_all(dir: &Path, to: &Path, why: &str) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => File::open(dir)?.sync_all(),
     }
+}
+
+/// Whether a file or directory belongs to the store itself. Those that were moved aside do not.
+pub(crate) fn is_of_store(name: &str) -> bool {
+    is_engines(name) || [DAMAGED, fjall_store::BEGUN].contains(&name)
 }
 
 fn is_engines(name: &str) -> bool {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use meridian_files::{create_private_dir, make_private};
 use serde::{Deserialize, Serialize};
 
+use super::budget::Budget;
 use super::buffered::BufferLimits;
 use super::tree::{Result, Tree, TreeStore, unusable};
 use super::{FjallStore, SledStore, VersionStore, aside, fjall_store};
@@ -37,7 +38,7 @@ impl fmt::Display for Engine {
 /// Without a configured engine, uses the one whose files exist. Refuses the files of another engine
 /// and leaves them unchanged. Moves a damaged store aside and creates an empty one. Removes the
 /// permissions of other users.
-pub(crate) fn open(config: &Config) -> Result<Arc<dyn VersionStore>> {
+pub(crate) fn open_within(config: &Config, budget: &Budget) -> Result<Arc<dyn VersionStore>> {
     let dir = &config.data_dir;
     create_private_dir(dir)
         .and_then(|()| make_private(dir))
@@ -49,7 +50,7 @@ pub(crate) fn open(config: &Config) -> Result<Arc<dyn VersionStore>> {
         }
         None => Engine::of(dir).unwrap_or_default(),
     };
-    let why = match engine.open(config) {
+    let why = match engine.open(config, budget) {
         // Close the store, so that its files can be moved.
         Ok(store) => match aside::noted_damage(dir) {
             Some(why) => why,
@@ -59,12 +60,19 @@ pub(crate) fn open(config: &Config) -> Result<Arc<dyn VersionStore>> {
         Err(error) => return Err(error),
     };
     aside::move_aside(dir, &why)?;
-    engine.open(config)
+    engine.open(config, budget)
+}
+
+/// Opens the only store of a node.
+#[cfg(test)]
+pub(crate) fn open(config: &Config) -> Result<Arc<dyn VersionStore>> {
+    open_within(config, &Budget::new(config.cache_bytes))
 }
 
 impl Engine {
-    fn open(self, config: &Config) -> Result<Arc<dyn VersionStore>> {
-        let (dir, cache_bytes) = (&config.data_dir, config.cache_bytes);
+    fn open(self, config: &Config, budget: &Budget) -> Result<Arc<dyn VersionStore>> {
+        // sled's cache can be neither shared nor resized.
+        let (dir, cache_bytes) = (&config.data_dir, budget.sharers.part_of(config.cache_bytes));
         match self {
             Self::Sled => claimed(
                 SledStore::open(dir, cache_bytes, config.flush_interval_ms)?,
@@ -72,7 +80,7 @@ impl Engine {
             ),
             Self::Fjall => {
                 let limits = BufferLimits::flushed_every(config.flush_interval_ms);
-                claimed(FjallStore::open_with(dir, cache_bytes, limits)?, config)
+                claimed(FjallStore::open_within(dir, budget, limits)?, config)
             }
         }
     }

@@ -28,6 +28,7 @@ use fjall::{
 };
 
 use super::Direction;
+use super::budget::{Budget, Sharers};
 use super::buffered::{BufferLimits, Buffered};
 use super::filters::{FilterLimits, KeyFilters, KeyHash};
 use super::superseded::{Mover, Superseded};
@@ -37,7 +38,7 @@ use crate::error::StoreError;
 /// The directory of fjall, beside the checkpoint's.
 pub(super) const DIRECTORY: &str = "fjall";
 /// The temporary directory in which a new store is created.
-const BEGUN: &str = "fjall.begun";
+pub(super) const BEGUN: &str = "fjall.begun";
 /// The directory of superseded versions, within that of fjall: both are moved or deleted together.
 const SUPERSEDED: &str = "superseded";
 const KEYSPACE: &str = "versions";
@@ -45,6 +46,11 @@ const KEYSPACE: &str = "versions";
 /// at 16 MiB a transaction takes a tenth to a fifth more processor time, at 4 MiB half as much
 /// again. Larger ones do not help.
 const TABLE_BYTES: u64 = 32 << 20;
+/// The stores of a node divide `TABLE_BYTES`, but each gets this much.
+const LEAST_TABLE_BYTES: u64 = 2 << 20;
+/// The files that a store keeps open, as fjall does by default. The stores of a node divide them.
+const OPEN_FILES: u64 = 900;
+const LEAST_OPEN_FILES: u64 = 64;
 /// Every this many keys, a block on disk stores a complete key; the others store only the
 /// difference to their predecessor. Few, because nearly every read looks for one key.
 const KEYS_TO_A_RESTART: u8 = 4;
@@ -71,6 +77,7 @@ pub struct FjallTree {
     database: Database,
     merges: MergeHorizon,
     superseded: Arc<Superseded>,
+    sharers: Sharers,
     /// How long a commit waits without progress.
     patience: Duration,
     /// No thread merges, so a commit does that when it must.
@@ -93,12 +100,17 @@ impl FjallStore {
 
     /// Like [`Self::open`], with these limits of the write buffer.
     pub fn open_with(dir: &Path, cache_bytes: u64, limits: BufferLimits) -> Result<Self> {
+        Self::open_within(dir, &Budget::new(cache_bytes), limits)
+    }
+
+    /// Like [`Self::open_with`], with memory that other stores use too.
+    pub(super) fn open_within(dir: &Path, budget: &Budget, limits: BufferLimits) -> Result<Self> {
         let opened = without_panic(dir, || {
             let path = dir.join(DIRECTORY);
             if !path.try_exists()? {
-                create(dir, &path, cache_bytes)?;
+                create(dir, &path, budget)?;
             }
-            FjallTree::open(&path, cache_bytes, WORKERS)
+            FjallTree::open(&path, budget, WORKERS)
         })?;
         match opened {
             Ok(tree) => Self::buffered(dir, tree, limits),
@@ -116,7 +128,7 @@ impl FjallStore {
     /// for `patience`.
     #[cfg(test)]
     pub(super) fn open_stuck(dir: &Path, patience: Duration) -> Self {
-        let mut tree = FjallTree::open(&dir.join(DIRECTORY), 1 << 20, 0).unwrap();
+        let mut tree = FjallTree::open(&dir.join(DIRECTORY), &Budget::new(1 << 20), 0).unwrap();
         tree.patience = patience;
         Self::buffered(dir, tree, BufferLimits::default()).unwrap()
     }
@@ -192,12 +204,12 @@ impl FjallStore {
 
 /// Creates the store in a temporary directory and renames it, because fjall cannot open a store
 /// whose creation was interrupted.
-fn create(dir: &Path, path: &Path, cache_bytes: u64) -> fjall::Result<()> {
+fn create(dir: &Path, path: &Path, budget: &Budget) -> fjall::Result<()> {
     let begun = dir.join(BEGUN);
     if begun.try_exists()? {
         fs::remove_dir_all(&begun)?;
     }
-    drop(FjallTree::open(&begun, cache_bytes, WORKERS)?);
+    drop(FjallTree::open(&begun, budget, WORKERS)?);
     fs::rename(&begun, path)?;
     File::open(dir)?.sync_all()?;
     Ok(())
@@ -216,10 +228,10 @@ fn options() -> KeyspaceCreateOptions {
 }
 
 impl FjallTree {
-    fn open(path: &Path, cache_bytes: u64, workers: usize) -> fjall::Result<Self> {
+    fn open(path: &Path, budget: &Budget, workers: usize) -> fjall::Result<Self> {
         let superseded = Superseded::new(&path.join(SUPERSEDED));
-        let filters = FilterLimits::beside(cache_bytes);
-        Self::open_with(path, cache_bytes, workers, Arc::new(superseded), filters)
+        let filters = FilterLimits::beside(budget.cache.capacity());
+        Self::open_within(path, budget, workers, Arc::new(superseded), filters)
     }
 
     pub(super) fn open_with(
@@ -229,20 +241,36 @@ impl FjallTree {
         superseded: Arc<Superseded>,
         filters: FilterLimits,
     ) -> fjall::Result<Self> {
+        Self::open_within(path, &Budget::new(cache_bytes), workers, superseded, filters)
+    }
+
+    fn open_within(
+        path: &Path,
+        budget: &Budget,
+        workers: usize,
+        superseded: Arc<Superseded>,
+        filters: FilterLimits,
+    ) -> fjall::Result<Self> {
         let merges = MergeHorizon::default();
         let filter = Filter(merges.clone(), superseded.clone());
-        let database = Database::builder(path)
-            .cache_size(cache_bytes)
+        let open_files = budget.sharers.part_of(OPEN_FILES).max(LEAST_OPEN_FILES);
+        let mut config = Database::builder(path)
+            .max_cached_files(usize::try_from(open_files).ok())
             .worker_threads_unchecked(workers)
             .with_compaction_filter_factories(Arc::new(move |_| Some(Arc::new(filter.clone()))))
-            .open()?;
+            .into_config();
+        config.cache = budget.cache.clone();
+        let database = Database::open(config)?;
         let versions = database.keyspace(KEYSPACE, options)?;
         // Without its log, fjall would hide what its files hold, and number new records below it.
         if versions.tree.get_highest_persisted_seqno() >= Some(database.seqno()) {
             return Err(io::Error::new(io::ErrorKind::NotFound, "its log (*.jnl) is missing").into());
         }
+        let mut filters = KeyFilters::new(versions.tree.clone(), filters)?;
+        filters.files.sharers = budget.sharers.clone();
         Ok(Self {
-            filters: KeyFilters::new(versions.tree.clone(), filters)?,
+            filters,
+            sharers: budget.sharers.clone(),
             versions,
             database,
             merges,
@@ -250,6 +278,15 @@ impl FjallTree {
             patience: ROOM_PATIENCE,
             is_stepped: false,
         })
+    }
+
+    /// Has the table in memory written out early, if it exceeds this store's part of the memory.
+    fn keep_to_share(&self) -> fjall::Result<()> {
+        let share = self.sharers.part_of(TABLE_BYTES).max(LEAST_TABLE_BYTES);
+        if share < TABLE_BYTES && self.versions.tree.active_memtable().size() > share {
+            self.versions.rotate_memtable()?;
+        }
+        Ok(())
     }
 
     /// Waits until fjall will not block a commit. Fails if fjall's threads have failed or make no
@@ -329,7 +366,8 @@ impl Tree for FjallTree {
     fn commit(&self, batch: FjallBatch) -> fjall::Result<()> {
         self.wait_for_room()?;
         let commit = || batch.changes.commit();
-        self.filters.committing(&batch.keys, &self.database, commit)
+        self.filters.committing(&batch.keys, &self.database, commit)?;
+        self.keep_to_share()
     }
 
     /// Writes a sorted file, without the log and the table in memory. fjall writes out that table

@@ -11,6 +11,7 @@
 
 pub(crate) mod aside;
 mod base;
+pub(crate) mod budget;
 mod buffered;
 pub(crate) mod cached;
 mod encoding;

@@ -1,5 +1,6 @@
 //! A directory that injects disk faults, and notices forbidden uses of a failed disk.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -28,8 +29,9 @@ pub(super) struct DiskFaults {
     pub is_armed: bool,
     /// The process got an error after which it may give up.
     pub is_excused: bool,
-    /// A write or sync failed with EIO, so the process does not know what the disk holds.
-    has_failed: bool,
+    /// The directories in which a write or sync failed with EIO, so the process does not know what
+    /// they hold.
+    failed: BTreeSet<String>,
     /// The process used the disk after that.
     pub misuse: Option<String>,
 }
@@ -46,7 +48,7 @@ impl DiskFaults {
             is_dead: false,
             is_armed: false,
             is_excused: false,
-            has_failed: false,
+            failed: BTreeSet::new(),
             misuse: None,
         }
     }
@@ -58,7 +60,7 @@ impl DiskFaults {
     pub(super) fn process_died(&mut self) {
         self.is_dead = false;
         self.is_armed = false;
-        self.has_failed = false;
+        self.failed.clear();
         self.fails_reads = false;
         self.power_fails_in = None;
     }
@@ -85,11 +87,13 @@ impl DiskFaults {
     }
 
     /// Records the result of a write or sync.
-    fn on_result(&mut self, what: &str, result: io::Result<()>) -> io::Result<()> {
+    fn on_result(&mut self, dir: &str, what: &str, result: io::Result<()>) -> io::Result<()> {
         match &result {
-            Err(error) if error.kind() != io::ErrorKind::StorageFull => self.has_failed = true,
+            Err(error) if error.kind() != io::ErrorKind::StorageFull => {
+                drop(self.failed.replace(dir.to_owned()))
+            }
             Err(_) => {}
-            Ok(()) if self.has_failed => {
+            Ok(()) if self.failed.contains(dir) => {
                 self.misuse = Some(format!("{what} after a write or sync that failed with EIO"));
             }
             Ok(()) => {}
@@ -101,17 +105,31 @@ impl DiskFaults {
 /// A directory with the faults of its disk.
 pub(super) struct FaultyFiles {
     files: MemoryFiles,
+    /// Precedes the names of its files: empty, or a name and a slash.
+    dir: String,
     state: Arc<Mutex<DiskFaults>>,
 }
 
 impl FaultyFiles {
     pub(super) fn new(files: MemoryFiles, state: Arc<Mutex<DiskFaults>>) -> Self {
-        Self { files, state }
+        let dir = String::new();
+        Self { files, dir, state }
+    }
+
+    /// Opens a directory on the same disk. Its user finds out anew what it holds.
+    pub(super) fn subdirectory(&self, dir: String) -> Self {
+        lock(&self.state).failed.remove(&dir);
+        let (files, state) = (self.files.clone(), self.state.clone());
+        Self { files, dir, state }
+    }
+
+    fn path(&self, name: &str) -> String {
+        format!("{}{name}", self.dir)
     }
 
     fn file(&self, file: Box<dyn File>) -> Box<dyn File> {
-        let state = self.state.clone();
-        Box::new(FaultyFile { file, state })
+        let (dir, state) = (self.dir.clone(), self.state.clone());
+        Box::new(FaultyFile { file, dir, state })
     }
 
     fn with_power(&self) -> io::Result<&MemoryFiles> {
@@ -126,29 +144,34 @@ fn lock(state: &Mutex<DiskFaults>) -> MutexGuard<'_, DiskFaults> {
 
 impl Files for FaultyFiles {
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
-        Ok(self.file(self.with_power()?.create(name)?))
+        Ok(self.file(self.with_power()?.create(&self.path(name))?))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
-        Ok(self.file(self.with_power()?.open(name)?))
+        Ok(self.file(self.with_power()?.open(&self.path(name))?))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        self.with_power()?.list()
+        let paths = self.with_power()?.list()?;
+        let names = paths.iter().filter_map(|path| path.strip_prefix(&self.dir));
+        Ok(names
+            .filter(|name| !name.contains('/'))
+            .map(str::to_owned)
+            .collect())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.with_power()?.remove(name)
+        self.with_power()?.remove(&self.path(name))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.with_power()?.rename(from, to)
+        self.with_power()?.rename(&self.path(from), &self.path(to))
     }
 
     fn sync_dir(&self) -> io::Result<()> {
         let mut state = lock(&self.state);
         let synced = state.on_sync().and_then(|()| self.files.sync_dir());
-        state.on_result("the directory was synced", synced)
+        state.on_result(&self.dir, "the directory was synced", synced)
     }
 
     fn lock(&self) -> io::Result<Box<dyn Send + Sync>> {
@@ -156,7 +179,7 @@ impl Files for FaultyFiles {
     }
 
     fn describe(&self, name: &str) -> String {
-        self.files.describe(name)
+        self.files.describe(&self.path(name))
     }
 
     fn delay(&self) -> Duration {
@@ -166,6 +189,7 @@ impl Files for FaultyFiles {
 
 struct FaultyFile {
     file: Box<dyn File>,
+    dir: String,
     state: Arc<Mutex<DiskFaults>>,
 }
 
@@ -177,7 +201,7 @@ impl File for FaultyFile {
         if state.refuses_writes && parts.iter().flatten().any(|byte| *byte != 0) {
             written = written.and(Err(io::ErrorKind::StorageFull.into()));
         }
-        state.on_result("something was written", written)
+        state.on_result(&self.dir, "something was written", written)
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
@@ -210,6 +234,6 @@ impl File for FaultyFile {
             return Ok(());
         }
         let synced = state.on_sync().and_then(|()| self.file.sync_data());
-        state.on_result("something was synced", synced)
+        state.on_result(&self.dir, "something was synced", synced)
     }
 }

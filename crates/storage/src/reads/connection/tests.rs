@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures::channel::mpsc::unbounded;
 use meridian_files::MemoryFiles;
-use meridian_rpc::internal::storage_read::Read;
-use meridian_rpc::internal::{GetKeys, StorageRead};
-use meridian_types::{RangeId, Timestamp};
+use meridian_rpc::internal::GetKeys;
+use meridian_types::{RangeId, ReplicaId, Timestamp};
 use tokio::runtime::Builder;
 
 use super::*;
 use crate::config::Config;
+use crate::node::{Assignment, Slot};
 use crate::store::MemoryStore;
 use crate::test_node::TestNode;
 
@@ -47,9 +47,28 @@ fn answered_without_threads(lookup: Duration, bursts: &[&[&[usize]]]) -> usize {
     shared
         .closed
         .send_if_modified(|closed| closed.close(RangeId(1), NOW));
-    shared.pace.assume(lookup);
+    shared.common.pace.assume(lookup);
+    let (owners, common) = (shared.owners.clone(), shared.common.clone());
+    let node = Node::new(
+        "st1".into(),
+        Config::default(),
+        owners,
+        common,
+        shared.shutdown.clone(),
+    );
+    let slot = Slot {
+        assignment: Assignment {
+            keys: shared.config.keys.clone(),
+            is_active: true,
+            is_needed: true,
+        },
+        running: Some(shared),
+        failure: None,
+    };
+    node.table
+        .send_modify(|table| drop(table.slots.insert(ReplicaId::CONFIGURED, slot)));
     let ((requests, input), (out, mut replies)) = (unbounded(), mpsc::channel(16));
-    let mut serving = pin!(Connection::new(shared, TaskTracker::new(), out).run(input.boxed()));
+    let mut serving = pin!(Connection::new(Arc::new(node), out).run(input.boxed()));
     for burst in bursts {
         for reads in *burst {
             requests.unbounded_send(Ok(message(reads))).unwrap();

@@ -66,6 +66,7 @@ pub(crate) struct CachedStore {
 
 /// Puts a cache of about `capacity` bytes in front of the engine. With 0, returns the engine
 /// itself.
+#[cfg(test)]
 pub(crate) fn with_cache(
     engine: Arc<dyn VersionStore>,
     capacity: u64,
@@ -87,6 +88,14 @@ impl CachedStore {
             spans: Mutex::new(Spans::new(capacity / 2)),
             lookups,
         }
+    }
+
+    /// Changes the capacity, and drops what exceeds it.
+    pub fn resize(&self, capacity: u64) {
+        for shard in &self.shards {
+            lock(shard).resize(capacity / 2 / self.shards.len() as u64);
+        }
+        lock(&self.spans).resize(capacity / 2);
     }
 
     fn shard(&self, key: &[u8]) -> MutexGuard<'_, Shard> {

@@ -60,6 +60,11 @@ impl Shard {
         }
     }
 
+    pub fn resize(&mut self, capacity: u64) {
+        self.largest = capacity / LARGEST_PART;
+        self.newest.set_capacity(capacity);
+    }
+
     pub fn look_up(&self, key: &[u8], at: Timestamp) -> CacheLookup {
         if self.is_off {
             return CacheLookup::Bypass;

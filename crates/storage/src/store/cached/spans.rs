@@ -123,6 +123,14 @@ impl Spans {
         }
     }
 
+    /// A cache that is turned off stays so.
+    pub fn resize(&mut self, capacity: u64) {
+        if self.capacity > 0 {
+            self.capacity = usize::try_from(capacity).unwrap_or(usize::MAX).max(1);
+            self.make_room();
+        }
+    }
+
     pub fn look_up(&mut self, key: &Key) -> SpanLookup {
         if let Some(slot) = self.slot_of(key) {
             slot.is_used = true;

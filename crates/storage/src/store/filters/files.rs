@@ -15,6 +15,7 @@ use fjall::{AbstractTree, AnyTree};
 use lsm_tree::{Table, TableId};
 
 use super::{FilterLimits, KeyHash};
+use crate::store::budget::Sharers;
 
 /// A filter then admits about one in a hundred of the keys that its file does not hold.
 const BITS_PER_RECORD: u64 = 10;
@@ -31,6 +32,8 @@ type Files = BTreeMap<TableId, Arc<FileState>>;
 
 pub(in crate::store) struct FileFilters {
     limits: FilterLimits,
+    /// The stores that divide `limits.file_bytes`.
+    pub sharers: Sharers,
     files: RwLock<Files>,
     builder: Option<Builder>,
 }
@@ -63,6 +66,7 @@ impl FileFilters {
         })?;
         Ok(Self {
             limits,
+            sharers: Sharers::default(),
             files: RwLock::default(),
             builder: Some(Builder { wanted, thread }),
         })
@@ -96,7 +100,7 @@ impl FileFilters {
         if misses < records / self.limits.records_per_miss || state.filter.get().is_some() {
             return;
         }
-        let has_room = self.bytes() + bits_for(file) / 8 <= self.limits.file_bytes;
+        let has_room = self.bytes() + bits_for(file) / 8 <= self.sharers.part_of(self.limits.file_bytes);
         let takes = |builder: &Builder| builder.wanted.try_send((file.clone(), state.clone())).is_ok();
         if !has_room || self.builder.as_ref().is_some_and(takes) {
             state.misses.store(0, Relaxed);

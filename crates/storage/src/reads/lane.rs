@@ -1,0 +1,98 @@
+//! The reads of one connection at one replica.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use meridian_protocol::closing::ClosedMap;
+use tokio::sync::watch;
+use tokio_util::sync::ReusableBoxFuture;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::open::{OpenReads, Reading};
+use super::prefetch::Prefetcher;
+use crate::shared::Shared;
+
+type Closed = watch::Receiver<ClosedMap>;
+
+/// Whether a connection may use a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    Open,
+    /// It takes no new reads.
+    Draining,
+    /// Its reads are refused.
+    Ended,
+}
+
+pub(super) struct Lane {
+    pub shared: Arc<Shared>,
+    pub access: Access,
+    pub reads: OpenReads,
+    prefetcher: Prefetcher<Reading>,
+    /// Ends when a closed timestamp has risen.
+    closure: ReusableBoxFuture<'static, Closed>,
+    _reader: TaskTrackerToken,
+}
+
+async fn next_closure(mut closed: Closed) -> Closed {
+    // The lane keeps the sender alive.
+    let _ = closed.changed().await;
+    closed
+}
+
+impl Lane {
+    pub fn new(shared: Arc<Shared>, prefetcher: Prefetcher<Reading>) -> Self {
+        Self {
+            access: Access::Open,
+            reads: OpenReads::new(shared.clone()),
+            prefetcher,
+            closure: ReusableBoxFuture::new(next_closure(shared.closed.subscribe())),
+            _reader: shared.readers.token(),
+            shared,
+        }
+    }
+
+    /// Whether it has neither a read nor an answer.
+    pub fn is_idle(&self) -> bool {
+        !self.reads.has_work() && !self.reads.has_waiting() && self.prefetcher.is_empty()
+    }
+
+    /// Whether a closure that reads wait for has arrived, or data from the disk. If not, the task
+    /// is woken when that happens.
+    pub fn has_news(&mut self, cx: &mut Context<'_>) -> bool {
+        let mut has_news = false;
+        if self.reads.has_waiting()
+            && let Poll::Ready(closed) = self.closure.poll(cx)
+        {
+            self.closure.set(next_closure(closed));
+            has_news = true;
+        }
+        while !self.prefetcher.is_empty()
+            && let Poll::Ready(fetched) = self.prefetcher.poll_next(cx)
+        {
+            self.reads.on_fetched(fetched);
+            has_news = true;
+        }
+        has_news
+    }
+
+    /// Works on the running reads, and has the data fetched that they need from the disk.
+    /// `is_alone`: no other lane has a read that this would delay.
+    pub fn run_slice(&mut self, is_alone: bool) {
+        self.reads.run_slice();
+        let mut on_disk = self.reads.take_on_disk();
+        if let [(reading, lookups)] = &on_disk[..]
+            && is_alone
+            && !self.reads.has_work()
+            && self.prefetcher.fetch_if_lone(lookups, reading.at)
+        {
+            self.reads.on_fetched(on_disk.pop().map(|(reading, _)| reading));
+            self.reads.run_slice();
+            on_disk = self.reads.take_on_disk();
+        }
+        for (reading, lookups) in on_disk {
+            let (at, deadline) = (reading.at, reading.deadline);
+            self.prefetcher.start(reading, lookups, at, deadline);
+        }
+    }
+}

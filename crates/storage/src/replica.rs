@@ -1,0 +1,156 @@
+//! Runs the tasks of one replica.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use meridian_rpc::{Env, carry};
+use meridian_types::NodeName;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, Span};
+
+use crate::applier::Applier;
+use crate::checkpoint::{self, Checkpoints};
+use crate::closure_requests::ClosureRequester;
+use crate::config::Config;
+use crate::disks::{OpenError, ReplicaDisk};
+use crate::node::Node;
+use crate::retention::Retention;
+use crate::shared::Shared;
+use crate::store::{VersionStore, aside};
+use crate::{ended_streams, readiness, usage};
+
+/// How long to wait for the tasks of a failed replica or node.
+const FAILED_PATIENCE: Duration = Duration::from_secs(2);
+const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The most answers of owners that wait for the applier.
+const CLOSURES: usize = 256;
+
+/// A replica with its tasks.
+pub(crate) struct Running {
+    pub shared: Arc<Shared>,
+    /// The store without its caches. It closes with the last reference.
+    pub store: Arc<dyn VersionStore>,
+    workers: JoinSet<()>,
+    /// Whether a task has panicked, or does not end.
+    is_wrecked: bool,
+}
+
+impl Running {
+    /// Starts a replica. It then catches up with the journal.
+    pub fn start(
+        node: &Node,
+        config: Config,
+        env: &Env,
+        journals: &[NodeName],
+        ReplicaDisk {
+            store,
+            checkpoints: files,
+        }: ReplicaDisk,
+    ) -> Result<Self, OpenError> {
+        let checkpoints = Checkpoints::open(
+            files.clone(),
+            env.node.clone(),
+            config.cluster,
+            config.keys.clone(),
+        );
+        let checkpoints = checkpoints.map_err(|fault| OpenError::of_checkpoint(&*files, &fault))?;
+        let (owners, common, shutdown) = (
+            node.owners.clone(),
+            node.common.clone(),
+            node.shutdown.child_token(),
+        );
+        let shared = Arc::new(Shared::new(
+            config,
+            env,
+            owners,
+            store.clone(),
+            checkpoints,
+            common,
+            shutdown,
+        )?);
+        let span = match shared.is_placed() {
+            true => tracing::info_span!(parent: None, "replica", id = shared.config.replica.0),
+            false => Span::none(),
+        };
+        Ok(Self {
+            workers: span.in_scope(|| spawn_tasks(&shared, env, journals))?,
+            shared,
+            store,
+            is_wrecked: false,
+        })
+    }
+
+    /// Returns when the replica is told to stop or fails. If one task panics, the others are
+    /// stopped: a replica that answers reads but applies nothing, or the reverse, would only look
+    /// healthy.
+    pub async fn interrupted(&mut self) {
+        let shutdown = self.shared.shutdown.clone();
+        if shutdown.run_until_cancelled(self.join()).await.is_some() {
+            shutdown.cancelled().await;
+        }
+    }
+
+    /// Stops the tasks, and waits for them.
+    pub async fn stop(&mut self) {
+        let shared = self.shared.clone();
+        shared.shutdown.cancel();
+        tokio::select! {
+            biased;
+            () = self.join() => {}
+            () = gave_up(&shared.shutdown, || shared.failure().is_some()) => {
+                tracing::warn!(node = %shared.node, "some tasks do not end: stopping without them");
+                self.is_wrecked = true;
+            }
+        }
+    }
+
+    async fn join(&mut self) {
+        while let Some(ended) = self.workers.join_next().await {
+            if let Err(error) = ended {
+                self.is_wrecked = true;
+                self.shared.fail(format!("a task of the node panicked: {error}"));
+            }
+        }
+    }
+
+    /// Whether its failure concerns only its own store, which a start restores. A failing disk, a
+    /// panic or a broken invariant concerns the whole node.
+    pub fn may_restart(&self) -> bool {
+        let shared = &self.shared;
+        let is_curable = shared.needs_restart.load(Ordering::Relaxed)
+            || aside::noted_damage(&shared.config.data_dir).is_some();
+        is_curable && !self.is_wrecked && shared.figures.checkpoint_failing.load(Ordering::Relaxed) == 0
+    }
+}
+
+fn spawn_tasks(shared: &Arc<Shared>, env: &Env, journals: &[NodeName]) -> Result<JoinSet<()>, OpenError> {
+    let (to_applier, answers) = mpsc::channel(CLOSURES);
+    let applier = Applier::new(shared.clone(), env.clone(), journals.to_vec(), answers)?;
+    let mut workers = JoinSet::new();
+    let writer = checkpoint::CheckpointScheduler::new(shared.clone(), env.clone());
+    checkpoint::spawn(&mut workers, writer);
+    let reports = checkpoint::report_to_journals(shared.clone(), env.network.clone(), journals.to_vec());
+    workers.spawn(reports.in_current_span());
+    workers.spawn(readiness::run(shared.clone(), env.network.clone(), journals.to_vec()).in_current_span());
+    workers.spawn(applier.run().in_current_span());
+    let requester = ClosureRequester::new(shared.clone(), env.clone(), to_applier);
+    workers.spawn(carry::carried(requester.run().in_current_span()));
+    workers.spawn(ended_streams::run(shared.clone()).in_current_span());
+    workers.spawn(Retention::new(shared.clone()).run().in_current_span());
+    workers.spawn(usage::run(shared.clone()).in_current_span());
+    Ok(workers)
+}
+
+/// Waits until something has failed and its tasks had time to end. A task that waits for the engine
+/// may never end.
+pub(crate) async fn gave_up(shutdown: &CancellationToken, has_failed: impl Fn() -> bool) {
+    shutdown.cancelled().await;
+    while !has_failed() {
+        sleep(FAILURE_CHECK_INTERVAL).await;
+    }
+    sleep(FAILED_PATIENCE).await;
+}

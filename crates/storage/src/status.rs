@@ -1,0 +1,222 @@
+//! Sums up the replicas of a node for its status and its readiness.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use meridian_rpc::convert::range_to_bytes;
+use meridian_rpc::v1::{AppliedStatus, ReplicaStatus, ServiceStatus};
+use meridian_types::{RangeMap, ReplicaId, Timestamp};
+use tokio::time::Instant;
+
+use crate::node::{Node, Slot, Table};
+use crate::shared::{Figures, Shared, lock};
+use crate::store::aside;
+
+const READY: &str = "ready";
+
+type Totals = BTreeMap<&'static str, u64>;
+
+/// Adds the figures of a replica that only rise.
+pub(crate) fn add_counters(figures: &Figures, totals: &mut Totals) {
+    let counters = [
+        ("entries_applied", &figures.entries_applied),
+        ("versions_applied", &figures.versions_applied),
+        ("versions_dropped", &figures.versions_dropped),
+        ("feeds_opened", &figures.feeds_opened),
+        ("feed_bytes", &figures.feed_bytes),
+        ("closes_asked", &figures.closes_asked),
+        ("reads", &figures.reads),
+        ("reads_waited", &figures.reads_waited),
+        ("reads_refused", &figures.reads_refused),
+        ("reads_timed_out", &figures.reads_timed_out),
+        ("checkpoints_written", &figures.checkpoints_written),
+        ("checkpoints_failed", &figures.checkpoints_failed),
+        ("fills", &figures.fills),
+        ("newest_hits", &figures.lookups.hits),
+        ("newest_misses", &figures.lookups.misses),
+    ];
+    for (name, counter) in counters {
+        *totals.entry(name).or_default() += load(counter);
+    }
+}
+
+/// Whether the node can answer reads of all keys that it is meant to serve.
+pub(crate) fn is_ready(node: &Node) -> bool {
+    let table = node.table.borrow();
+    !node.shutdown.is_cancelled() && !table.awaits_map && table.needed().all(|(_, slot)| slot.is_ready())
+}
+
+/// The status of the node, without its role.
+pub(crate) fn of(node: &Node, now: Timestamp) -> ServiceStatus {
+    let (table, map) = (node.table.borrow(), node.owners.map());
+    let figures = figures(node, &table, now).into_iter();
+    let replicas = table.slots.iter().map(|(id, slot)| slot.status(*id));
+    ServiceStatus {
+        state: state(node, &table),
+        applied: applied(&table, &map),
+        figures: figures.map(|(name, value)| (name.to_owned(), value)).collect(),
+        oldest_pin: lock(&node.common.pins).status(Instant::now(), load(&node.common.disk_bytes)),
+        replicas: replicas.collect(),
+        ..ServiceStatus::default()
+    }
+}
+
+/// The state of the first replica that keeps the node from being ready.
+fn state(node: &Node, table: &Table) -> String {
+    if let Some(why) = node.failure.get() {
+        return format!("failed: {why}");
+    }
+    if node.shutdown.is_cancelled() {
+        return "stopping".to_owned();
+    }
+    if table.awaits_map {
+        return "waiting for a range map that lists its replicas".to_owned();
+    }
+    match table.needed().find(|(_, slot)| !slot.is_ready()) {
+        Some((&ReplicaId::CONFIGURED, slot)) => slot.state(),
+        Some((id, slot)) => format!("{} (replica {id})", slot.state()),
+        None => READY.to_owned(),
+    }
+}
+
+/// The progress of the replica that is furthest behind, for the streams of the current map and
+/// those of earlier maps.
+fn applied(table: &Table, map: &RangeMap) -> Vec<AppliedStatus> {
+    let needed = table.needed().filter_map(|(_, slot)| slot.running.as_ref());
+    let replicas: Vec<_> = needed.map(|shared| (shared, shared.applied())).collect();
+    if replicas.is_empty() {
+        return Vec::new();
+    }
+    let mut streams: BTreeSet<_> = map.entries.iter().map(|range| range.stream).collect();
+    streams.extend(replicas.iter().flat_map(|(_, lsns)| lsns.keys().copied()));
+    let applied = streams.into_iter().map(|stream| {
+        let lsns = replicas
+            .iter()
+            .map(|(_, lsns)| lsns.get(&stream).map_or(0, |lsn| lsn.0));
+        let closed = map.by_stream(stream).and_then(|range| {
+            let all = replicas.iter().map(|(shared, _)| shared);
+            let holders =
+                all.filter(|shared| !shared.is_placed() || shared.config.keys.overlaps(&range.keys));
+            holders.map(|shared| shared.closed(range.id).0).min()
+        });
+        AppliedStatus {
+            stream: stream.0,
+            applied_lsn: lsns.min().unwrap_or_default(),
+            closed: closed.unwrap_or_default(),
+        }
+    });
+    applied.collect()
+}
+
+fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
+    type Pick = fn(&Figures) -> &AtomicU64;
+    let all = |pick: Pick| table.running().map(move |shared| load(pick(&shared.figures)));
+    let highest = |pick: Pick| all(pick).max().unwrap_or_default();
+    let lowest_needed = |pick: Pick| {
+        let replicas = table.needed().map(|(_, slot)| slot.running.as_ref());
+        replicas
+            .map(|shared| shared.map_or(0, |shared| load(pick(&shared.figures))))
+            .min()
+    };
+    let count = |has: fn(&Slot) -> bool| table.slots.values().filter(|slot| has(slot)).count() as u64;
+    let (common, config) = (&node.common, &node.config);
+    let placed = table.running().filter(|shared| shared.is_placed());
+    let dirs = placed
+        .map(|shared| &shared.config.data_dir)
+        .chain([&config.data_dir]);
+    let horizon = table.running().map(|shared| shared.horizon().0).max();
+    let mut totals = table.past.clone();
+    // A node without replicas has all figures too.
+    add_counters(&Figures::default(), &mut totals);
+    table
+        .running()
+        .for_each(|shared| add_counters(&shared.figures, &mut totals));
+    *totals.entry("reads").or_default() += load(&common.other_requests);
+    totals.extend([
+        ("disk_bytes", load(&common.disk_bytes)),
+        ("checkpoint_bytes", all(|of| &of.checkpoint_bytes).sum()),
+        (
+            "checkpoint_begun",
+            lowest_needed(|of| &of.checkpoint_begun).unwrap_or(now.0),
+        ),
+        ("checkpoint_ms", highest(|of| &of.checkpoint_ms)),
+        ("checkpoint_failing", highest(|of| &of.checkpoint_failing)),
+        (
+            "recoverable",
+            lowest_needed(|of| &of.recoverable).unwrap_or(u64::from(!table.awaits_map)),
+        ),
+        ("horizon", horizon.unwrap_or_default()),
+        ("stores_aside", dirs.map(|dir| aside::count(dir)).sum()),
+        ("cache_bytes", config.cache_bytes),
+        ("newest_cache_bytes", config.newest_cache_bytes),
+        ("reads_open", common.reads_open.load(Ordering::Relaxed) as u64),
+        (
+            "read_bytes_open",
+            common.read_bytes_open.load(Ordering::Relaxed) as u64,
+        ),
+        ("replicas_ready", count(Slot::is_ready)),
+        (
+            "replicas_starting",
+            count(|slot| !slot.is_ready() && slot.failure.is_none()),
+        ),
+        ("replicas_failed", count(|slot| slot.failure.is_some())),
+    ]);
+    totals
+}
+
+impl Slot {
+    fn is_ready(&self) -> bool {
+        self.running.as_ref().is_some_and(|shared| shared.is_ready())
+    }
+
+    fn state(&self) -> String {
+        match (&self.running, &self.failure) {
+            (Some(shared), _) => state_of(shared),
+            (None, Some(why)) => format!("failed: {why}"),
+            (None, None) => "opening or closing its store".to_owned(),
+        }
+    }
+
+    fn status(&self, id: ReplicaId) -> ReplicaStatus {
+        let (start, end) = range_to_bytes(self.assignment.keys.clone());
+        let mut status = ReplicaStatus::default();
+        if let Some(shared) = &self.running {
+            let figures = &shared.figures;
+            status = shared.usage.report();
+            status.recoverable = load(&figures.recoverable) == 1;
+            status.disk_bytes = load(&figures.disk_bytes);
+            status.checkpoint_bytes = load(&figures.checkpoint_bytes);
+            if shared.restore_status().is_some() {
+                (status.copied_bytes, status.copy_bytes) =
+                    (load(&figures.copied_bytes), load(&figures.copy_bytes));
+            }
+        }
+        ReplicaStatus {
+            id: id.0,
+            start,
+            end,
+            state: self.state(),
+            ready: self.is_ready(),
+            failed: self.failure.is_some(),
+            ..status
+        }
+    }
+}
+
+fn state_of(shared: &Shared) -> String {
+    if let Some(why) = shared.failure() {
+        return format!("failed: {why}");
+    }
+    if let Some(what) = shared.restore_status() {
+        return format!("filling: {what}");
+    }
+    match shared.figures.feed_connected.load(Ordering::Relaxed) {
+        _ if shared.is_ready() => READY.to_owned(),
+        true => "catching up with the journal".to_owned(),
+        false => "not connected to a journal node".to_owned(),
+    }
+}
+
+fn load(figure: &AtomicU64) -> u64 {
+    figure.load(Ordering::Relaxed)
+}

@@ -14,6 +14,7 @@
 //! | `deadlock` | query processor | session, cycle | a waiter gives up, for a cycle across ranges |
 //! | `ended` | query processor | txn, start, outcome, commit | it reports how a transaction ended, after the wait of R3 |
 //! | `told` | query processor | txn, outcome, commit | it answers a client's question about an outcome, after the wait of R3 |
+//! | `voters` | adjudicator | stream, epoch, lsn, current, next | it appends `Opened`, or a record of a move, with these voters (R32): names with commas between them |
 //! | `opening` | adjudicator | stream, epoch, lsn, adopted_epoch, adopted_lsn, floor, lease_end, map, resumed, handed | it has won a fence and appends `Opened`, which names version `map` of the range map, to the adopted log; `resumed`: it was the owner already and keeps its memory; `handed`: it continues with the state that its predecessor sent |
 //! | `serving` | adjudicator | stream, epoch, floor, window_low, lease_end | its `Opened` is committed |
 //! | `leased` | adjudicator | stream, epoch, lease_end | a `Lease` record is committed: the owner may rely on it |

@@ -15,7 +15,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{DiskId, Epoch, Lsn, NodeName, Position};
 
 use crate::epoch_runs::{EpochRuns, LogGap};
-use crate::quorum;
+use crate::quorum::Voters;
 
 /// The answer to a `Fence`. Send it after the promise is persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -257,8 +257,8 @@ impl ReplicaLog {
     }
 
     /// Decides on an append, given the positions of its entries. `rejoin` names the disk that the
-    /// owner, before it fenced, knew to replace a lost one here. The owner names it only if all
-    /// other replicas answered its `Fence`.
+    /// owner, before it fenced, knew to replace a lost one here. To a voter, the owner names
+    /// it only if all other voters answered its `Fence`.
     pub fn on_append(
         &mut self,
         epoch: Epoch,
@@ -392,23 +392,30 @@ impl ReplicaLog {
     }
 
     /// Takes the `acked` vector from an append of `epoch`: the persisted lsn of each replica as the
-    /// owner knows it. This node replaces its own entry (`own_index`) by what it knows itself.
-    /// Returns the new committed lsn if it rose.
+    /// owner knows it. `voters` are those of the same append. Returns the new committed lsn if it
+    /// rose.
+    ///
+    /// `own` is this node's place in the vector, and the end of that append. Up to there, the node
+    /// counts what it knows itself; later entries may have other voters.
     ///
     /// Call it after [`Self::on_persisted`] too, with the last vector, so that the node learns of a
     /// commit by its own sync. A vector of another epoch than that of the last matched appends is
     /// ignored.
-    pub fn on_acked(&mut self, epoch: Epoch, acked: &[Lsn], own_index: usize, quorum: usize) -> Option<Lsn> {
+    pub fn on_acked(&mut self, epoch: Epoch, acked: &[Lsn], own: (usize, Lsn), voters: &Voters) -> Option<Lsn> {
         if epoch != self.matched.epoch {
             return None;
         }
-        acked.get(own_index)?;
-        let own = self.matched.lsn;
-        let acked = acked.iter().enumerate();
-        let acked = acked.map(|(index, lsn)| if index == own_index { own } else { *lsn });
+        let (mut own_index, appended) = own;
+        if is_broken(Rule::LearnerVote) && !voters.contains(own_index) {
+            own_index = voters.all().min_by_key(|voter| acked.get(*voter))?;
+        }
+        let matched = |voter: usize| match voter == own_index {
+            true => self.matched.lsn.min(appended),
+            false => acked.get(voter).copied().unwrap_or_default(),
+        };
         let epoch_start = self.log.first_of(epoch)?;
         // Only entries that this node holds; it learns of the others when it has them.
-        let committed = quorum::committed(acked, quorum, epoch_start)?.min(self.matched.lsn);
+        let committed = voters.committed(matched, epoch_start)?.min(self.matched.lsn);
         if committed <= self.committed {
             return None;
         }

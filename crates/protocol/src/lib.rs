@@ -7,9 +7,10 @@
 //!
 //! | module | decides | used by |
 //! |---|---|---|
-//! | [`quorum`] | which log entries are committed | journal, adjudicator |
+//! | [`quorum`] | which replicas are a quorum, and which log entries are committed | journal, adjudicator |
 //! | [`fencing`] | which fences and appends a journal node accepts | journal |
 //! | [`replication`] | what an owner sends to each journal node | adjudicator |
+//! | [`reconfiguration`] | when a stream changes its voters | adjudicator |
 //! | [`takeover`] | whether an owner is gone, which log to adopt, where time resumes | adjudicator |
 //! | [`conflict`] | which recent writes conflict with a transaction | adjudicator |
 //! | [`outcomes`] | whether a recent transaction committed | adjudicator |
@@ -41,6 +42,7 @@ pub mod lease;
 pub mod locks;
 pub mod outcomes;
 pub mod quorum;
+pub mod reconfiguration;
 pub mod replication;
 mod sorted;
 pub mod takeover;

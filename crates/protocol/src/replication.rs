@@ -13,7 +13,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{DiskId, Epoch, Lsn, Position};
 
 use crate::epoch_runs::{EpochRuns, LogGap};
-use crate::quorum;
+use crate::quorum::Voters;
 
 /// One `Append` to send: the entries `first ..= last` after `prev`, none when `last < first`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +93,8 @@ enum ReplicaState {
 /// What the owner knows of one replica. Invariant: `matched < next <= last + 1`.
 #[derive(Clone, Debug)]
 struct Replica {
+    /// Whether it is sent the log, as a voter or a learner.
+    is_in_use: bool,
     state: ReplicaState,
     /// The last entry that it has persisted and that equals the owner's, in this epoch.
     matched: Lsn,
@@ -104,11 +106,27 @@ struct Replica {
     rejoin: Option<DiskId>,
 }
 
-/// The owner's log and the state of its replicas, for one epoch. Each epoch needs a new one.
+impl Replica {
+    /// One that is not in use, and may agree with the owner up to this entry.
+    fn after(agreeing: Lsn) -> Self {
+        Self {
+            is_in_use: false,
+            state: ReplicaState::Probing { in_flight: false },
+            matched: Lsn(0),
+            next: agreeing.next(),
+            known_committed: Lsn(0),
+            rejoin: None,
+        }
+    }
+}
+
+/// The owner's log and the state of its replicas, for one epoch. Each epoch needs a new one. The
+/// caller numbers the journal nodes.
 #[derive(Clone, Debug)]
 pub struct Replication {
     epoch: Epoch,
-    quorum: usize,
+    /// Those of the last record that names any, committed or not.
+    voters: Voters,
     log: EpochRuns,
     /// The lsn of this epoch's `Opened`: nothing is committed in this epoch before it is.
     epoch_start: Lsn,
@@ -120,37 +138,80 @@ impl Replication {
     /// For an owner of `epoch` that adopted `log` (chosen by [`crate::takeover::choose_log`] and
     /// read up to exactly its last position) and now copies it to a quorum. `last` holds the answer
     /// of each replica to the `Fence`, or `None`. The first [`Self::append`] is `Opened`.
-    pub fn new(epoch: Epoch, log: EpochRuns, quorum: usize, last: &[Option<Position>]) -> Self {
+    pub fn new(epoch: Epoch, log: EpochRuns, voters: Voters, last: &[Option<Position>]) -> Self {
         let start = |last: &Option<Position>| {
             let agreeing = agreeing_end(&log, last.unwrap_or(log.last()), log.last().lsn);
             let is_counted = last.is_some() && is_broken(Rule::CurrentEpoch);
             Replica {
-                state: ReplicaState::Probing { in_flight: false },
                 matched: if is_counted { agreeing } else { Lsn(0) },
-                next: agreeing.next(),
-                known_committed: Lsn(0),
-                rejoin: None,
+                ..Replica::after(agreeing)
             }
         };
         let replicas = last.iter().map(start).collect();
         let epoch_start = log.last().lsn.next();
-        Self {
+        let mut replication = Self {
             epoch,
-            quorum,
+            voters: Voters::default(),
             log,
             epoch_start,
             committed: Lsn(0),
             replicas,
+        };
+        replication.set_voters(voters);
+        replication
+    }
+
+    /// The voters.
+    pub fn voters(&self) -> &Voters {
+        &self.voters
+    }
+
+    /// Counts these voters from now on. The next entry must name them.
+    pub(crate) fn set_voters(&mut self, voters: Voters) {
+        for voter in voters.all() {
+            self.replica(voter).is_in_use = true;
+        }
+        self.voters = voters;
+    }
+
+    /// Sends the log to the voters and to these replicas, and to no others.
+    pub fn set_replicas(&mut self, wanted: &[usize]) {
+        let next = self.log.last().lsn.next();
+        for replica in wanted {
+            let peer = self.replica(*replica);
+            if !peer.is_in_use {
+                // Only its answer says where its log ends, and whether it accepts this owner.
+                peer.state = ReplicaState::Probing { in_flight: false };
+                peer.next = next;
+            }
+        }
+        for (replica, peer) in self.replicas.iter_mut().enumerate() {
+            peer.is_in_use = wanted.contains(&replica) || self.voters.contains(replica);
         }
     }
 
-    /// Allows this owner to rebuild the replica's replaced disk. The caller must make sure that the
-    /// owner knew `disk` before it fenced, and that all **other** replicas answered its `Fence`.
-    /// The safety of the log depends on it.
-    pub fn allow_rejoin(&mut self, replica: usize, disk: DiskId) {
-        if let Some(replica) = self.replicas.get_mut(replica) {
-            replica.rejoin = Some(disk);
+    /// The voters and the learners.
+    pub fn replicas(&self) -> impl Iterator<Item = usize> + '_ {
+        (0..self.replicas.len()).filter(|replica| self.is_replica(*replica))
+    }
+
+    /// Whether the journal node is a voter or a learner.
+    pub fn is_replica(&self, replica: usize) -> bool {
+        self.replicas.get(replica).is_some_and(|peer| peer.is_in_use)
+    }
+
+    fn replica(&mut self, replica: usize) -> &mut Replica {
+        if self.replicas.len() <= replica {
+            self.replicas.resize(replica + 1, Replica::after(self.log.last().lsn));
         }
+        &mut self.replicas[replica]
+    }
+
+    /// Allows this owner to rebuild the replica's replaced disk. The caller must make sure that the
+    /// owner knew `disk` before it fenced, and, for a voter, that all **other** voters answered its
+    /// `Fence`. The safety of the log depends on it.
+    pub fn allow_rejoin(&mut self, replica: usize, disk: DiskId) {
+        self.replica(replica).rejoin = Some(disk);
     }
 
     /// The owner's epoch.
@@ -184,6 +245,11 @@ impl Replication {
         self.replicas.iter().map(|replica| replica.matched)
     }
 
+    /// The last entry that the replica has persisted, as far as the owner knows.
+    pub fn matched(&self, replica: usize) -> Lsn {
+        self.replicas.get(replica).map_or(Lsn(0), |peer| peer.matched)
+    }
+
     /// The committed lsn that the replica can infer once it has received what was sent to it (R16).
     pub fn known_committed(&self, replica: usize) -> Lsn {
         self.replicas
@@ -196,6 +262,7 @@ impl Replication {
     pub fn lowest_needed(&self) -> Lsn {
         self.replicas
             .iter()
+            .filter(|replica| replica.is_in_use)
             .map(|replica| replica.matched.next())
             .min()
             .unwrap_or(Lsn(1))
@@ -211,7 +278,7 @@ impl Replication {
     /// nor lost its disk.
     pub fn accepts(&self, replica: usize) -> bool {
         self.replicas.get(replica).is_some_and(|peer| match peer.state {
-            ReplicaState::Probing { .. } | ReplicaState::Streaming => true,
+            ReplicaState::Probing { .. } | ReplicaState::Streaming => peer.is_in_use,
             ReplicaState::Refused { .. } | ReplicaState::Rejoining => false,
         })
     }
@@ -249,7 +316,7 @@ impl Replication {
         let base = self.log.base().lsn;
         let news = self.committed_as_seen_by(replica);
         let peer = self.replicas.get_mut(replica)?;
-        if peer.next <= base {
+        if peer.next <= base || !peer.is_in_use {
             return None;
         }
         let up_to = Lsn(peer.next.0.saturating_add(max_entries as u64) - 1).min(last);
@@ -354,35 +421,30 @@ impl Replication {
 
     /// Whether the journal still accepts this owner.
     pub fn standing(&self) -> Standing {
-        let mut accepting = self.replicas.len();
-        let mut highest = self.epoch;
-        let mut rejoining = false;
-        for peer in &self.replicas {
-            match peer.state {
-                ReplicaState::Refused { promised } => {
-                    accepting -= 1;
-                    highest = highest.max(promised);
-                }
-                ReplicaState::Rejoining => rejoining = true,
-                ReplicaState::Probing { .. } | ReplicaState::Streaming => {}
-            }
-        }
-        if accepting < self.quorum {
+        let promised = |replica: usize| match self.replicas.get(replica)?.state {
+            ReplicaState::Refused { promised } => Some(promised),
+            _ => None,
+        };
+        let highest = self.replicas().filter_map(promised).fold(self.epoch, Epoch::max);
+        if !self.voters.is_quorum(|voter| promised(voter).is_none()) {
             Standing::Deposed { by: highest }
-        } else if rejoining || accepting < self.replicas.len() {
+        } else if self.refusing().next().is_some() {
             Standing::FenceAnew { above: highest }
         } else {
             Standing::Accepted
         }
     }
 
+    /// The voters and learners that accept nothing of this epoch.
+    pub fn refusing(&self) -> impl Iterator<Item = usize> + '_ {
+        self.replicas().filter(|replica| !self.accepts(*replica))
+    }
+
     /// Whether a quorum can still accept entries of this epoch. A node whose disk was replaced
     /// accepts none if the epoch was fenced before the new disk was known. So an owner with one
     /// such node and one that has refused must fence again to make progress.
     pub fn can_commit(&self) -> bool {
-        let takes =
-            |peer: &&Replica| matches!(peer.state, ReplicaState::Probing { .. } | ReplicaState::Streaming);
-        self.replicas.iter().filter(takes).count() >= self.quorum
+        self.voters.is_quorum(|voter| self.accepts(voter))
     }
 
     /// Forgets the epochs of entries up to `lsn`, which must be trimmed on all nodes.
@@ -399,7 +461,7 @@ impl Replication {
         peer.matched = peer.matched.max(position.lsn);
         peer.next = peer.next.max(peer.matched.next());
         peer.state = ReplicaState::Streaming;
-        let committed = quorum::committed(self.acked(), self.quorum, self.epoch_start)?;
+        let committed = self.voters.committed(|voter| self.matched(voter), self.epoch_start)?;
         if committed <= self.committed {
             return None;
         }
@@ -449,12 +511,11 @@ impl Replication {
 
     /// The committed lsn that the replica can infer once it has persisted what was sent to it.
     fn committed_as_seen_by(&self, replica: usize) -> Lsn {
-        let replicas = self.replicas.iter().enumerate();
-        let seen = replicas.map(|(index, peer)| match index == replica {
-            true => Lsn(peer.next.0 - 1),
-            false => peer.matched,
-        });
-        quorum::committed(seen, self.quorum, self.epoch_start).unwrap_or_default()
+        let seen = |voter: usize| match self.replicas.get(voter) {
+            Some(peer) if voter == replica => Lsn(peer.next.0 - 1),
+            _ => self.matched(voter),
+        };
+        self.voters.committed(seen, self.epoch_start).unwrap_or_default()
     }
 
     fn note_known_committed(&mut self, replica: usize) {

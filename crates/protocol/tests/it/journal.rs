@@ -1,7 +1,8 @@
 //! A random journal: three nodes that crash and lose disks, candidates that replace one another,
 //! and a network that loses, repeats and reorders messages. It drives the real `ReplicaLog`,
-//! `FenceRound` and `Replication`, and checks I7 and I8.
+//! `FenceRound` and `Replication`, and checks I7 and I8. [`moves`] adds nodes and changes the voters.
 
+mod moves;
 mod node;
 mod owner;
 
@@ -9,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use meridian_protocol::fencing::{FenceAnswer, FenceRefusal};
+use meridian_protocol::quorum::Voters;
 use meridian_protocol::replication::Reply;
 use meridian_types::{DiskId, Epoch, Lsn, Position};
 
@@ -17,10 +19,9 @@ use node::Node;
 use owner::Candidate;
 
 pub const REPLICAS: usize = 3;
-pub const QUORUM: usize = 2;
 
-/// An entry with its payload, a number that is used once.
-pub type Entry = (Position, u64);
+/// An entry with its payload, a number that is used once. Some name the voters.
+pub type Entry = (Position, u64, Option<Voters>);
 
 /// An append, as it is sent.
 #[derive(Clone, Debug)]
@@ -29,6 +30,7 @@ pub struct Append {
     pub prev: Position,
     pub entries: Vec<Entry>,
     pub acked: Vec<Lsn>,
+    pub voters: Voters,
     pub rejoin: Option<DiskId>,
 }
 
@@ -45,6 +47,7 @@ pub enum Message {
         epoch: Epoch,
         disk: DiskId,
         answer: Result<FenceAnswer, FenceRefusal>,
+        voters: Option<Voters>,
     },
     Confirm {
         node: usize,
@@ -79,8 +82,8 @@ pub struct Oracle {
 
 impl Oracle {
     /// A node knows this entry to be committed (I7, I8).
-    pub fn note(&mut self, who: &str, entry: Entry) {
-        let known = *self.committed.entry(entry.0.lsn).or_insert(entry);
+    pub fn note(&mut self, who: &str, entry: &Entry) {
+        let known = &*self.committed.entry(entry.0.lsn).or_insert_with(|| entry.clone());
         assert_eq!(known, entry, "I7/I8: {who} knows another entry to be committed");
     }
 
@@ -106,12 +109,19 @@ struct World {
     end: Option<Lsn>,
     successor_epoch: u64,
     /// For each node, the last entry that an owner knew it to have persisted.
-    acked: [Position; REPLICAS],
+    acked: Vec<Position>,
+    /// The voters by each version of the range map. A candidate may know any of them.
+    mapped: Vec<Voters>,
+    loses_disks: bool,
 }
 
 impl World {
     fn new(seed: u64) -> Self {
-        let nodes = (0..REPLICAS)
+        Self::with_nodes(seed, REPLICAS)
+    }
+
+    fn with_nodes(seed: u64, count: usize) -> Self {
+        let nodes = (0..count)
             .map(|index| Node::new(index, node::disk(index as u128 + 1)))
             .collect();
         let candidates = (0..3).map(Candidate::new).collect();
@@ -124,12 +134,14 @@ impl World {
             oracle: Oracle::default(),
             highest_epoch: 0,
             values: 0,
-            disks: REPLICAS as u128,
+            disks: count as u128,
             steps_per_fault: [8, 20, 60][seed as usize % 3],
             most_entries: [1, 2, 6][seed as usize / 3 % 3],
             end: None,
             successor_epoch: 0,
-            acked: [Position::START; REPLICAS],
+            acked: vec![Position::START; count],
+            mapped: vec![Voters::of(0..REPLICAS)],
+            loses_disks: true,
         }
     }
 
@@ -157,7 +169,7 @@ impl World {
         match self.rng.below(100) {
             0..50 => (0..1 + self.rng.below(4)).for_each(|_| self.deliver(true)),
             50..70 => {
-                let node = self.rng.below(REPLICAS);
+                let node = self.rng.below(self.nodes.len());
                 self.sync(node);
             }
             70..78 => self.append(),
@@ -194,7 +206,7 @@ impl World {
             None => {}
             Some(end) => {
                 self.successor_epoch += 1;
-                let node = self.rng.below(REPLICAS);
+                let node = self.rng.below(self.nodes.len());
                 self.nodes[node].fence_successor(Epoch(self.successor_epoch), end);
             }
         }
@@ -260,16 +272,16 @@ impl World {
     }
 
     fn crash_node(&mut self) {
-        let node = self.rng.below(REPLICAS);
+        let node = self.rng.below(self.nodes.len());
         let survive = self.rng.next();
         self.nodes[node].crash(survive);
     }
 
     /// Only one lost disk at a time: three nodes do not survive two.
     fn wipe_node(&mut self) {
-        if self.nodes.iter().all(|node| !node.is_rejoining()) {
+        if self.loses_disks && self.nodes.iter().all(|node| !node.is_rejoining()) {
             self.disks += 1;
-            let node = self.rng.below(REPLICAS);
+            let node = self.rng.below(self.nodes.len());
             self.nodes[node].wipe(node::disk(self.disks));
         }
     }
@@ -288,8 +300,10 @@ impl World {
         let rejoining = self
             .nodes
             .iter()
-            .find_map(|node| node.rejoining().map(|disk| (node.index(), disk)));
-        let out = self.candidates[candidate].begin(Epoch(epoch), rejoining);
+            .filter_map(|node| node.rejoining().map(|disk| (node.index(), disk)))
+            .collect();
+        let expected = self.mapped[epoch as usize % self.mapped.len()].clone();
+        let out = self.candidates[candidate].begin(Epoch(epoch), expected, rejoining);
         self.network.extend(out);
     }
 
@@ -314,7 +328,7 @@ impl World {
     fn send(&mut self) {
         let candidate = self.somebody();
         for _ in 0..2 {
-            let node = self.rng.below(REPLICAS);
+            let node = self.rng.below(self.nodes.len());
             let at_most = self.rng.below(self.most_entries + 1);
             let out = self.candidates[candidate].send(node, at_most);
             self.network.extend(out);
@@ -323,7 +337,7 @@ impl World {
 
     fn disconnect(&mut self) {
         let candidate = self.rng.below(self.candidates.len());
-        let node = self.rng.below(REPLICAS);
+        let node = self.rng.below(self.nodes.len());
         self.candidates[candidate].disconnect(node);
     }
 
@@ -340,7 +354,7 @@ impl World {
         for candidate in &mut self.candidates {
             candidate.crash();
         }
-        for node in 0..REPLICAS {
+        for node in 0..self.nodes.len() {
             self.sync(node);
         }
         self.network.clear();
@@ -350,18 +364,21 @@ impl World {
             while !self.network.is_empty() {
                 self.deliver(false);
             }
-            for node in 0..REPLICAS {
+            for node in 0..self.nodes.len() {
                 self.sync(node);
             }
             self.learn(0);
-            for node in 0..REPLICAS {
+            self.candidates[0].set_replicas(&Vec::from_iter(0..self.nodes.len()));
+            for node in 0..self.nodes.len() {
                 let out = self.candidates[0].send(node, 3);
                 self.network.extend(out);
             }
         }
         let end = self.candidates[0].check_log(&self.oracle.committed);
         assert_eq!(self.oracle.highest(), end, "the last owner commits its whole log");
-        for node in &self.nodes {
+        // In a joint configuration, the fence may be won before all others have answered.
+        let is_awaited = |node: &&Node| self.nodes.len() == REPLICAS || !node.is_rejoining();
+        for node in self.nodes.iter().filter(is_awaited) {
             assert!(
                 !node.is_rejoining(),
                 "a healthy owner rebuilds node {}",

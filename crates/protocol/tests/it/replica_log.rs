@@ -1,12 +1,12 @@
 //! One replica's log, with owners that contradict themselves and with random input.
 
 use meridian_protocol::fencing::{AppendDecision, ReplicaLog};
+use meridian_protocol::quorum::Voters;
 use meridian_types::{DiskId, Epoch, Lsn, Position};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use uuid::Uuid;
 
-const QUORUM: usize = 2;
 
 fn positions(entries: &[(u64, u64)]) -> Vec<Position> {
     entries
@@ -39,7 +39,7 @@ fn an_owner_that_cuts_what_it_appended_in_the_same_epoch_is_refused() {
         assert_eq!(log.last(), Position::new(5, 3), "nothing was cut");
         log.on_persisted(Epoch(5), Position::new(5, 3));
         assert_eq!(
-            log.on_acked(Epoch(5), &[Lsn(3); 3], 0, QUORUM),
+            log.on_acked(Epoch(5), &[Lsn(3); 3], (0, Lsn(u64::MAX)), &Voters::of(0..3)),
             Some(Lsn(3)),
             "the owner goes on"
         );
@@ -178,7 +178,7 @@ fn take(log: &mut ReplicaLog, step: &Step, disk: DiskId) {
         }
         Step::Acked { epoch, acked, own } => {
             let acked: Vec<Lsn> = acked.iter().map(|lsn| Lsn(*lsn)).collect();
-            log.on_acked(Epoch(*epoch), &acked, *own, QUORUM);
+            log.on_acked(Epoch(*epoch), &acked, (*own, Lsn(u64::MAX)), &Voters::of(0..3));
         }
         Step::Trim(lsn) => log.trim(Lsn(*lsn)),
     }

@@ -8,6 +8,7 @@ use meridian_protocol::adjudication::{
 };
 use meridian_protocol::fencing::{AppendDecision, FenceAnswer, ReplicaLog};
 use meridian_protocol::outcomes::Commits;
+use meridian_protocol::quorum::Voters;
 use meridian_protocol::replication::{Replication, Reply, Standing};
 use meridian_protocol::takeover::{FenceOutcome, FenceRound, OwnerView, is_owner_gone};
 use meridian_types::{
@@ -47,45 +48,45 @@ fn append(
 #[test]
 fn a_promise_on_a_lost_disk_does_not_count() {
     let (mut a, mut b, mut c) = (ReplicaLog::new(), ReplicaLog::new(), ReplicaLog::new());
-    let mut x = FenceRound::new(Epoch(9), 3, 2, None);
-    x.on_answer(C, disk(3), fence(&mut c, 9));
+    let mut x = FenceRound::new(Epoch(9), Voters::of(0..3), vec![]);
+    x.on_answer(C, disk(3), fence(&mut c, 9), Some(Voters::of(0..3)));
     assert_eq!(x.outcome(), FenceOutcome::Pending);
 
     // C loses its disk. E knows that, fences both others and rebuilds C. It commits an entry with A
     // and C.
     c = ReplicaLog::rejoining(disk(4));
-    let mut e = FenceRound::new(Epoch(8), 3, 2, Some((C, disk(4))));
-    e.on_answer(A, disk(1), fence(&mut a, 8));
-    e.on_answer(B, disk(2), fence(&mut b, 8));
+    let mut e = FenceRound::new(Epoch(8), Voters::of(0..3), vec![(C, disk(4))]);
+    e.on_answer(A, disk(1), fence(&mut a, 8), Some(Voters::of(0..3)));
+    e.on_answer(B, disk(2), fence(&mut b, 8), Some(Voters::of(0..3)));
     assert_eq!(e.outcome(), FenceOutcome::Confirm(vec![A, B]));
     e.on_confirmed(A, a.promised(), Some(disk(1)));
     e.on_confirmed(B, b.promised(), Some(disk(2)));
     let FenceOutcome::Won(fenced) = e.outcome() else {
         panic!("E has won")
     };
-    assert_eq!(fenced.rejoin, Some((C, disk(4))));
+    assert_eq!(fenced.rejoin, [(C, disk(4))]);
     let entries = [Position::new(8, 1), Position::new(8, 2)];
     append(&mut a, Position::START, &entries, None);
     append(
         &mut c,
         Position::START,
         &entries,
-        fenced.rejoin.map(|(_, disk)| disk),
+        Some(disk(4)),
     );
     assert_eq!(
-        a.on_acked(Epoch(8), &[Lsn(0), Lsn(0), Lsn(2)], A, 2),
+        a.on_acked(Epoch(8), &[Lsn(0), Lsn(0), Lsn(2)], (A, Lsn(9)), &Voters::of(0..3)),
         Some(Lsn(2))
     );
 
     // B answers X, which now has two answers. Neither contains what E has committed.
-    x.on_answer(B, disk(2), fence(&mut b, 9));
+    x.on_answer(B, disk(2), fence(&mut b, 9), Some(Voters::of(0..3)));
     assert_eq!(x.outcome(), FenceOutcome::Confirm(vec![B, C]));
     x.on_confirmed(B, b.promised(), Some(disk(2)));
     x.on_confirmed(C, c.promised(), Some(disk(4)));
     assert_eq!(x.outcome(), FenceOutcome::Pending, "C's promise is gone");
 
     // With A's answer, X has a majority that contains it.
-    x.on_answer(A, disk(1), fence(&mut a, 9));
+    x.on_answer(A, disk(1), fence(&mut a, 9), Some(Voters::of(0..3)));
     assert_eq!(
         x.outcome(),
         FenceOutcome::Confirm(vec![A, B]),
@@ -105,9 +106,9 @@ fn a_lost_disk_is_rebuilt_only_when_all_others_answered() {
         last: Position::START,
         committed: Lsn(0),
     };
-    let mut round = FenceRound::new(Epoch(1), 5, 3, Some((4, disk(9))));
+    let mut round = FenceRound::new(Epoch(1), Voters::of(0..5), vec![(4, disk(9))]);
     for replica in 0..3 {
-        round.on_answer(replica, disk(replica as u128), answer);
+        round.on_answer(replica, disk(replica as u128), answer, None);
     }
     for replica in 0..3 {
         round.on_confirmed(replica, Epoch(1), Some(disk(replica as u128)));
@@ -115,7 +116,7 @@ fn a_lost_disk_is_rebuilt_only_when_all_others_answered() {
     let FenceOutcome::Won(fenced) = round.outcome() else {
         panic!("three of five")
     };
-    assert_eq!(fenced.rejoin, None, "replica 3 did not answer");
+    assert!(fenced.rejoin.is_empty(), "replica 3 did not answer");
     round.on_refused(0, Epoch(7));
     round.on_refused(1, Epoch(5));
     round.on_refused(3, Epoch(0));
@@ -156,7 +157,7 @@ fn an_owner_is_gone_when_its_lease_or_a_quorum_of_its_connections_is() {
 /// more can be committed.
 #[test]
 fn a_refusal_and_a_replaced_disk_leave_no_majority() {
-    let mut owner = Replication::new(Epoch(3), EpochRuns::new(), 2, &[None, None, None]);
+    let mut owner = Replication::new(Epoch(3), EpochRuns::new(), Voters::of(0..3), &[None, None, None]);
     assert_eq!(owner.append(), Position::new(3, 1));
     for replica in [A, B, C] {
         assert!(owner.next_to_send(replica, 10).is_some());
@@ -176,7 +177,7 @@ fn a_refusal_and_a_replaced_disk_leave_no_majority() {
 /// An owner that one node refuses continues with the majority and fences again.
 #[test]
 fn an_owner_continues_when_one_node_refuses() {
-    let mut owner = Replication::new(Epoch(3), EpochRuns::new(), 2, &[None, None, None]);
+    let mut owner = Replication::new(Epoch(3), EpochRuns::new(), Voters::of(0..3), &[None, None, None]);
     assert_eq!(owner.append(), Position::new(3, 1));
     for replica in [A, B, C] {
         assert!(owner.next_to_send(replica, 10).is_some());
@@ -210,7 +211,7 @@ fn an_owner_continues_when_one_node_refuses() {
 
 #[test]
 fn entries_in_flight_are_sent_again_after_a_disconnect() {
-    let mut owner = Replication::new(Epoch(1), EpochRuns::new(), 2, &[None, None, None]);
+    let mut owner = Replication::new(Epoch(1), EpochRuns::new(), Voters::of(0..3), &[None, None, None]);
     owner.append();
     owner.next_to_send(A, 10);
     owner.on_reply(A, Epoch(1), Reply::Matched(Position::new(1, 1)));
@@ -240,7 +241,7 @@ fn a_trimmed_log_matches_trimmed_entries() {
     let all: Vec<Position> = (1..=5).map(|lsn| Position::new(1, lsn)).collect();
     append(&mut node, Position::START, &all, None);
     assert_eq!(
-        node.on_acked(Epoch(1), &[Lsn(0), Lsn(4), Lsn(4)], A, 2),
+        node.on_acked(Epoch(1), &[Lsn(0), Lsn(4), Lsn(4)], (A, Lsn(9)), &Voters::of(0..3)),
         Some(Lsn(4))
     );
     node.trim(Lsn(5));

@@ -1,11 +1,12 @@
 //! A journal node: the real `ReplicaLog`, a write-ahead log in memory, syncs and crashes.
 
 use meridian_protocol::fencing::{AppendDecision, FenceRefusal, ReplicaLog, is_disk_older_than_stream};
+use meridian_protocol::quorum::Voters;
 use meridian_protocol::replication::Reply;
 use meridian_types::{DiskId, Epoch, Lsn, NodeName, Position};
 use uuid::Uuid;
 
-use super::{Append, Entry, Message, Oracle, QUORUM};
+use super::{Append, Entry, Message, Oracle};
 
 pub fn disk(number: u128) -> DiskId {
     DiskId(Uuid::from_u128(number))
@@ -25,6 +26,7 @@ enum AfterSync {
         epoch: Epoch,
         matched: Position,
         acked: Vec<Lsn>,
+        voters: Voters,
         reply: Message,
     },
 }
@@ -133,6 +135,7 @@ impl Node {
             epoch,
             disk,
             answer,
+            voters: self.content.iter().rev().find_map(|entry| entry.2.clone()),
         }));
     }
 
@@ -153,6 +156,7 @@ impl Node {
             prev,
             entries,
             acked,
+            voters,
             rejoin,
         } = append;
         let positions: Vec<Position> = entries.iter().map(|entry| entry.0).collect();
@@ -189,8 +193,8 @@ impl Node {
                 }
                 for entry in &entries[skip..] {
                     assert_eq!(entry.0.lsn.0 as usize, self.content.len() + 1);
-                    self.content.push(*entry);
-                    self.wal.push(Record::Entry(*entry));
+                    self.content.push(entry.clone());
+                    self.wal.push(Record::Entry(entry.clone()));
                 }
                 if rejoined {
                     self.rebuilt += 1;
@@ -201,6 +205,7 @@ impl Node {
                     epoch,
                     matched,
                     acked,
+                    voters,
                     reply,
                 });
                 None
@@ -218,12 +223,13 @@ impl Node {
                     epoch,
                     matched,
                     acked,
+                    voters,
                     reply,
                 } => {
                     self.log.on_persisted(epoch, matched);
-                    if let Some(committed) = self.log.on_acked(epoch, &acked, self.index, QUORUM) {
+                    if let Some(committed) = self.log.on_acked(epoch, &acked, (self.index, matched.lsn), &voters) {
                         for entry in &self.content[..committed.0 as usize] {
-                            oracle.note(&format!("node {}", self.index), *entry);
+                            oracle.note(&format!("node {}", self.index), entry);
                         }
                     }
                     out.push(reply);
@@ -272,7 +278,7 @@ impl Node {
                         .on_recovered_entry(entry.0)
                         .expect("the log is as it was written");
                     self.content.truncate(entry.0.lsn.0 as usize - 1);
-                    self.content.push(*entry);
+                    self.content.push(entry.clone());
                 }
             }
         }

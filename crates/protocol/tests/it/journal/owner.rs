@@ -1,30 +1,48 @@
 //! A candidate, and the owner if it wins: the real `FenceRound` and `Replication`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_protocol::EpochRuns;
+use meridian_protocol::quorum::Voters;
+use meridian_protocol::reconfiguration::{Move, Step};
 use meridian_protocol::replication::{Replication, Standing};
 use meridian_protocol::takeover::{FenceOutcome, FenceRound, Fenced};
-use meridian_types::{DiskId, Epoch, Lsn, Position};
+use meridian_types::{DiskId, Epoch, Lsn, Position, Timestamp};
 
 use super::node::{Node, refused_epoch};
-use super::{Append, Entry, Message, Oracle, QUORUM, REPLICAS};
+use super::{Append, Entry, Message, Oracle};
 
 struct Owner {
     replication: Replication,
     content: Vec<Entry>,
+    moving: Option<Move>,
 }
+
+impl Owner {
+    fn append(&mut self, value: u64, names_voters: bool) {
+        let voters = names_voters.then(|| self.replication.voters().clone());
+        self.content.push((self.replication.append(), value, voters));
+    }
+}
+
+/// The end of each node's log, where it has answered the fence.
+type Lasts = [Option<Position>; 8];
 
 enum State {
     Idle,
-    Fencing(FenceRound, [Option<Position>; REPLICAS]),
-    Adopting(Epoch, Fenced, [Option<Position>; REPLICAS]),
+    Fencing(FenceRound, Lasts),
+    Adopting(Epoch, Fenced, Lasts),
     Owner(Owner),
 }
 
 pub struct Candidate {
     index: usize,
     state: State,
+    /// The nodes to which its last fence was sent.
+    asked: BTreeSet<usize>,
+    /// Breaks R32: it takes the voters of its range map for those of every log.
+    pub trusts_map: bool,
+    expected: Voters,
 }
 
 impl Candidate {
@@ -32,6 +50,9 @@ impl Candidate {
         Self {
             index,
             state: State::Idle,
+            asked: BTreeSet::new(),
+            trusts_map: false,
+            expected: Voters::default(),
         }
     }
 
@@ -55,19 +76,22 @@ impl Candidate {
         self.state = State::Idle;
     }
 
-    pub fn begin(&mut self, epoch: Epoch, rejoining: Option<(usize, DiskId)>) -> Vec<Message> {
-        let candidate = self.index;
-        self.state = State::Fencing(
-            FenceRound::new(epoch, REPLICAS, QUORUM, rejoining),
-            [None; REPLICAS],
-        );
-        (0..REPLICAS)
-            .map(|node| Message::Fence {
-                node,
-                candidate,
-                epoch,
-            })
-            .collect()
+    pub fn begin(&mut self, epoch: Epoch, expected: Voters, rejoining: Vec<(usize, DiskId)>) -> Vec<Message> {
+        self.state = State::Fencing(FenceRound::new(epoch, expected.clone(), rejoining), Lasts::default());
+        self.expected = expected;
+        self.asked.clear();
+        self.fence_voters()
+    }
+
+    /// Sends the fence to the voters of the best log that have not been asked yet.
+    fn fence_voters(&mut self) -> Vec<Message> {
+        let State::Fencing(round, _) = &self.state else {
+            return Vec::new();
+        };
+        let (candidate, epoch) = (self.index, round.epoch());
+        let voters = round.voters().into_iter().flat_map(Voters::all);
+        let new = voters.filter(|node| self.asked.insert(*node));
+        new.map(|node| Message::Fence { node, candidate, epoch }).collect()
     }
 
     pub fn on_message(&mut self, message: Message, oracle: &mut Oracle) -> Vec<Message> {
@@ -78,6 +102,7 @@ impl Candidate {
                     epoch,
                     disk,
                     answer,
+                    voters,
                     ..
                 },
                 State::Fencing(round, lasts),
@@ -85,7 +110,8 @@ impl Candidate {
                 match answer {
                     Ok(answer) => {
                         lasts[node] = Some(answer.last);
-                        round.on_answer(node, disk, answer);
+                        let voters = voters.map(|voters| if self.trusts_map { self.expected.clone() } else { voters });
+                        round.on_answer(node, disk, answer, voters);
                     }
                     Err(refusal) => round.on_refused(node, refused_epoch(refusal)),
                 }
@@ -112,7 +138,7 @@ impl Candidate {
             ) => {
                 if let Some(committed) = owner.replication.on_reply(node, epoch, reply) {
                     for entry in &owner.content[..committed.0 as usize] {
-                        oracle.note(&format!("the owner of {epoch}"), *entry);
+                        oracle.note(&format!("the owner of {epoch}"), entry);
                     }
                 }
                 if matches!(owner.replication.standing(), Standing::Deposed { .. }) {
@@ -130,7 +156,7 @@ impl Candidate {
         };
         let (candidate, epoch) = (self.index, round.epoch());
         match round.outcome() {
-            FenceOutcome::Pending => Vec::new(),
+            FenceOutcome::Pending => self.fence_voters(),
             FenceOutcome::Lost { .. } => {
                 self.state = State::Idle;
                 Vec::new()
@@ -163,19 +189,51 @@ impl Candidate {
         for entry in &content {
             log.push(entry.0).expect("a log without gaps");
         }
-        let mut replication = Replication::new(*epoch, log, QUORUM, lasts);
-        if let Some((replica, disk)) = fenced.rejoin {
-            replication.allow_rejoin(replica, disk);
+        let mut replication = Replication::new(*epoch, log, fenced.voters.clone(), lasts);
+        for (replica, disk) in &fenced.rejoin {
+            replication.allow_rejoin(*replica, *disk);
         }
-        self.state = State::Owner(Owner { replication, content });
-        self.append(opened);
+        let mut owner = Owner { replication, content, moving: None };
+        owner.append(opened, true);
+        self.state = State::Owner(owner);
     }
 
     pub fn append(&mut self, value: u64) {
         if let State::Owner(owner) = &mut self.state {
-            let position = owner.replication.append();
-            owner.content.push((position, value));
+            owner.append(value, false);
         }
+    }
+
+    pub fn set_replicas(&mut self, replicas: &[usize]) {
+        if let State::Owner(owner) = &mut self.state {
+            owner.replication.set_replicas(replicas);
+        }
+    }
+
+    /// Begins a move, in place of the one under way if `replaces`.
+    pub fn begin_move(&mut self, target: &[usize], replaces: bool) {
+        if let State::Owner(owner) = &mut self.state
+            && (replaces || owner.moving.is_none())
+        {
+            owner.replication.set_replicas(target);
+            owner.moving = Some(Move::to(target.iter().copied()));
+        }
+    }
+
+    /// Takes the next step of its move. Returns the voters when it has arrived.
+    pub fn continue_move(&mut self, value: u64) -> Option<Voters> {
+        let State::Owner(owner) = &mut self.state else {
+            return None;
+        };
+        match owner.moving.as_mut()?.advance(&mut owner.replication, Timestamp::ZERO) {
+            Step::Wait => {}
+            Step::Record => owner.append(value, true),
+            Step::Arrived => {
+                owner.moving = None;
+                return Some(owner.replication.voters().clone());
+            }
+        }
+        None
     }
 
     pub fn send(&mut self, node: usize, at_most: usize) -> Option<Message> {
@@ -192,6 +250,7 @@ impl Candidate {
             prev: outgoing.prev,
             entries,
             acked,
+            voters: owner.replication.voters().clone(),
             rejoin: outgoing.rejoin,
         };
         Some(Message::Append {

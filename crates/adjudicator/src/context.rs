@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_clock::Interval;
-use meridian_protocol::quorum::majority;
+use meridian_protocol::quorum::Voters;
 use meridian_rpc::Env;
 use meridian_rpc::committed::CommittedWatch;
 use meridian_rpc::internal::StreamLsn;
@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::exchange::Exchange;
+use crate::journal_nodes::JournalNodes;
 use crate::metrics::Metrics;
 use crate::outdated::Outdated;
 
@@ -25,9 +26,7 @@ pub(crate) struct Context {
     pub(crate) config: Config,
     pub(crate) env: Env,
     pub(crate) map: watch::Receiver<Arc<RangeMap>>,
-    /// The replicas of every stream, the nearest first. A replica's index in this list is its
-    /// number everywhere in this crate.
-    pub(crate) journals: Vec<NodeName>,
+    pub(crate) journals: JournalNodes,
     /// The owners of the other streams, as far as this process knows.
     pub(crate) owners: Owners,
     /// What the nearest journal node knows to be committed.
@@ -62,8 +61,19 @@ impl Context {
         now + Duration::from_nanos(left)
     }
 
-    pub(crate) fn quorum(&self) -> usize {
-        majority(self.journals.len())
+    /// The stream's voters by the range map.
+    pub(crate) fn voters(&self, stream: StreamId) -> Voters {
+        self.journals.voters(&self.map.borrow(), stream)
+    }
+
+    /// The journal nodes that are to get the stream's log, by the range map.
+    pub(crate) fn replicas(&self, stream: StreamId) -> Vec<usize> {
+        self.journals.replicas(&self.map.borrow(), stream)
+    }
+
+    /// The stream's voter that is nearest to this process.
+    pub(crate) fn nearest_voter(&self, stream: StreamId) -> usize {
+        self.journals.nearest(&self.env, &self.map.borrow(), stream)
     }
 
     /// The range that the stream orders, or ordered before it was retired, and the version of the

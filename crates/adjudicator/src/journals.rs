@@ -1,5 +1,7 @@
 //! Single calls to journal nodes: `State`, `Fence`, `Read`.
 
+mod canvass;
+
 use std::future::Future;
 use std::time::Duration;
 
@@ -17,9 +19,11 @@ use tonic::Status;
 
 use crate::context::Context;
 
+pub(crate) use canvass::{Canvass, canvass};
+
 /// A client for one replica.
 pub(crate) fn client(ctx: &Context, replica: usize) -> JournalClient<Transport> {
-    let node = ctx.journals.get(replica).cloned().unwrap_or_default();
+    let node = ctx.journals.name(replica);
     JournalClient::new(ctx.env.network.transport(&node))
         .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
         .max_encoding_message_size(limits::MAX_MESSAGE_BYTES)
@@ -79,8 +83,8 @@ async fn answered<T>(
         Ok(Err(status)) => status.to_string(),
         Err(_) => "no answer in time".to_owned(),
     };
-    let node = ctx.journals.get(replica).map(ToString::to_string);
-    tracing::debug!(journal = node, call, why = failed, "journal node did not answer");
+    let node = ctx.journals.name(replica);
+    tracing::debug!(journal = %node, call, why = failed, "journal node did not answer");
     None
 }
 
@@ -157,13 +161,9 @@ fn no_answer() -> Status {
 /// How long to wait for slower nodes after a majority has answered.
 pub(crate) const GRACE: Duration = Duration::from_millis(50);
 
-/// The state of a stream at all journal nodes. Waits for a majority, and then no longer than
-/// `grace`. A node that is being rebuilt holds no promise and does not know the stream's entries,
-/// so it does not count towards the majority.
-pub(crate) async fn states(ctx: &Context, stream: StreamId, grace: Duration) -> Vec<Option<StateResponse>> {
-    let calls = (0..ctx.journals.len()).map(|replica| state(ctx, replica, stream));
-    let counts = |answer: &StateResponse| !answer.rejoining;
-    gather(calls.collect(), counts, ctx.quorum(), grace).await
+/// The state of a stream at its replicas. Waits for a quorum, and then no longer than `grace`.
+pub(crate) async fn states(ctx: &Context, stream: StreamId, grace: Duration) -> Canvass<StateResponse> {
+    canvass(ctx, stream, |replica| state(ctx, replica, stream), grace).await
 }
 
 /// Waits for all calls, but no longer than `grace` after `enough` of them have returned an answer

@@ -18,6 +18,7 @@ mod context;
 pub mod error;
 mod exchange;
 mod handover_parts;
+mod journal_nodes;
 mod journals;
 mod link;
 mod lock_messages;
@@ -58,6 +59,7 @@ pub use service::ROLE;
 
 use context::Context;
 use exchange::Exchange;
+use journal_nodes::JournalNodes;
 use outdated::Outdated;
 use registry::Registry;
 use service::AdjudicatorService;
@@ -75,9 +77,9 @@ impl From<ConfigError> for ServiceFailure {
     }
 }
 
-/// Starts an adjudicator: a candidate for every stream of the range map. `journals` are the
-/// replicas of every stream, the nearest first, and `committed` follows what the nearest one knows
-/// to be committed.
+/// Starts an adjudicator: a candidate for every stream of the range map. `journals` are the journal
+/// nodes that the cluster was created with, the nearest first; the map names all others. `committed`
+/// follows what the nearest ones know to be committed.
 ///
 /// After `shutdown` it stops deciding, hands its ranges over with a `Released` record (within
 /// [`Config::release_timeout_ms`]) and ends.
@@ -104,7 +106,7 @@ async fn launch(
     if journals.is_empty() {
         return Err(ConfigError::NoJournals.into());
     }
-    let registry = Arc::new(Registry::new(journals.len()));
+    let registry = Arc::new(Registry::new());
     let ctx = Arc::new(Context {
         owners: Owners::new(env.network.clone(), map.clone()),
         committed,
@@ -117,7 +119,7 @@ async fn launch(
         config,
         env,
         map,
-        journals,
+        journals: JournalNodes::new(journals),
         started: Instant::now(),
         shutdown,
     });
@@ -158,14 +160,8 @@ async fn supervise(ctx: Arc<Context>, registry: Arc<Registry>) -> Result<(), Ser
     // The links end last: the streams need them to hand their ranges over.
     let stop = CancellationToken::new();
     let mut links = JoinSet::new();
-    for replica in 0..ctx.journals.len() {
-        links.spawn(carry::carried(link::run(
-            ctx.clone(),
-            registry.clone(),
-            replica,
-            stop.clone(),
-        )));
-    }
+    let mut journal_links = link::Links::new(stop.clone());
+    let mut needed = ctx.journals.needed();
     links.spawn(timeout_check::check(ctx.clone(), stop.clone()));
     let mut streams = JoinSet::new();
     streams.spawn(meta::open_if_unknown(ctx.clone(), registry.clone()));
@@ -185,12 +181,22 @@ async fn supervise(ctx: Arc<Context>, registry: Arc<Registry>) -> Result<(), Ser
                 links.spawn(carry::carried(link));
             }
         }
+        let wanted = needed.borrow_and_update().clone();
+        for (replica, stop) in journal_links.update(&ctx, &known, wanted) {
+            links.spawn(carry::carried(link::run(
+                ctx.clone(),
+                registry.clone(),
+                replica,
+                stop,
+            )));
+        }
         tokio::select! {
             biased;
             () = ctx.shutdown.cancelled() => break,
             Some(ended) = streams.join_next() => failed = failure_of(ended, "the task of a stream"),
             Some(ended) = links.join_next() => failed = failure_of(ended, "the link to a journal node or another adjudicator"),
             () = changed(&mut map) => {}
+            _ = needed.changed() => {}
         }
     }
     if failed.is_none() {

@@ -8,7 +8,7 @@
 //! whatever was in flight. Invariant: a stream's task never waits for a link; a link may wait for a
 //! stream's task.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use meridian_rpc::batch::Batches;
 use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::{AppendBatch, AppendReply, AppendReplyBatch};
-use meridian_types::StreamId;
+use meridian_types::{MemberState, RangeMap, StreamId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -36,12 +36,51 @@ const BATCH_MESSAGES: usize = 256;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
+/// The links that this process has started.
+pub(crate) struct Links {
+    stop: CancellationToken,
+    started: BTreeMap<usize, CancellationToken>,
+}
+
+impl Links {
+    /// All links end when `stop` is cancelled.
+    pub(crate) fn new(stop: CancellationToken) -> Self {
+        let started = BTreeMap::new();
+        Self { stop, started }
+    }
+
+    /// Ends the links to removed nodes, and returns those to [`run`] now. With journal groups, a
+    /// process connects only to the nodes that its streams have `needed`.
+    pub(crate) fn update(
+        &mut self,
+        ctx: &Context,
+        map: &RangeMap,
+        mut needed: BTreeSet<usize>,
+    ) -> Vec<(usize, CancellationToken)> {
+        if map.journal.groups.is_empty() {
+            needed.extend(ctx.journals.founders().all());
+        }
+        needed.retain(|replica| !self.started.contains_key(replica));
+        let new = needed
+            .into_iter()
+            .map(|replica| (replica, self.stop.child_token()));
+        let new: Vec<_> = new.collect();
+        self.started.extend(new.iter().cloned());
+        for (replica, stop) in &self.started {
+            if map.members.state(&ctx.journals.name(*replica)) == Some(MemberState::Removed) {
+                stop.cancel();
+            }
+        }
+        new
+    }
+}
+
 /// Keeps the connection to one replica open until `stop` is cancelled.
 pub(crate) async fn run(ctx: Arc<Context>, registry: Arc<Registry>, replica: usize, stop: CancellationToken) {
     let mut rng = ctx.env.rng();
     let first_pauses = Backoff::half_jitter(FIRST_PAUSE, LONGEST_PAUSE);
     let mut pauses = first_pauses.clone();
-    let node = ctx.journals.get(replica).cloned().unwrap_or_default();
+    let node = ctx.journals.name(replica);
     loop {
         let connected = tokio::select! {
             biased;

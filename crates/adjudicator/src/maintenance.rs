@@ -1,6 +1,6 @@
 //! Maintains streams that no client uses. Only an owner can rebuild a journal node whose disk was
-//! replaced, or write the bars of former streams to the stream's log, so such a stream needs an
-//! owner now and then.
+//! replaced, move the stream to another journal group, or write the bars of former streams to the
+//! stream's log. So such a stream needs an owner now and then.
 //!
 //! ```text
 //! every few seconds: does a journal node lack a stream, or the map wait for one? ── Locate ──> its owner, or a candidate, which takes over
@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use meridian_protocol::quorum::majority;
 use meridian_rpc::Backoff;
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{LocateRequest, StateRequest, StateResponse};
@@ -50,15 +52,14 @@ pub(crate) async fn run(ctx: Arc<Context>, registry: Arc<Registry>) {
 /// that, so a ready node can serve.
 async fn check_logs(ctx: &Context, registry: &Registry) {
     loop {
-        let streams = ctx.streams().into_iter().map(|stream| stream.0).collect();
-        let answers = ask(ctx, streams, ctx.quorum()).await;
-        let answers: Vec<StateResponse> = answers.into_iter().flatten().collect();
-        if answers.len() < ctx.quorum() {
+        let enough = majority(ctx.voters(StreamId::META).current().len());
+        let answers = ask(ctx, ctx.streams(), enough).await;
+        if answers.len() < enough {
             sleep(FIRST_PAUSE).await;
             continue;
         }
         for (stream, handle) in registry.streams() {
-            let states = answers.iter().flat_map(|answer| &answer.streams);
+            let states = answers.values().flat_map(|answer| &answer.streams);
             let reaches = reaches(states.filter(|state| state.stream == stream.0));
             handle.ahead.note(reaches);
         }
@@ -78,6 +79,7 @@ async fn maintain(ctx: &Context) {
         sleep(pauses.next(&mut rng)).await;
         let mut wanted = complete.lacking(ctx).await;
         wanted.extend(ctx.map.borrow().unsettled());
+        wanted.extend(ctx.map.borrow().journal.moves.keys());
         lacking = wanted
             .into_iter()
             .map(|stream| (stream, lacking.get(&stream).map_or(0, |rounds| rounds + 1)))
@@ -112,74 +114,95 @@ async fn locate(ctx: &Context, stream: StreamId) {
     }
 }
 
-/// The journal nodes' disks and the version of the range map when all journal nodes last had every
-/// stream.
+/// The answers of journal nodes, by their numbers.
+type Answers = BTreeMap<usize, StateResponse>;
+
+/// The disks of the journal nodes that answered, and the version of the range map, when there was
+/// last nothing to rebuild.
 #[derive(Default)]
 struct LastComplete {
-    seen: Option<(Vec<Vec<u8>>, u64)>,
+    seen: Option<(BTreeMap<usize, Bytes>, u64)>,
 }
 
 impl LastComplete {
-    /// The streams that a journal node with a replaced disk lacks. Empty while any journal node
-    /// does not answer: a disk can be rebuilt only with the help of all others.
+    /// The streams that a replica lacks, and that an owner could send to it now.
     async fn lacking(&mut self, ctx: &Context) -> BTreeSet<StreamId> {
-        let version = ctx.map.borrow().version;
-        let answers = ask(ctx, vec![StreamId::META.0], ctx.journals.len()).await;
-        let Some(disks) = disks(answers) else {
-            return BTreeSet::new();
-        };
-        let now = Some((disks, version));
-        if self.seen == now {
-            return BTreeSet::new();
+        let map = ctx.map.borrow().clone();
+        let answers = ask(ctx, [StreamId::META].into(), usize::MAX).await;
+        let mut lacking = BTreeSet::new();
+        if !map.journal.groups.is_empty() && is_one_behind(&answers) {
+            lacking.insert(StreamId::META);
         }
-        let streams = ctx.streams().into_iter().map(|stream| stream.0).collect();
-        let answers = ask(ctx, streams, ctx.journals.len()).await;
-        if answers.iter().any(Option::is_none) {
-            return BTreeSet::new();
+        if self.seen == Some((disks(&answers), map.version)) {
+            return lacking;
         }
-        let states = answers.iter().flatten().flat_map(|answer| &answer.streams);
-        let lacking: BTreeSet<StreamId> = states
-            .filter(|state| state.rejoining)
-            .map(|state| StreamId(state.stream))
-            .collect();
+        let answers = ask(ctx, ctx.streams(), usize::MAX).await;
+        for (replica, stream) in rejoining(ctx, &answers) {
+            // A voter can be rebuilt only with the help of all others.
+            let voters = ctx.voters(stream);
+            if !voters.contains(replica) || voters.all().all(|voter| answers.contains_key(&voter)) {
+                lacking.insert(stream);
+            }
+        }
         if lacking.is_empty() {
-            self.seen = now;
+            self.seen = Some((disks(&answers), map.version));
         }
         lacking
     }
 }
 
-/// Whether all journal nodes answer, and none is being rebuilt.
-pub(crate) async fn has_all_replicas(ctx: &Context) -> bool {
-    let streams = ctx.streams().into_iter().map(|stream| stream.0).collect();
-    let answers = ask(ctx, streams, ctx.journals.len()).await;
-    answers
-        .iter()
-        .all(|answer| answer.as_ref().is_some_and(|answer| !answer.rejoining))
+/// Whether a node knows less of the one stream in the answers to be committed than another. A node
+/// that has joined gets the meta stream only while that has an owner.
+fn is_one_behind(answers: &Answers) -> bool {
+    let states = answers.values().filter_map(|answer| answer.streams.first());
+    let committed = states.map(|state| state.committed_lsn);
+    committed.clone().min() < committed.max()
 }
 
-/// The disk ids of all journal nodes; `None` if one did not answer.
-fn disks(answers: Vec<Option<StateResponse>>) -> Option<Vec<Vec<u8>>> {
-    answers
-        .into_iter()
-        .map(|answer| Some(answer?.disk_id.to_vec()))
+/// The replicas that wait to be rebuilt, each with its stream. A replaced disk never gets the streams
+/// of other groups.
+fn rejoining(ctx: &Context, answers: &Answers) -> Vec<(usize, StreamId)> {
+    let mut rejoining = Vec::new();
+    for (replica, answer) in answers {
+        let states = answer.streams.iter().filter(|state| state.rejoining);
+        rejoining.extend(states.map(|state| (*replica, StreamId(state.stream))));
+    }
+    rejoining.retain(|(replica, stream)| ctx.replicas(*stream).contains(replica));
+    rejoining
+}
+
+/// Whether the voters of all streams answer, and no replica is being rebuilt.
+pub(crate) async fn has_all_replicas(ctx: &Context) -> bool {
+    let answers = ask(ctx, ctx.streams(), usize::MAX).await;
+    let has_voters = |stream: StreamId| ctx.voters(stream).all().all(|voter| answers.contains_key(&voter));
+    ctx.streams().into_iter().all(has_voters) && rejoining(ctx, &answers).is_empty()
+}
+
+fn disks(answers: &Answers) -> BTreeMap<usize, Bytes> {
+    let disks = answers.iter();
+    disks
+        .map(|(replica, answer)| (*replica, answer.disk_id.clone()))
         .collect()
 }
 
-/// The states of the streams at the journal nodes. Waits for `enough` answers.
-async fn ask(ctx: &Context, streams: Vec<u64>, enough: usize) -> Vec<Option<StateResponse>> {
-    let calls = (0..ctx.journals.len()).map(|replica| {
-        let request = StateRequest {
-            streams: streams.clone(),
-            sources: Vec::new(),
-        };
-        journals::ask_state(ctx, replica, request)
-    });
-    let answers = journals::gather(calls.collect(), |_| true, enough, GRACE).await;
-    for (journal, answer) in ctx.journals.iter().zip(&answers) {
-        if let Some(answer) = answer {
-            ctx.outdated.note(journal, answer);
-        }
+/// The states of the streams at all journal nodes. Waits for `enough` answers.
+async fn ask(ctx: &Context, streams: BTreeSet<StreamId>, enough: usize) -> Answers {
+    let journals = ctx.journals.present(&ctx.map.borrow());
+    let request = StateRequest {
+        streams: streams.into_iter().map(|stream| stream.0).collect(),
+        ..StateRequest::default()
+    };
+    let mut calls = Vec::new();
+    for replica in &journals {
+        calls.push(journals::ask_state(ctx, *replica, request.clone()));
+    }
+    let answers = journals::gather(calls, |_| true, enough, GRACE).await;
+    let answers = journals.into_iter().zip(answers);
+    let answers: Answers = answers
+        .filter_map(|(replica, answer)| Some((replica, answer?)))
+        .collect();
+    for (replica, answer) in &answers {
+        ctx.outdated.note(&ctx.journals.name(*replica), answer);
     }
     answers
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::internal::meta_client::MetaClient;
-use meridian_rpc::internal::{ChangeRequest, StateResponse, StreamState};
+use meridian_rpc::internal::{ChangeRequest, StreamState};
 use meridian_types::{ChangeRefused, RangeMap, StreamId};
 use tokio::sync::oneshot;
 
@@ -71,14 +71,11 @@ async fn open(ctx: &Context, registry: &Registry) {
 /// Whether a journal node does not know how much of the meta stream is committed. `None`: too few
 /// answer.
 async fn is_unknown(ctx: &Context) -> Option<bool> {
-    let answers = journals::states(ctx, StreamId::META, GRACE)
-        .await
-        .into_iter()
-        .flatten();
-    let answers: Vec<StateResponse> = answers.filter(|answer| !answer.rejoining).collect();
+    let heard = journals::states(ctx, StreamId::META, GRACE).await;
+    let answers = heard.answers.values().filter(|answer| !answer.rejoining);
     let is_unknown = |state: &StreamState| state.last.is_some_and(|last| last.lsn > state.committed_lsn);
-    let mut states = answers.iter().flat_map(|answer| &answer.streams);
-    (answers.len() >= ctx.quorum()).then(|| states.any(is_unknown))
+    let mut states = answers.flat_map(|answer| &answer.streams);
+    heard.has_quorum().then(|| states.any(is_unknown))
 }
 
 /// Whether the meta stream has an owner. If not, the question makes this node take it over.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::{Entry, LeaseRecord};
-use meridian_types::{NodeName, Position, Timestamp, TxnId};
+use meridian_types::{Position, Timestamp, TxnId};
 use prost::Message;
 
 fn entry(at: Position, kind: Kind, timestamp: Timestamp) -> Entry {
@@ -35,19 +35,13 @@ pub(crate) fn barred(at: Position, txn: TxnId) -> Entry {
 }
 
 /// The first record of an epoch.
-pub(crate) fn opened(at: Position, owner: &NodeName, lease_end: Timestamp, map_version: u64) -> Entry {
-    Entry {
-        payload: lease_record(owner, lease_end, map_version),
-        ..entry(at, Kind::Opened, lease_end)
-    }
+pub(crate) fn opened(at: Position, lease: &LeaseRecord) -> Entry {
+    with_lease(at, Kind::Opened, lease)
 }
 
 /// A renewed lease.
-pub(crate) fn lease(at: Position, owner: &NodeName, lease_end: Timestamp, map_version: u64) -> Entry {
-    Entry {
-        payload: lease_record(owner, lease_end, map_version),
-        ..entry(at, Kind::Lease, lease_end)
-    }
+pub(crate) fn lease(at: Position, lease: &LeaseRecord) -> Entry {
+    with_lease(at, Kind::Lease, lease)
 }
 
 /// The last record of an epoch that ended cleanly.
@@ -68,14 +62,11 @@ pub(crate) fn map(at: Position, payload: Bytes) -> Entry {
     }
 }
 
-fn lease_record(owner: &NodeName, lease_end: Timestamp, map_version: u64) -> Bytes {
-    let record = LeaseRecord {
-        owner: owner.0.clone(),
-        lease_end: lease_end.0,
-        map_version,
-        ..LeaseRecord::default()
-    };
-    record.encode_to_vec().into()
+fn with_lease(at: Position, kind: Kind, lease: &LeaseRecord) -> Entry {
+    Entry {
+        payload: lease.encode_to_vec().into(),
+        ..entry(at, kind, Timestamp(lease.lease_end))
+    }
 }
 
 /// About how many bytes an entry has in a message.

@@ -104,11 +104,11 @@ struct Inner {
 }
 
 impl Registry {
-    pub(crate) fn new(replicas: usize) -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             inner: Mutex::new(Inner {
                 streams: BTreeMap::new(),
-                connections: vec![None; replicas],
+                connections: Vec::new(),
                 next_id: 1,
                 knows_logs: false,
             }),
@@ -168,9 +168,10 @@ impl Registry {
     /// Notes that a connection opened or closed. Returns the streams to notify.
     pub(crate) fn set_connection(&self, replica: usize, connection: Option<Connection>) -> Vec<StreamHandle> {
         let mut inner = self.lock();
-        if let Some(slot) = inner.connections.get_mut(replica) {
-            *slot = connection;
+        if inner.connections.len() <= replica {
+            inner.connections.resize(replica + 1, None);
         }
+        inner.connections[replica] = connection;
         inner.streams.values().cloned().collect()
     }
 }

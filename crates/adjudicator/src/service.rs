@@ -257,13 +257,15 @@ impl Adjudicator for AdjudicatorService {
     }
 
     async fn ready(&self, request: Request<ReadyRequest>) -> Result<Response<ReadyResponse>, Status> {
-        let is_known = self.stream(request.into_inner().stream).is_ok();
-        // The first journal node is the nearest one.
-        let journal = self.ctx.journals.first().map(ToString::to_string);
-        let is_connected = self.registry.is_connected(0);
+        let stream = request.into_inner().stream;
+        let is_known = self.stream(stream).is_ok();
+        // The stream may be handed over soon.
+        self.ctx.journals.connect(self.ctx.replicas(StreamId(stream)));
+        let nearest = self.ctx.nearest_voter(StreamId(stream));
+        let is_connected = self.registry.is_connected(nearest);
         Ok(Response::new(ReadyResponse {
             ready: is_known && is_connected && self.is_ready(),
-            journal: journal.unwrap_or_default(),
+            journal: self.ctx.journals.name(nearest).0,
         }))
     }
 

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use meridian_types::{DiskId, Epoch, StreamId, Timestamp};
+use meridian_types::{Epoch, StreamId, Timestamp};
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -52,10 +52,10 @@ pub(crate) enum Verdict {
 }
 
 /// A fence that an owner is about to begin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct FencePlan {
     epoch: Epoch,
-    rejoining: Option<(usize, DiskId)>,
+    known: ReplicaKnowledge,
 }
 
 /// What a stream's task shares with its takeover.
@@ -155,27 +155,29 @@ impl Drop for ResetOnDrop<'_> {
 
 /// Whether the owner of epoch `current` should fence again, because a replica refuses it or came
 /// back with a new disk. Only while a majority still promises its epoch: otherwise it was deposed,
-/// and must not depose its successor.
-pub(crate) async fn consider_fencing_again(ctx: Arc<Context>, stream: StreamId, current: Epoch) -> Verdict {
+/// and must not depose its successor. `refusing`: the replicas that accept nothing of it.
+pub(crate) async fn consider_fencing_again(
+    ctx: Arc<Context>,
+    stream: StreamId,
+    current: Epoch,
+    refusing: Vec<usize>,
+) -> Verdict {
     let Some(survey) = Survey::take_patiently(&ctx, stream).await else {
         return Verdict::KeepEpoch;
     };
     let highest = survey.promised();
-    if survey.promising(current) < ctx.quorum() {
+    if !survey.has_quorum_for(current) {
         return if highest > current {
             Verdict::Failed("a majority has promised another epoch".to_owned())
         } else {
             Verdict::KeepEpoch
         };
     }
-    // A lost disk can be rebuilt only by an owner whose fence all others answer.
-    let rejoining = survey.rejoining();
-    let can_rebuild = rejoining.is_some() && survey.voting() + 1 == ctx.journals.len();
-    // A replica whose disk is older than the stream accepts no append before it was fenced.
-    let has_unfenced = survey.voting() == ctx.journals.len() && survey.promising(current) < survey.voting();
-    if highest > current || can_rebuild || has_unfenced {
-        let epoch = highest.next();
-        Verdict::ShouldFence(FencePlan { epoch, rejoining })
+    let would_accept = |replica: &usize| survey.would_accept_after_fence(*replica, current);
+    if highest > current || refusing.iter().any(would_accept) {
+        // How far each replica had persisted the log is in every append of this owner.
+        let (epoch, known) = (highest.next(), survey.replaced_disks());
+        Verdict::ShouldFence(FencePlan { epoch, known })
     } else {
         Verdict::KeepEpoch
     }
@@ -183,12 +185,7 @@ pub(crate) async fn consider_fencing_again(ctx: Arc<Context>, stream: StreamId, 
 
 /// Fences as the stream's owner.
 pub(crate) async fn fence_again(ctx: Arc<Context>, stream: StreamId, plan: FencePlan) -> Verdict {
-    let FencePlan { epoch, rejoining } = plan;
-    // How far each replica had persisted the log is in every append of this owner.
-    let known = ReplicaKnowledge {
-        rejoining,
-        ..ReplicaKnowledge::default()
-    };
+    let FencePlan { epoch, known } = plan;
     tracing::info!(%stream, %epoch, "fencing again");
     match fence::win(&ctx, stream, epoch, &known).await {
         Ok(fence) => Verdict::Refenced(fence),

@@ -35,10 +35,11 @@ pub(crate) async fn check(ctx: Arc<Context>, stop: CancellationToken) {
 /// The farthest journal node that answers, and its round trip. When another node is lost, a quorum
 /// needs this one.
 async fn farthest(ctx: &Context) -> Option<(usize, Duration)> {
-    let mut quickest: Vec<Option<Duration>> = vec![None; ctx.journals.len()];
+    let journals = ctx.journals.present(&ctx.map.borrow());
+    let mut quickest: Vec<Option<Duration>> = vec![None; journals.len()];
     for _ in 0..SAMPLES {
         sleep(PAUSE).await;
-        let calls = (0..ctx.journals.len()).map(|journal| async move {
+        let calls = journals.clone().into_iter().map(|journal| async move {
             let began = Instant::now();
             let answer = journals::state(ctx, journal, StreamId::META).await;
             answer.map(|_| began.elapsed())
@@ -47,7 +48,7 @@ async fn farthest(ctx: &Context) -> Option<(usize, Duration)> {
             *known = known.iter().copied().chain(measured).min();
         }
     }
-    let known = quickest.into_iter().enumerate();
+    let known = journals.into_iter().zip(quickest);
     known
         .filter_map(|(journal, round_trip)| Some((journal, round_trip?)))
         .max_by_key(|(_, round_trip)| *round_trip)
@@ -57,7 +58,7 @@ fn warn(ctx: &Context, farthest: Option<(usize, Duration)>) {
     let Some((journal, round_trip)) = farthest else {
         return;
     };
-    let journal = ctx.journals.get(journal).cloned().unwrap_or_default();
+    let journal = ctx.journals.name(journal);
     for what in too_short(&ctx.config, round_trip) {
         tracing::warn!(node = %ctx.env.node, %journal, "{what}");
     }

@@ -20,6 +20,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod trimming;
+mod voters;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -28,7 +29,6 @@ use std::time::Duration;
 use meridian_clock::SharedClock;
 use meridian_metrics::{Counter, names};
 use meridian_protocol::fencing::ReplicaLog;
-use meridian_protocol::quorum;
 use meridian_rpc::KvError;
 use meridian_rpc::internal::{AppendReply, AppendReplyBatch, FenceResponse};
 use meridian_types::{Epoch, Lsn, NodeName, Position, StreamId, Timestamp};
@@ -39,7 +39,7 @@ use tonic::Status;
 
 use crate::config::Config;
 use crate::disk::DiskIdentity;
-use crate::stream::{Stream, Undo};
+use crate::stream::{Replicas, Stream, Undo};
 use crate::wal::Segments;
 use crate::wal::format::Body;
 use checkpoints::Checkpoints;
@@ -60,10 +60,8 @@ pub type ReplySlot = mpsc::OwnedPermit<Result<AppendReplyBatch, Status>>;
 pub struct Journal {
     config: Config,
     identity: DiskIdentity,
-    /// All replicas of every stream, in the order of the `acked` vectors.
-    replicas: Vec<NodeName>,
-    own_index: usize,
-    quorum: usize,
+    /// The replicas of a stream whose appends name no voters.
+    founders: Arc<Replicas>,
     clock: SharedClock,
     state: Mutex<JournalState>,
     /// Wakes the writer's thread, or its task.
@@ -150,7 +148,7 @@ pub struct JournalParts {
     pub config: Config,
     /// The disk.
     pub identity: DiskIdentity,
-    /// All replicas of every stream, this node among them.
+    /// The journal nodes that the cluster was created with.
     pub replicas: Vec<NodeName>,
     /// The node's clock.
     pub clock: SharedClock,
@@ -166,20 +164,11 @@ impl Journal {
         let JournalParts {
             config,
             identity,
-            mut replicas,
+            replicas,
             clock,
             segments,
             active_segment,
         } = parts;
-        if !replicas.contains(&identity.node) {
-            replicas.push(identity.node.clone());
-        }
-        replicas.sort_unstable();
-        replicas.dedup();
-        let own_index = replicas
-            .iter()
-            .position(|name| *name == identity.node)
-            .unwrap_or_default();
         let room = config
             .queue_bytes
             .min(Semaphore::MAX_PERMITS)
@@ -192,10 +181,8 @@ impl Journal {
             }
         }
         Self {
-            quorum: quorum::majority(replicas.len()),
+            founders: Arc::new(Replicas::founders(replicas, &identity.node)),
             identity,
-            replicas,
-            own_index,
             clock,
             state: Mutex::new(JournalState {
                 streams,

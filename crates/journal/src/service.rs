@@ -20,6 +20,7 @@ use meridian_rpc::internal::{
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::{KvError, Service};
 use meridian_types::limits::MAX_MESSAGE_BYTES;
+use meridian_types::{Position, StreamId};
 use tokio::sync::oneshot;
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status, Streaming};
@@ -78,12 +79,15 @@ impl JournalRpc for JournalService {
 
     async fn fence(&self, request: Request<FenceRequest>) -> Result<Response<FenceResponse>, Status> {
         let (sender, answer) = oneshot::channel();
+        let stream = StreamId(request.get_ref().stream);
         if let Some(refused) = self.journal.fence(request.into_inner(), sender)? {
             return Ok(Response::new(refused));
         }
         // The sender is dropped if the node fails.
-        let answered = answer.await.map_err(|_| stopped_status(&self.journal))?;
-        Ok(Response::new(answered?))
+        let mut promise = answer.await.map_err(|_| stopped_status(&self.journal))??;
+        let last = promise.last.map(Position::from).unwrap_or_default();
+        (promise.voters, promise.voters_unknown) = self.journal.voters_at(stream, last);
+        Ok(Response::new(promise))
     }
 
     async fn state(&self, request: Request<StateRequest>) -> Result<Response<StateResponse>, Status> {

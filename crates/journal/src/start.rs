@@ -25,8 +25,8 @@ use crate::wal::format::{Body, DiskLabel};
 use crate::wal::{Location, Scan, Segments, Wal};
 use crate::writer::LogWriter;
 
-/// Starts a journal node on the registered disk `files`, and locks it. `replicas` are all journal
-/// nodes of the cluster, this one included. Returns when the log is recovered. `Started.stopped`
+/// Starts a journal node on the registered disk `files`, and locks it. `replicas` are the journal
+/// nodes that the cluster was created with. Returns when the log is recovered. `Started.stopped`
 /// ends when the node has stopped, with an error if its disk failed.
 pub fn start(
     config: Config,
@@ -66,6 +66,7 @@ async fn launch(
         active_segment: wal.active(),
     };
     let journal = Arc::new(Journal::new(parts, streams));
+    journal.recover_committed();
     let writer = LogWriter::new(journal.clone(), wal, lock.clone()).with_env(env.clone());
     let trimmer = Trimmer::new(journal.clone(), env, files, label, unread, lock);
     let stopped = tokio::spawn(supervise(journal.clone(), writer, trimmer.run(), shutdown));

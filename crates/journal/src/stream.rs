@@ -10,7 +10,10 @@ mod block_queue;
 mod index;
 mod large;
 mod replaced;
+mod replicas;
 mod tail;
+
+use std::sync::Arc;
 
 use meridian_protocol::fencing::ReplicaLog;
 use meridian_protocol::takeover::RecoveredLog;
@@ -21,6 +24,7 @@ use tokio::time::Instant;
 pub use index::{Index, Slot};
 pub use large::LargeEntries;
 pub use replaced::ReplacedEntries;
+pub use replicas::Replicas;
 pub use tail::Tail;
 
 use crate::wal::Location;
@@ -39,14 +43,26 @@ pub struct Stream {
     pub summary: RecoveredLog,
     /// The epoch and matched position of the last append that was synced.
     pub persisted: (Epoch, Position),
-    /// The owner's last report: its epoch, and the persisted lsn of each replica.
-    pub acked: (Epoch, Vec<Lsn>),
+    /// What the last accepted append said about the replicas.
+    pub acked: Option<Acked>,
     /// The owner that appends, or that got the promise.
     pub owner: OwnerInfo,
     /// Entries on the disk that are no longer in the log.
     pub replaced: ReplacedEntries,
     /// Durable facts other than entries.
     pub durable: DurableState,
+}
+
+/// An owner's report on its replicas.
+pub struct Acked {
+    /// The owner's epoch.
+    pub epoch: Epoch,
+    /// The end of the append with this report.
+    pub appended: Lsn,
+    /// The replicas.
+    pub replicas: Arc<Replicas>,
+    /// The persisted lsn of each.
+    pub lsns: Vec<Lsn>,
 }
 
 /// The synced facts about a stream, other than its entries. A base file may contain only these.
@@ -104,7 +120,7 @@ impl Stream {
             large: LargeEntries::default(),
             summary: RecoveredLog::default(),
             persisted: (Epoch(0), Position::START),
-            acked: (Epoch(0), Vec::new()),
+            acked: None,
             owner: OwnerInfo::default(),
             replaced: ReplacedEntries::default(),
             durable: DurableState::default(),

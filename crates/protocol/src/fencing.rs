@@ -401,7 +401,13 @@ impl ReplicaLog {
     /// Call it after [`Self::on_persisted`] too, with the last vector, so that the node learns of a
     /// commit by its own sync. A vector of another epoch than that of the last matched appends is
     /// ignored.
-    pub fn on_acked(&mut self, epoch: Epoch, acked: &[Lsn], own: (usize, Lsn), voters: &Voters) -> Option<Lsn> {
+    pub fn on_acked(
+        &mut self,
+        epoch: Epoch,
+        acked: &[Lsn],
+        own: (usize, Lsn),
+        voters: &Voters,
+    ) -> Option<Lsn> {
         if epoch != self.matched.epoch {
             return None;
         }

@@ -84,7 +84,8 @@ impl Voters {
 
     /// Whether the replicas for which `has` is true are a quorum.
     pub fn is_quorum(&self, has: impl Fn(usize) -> bool) -> bool {
-        let is_majority = |set: &[usize]| set.iter().filter(|replica| has(**replica)).count() >= majority(set.len());
+        let is_majority =
+            |set: &[usize]| set.iter().filter(|replica| has(**replica)).count() >= majority(set.len());
         is_majority(&self.current) && (!self.is_joint() || is_majority(&self.next))
     }
 

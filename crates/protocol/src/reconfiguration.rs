@@ -85,7 +85,10 @@ impl Move {
     /// Whether a majority of the target holds the record, and every replica that is to begin voting.
     fn has_reached_target(&self, replication: &Replication, record: Lsn) -> bool {
         let holds = |replica: usize| replication.matched(replica) >= record;
-        let mut added = self.target.all().filter(|replica| !replication.voters().contains(*replica));
+        let mut added = self
+            .target
+            .all()
+            .filter(|replica| !replication.voters().contains(*replica));
         added.all(holds) && self.target.is_quorum(holds)
     }
 
@@ -152,7 +155,11 @@ mod tests {
         assert_eq!(*owner.replication.voters(), Voters::joint(0..3, 2..5));
         assert_eq!(owner.after(&[0, 1, 3]), Step::Wait);
         assert_eq!(owner.after(&[4]), Step::Record);
-        assert_eq!(owner.after(&[0, 1, 3]), Step::Wait, "former voters commit nothing");
+        assert_eq!(
+            owner.after(&[0, 1, 3]),
+            Step::Wait,
+            "former voters commit nothing"
+        );
         assert_eq!(owner.after(&[4]), Step::Arrived);
     }
 
@@ -175,7 +182,11 @@ mod tests {
         owner.after(&[0, 1, 3, 4]);
         owner.moving = Move::to(0..3);
         assert_eq!(owner.after(&[]), Step::Record);
-        assert_eq!(owner.after(&[0, 1]), Step::Wait, "the joint record must commit first");
+        assert_eq!(
+            owner.after(&[0, 1]),
+            Step::Wait,
+            "the joint record must commit first"
+        );
         assert_eq!(owner.after(&[3, 4]), Step::Record);
         assert_eq!(owner.after(&[0, 1]), Step::Arrived);
     }

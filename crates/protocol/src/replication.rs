@@ -202,7 +202,8 @@ impl Replication {
 
     fn replica(&mut self, replica: usize) -> &mut Replica {
         if self.replicas.len() <= replica {
-            self.replicas.resize(replica + 1, Replica::after(self.log.last().lsn));
+            self.replicas
+                .resize(replica + 1, Replica::after(self.log.last().lsn));
         }
         &mut self.replicas[replica]
     }
@@ -461,7 +462,9 @@ impl Replication {
         peer.matched = peer.matched.max(position.lsn);
         peer.next = peer.next.max(peer.matched.next());
         peer.state = ReplicaState::Streaming;
-        let committed = self.voters.committed(|voter| self.matched(voter), self.epoch_start)?;
+        let committed = self
+            .voters
+            .committed(|voter| self.matched(voter), self.epoch_start)?;
         if committed <= self.committed {
             return None;
         }

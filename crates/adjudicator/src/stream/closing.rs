@@ -76,7 +76,7 @@ impl Closing {
     pub(super) fn new(ctx: Arc<Context>, stream: StreamId, now: Interval) -> Self {
         let began = Instant::now();
         Self {
-            lead_meter: LeadMeter::new(ctx.config.lead_policy(), ctx.journals.len()),
+            lead_meter: LeadMeter::new(ctx.config.lead_policy()),
             ctx,
             stream,
             idle_lead: IdleLead::new(now),
@@ -150,8 +150,7 @@ impl Closing {
 
     /// A storage node reads the range through this journal node's feed.
     pub(super) fn on_read_through(&mut self, journal: &NodeName) {
-        let mut journals = self.ctx.journals.iter();
-        if let Some(journal) = journals.position(|name| name == journal) {
+        if let Some(journal) = self.ctx.journals.find(&journal.0) {
             self.lead_meter.on_read(journal, self.ctx.now());
         }
     }
@@ -236,6 +235,7 @@ impl Closing {
         &mut self,
         at: Instant,
         links: &mut [ReplicaLink],
+        replication: &Replication,
         adjudication: &mut Adjudication,
     ) {
         if at < self.next_at {
@@ -255,7 +255,7 @@ impl Closing {
         };
         let closure = to_wire(closure);
         for (journal, link) in links.iter_mut().enumerate() {
-            if is_for_all || self.lead_meter.is_read(journal, now) {
+            if replication.is_replica(journal) && (is_for_all || self.lead_meter.is_read(journal, now)) {
                 link.closure = Some(closure.clone());
             }
         }

@@ -9,6 +9,7 @@
 
 mod handover;
 mod inherited_bars;
+mod journal_move;
 mod lease_keeper;
 mod lease_queue;
 mod placement;
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 
 pub(super) use handover::{Goal, Handover, Transfer};
 pub(super) use inherited_bars::InheritedBars;
+pub(super) use journal_move::JournalMove;
 pub(super) use lease_keeper::LeaseKeeper;
 pub(super) use lease_queue::LeaseQueue;
 pub(super) use placement::Placement;
@@ -38,9 +40,8 @@ pub(super) enum Phase {
     Opening,
     /// It decides.
     Serving,
-    /// It fences again and decides nothing new. With a `plan`, the fence has not begun: it waits
-    /// until everything in flight is committed, or for a short time.
-    Refencing { plan: Option<FencePlan> },
+    /// It fences again and decides nothing new.
+    Refencing,
     /// It has fenced again. The `Opened` record of the new epoch, after the log's end `adopted`, is
     /// not committed yet.
     Reopening { adopted: Position },
@@ -73,6 +74,9 @@ pub(super) struct Lifecycle {
     sealed: Option<(Timestamp, Lsn)>,
     /// When to consider to fence again, or to begin the planned fence.
     fence_at: Option<Instant>,
+    /// A fence that has not begun: it waits until everything in flight is committed, or for a short
+    /// time.
+    plan: Option<FencePlan>,
     fence_pause: Duration,
     is_deposed: bool,
 }
@@ -85,6 +89,7 @@ impl Lifecycle {
             last_record: LastRecord::Released,
             sealed,
             fence_at: None,
+            plan: None,
             fence_pause: REFENCE_PAUSE,
             is_deposed: false,
         }
@@ -137,14 +142,15 @@ impl Lifecycle {
     /// a pause.
     pub(super) fn plan_fence(&mut self, plan: FencePlan) {
         if self.is_serving() {
-            self.phase = Phase::Refencing { plan: Some(plan) };
+            self.phase = Phase::Refencing;
+            self.plan = Some(plan);
             self.fence_at = Some(Instant::now() + REFENCE_PAUSE);
         }
     }
 
     /// When the next step towards another fence is due.
     pub(super) fn fence_due(&self) -> Option<Instant> {
-        let may_fence = matches!(self.phase, Phase::Serving | Phase::Refencing { .. });
+        let may_fence = matches!(self.phase, Phase::Serving | Phase::Refencing);
         self.fence_at.filter(|_| may_fence)
     }
 
@@ -156,9 +162,9 @@ impl Lifecycle {
                 self.fence_at = None;
                 Some(Fencing::Consider)
             }
-            Phase::Refencing { plan: Some(plan) } if is_due || is_settled => {
+            Phase::Refencing if is_due || is_settled => {
+                let plan = self.plan.take()?;
                 self.fence_at = None;
-                self.phase = Phase::Refencing { plan: None };
                 Some(Fencing::Begin(plan))
             }
             _ => None,

@@ -10,13 +10,15 @@ mod replies;
 mod send;
 mod tail;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_protocol::EpochRuns;
+use meridian_protocol::quorum::Voters;
 use meridian_protocol::replication::{Replication, Standing};
 use meridian_rpc::internal::Entry;
-use meridian_types::{Epoch, LogBase, Lsn, Position, StreamId};
+use meridian_types::{Epoch, LogBase, Lsn, NodeName, Position, StreamId};
 use tokio::time::Instant;
 
 use crate::context::Context;
@@ -33,6 +35,8 @@ pub(super) struct OwnerLog {
     ctx: Arc<Context>,
     stream: StreamId,
     replication: Replication,
+    /// The names of the replicas, by their numbers.
+    names: BTreeMap<usize, NodeName>,
     /// The replica whose log this owner adopted, and the end of that log.
     adopted: (usize, Position),
     /// The journal nodes have trimmed everything up to here, as far as this owner knows: no node
@@ -48,7 +52,8 @@ pub(super) struct OwnerLog {
 }
 
 impl OwnerLog {
-    /// The log that a won fence has adopted. Its next entry is the `Opened` record.
+    /// The log that a won fence has adopted. Its next entry is the `Opened` record, and
+    /// [`Self::set_replicas`] must come before that is sent.
     pub(super) fn adopt(
         ctx: Arc<Context>,
         stream: StreamId,
@@ -58,7 +63,8 @@ impl OwnerLog {
     ) -> Self {
         Self {
             stream,
-            replication: Replication::new(fence.epoch, entries, ctx.quorum(), &fence.lasts),
+            replication: Replication::new(fence.epoch, entries, fence.fenced.voters.clone(), &fence.lasts),
+            names: BTreeMap::new(),
             adopted: (fence.fenced.adopt, fence.fenced.last),
             base,
             trimmed_epochs: EpochRuns::default(),
@@ -72,14 +78,37 @@ impl OwnerLog {
     /// The same owner has fenced again and continues its own log in a new epoch.
     pub(super) fn continue_in(&mut self, fence: &Fence) {
         let entries = self.replication.log().clone();
-        self.replication = Replication::new(fence.epoch, entries, self.ctx.quorum(), &fence.lasts);
+        let replicas: Vec<usize> = self.replication.replicas().collect();
+        self.replication = Replication::new(fence.epoch, entries, fence.fenced.voters.clone(), &fence.lasts);
         self.adopted = (fence.fenced.adopt, fence.fenced.last);
+        self.set_replicas(&replicas);
+    }
+
+    /// Sends the log to the voters and to these journal nodes, and to no others.
+    pub(super) fn set_replicas(&mut self, wanted: &[usize]) {
+        self.replication.set_replicas(wanted);
+        let journals = &self.ctx.journals;
+        let replicas = self.replication.replicas();
+        self.names = replicas
+            .map(|replica| (replica, journals.name(replica)))
+            .collect();
+        journals.connect(self.replication.replicas());
+    }
+
+    pub(super) fn voters(&self) -> &Voters {
+        self.replication.voters()
+    }
+
+    /// The voters and learners, each with the last entry that it is known to have persisted.
+    pub(super) fn acked(&self) -> impl Iterator<Item = (&NodeName, Lsn)> {
+        let names = self.names.iter();
+        names.map(|(replica, name)| (name, self.replication.matched(*replica)))
     }
 
     /// Takes the position of the epoch's first record, `Opened`. [`Self::push`] must follow.
     pub(super) fn begin_epoch(&mut self, fence: &Fence) -> Position {
-        if let Some((replica, disk)) = fence.fenced.rejoin {
-            self.replication.allow_rejoin(replica, disk);
+        for (replica, disk) in &fence.fenced.rejoin {
+            self.replication.allow_rejoin(*replica, *disk);
         }
         self.replication.append()
     }
@@ -150,6 +179,11 @@ impl OwnerLog {
         &self.replication
     }
 
+    /// The same, for a move to change the voters to other replicas.
+    pub(super) fn replication_mut(&mut self) -> &mut Replication {
+        &mut self.replication
+    }
+
     /// The epoch of a record; this owner's epoch where the log does not say (a record that old was
     /// recovered).
     pub(super) fn epoch_of(&self, lsn: Lsn) -> u64 {
@@ -160,15 +194,14 @@ impl OwnerLog {
 
     /// The journal nodes that are known to have the record.
     pub(super) fn journals_that_have(&self, lsn: Lsn) -> Vec<String> {
-        let acked = self.ctx.journals.iter().zip(self.replication.acked());
-        let have = acked.filter(|(_, acked)| *acked >= lsn);
+        let have = self.acked().filter(|(_, acked)| *acked >= lsn);
         have.map(|(node, _)| node.0.clone()).collect()
     }
 
     /// Whether this journal node is known to hold the log up to `lsn`.
     pub(super) fn is_on(&self, journal: &str, lsn: Lsn) -> bool {
-        let mut acked = self.ctx.journals.iter().zip(self.replication.acked());
-        acked.any(|(name, acked)| name.0 == journal && acked >= lsn)
+        self.acked()
+            .any(|(name, acked)| name.0 == journal && acked >= lsn)
     }
 
     /// Whether more records may be put in flight.

@@ -1,5 +1,5 @@
-//! What a stream's owner reports to the meta stream: that its stream has ended, or that the range
-//! map can drop the bars of former streams.
+//! What a stream's owner reports to the meta stream: that its stream has ended or has arrived in
+//! another journal group, or that the range map can drop the bars of former streams.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,8 @@ use crate::context::Context;
 
 /// Between two rounds for a stream that has ended: its keys wait for the new map.
 const SEALED_PAUSE: Duration = Duration::from_millis(100);
+/// Between two rounds for a stream that has moved: both groups get its log meanwhile.
+const ARRIVED_PAUSE: Duration = Duration::from_millis(500);
 /// After a refusal.
 const REFUSED_PAUSE: Duration = Duration::from_secs(2);
 /// Between two rounds for bars: nothing waits for that.
@@ -42,6 +44,31 @@ pub(super) fn settled(ctx: &Arc<Context>, stream: StreamId) {
         let change = || is_open().then_some(Change::Settled(stream.0));
         // An owner of an earlier version does not know this change.
         change_map(&ctx, stream, change, SETTLED_PAUSE).await;
+    }));
+}
+
+/// Reports to the meta stream that the log has committed the voters that this version of the map
+/// asked for, until the map has ended that move or ordered another.
+pub(super) fn arrived(ctx: &Arc<Context>, stream: StreamId, version: u64) {
+    let ctx = ctx.clone();
+    tokio::spawn(until_shutdown(ctx.clone(), async move {
+        ctx.env.reached("adjudicator: arrived").await;
+        let request = ChangeRequest {
+            known_version: version,
+            change: Some(Change::Arrived(stream.0)),
+        };
+        loop {
+            let map = ctx.map.borrow().clone();
+            let is_open = map
+                .journal
+                .moves
+                .get(&stream)
+                .is_some_and(|order| order.since == version);
+            if !is_open || crate::meta::request_change(&ctx, &map, request.clone()).await == Some(Ok(())) {
+                return;
+            }
+            tokio::time::sleep(ARRIVED_PAUSE).await;
+        }
     }));
 }
 

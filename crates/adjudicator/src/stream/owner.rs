@@ -12,6 +12,7 @@
 //! | [`PendingAnswers`] | answers that wait for records |
 //! | [`LockTable`], [`ParkedRequests`] | locks and turns, and the requests that wait for them |
 //! | [`Lifecycle`], [`LeaseKeeper`] | the phase, and the lease |
+//! | [`JournalMove`] | which journal nodes get the log, and which are to vote |
 //! | [`Closing`] | how far the range is closed, and the reads that wait for that |
 //! | [`PendingCommits`], [`OpenVotes`] | commits across ranges: as their home, and as a participant |
 //!
@@ -35,6 +36,7 @@ mod range_map;
 mod release;
 mod replication;
 mod status;
+mod voters;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +50,7 @@ use tokio::time::Instant;
 use super::calls::PendingCalls;
 use super::closing::Closing;
 use super::cross::{NamedMaps, OpenVotes, PendingCommits};
-use super::lifecycle::{InheritedBars, LeaseKeeper, LeaseQueue, Lifecycle, Phase};
+use super::lifecycle::{InheritedBars, JournalMove, LeaseKeeper, LeaseQueue, Lifecycle, Phase};
 use super::log::OwnerLog;
 use super::parked::ParkedRequests;
 use super::pending_answers::PendingAnswers;
@@ -75,6 +77,7 @@ pub(super) struct Owner {
     locks_restored_at: Instant,
     parked: ParkedRequests,
     lifecycle: Lifecycle,
+    moving: JournalMove,
     lease: LeaseKeeper,
     lease_queue: LeaseQueue,
     closing: Closing,
@@ -133,6 +136,7 @@ impl Owner {
         if self.renew_lease() {
             self.note_unsent("adjudicator: lease renewed");
         }
+        self.continue_move(at);
         self.decide_waiting();
         self.end_stalled_waits();
         self.advance_attempts(at);
@@ -164,6 +168,7 @@ impl Owner {
             renewal.map(|due| at + due.since(self.ctx.now().latest) + TIMER_GRANULARITY),
             self.attempts_due(at),
             self.locks_due(),
+            self.moving.next_due(),
         ];
         due.into_iter().flatten().min()
     }

@@ -58,7 +58,7 @@ pub(super) struct Task {
     stream: StreamId,
     inbox: Inbox,
     handle: StreamHandle,
-    /// One for each journal node.
+    /// One for each journal node up to the last that was ever connected.
     links: Vec<ReplicaLink>,
     role: Role,
     /// What a standby has read of the stream's log.
@@ -105,7 +105,7 @@ impl Task {
         handle: StreamHandle,
         connections: Vec<Option<Connection>>,
     ) -> Self {
-        let mut links: Vec<ReplicaLink> = ctx.journals.iter().map(|_| ReplicaLink::default()).collect();
+        let mut links: Vec<ReplicaLink> = connections.iter().map(|_| ReplicaLink::default()).collect();
         for (link, connection) in links.iter_mut().zip(connections) {
             if let Some(connection) = connection {
                 link.on_connected(connection);
@@ -279,9 +279,10 @@ impl Task {
             | LinkEvent::Fetched { replica, .. }
             | LinkEvent::FetchedOlder { replica, .. } => *replica,
         };
-        let Some(link) = self.links.get_mut(replica) else {
-            return;
-        };
+        if self.links.len() <= replica {
+            self.links.resize_with(replica + 1, ReplicaLink::default);
+        }
+        let link = &mut self.links[replica];
         let mut owner = match &mut self.role {
             Role::Owner(owner) => Some(owner),
             Role::Standby | Role::Recovering => None,

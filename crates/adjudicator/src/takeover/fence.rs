@@ -1,5 +1,7 @@
 //! Fencing: a majority of the journal nodes promises to refuse older epochs.
 
+use std::collections::BTreeMap;
+
 use meridian_protocol::fencing::FenceAnswer;
 use meridian_protocol::takeover::{FenceOutcome, FenceRound, Fenced, recovered_floor};
 use meridian_rpc::internal::FenceResponse;
@@ -29,24 +31,21 @@ pub(super) async fn win(
     epoch: Epoch,
     known: &ReplicaKnowledge,
 ) -> Result<Fence, String> {
-    let replicas = ctx.journals.len();
-    let mut round = FenceRound::new(epoch, replicas, ctx.quorum(), known.rejoining);
-    let calls = (0..replicas).map(|replica| {
-        let acknowledged = known.acknowledged.get(replica).copied();
+    // Other candidates take an owner without connections for gone.
+    ctx.journals.connect(ctx.replicas(stream));
+    let mut round = FenceRound::new(epoch, ctx.voters(stream), known.rejoining.clone());
+    let call = |replica: usize| {
+        let acknowledged = known.acknowledged.get(&replica).copied();
         journals::fence(ctx, replica, stream, epoch, acknowledged)
-    });
-    // A disk can be rebuilt only if all others answer the fence, however far away they are.
-    let grace = match known.rejoining {
-        Some(_) => ctx.config.call_timeout(),
-        None => GRACE,
     };
-    // A node that is being rebuilt promises nothing: it does not count towards the majority.
-    let votes = |answer: &FenceResponse| !answer.rejoining;
-    let answers = journals::gather(calls.collect(), votes, ctx.quorum(), grace).await;
-    for (replica, answer) in answers.iter().enumerate() {
-        if let Some(answer) = answer {
-            note(&mut round, replica, answer);
-        }
+    // A voter can be rebuilt only if all others answer the fence, however far away they are.
+    let grace = match known.rebuilds_voter {
+        true => ctx.config.call_timeout(),
+        false => GRACE,
+    };
+    let answers = journals::canvass(ctx, stream, call, grace).await.answers;
+    for (replica, answer) in &answers {
+        note(ctx, &mut round, *replica, answer);
     }
     for _ in 0..MAX_CONFIRMS {
         match round.outcome() {
@@ -59,15 +58,18 @@ pub(super) async fn win(
     Err("the journal nodes did not confirm their promises".to_owned())
 }
 
-fn note(round: &mut FenceRound, replica: usize, answer: &FenceResponse) {
+fn note(ctx: &Context, round: &mut FenceRound, replica: usize, answer: &FenceResponse) {
     let disk = DiskId::from_slice(&answer.disk_id);
     match disk {
         Some(disk) if answer.refused_by_epoch == 0 && !answer.rejoining => {
+            let last = position(answer);
+            let voters = ctx.journals.voters_of_log(last, answer.voters.as_ref());
+            let voters = voters.filter(|_| !answer.voters_unknown);
             let answer = FenceAnswer {
-                last: position(answer),
+                last,
                 committed: Lsn(answer.committed_lsn),
             };
-            round.on_answer(replica, disk, answer);
+            round.on_answer(replica, disk, answer, voters);
         }
         _ => round.on_refused(replica, Epoch(answer.refused_by_epoch)),
     }
@@ -89,20 +91,20 @@ async fn confirm(ctx: &Context, stream: StreamId, round: &mut FenceRound, open: 
     }
 }
 
-fn won(epoch: Epoch, fenced: Fenced, answers: &[Option<FenceResponse>]) -> Result<Fence, String> {
-    let adopted = answers.get(fenced.adopt).and_then(Option::as_ref);
-    let Some(adopted) = adopted else {
+fn won(epoch: Epoch, fenced: Fenced, answers: &BTreeMap<usize, FenceResponse>) -> Result<Fence, String> {
+    let Some(adopted) = answers.get(&fenced.adopt) else {
         return Err("the replica to adopt from did not answer".to_owned());
     };
     let released = (adopted.released_floor > 0).then_some(Timestamp(adopted.released_floor));
-    let accepted = |answer: &Option<FenceResponse>| {
-        let answer = answer.as_ref()?;
+    let accepted = |replica: usize| {
+        let answer = answers.get(&replica)?;
         (answer.refused_by_epoch == 0 && !answer.rejoining).then(|| position(answer))
     };
+    let highest = answers.keys().next_back().copied().unwrap_or_default();
     Ok(Fence {
         epoch,
         fenced,
-        lasts: answers.iter().map(accepted).collect(),
+        lasts: (0..=highest).map(accepted).collect(),
         floor: recovered_floor(
             Timestamp(adopted.lease_end),
             Timestamp(adopted.last_commit),

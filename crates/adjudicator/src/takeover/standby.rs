@@ -16,9 +16,6 @@ use super::log_end::{LogEnd, horizon};
 use crate::context::Context;
 use crate::journals::ReadFrom;
 
-/// The replica to read from: the nearest one.
-const REPLICA: usize = 0;
-
 /// What this process has read of a stream that it does not own. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct StandbyLog(Arc<Mutex<ReadSoFar>>);
@@ -83,6 +80,7 @@ impl StandbyLog {
 
     async fn read(&self, ctx: &Context, stream: StreamId, to: Position) -> Result<(), Status> {
         let horizon = horizon(ctx);
+        let replica = ctx.nearest_voter(stream);
         let known = self.lock().end.take();
         let is_new = known.is_none();
         let mut reading = Reading {
@@ -91,10 +89,10 @@ impl StandbyLog {
         };
         let read = if is_new {
             let from = ReadFrom::Time(horizon);
-            reading.end.read(ctx, stream, REPLICA, from, to).await
+            reading.end.read(ctx, stream, replica, from, to).await
         } else {
             reading.end.forget_before(horizon);
-            reading.end.read_on(ctx, stream, REPLICA, to, horizon).await
+            reading.end.read_on(ctx, stream, replica, to, horizon).await
         };
         match &read {
             // Also if no entry was recent enough to be read.

@@ -3,30 +3,37 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use meridian_protocol::quorum::{Voters, majority};
 use meridian_protocol::takeover::{OwnerView, is_owner_gone, recovered_floor};
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{LocateRequest, StreamState};
 use meridian_types::{DiskId, Epoch, NodeName, Position, StreamId, Timestamp};
 
 use crate::context::Context;
-use crate::journals::{self, GRACE};
+use crate::journals::{self, Canvass, GRACE};
 use crate::request::KnownOwner;
 
 /// What a candidate knows about the replicas before it fences.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplicaKnowledge {
-    /// A replica whose lost disk was replaced, with the new disk.
-    pub(super) rejoining: Option<(usize, DiskId)>,
+    /// The replicas whose lost disks were replaced, with the new disks.
+    pub(super) rejoining: Vec<(usize, DiskId)>,
+    /// Whether one of them is a voter.
+    pub(super) rebuilds_voter: bool,
     /// How far each replica had persisted the log, according to the appends that the others hold.
-    pub(super) acknowledged: Vec<Position>,
+    pub(super) acknowledged: BTreeMap<usize, Position>,
 }
 
-/// The answers of at least a majority.
+/// The answers of at least a quorum.
 pub(super) struct Survey {
-    /// The state of each replica that holds promises.
+    /// Those of the newest log.
+    voters: Voters,
+    /// The state of each voter that holds promises.
     views: BTreeMap<usize, StreamState>,
-    /// A replica whose lost disk was replaced, with the new disk.
-    rejoining: Option<(usize, DiskId)>,
+    /// The same for other nodes. They know nothing about the owner if they are former voters.
+    others: BTreeMap<usize, StreamState>,
+    /// The replicas whose lost disks were replaced, with the new disks.
+    rejoining: BTreeMap<usize, DiskId>,
 }
 
 impl Survey {
@@ -42,31 +49,34 @@ impl Survey {
     }
 
     async fn take_within(ctx: &Context, stream: StreamId, grace: Duration) -> Option<Self> {
-        let answers = journals::states(ctx, stream, grace).await;
-        let mut views = BTreeMap::new();
-        let mut rejoining = None;
-        for (replica, answer) in answers.into_iter().enumerate() {
-            let Some(answer) = answer else { continue };
+        let heard = journals::states(ctx, stream, grace).await;
+        let has_quorum = heard.has_quorum();
+        let Canvass { answers, voters, .. } = heard;
+        let (mut states, mut rejoining) = (BTreeMap::new(), BTreeMap::new());
+        for (replica, answer) in answers {
             if answer.rejoining {
-                rejoining = DiskId::from_slice(&answer.disk_id).map(|disk| (replica, disk));
+                rejoining.extend(DiskId::from_slice(&answer.disk_id).map(|disk| (replica, disk)));
                 continue;
             }
             // A node that has not seen the stream yet has promised nothing.
             let state = answer.streams.into_iter().find(|state| state.stream == stream.0);
-            views.insert(replica, state.unwrap_or_default());
+            states.insert(replica, state.unwrap_or_default());
         }
-        (views.len() >= ctx.quorum()).then_some(Self { views, rejoining })
+        let (views, others) = states
+            .into_iter()
+            .partition(|(replica, _)| voters.contains(*replica));
+        has_quorum.then_some(Self {
+            voters,
+            views,
+            others,
+            rejoining,
+        })
     }
 
     /// The highest epoch that any replica has promised.
     pub(super) fn promised(&self) -> Epoch {
-        Epoch(
-            self.views
-                .values()
-                .map(|view| view.promised)
-                .max()
-                .unwrap_or_default(),
-        )
+        let all = self.views.values().chain(self.others.values());
+        Epoch(all.map(|view| view.promised).max().unwrap_or_default())
     }
 
     /// Whether the owner has renewed its lease at a replica since an earlier survey.
@@ -82,37 +92,53 @@ impl Survey {
         reaches(self.views.values())
     }
 
-    /// How many replicas promise exactly this epoch.
-    pub(super) fn promising(&self, epoch: Epoch) -> usize {
-        self.views
-            .values()
-            .filter(|view| view.promised == epoch.0)
-            .count()
+    /// Whether a quorum promises exactly this epoch.
+    pub(super) fn has_quorum_for(&self, epoch: Epoch) -> bool {
+        let promises = |voter: usize| {
+            self.views
+                .get(&voter)
+                .is_some_and(|view| view.promised == epoch.0)
+        };
+        self.voters.is_quorum(promises)
     }
 
-    /// How many replicas answered and are not being rebuilt.
-    pub(super) fn voting(&self) -> usize {
-        self.views.len()
+    /// Whether a replica with a replaced disk, which refuses the owner of `epoch`, would accept it
+    /// after another fence.
+    pub(super) fn would_accept_after_fence(&self, replica: usize, epoch: Epoch) -> bool {
+        // If its disk is older than the stream, it accepts appends once it is fenced.
+        let state = self.views.get(&replica).or(self.others.get(&replica));
+        let is_unfenced = state.is_some_and(|state| state.promised < epoch.0);
+        // A voter can be rebuilt only by an owner whose fence all others answer.
+        let mut others = self.voters.all().filter(|voter| *voter != replica);
+        let has_help = !self.voters.contains(replica) || others.all(|voter| self.views.contains_key(&voter));
+        is_unfenced || (has_help && self.rejoining.contains_key(&replica))
     }
 
     /// What the fence needs to know.
     pub(super) fn knowledge(&self, ctx: &Context) -> ReplicaKnowledge {
-        let acknowledged = |node: &NodeName| {
-            let by = |view: &StreamState| {
-                let of_node = view.acked.iter().find(|acked| acked.node == node.0)?;
-                Some(Position::new(view.acked_epoch, of_node.lsn))
-            };
-            self.views.values().filter_map(by).max().unwrap_or_default()
-        };
-        ReplicaKnowledge {
-            rejoining: self.rejoining,
-            acknowledged: ctx.journals.iter().map(acknowledged).collect(),
+        let mut known = self.replaced_disks();
+        for view in self.views.values() {
+            for acked in &view.acked {
+                let Some(replica) = ctx.journals.find(&acked.node) else {
+                    continue;
+                };
+                let highest = known.acknowledged.entry(replica).or_default();
+                *highest = Position::new(view.acked_epoch, acked.lsn).max(*highest);
+            }
         }
+        known
     }
 
-    /// A replica whose lost disk was replaced.
-    pub(super) fn rejoining(&self) -> Option<(usize, DiskId)> {
-        self.rejoining
+    /// What the fence needs to know to rebuild replicas.
+    pub(super) fn replaced_disks(&self) -> ReplicaKnowledge {
+        ReplicaKnowledge {
+            rejoining: self.rejoining.clone().into_iter().collect(),
+            rebuilds_voter: self
+                .rejoining
+                .keys()
+                .any(|replica| self.voters.contains(*replica)),
+            acknowledged: BTreeMap::new(),
+        }
     }
 
     /// The owner if it is not gone, or the successor that it has handed the stream over to.
@@ -148,25 +174,33 @@ impl Survey {
             return None;
         }
         let now = ctx.now();
-        let views: Vec<OwnerView> = self.views.values().map(owner_view).collect();
+        let (views, quorum) = self.owner_views();
         let leased_for_ever = |view: &OwnerView| OwnerView {
             lease_end: Timestamp::MAX,
             ..*view
         };
         let connected_only: Vec<OwnerView> = views.iter().map(leased_for_ever).collect();
-        if is_owner_gone(&connected_only, now, ctx.quorum()) {
+        if is_owner_gone(&connected_only, now, quorum) {
             return None;
         }
         if self.has_released() {
             // The handover must not be disturbed: neither this owner nor its successor.
             return ask(ctx, stream, &owner.node).await;
         }
-        if !is_owner_gone(&views, now, ctx.quorum()) && !self.is_silent(ctx) {
+        if !is_owner_gone(&views, now, quorum) && !self.is_silent(ctx) {
             return Some(owner);
         }
         ask(ctx, stream, &owner.node)
             .await
             .filter(|named| named.node == owner.node)
+    }
+
+    /// What the current voters know about the owner, and how many are a majority. No owner commits
+    /// without them, also in a joint configuration.
+    fn owner_views(&self) -> (Vec<OwnerView>, usize) {
+        let current = self.voters.current();
+        let views = current.iter().filter_map(|voter| self.views.get(voter));
+        (views.map(owner_view).collect(), majority(current.len()))
     }
 
     /// The owner of the highest epoch among those that replicas are connected to; without any, of

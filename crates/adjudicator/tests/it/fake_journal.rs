@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use meridian_protocol::fencing::{AppendDecision, FenceRefusal, ReplicaLog};
+use meridian_protocol::quorum::Voters;
 use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::journal_server::{Journal, JournalServer};
@@ -287,8 +288,12 @@ impl FakeJournal {
                     .collect();
                 log.acked = (epoch, acked);
                 log.replica.on_persisted(epoch, matched);
-                log.replica
-                    .on_acked(epoch, &log.acked.1, self.index, self.names.len() / 2 + 1);
+                log.replica.on_acked(
+                    epoch,
+                    &log.acked.1,
+                    (self.index, matched.lsn),
+                    &Voters::of(0..self.names.len()),
+                );
                 rejoined_now = rejoined;
                 Reply::Matched(matched.into())
             }

@@ -1,5 +1,7 @@
 //! Decides on fences and appends.
 
+use std::sync::Arc;
+
 use meridian_clock::Interval;
 use meridian_protocol::clock_rules::is_too_far_ahead;
 use meridian_protocol::closing::Closure;
@@ -19,7 +21,7 @@ use tokio::time::Instant;
 
 use super::{Connection, Decision, Journal, JournalState, PendingMessage, PendingReply, ReplySlot};
 use crate::disk;
-use crate::stream::{OwnerInfo, Stream, Undo};
+use crate::stream::{Acked, OwnerInfo, Replicas, Stream, Undo};
 use crate::wal::format::Body;
 
 /// The most streams that one closure may depend on. A closure can depend on every stream that has
@@ -157,8 +159,9 @@ impl Journal {
         let Ok(stream) = self.stream(state, id) else {
             return Ok(());
         };
-        let acked = self.acked(&append.acked);
-        let own = acked.get(self.own_index).copied().unwrap_or_default();
+        let replicas = self.replicas(stream, &append);
+        let lsns = replicas.lsns(&append.acked);
+        let own = lsns.get(replicas.own).copied().unwrap_or_default();
         let positions = positions(&append.entries);
         let prev = append.prev.map_or(Position::START, Position::from);
         let mut undo = stream.before();
@@ -209,7 +212,12 @@ impl Journal {
                     has_just_fenced: false,
                     last_heard: None,
                 };
-                stream.acked = (epoch, acked);
+                stream.acked = Some(Acked {
+                    epoch,
+                    appended: matched.lsn,
+                    replicas,
+                    lsns,
+                });
                 let decision = Decision {
                     stream: id,
                     undo,
@@ -370,6 +378,10 @@ impl Journal {
 
     /// Returns what is wrong with an append, apart from its positions.
     fn find_fault(&self, append: &AppendRequest, now: Interval) -> Option<String> {
+        let named = u64::BITS - (append.voters | append.next_voters).leading_zeros();
+        if named as usize > append.acked.len() {
+            return Some("the append names voters that it does not list".to_owned());
+        }
         if let Some(base) = append.base.map(LogBase::from) {
             if append.prev.map(Position::from) != Some(base.position) || base.position == Position::START {
                 return Some("the base of an append is not the entry before its first".to_owned());
@@ -419,20 +431,22 @@ impl Journal {
         })
     }
 
-    /// The acknowledged lsn of each replica, in the order of `replicas`.
-    fn acked(&self, acked: &[internal::ReplicaPosition]) -> Vec<Lsn> {
-        let of = |name: &NodeName| acked.iter().find(|position| position.node == name.0);
-        self.replicas
-            .iter()
-            .map(|name| of(name).map_or(Lsn(0), |position| Lsn(position.lsn)))
-            .collect()
+    /// The replicas that the append speaks of. They seldom change.
+    fn replicas(&self, stream: &Stream, append: &AppendRequest) -> Arc<Replicas> {
+        match &stream.acked {
+            _ if append.voters == 0 => self.founders.clone(),
+            Some(acked) if acked.replicas.are_named_by(append) => acked.replicas.clone(),
+            _ => Arc::new(Replicas::named(append, &self.identity.node)),
+        }
     }
 
     /// Computes the committed lsn from the owner's last report. Returns whether it rose.
     pub(super) fn learn_committed(&self, id: StreamId, stream: &mut Stream) -> bool {
-        let (epoch, acked) = &stream.acked;
-        let log = &mut stream.log;
-        let Some(committed) = log.on_acked(*epoch, acked, self.own_index, self.quorum) else {
+        let (Some(acked), log) = (&stream.acked, &mut stream.log) else {
+            return false;
+        };
+        let (epoch, own) = (acked.epoch, (acked.replicas.own, acked.appended));
+        let Some(committed) = log.on_acked(epoch, &acked.lsns, own, &acked.replicas.voters) else {
             return false;
         };
         tracing::trace!(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use meridian_rpc::internal::{self, ReplicaPosition, StateRequest, StateResponse, StreamState};
 use meridian_rpc::v1::{ServiceStatus, StreamStatus};
-use meridian_types::{Lsn, NodeName, StreamId};
+use meridian_types::{NodeName, Position, StreamId};
 use tokio::time::Instant;
 
 use super::{Journal, JournalState, Phase};
@@ -24,6 +24,17 @@ pub struct Figures {
 impl Journal {
     /// The state of the requested streams, or of all if none is named.
     pub fn state(&self, request: &StateRequest) -> StateResponse {
+        let mut response = self.state_in_memory(request);
+        if !request.streams.is_empty() {
+            for shown in &mut response.streams {
+                let last = shown.last.map(Position::from).unwrap_or_default();
+                (shown.voters, shown.voters_unknown) = self.voters_at(StreamId(shown.stream), last);
+            }
+        }
+        response
+    }
+
+    fn state_in_memory(&self, request: &StateRequest) -> StateResponse {
         let now = self.clock.now();
         let state = self.lock();
         let ids: Vec<StreamId> = match request.streams.as_slice() {
@@ -103,19 +114,10 @@ impl Journal {
             bytes: stream.index.bytes(),
             rejoining: stream.log.is_rejoining().is_some(),
             base: stream.base().map(internal::LogBase::from),
-            acked: self.acked_by_name(&stream.acked.1),
-            acked_epoch: stream.acked.0.0,
+            acked: acked_by_name(stream),
+            acked_epoch: stream.acked.as_ref().map_or(0, |acked| acked.epoch.0),
             ..StreamState::default()
         }
-    }
-
-    fn acked_by_name(&self, acked: &[Lsn]) -> Vec<ReplicaPosition> {
-        let named = self.replicas.iter().zip(acked);
-        let position = |(node, lsn): (&NodeName, &Lsn)| ReplicaPosition {
-            node: node.0.clone(),
-            lsn: lsn.0,
-        };
-        named.map(position).collect()
     }
 
     /// The status for operators.
@@ -135,8 +137,7 @@ impl Journal {
             committed_lsn: stream.log.committed().0,
             lease_end: stream.summary.lease_end.0,
             bytes: stream.index.bytes(),
-            acked: self
-                .acked_by_name(&stream.acked.1)
+            acked: acked_by_name(stream)
                 .into_iter()
                 .map(|acked| (acked.node, acked.lsn))
                 .collect(),
@@ -174,4 +175,9 @@ impl Journal {
             ..ServiceStatus::default()
         }
     }
+}
+
+fn acked_by_name(stream: &Stream) -> Vec<ReplicaPosition> {
+    let acked = stream.acked.as_ref();
+    acked.map_or_else(Vec::new, |acked| acked.replicas.positions(&acked.lsns))
 }

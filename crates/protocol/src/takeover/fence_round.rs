@@ -147,12 +147,18 @@ impl FenceRound {
             };
         }
         let has_answered = |voter: usize| self.answers.contains_key(&voter);
-        let has_confirmed = |voter: usize| self.answers.get(&voter).is_some_and(|answered| answered.confirmed);
+        let has_confirmed = |voter: usize| {
+            self.answers
+                .get(&voter)
+                .is_some_and(|answered| answered.confirmed)
+        };
         if !voters.is_quorum(has_answered) {
             return FenceOutcome::Pending;
         }
         if !voters.all().all(has_answered) && !voters.is_quorum(has_confirmed) {
-            let open = voters.all().filter(|voter| has_answered(*voter) && !has_confirmed(*voter));
+            let open = voters
+                .all()
+                .filter(|voter| has_answered(*voter) && !has_confirmed(*voter));
             return FenceOutcome::Confirm(open.collect());
         }
         self.won(voters)
@@ -161,7 +167,9 @@ impl FenceRound {
     /// The answer with the log to adopt. It may be a learner's.
     fn best(&self) -> Option<(usize, &Answered)> {
         let logs = self.answers.iter();
-        let logs: Vec<_> = logs.map(|(replica, answered)| (*replica, answered.answer.last)).collect();
+        let logs: Vec<_> = logs
+            .map(|(replica, answered)| (*replica, answered.answer.last))
+            .collect();
         let best = choose_log(&logs, 1)?;
         Some((best, self.answers.get(&best)?))
     }

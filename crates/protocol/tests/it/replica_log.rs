@@ -7,7 +7,6 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use uuid::Uuid;
 
-
 fn positions(entries: &[(u64, u64)]) -> Vec<Position> {
     entries
         .iter()

@@ -67,14 +67,14 @@ fn a_promise_on_a_lost_disk_does_not_count() {
     assert_eq!(fenced.rejoin, [(C, disk(4))]);
     let entries = [Position::new(8, 1), Position::new(8, 2)];
     append(&mut a, Position::START, &entries, None);
-    append(
-        &mut c,
-        Position::START,
-        &entries,
-        Some(disk(4)),
-    );
+    append(&mut c, Position::START, &entries, Some(disk(4)));
     assert_eq!(
-        a.on_acked(Epoch(8), &[Lsn(0), Lsn(0), Lsn(2)], (A, Lsn(9)), &Voters::of(0..3)),
+        a.on_acked(
+            Epoch(8),
+            &[Lsn(0), Lsn(0), Lsn(2)],
+            (A, Lsn(9)),
+            &Voters::of(0..3)
+        ),
         Some(Lsn(2))
     );
 
@@ -241,7 +241,12 @@ fn a_trimmed_log_matches_trimmed_entries() {
     let all: Vec<Position> = (1..=5).map(|lsn| Position::new(1, lsn)).collect();
     append(&mut node, Position::START, &all, None);
     assert_eq!(
-        node.on_acked(Epoch(1), &[Lsn(0), Lsn(4), Lsn(4)], (A, Lsn(9)), &Voters::of(0..3)),
+        node.on_acked(
+            Epoch(1),
+            &[Lsn(0), Lsn(4), Lsn(4)],
+            (A, Lsn(9)),
+            &Voters::of(0..3)
+        ),
         Some(Lsn(4))
     );
     node.trim(Lsn(5));

@@ -35,11 +35,11 @@ struct Cursor {
 }
 
 impl LeadMeter {
-    pub(crate) fn new(policy: LeadPolicy, journals: usize) -> Self {
+    pub(crate) fn new(policy: LeadPolicy) -> Self {
         Self {
             tuner: LeadTuner::new(policy),
             sent: VecDeque::new(),
-            cursors: vec![Cursor::default(); journals],
+            cursors: Vec::new(),
         }
     }
 
@@ -54,10 +54,12 @@ impl LeadMeter {
     /// The connection to the node broke: the entries up to `last` are not measured, since the
     /// length of the break says nothing about later entries.
     pub(crate) fn skip(&mut self, journal: usize, last: Lsn) {
-        if let Some(cursor) = self.cursors.get_mut(journal) {
-            cursor.announced = cursor.announced.max(last);
-            cursor.persisted = cursor.persisted.max(last);
+        if self.cursors.len() <= journal {
+            self.cursors.resize(journal + 1, Cursor::default());
         }
+        let cursor = &mut self.cursors[journal];
+        cursor.announced = cursor.announced.max(last);
+        cursor.persisted = cursor.persisted.max(last);
     }
 
     /// [`Self::skip`] at every node.
@@ -80,8 +82,13 @@ impl LeadMeter {
         at: Instant,
         now: Interval,
     ) {
-        let mut acked = replication.acked();
+        self.cursors.resize(links.len(), Cursor::default());
         for (journal, (cursor, link)) in self.cursors.iter_mut().zip(links).enumerate() {
+            if !replication.voters().contains(journal) {
+                // A learner may be far behind, and commits must not wait for it.
+                (cursor.announced, cursor.persisted) = (replication.last().lsn, replication.last().lsn);
+                continue;
+            }
             let one_way = link.one_way();
             let told = advance(
                 &self.sent,
@@ -92,8 +99,7 @@ impl LeadMeter {
                 let latency = at.duration_since(sent) + one_way;
                 self.tuner.on_commit_known(journal, latency, now);
             }
-            let matched = acked.next().unwrap_or_default();
-            let matched = advance(&self.sent, &mut cursor.persisted, matched);
+            let matched = advance(&self.sent, &mut cursor.persisted, replication.matched(journal));
             if let (Some(sent), Some(one_way)) = (matched, one_way) {
                 let latency = at.duration_since(sent).saturating_sub(one_way);
                 self.tuner.on_commit_known(journal, latency, now);

@@ -106,20 +106,21 @@ impl OwnerLog {
 
     fn fetch(&self, replica: usize, from: Lsn, to: Position) -> Fetch {
         let (adopted, adopted_end) = self.adopted;
-        let acked: Vec<Lsn> = self.replication.acked().collect();
-        let has_it = |source: &usize| {
-            let matched = acked.get(*source).copied().unwrap_or_default();
-            matched >= to.lsn || (*source == adopted && adopted_end.lsn >= to.lsn)
-        };
+        let matched = |source: &usize| self.replication.matched(*source);
+        let has_it =
+            |source: &usize| matched(source) >= to.lsn || (*source == adopted && adopted_end.lsn >= to.lsn);
+        // The adopted log may be that of a node that gets no appends.
+        let others = self.replication.replicas().filter(|source| *source != adopted);
+        let mut sources: Vec<usize> = others.chain([adopted]).filter(has_it).collect();
+        sources.retain(|source| *source != replica);
+        // A node that lags may be dead, and every read would wait for it.
+        sources.sort_unstable_by_key(|source| (matched(source) < self.replication.committed(), *source));
         Fetch {
             ctx: self.ctx.clone(),
             stream: self.stream,
             epoch: self.replication.epoch(),
             replica,
-            sources: (0..acked.len())
-                .filter(|source| *source != replica)
-                .filter(has_it)
-                .collect(),
+            sources,
             from,
             to,
         }

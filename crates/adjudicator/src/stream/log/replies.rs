@@ -76,8 +76,8 @@ impl OwnerLog {
                 disk: DiskId::from_slice(&disk)?,
             },
             Replied::Invalid(why) => {
-                let journal = self.ctx.journals.get(replica).map(ToString::to_string);
-                tracing::warn!(stream = %self.stream, journal, why, "a journal node refuses an append; retrying");
+                let journal = self.ctx.journals.name(replica).0;
+                tracing::warn!(stream = %self.stream, %journal, why, "a journal node refuses an append; retrying");
                 self.replication.on_disconnected(replica);
                 link.paused_until = Some(now + PAUSE);
                 return None;

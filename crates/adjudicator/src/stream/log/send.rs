@@ -35,6 +35,9 @@ impl OwnerLog {
         may_lag: impl Fn(usize) -> bool,
     ) {
         for (replica, link) in links.iter_mut().enumerate() {
+            if !self.replication.is_replica(replica) {
+                continue;
+            }
             let announces = std::mem::take(&mut link.is_announcement_due)
                 || self.replication.known_committed(replica) < self.watched
                 || !may_lag(replica);
@@ -75,7 +78,7 @@ impl OwnerLog {
             .take(outgoing.count())
             .cloned()
             .collect();
-        permit.send(LinkMessage::Append(self.request(&outgoing, entries)));
+        permit.send(LinkMessage::Append(self.request(replica, &outgoing, entries)));
         link.on_append_sent(self.sent(&outgoing, now));
         true
     }
@@ -109,7 +112,7 @@ impl OwnerLog {
         };
         let count = outgoing.count();
         let entries = wanted.into_iter().take(count).collect();
-        permit.send(LinkMessage::Append(self.request(&outgoing, entries)));
+        permit.send(LinkMessage::Append(self.request(replica, &outgoing, entries)));
         link.on_append_sent(self.sent(&outgoing, now));
     }
 
@@ -122,25 +125,36 @@ impl OwnerLog {
         }
     }
 
-    fn request(&self, outgoing: &Outgoing, entries: Vec<Entry>) -> AppendRequest {
-        let acked = self.ctx.journals.iter().zip(self.replication.acked());
+    fn request(&self, to: usize, outgoing: &Outgoing, entries: Vec<Entry>) -> AppendRequest {
+        let voters = self.replication.voters();
+        // A learner needs its own position to notice that its disk is an older copy.
+        let learner = (!voters.contains(to)).then_some(to);
+        let is_implied = learner.is_none() && voters == self.ctx.journals.founders();
+        let mask = |set: &[usize]| {
+            let places = voters.all().enumerate().filter(|(_, voter)| set.contains(voter));
+            places.fold(0_u64, |mask, (place, _)| mask | (1 << place))
+        };
+        let position = |replica: usize| ReplicaPosition {
+            node: self
+                .names
+                .get(&replica)
+                .map(|name| name.0.clone())
+                .unwrap_or_default(),
+            lsn: self.replication.matched(replica).0,
+        };
         AppendRequest {
             stream: self.stream.0,
             epoch: self.replication.epoch().0,
             prev: Some(outgoing.prev.into()),
             entries,
-            acked: acked
-                .map(|(node, lsn)| ReplicaPosition {
-                    node: node.0.clone(),
-                    lsn: lsn.0,
-                })
-                .collect(),
+            acked: voters.all().chain(learner).map(position).collect(),
             rejoin_disk_id: outgoing.rejoin.map(DiskId::to_bytes).unwrap_or_default(),
             base: self
                 .base
                 .filter(|base| base.position == outgoing.prev)
                 .map(internal::LogBase::from),
-            ..AppendRequest::default()
+            voters: if is_implied { 0 } else { mask(voters.current()) },
+            next_voters: mask(voters.next()),
         }
     }
 }

@@ -35,9 +35,8 @@ impl Owner {
     pub(super) fn append_lease(&mut self, lease_end: Timestamp) -> Lsn {
         let map = self.ctx.map.borrow().clone();
         let lsn = self.adjudication.take_lsn();
-        let node = &self.ctx.env.node;
-        self.log
-            .append(lsn, |at| records::lease(at, node, lease_end, map.version));
+        let record = self.lease_record(lease_end, &map, self.log.committed());
+        self.log.append(lsn, |at| records::lease(at, &record));
         self.named_maps.on_appended(lsn, &map);
         self.ctx.metrics.leases.increment(1);
         self.lease.on_appended();

@@ -17,7 +17,7 @@ use crate::records;
 use crate::stream::calls::PendingCalls;
 use crate::stream::closing::Closing;
 use crate::stream::cross::{NamedMaps, OpenVotes, PendingCommits, other_streams};
-use crate::stream::lifecycle::{InheritedBars, LeaseKeeper, LeaseQueue, Lifecycle, Phase};
+use crate::stream::lifecycle::{InheritedBars, JournalMove, LeaseKeeper, LeaseQueue, Lifecycle, Phase};
 use crate::stream::log::OwnerLog;
 use crate::stream::parked::ParkedRequests;
 use crate::stream::pending_answers::PendingAnswers;
@@ -133,6 +133,8 @@ impl Owner {
                 ..known_map.as_ref().clone()
             },
         });
+        // For other streams, the takeover has checked that this node knows the map of their last lease.
+        let moving = JournalMove::new(map.as_ref().map_or(0, |map| map.version));
         let logs_events = tracing::event_enabled!(target: events::TARGET, tracing::Level::TRACE);
         let has_lost_locks = knowledge == Knowledge::Recovered && (origin.is_some() || opened > Lsn(1));
         let restoring = if has_lost_locks {
@@ -152,6 +154,7 @@ impl Owner {
             locks_restored_at: Instant::now() + restoring,
             parked: ParkedRequests::default(),
             lifecycle: Lifecycle::new(recovered.sealed),
+            moving,
             lease: LeaseKeeper::new(policy, lease_end, now),
             lease_queue: LeaseQueue::default(),
             closing: Closing::new(ctx.clone(), stream, now),
@@ -166,6 +169,7 @@ impl Owner {
             are_journals_near: false,
             ctx,
         };
+        owner.follow_journal_group();
         owner.resume_votes();
         owner.append_opened(&fence, lease_end, &known_map, knowledge);
         if let Some(handed) = handed.filter(|_| knowledge == Knowledge::HandedOver) {
@@ -182,6 +186,7 @@ impl Owner {
         knowledge: Knowledge,
     ) {
         let at = self.log.begin_epoch(fence);
+        self.log_voters(at.lsn);
         let (adopted, floor) = (fence.fenced.last, self.adjudication.floor());
         tracing::trace!(
             target: events::TARGET, event = "opening", stream = self.stream.0, epoch = at.epoch.0, lsn = at.lsn.0,
@@ -190,8 +195,8 @@ impl Owner {
         );
         self.ctx.metrics.count_epoch(knowledge.name());
         self.named_maps.on_appended(at.lsn, map);
-        self.log
-            .push(records::opened(at, &self.ctx.env.node, lease_end, map.version));
+        let record = self.lease_record(lease_end, map, fence.fenced.committed.min(adopted.lsn));
+        self.log.push(records::opened(at, &record));
     }
 
     /// The owner has fenced again. It keeps its state if the adopted log ends where it left it;
@@ -199,7 +204,7 @@ impl Owner {
     #[must_use]
     pub(in crate::stream) fn reopen(&mut self, fence: &Fence) -> bool {
         let left = self.log.last();
-        if fence.fenced.last != left || !matches!(self.phase(), Phase::Refencing { .. }) {
+        if fence.fenced.last != left || !matches!(self.phase(), Phase::Refencing) {
             return false;
         }
         self.abort_all_pending();

@@ -23,7 +23,8 @@ impl Owner {
         let may_lag = |journal| is_closing && self.closing.may_lag(journal, time);
         self.log.send(links, now, may_lag);
         let commit = self.log.last_commit_time();
-        self.are_journals_near = links.iter().all(|link| link.is_near(commit));
+        let is_near = |voter: usize| links.get(voter).is_some_and(|link| link.is_near(commit));
+        self.are_journals_near = self.log.voters().all().all(is_near);
         self.closing.measure(self.log.replication(), links, now);
         self.log.trim_tail();
     }

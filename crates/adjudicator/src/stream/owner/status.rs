@@ -34,7 +34,7 @@ impl Owner {
 
     fn role(&self) -> &'static str {
         match self.phase() {
-            Phase::Serving | Phase::Refencing { .. } | Phase::Releasing { .. } => "owner",
+            Phase::Serving | Phase::Refencing | Phase::Releasing { .. } => "owner",
             Phase::Opening | Phase::Reopening { .. } => "recovering",
         }
     }
@@ -58,8 +58,15 @@ impl Owner {
         shown.last_lsn = self.log.last().lsn.0;
         shown.committed_lsn = self.log.committed().0;
         shown.closed = self.closing.last().map_or(0, |closure| closure.closed);
-        let acked = self.log.replication().acked();
-        for (node, lsn) in self.ctx.journals.iter().zip(acked) {
+        if shown.replicas.len() != self.log.acked().count()
+            || self
+                .log
+                .acked()
+                .any(|(node, _)| !shown.replicas.contains_key(&node.0))
+        {
+            shown.replicas.clear();
+        }
+        for (node, lsn) in self.log.acked() {
             match shown.replicas.get_mut(&node.0) {
                 Some(shown) => *shown = lsn.0,
                 None => drop(shown.replicas.insert(node.0.clone(), lsn.0)),

@@ -34,18 +34,29 @@ impl Task {
         let is_first = first.is_some_and(|first| *first == self.ctx.env.node);
         let is_to_end = self.is_to_end();
         self.handover.watch_end(is_to_end, Instant::now());
+        let starts_move = self.starts_journal_move();
         match &mut self.role {
             Role::Owner(owner) => {
+                owner.follow_journal_group();
                 if first != owner.candidates().first() || self.ctx.is_drained() {
                     // The move begins as soon as that node is ready.
                     self.placement.request_move(Instant::now());
                 }
                 owner.set_candidates(range.candidates);
             }
-            // Only an owner can end the stream.
-            Role::Standby if is_first && is_to_end => self.begin_takeover(),
+            // Only an owner can end the stream, or move it to another journal group.
+            Role::Standby if (is_first && is_to_end) || starts_move => self.begin_takeover(),
             Role::Standby | Role::Recovering => {}
         }
+    }
+
+    /// Whether the stream is to move to another journal group, and this node is the first to see to it
+    /// that it has an owner.
+    fn starts_journal_move(&self) -> bool {
+        let is_moving = self.ctx.map.borrow().journal.moves.contains_key(&self.stream);
+        let must_wait =
+            self.release_until.is_some() || self.handover.waits_for_successor() || self.is_ahead();
+        is_moving && !must_wait && self.ctx.rank(self.stream) == Some(0)
     }
 
     /// Takes over a stream that is to end if it has no owner: the one that was to end it, or to

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
+use meridian_protocol::replication::Standing;
 use rand::Rng;
 use tokio::time::Instant;
 
@@ -86,7 +87,10 @@ impl Task {
                 }
             }
             Verdict::KeepEpoch => {
-                if let Role::Owner(owner) = &mut self.role {
+                // The node that refused may be no replica any more.
+                if let Role::Owner(owner) = &mut self.role
+                    && owner.log().standing() != Standing::Accepted
+                {
                     owner.lifecycle().postpone_fence(self.rng.random_range(0.5..=1.0));
                 }
             }
@@ -138,7 +142,8 @@ impl Task {
         let is_settled = owner.log().is_settled();
         match owner.lifecycle().next_fencing(at, is_settled) {
             Some(Fencing::Consider) => {
-                self.recovery = Some(takeover::consider_fencing_again(ctx, stream, epoch).boxed());
+                let refusing = owner.log().replication().refusing().collect();
+                self.recovery = Some(takeover::consider_fencing_again(ctx, stream, epoch, refusing).boxed());
             }
             Some(Fencing::Begin(plan)) => {
                 self.recovery = Some(takeover::fence_again(ctx, stream, plan).boxed());
@@ -217,8 +222,12 @@ impl Task {
             return at >= until;
         }
         // If the process stops its journal nodes as well, there is no quorum to wait for.
-        let connected = self.links.iter().filter(|link| link.id().is_some()).count();
-        let gives_up = at >= until || connected < self.ctx.quorum();
+        let is_connected = |voter: usize| self.links.get(voter).is_some_and(|link| link.id().is_some());
+        let has_quorum = match &self.role {
+            Role::Owner(owner) => owner.log().voters().is_quorum(is_connected),
+            Role::Recovering | Role::Standby => self.ctx.voters(self.stream).is_quorum(is_connected),
+        };
+        let gives_up = at >= until || !has_quorum;
         let owner = match &mut self.role {
             Role::Owner(owner) => owner,
             Role::Recovering => return gives_up || !self.handover.has_received(at),

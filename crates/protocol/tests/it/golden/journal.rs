@@ -112,7 +112,12 @@ impl Journal {
             .iter()
             .map(|lsn| Lsn(lsn.parse().expect("an lsn")))
             .collect();
-        let rose = self.node.on_acked(Epoch(command.number("epoch")), &acked, (0, Lsn(u64::MAX)), &quorum::Voters::of(0..3));
+        let rose = self.node.on_acked(
+            Epoch(command.number("epoch")),
+            &acked,
+            (0, Lsn(u64::MAX)),
+            &quorum::Voters::of(0..3),
+        );
         rose.map_or("no news".to_owned(), |lsn| format!("committed {lsn}"))
     }
 

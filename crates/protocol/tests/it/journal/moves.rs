@@ -70,7 +70,11 @@ fn the_model_notices_candidates_that_trust_their_maps() {
             world.run_moves();
         };
         let panic = catch_unwind(run).err();
-        panic.is_some_and(|panic| panic.downcast_ref::<String>().is_some_and(|what| what.contains("I7")))
+        panic.is_some_and(|panic| {
+            panic
+                .downcast_ref::<String>()
+                .is_some_and(|what| what.contains("I7"))
+        })
     };
     assert!((0..60).any(fails));
 }

@@ -227,7 +227,10 @@ impl Node {
                     reply,
                 } => {
                     self.log.on_persisted(epoch, matched);
-                    if let Some(committed) = self.log.on_acked(epoch, &acked, (self.index, matched.lsn), &voters) {
+                    if let Some(committed) =
+                        self.log
+                            .on_acked(epoch, &acked, (self.index, matched.lsn), &voters)
+                    {
                         for entry in &self.content[..committed.0 as usize] {
                             oracle.note(&format!("node {}", self.index), entry);
                         }

@@ -77,7 +77,10 @@ impl Candidate {
     }
 
     pub fn begin(&mut self, epoch: Epoch, expected: Voters, rejoining: Vec<(usize, DiskId)>) -> Vec<Message> {
-        self.state = State::Fencing(FenceRound::new(epoch, expected.clone(), rejoining), Lasts::default());
+        self.state = State::Fencing(
+            FenceRound::new(epoch, expected.clone(), rejoining),
+            Lasts::default(),
+        );
         self.expected = expected;
         self.asked.clear();
         self.fence_voters()
@@ -91,7 +94,12 @@ impl Candidate {
         let (candidate, epoch) = (self.index, round.epoch());
         let voters = round.voters().into_iter().flat_map(Voters::all);
         let new = voters.filter(|node| self.asked.insert(*node));
-        new.map(|node| Message::Fence { node, candidate, epoch }).collect()
+        new.map(|node| Message::Fence {
+            node,
+            candidate,
+            epoch,
+        })
+        .collect()
     }
 
     pub fn on_message(&mut self, message: Message, oracle: &mut Oracle) -> Vec<Message> {
@@ -110,7 +118,13 @@ impl Candidate {
                 match answer {
                     Ok(answer) => {
                         lasts[node] = Some(answer.last);
-                        let voters = voters.map(|voters| if self.trusts_map { self.expected.clone() } else { voters });
+                        let voters = voters.map(|voters| {
+                            if self.trusts_map {
+                                self.expected.clone()
+                            } else {
+                                voters
+                            }
+                        });
                         round.on_answer(node, disk, answer, voters);
                     }
                     Err(refusal) => round.on_refused(node, refused_epoch(refusal)),
@@ -193,7 +207,11 @@ impl Candidate {
         for (replica, disk) in &fenced.rejoin {
             replication.allow_rejoin(*replica, *disk);
         }
-        let mut owner = Owner { replication, content, moving: None };
+        let mut owner = Owner {
+            replication,
+            content,
+            moving: None,
+        };
         owner.append(opened, true);
         self.state = State::Owner(owner);
     }
@@ -225,7 +243,11 @@ impl Candidate {
         let State::Owner(owner) = &mut self.state else {
             return None;
         };
-        match owner.moving.as_mut()?.advance(&mut owner.replication, Timestamp::ZERO) {
+        match owner
+            .moving
+            .as_mut()?
+            .advance(&mut owner.replication, Timestamp::ZERO)
+        {
             Step::Wait => {}
             Step::Record => owner.append(value, true),
             Step::Arrived => {

@@ -137,7 +137,8 @@ pub enum CertCommand {
         /// address.
         #[arg(long)]
         join: bool,
-        /// Leave out the names and addresses of its last certificate, which otherwise stay.
+        /// Leave out the names and addresses of its last certificate, which otherwise stay. That of
+        /// --join stays anyway.
         #[arg(long)]
         forget_hosts: bool,
         /// For how many days it is valid.
@@ -185,8 +186,9 @@ pub struct ServeArgs {
     /// The name of the node to run. Default: the only one in the configuration.
     #[arg(long, env = "MERIDIAN_NODE")]
     pub node: Option<String>,
-    /// Add the node to a running cluster, through the router at this address. The configuration is
-    /// a copy of the cluster's, with a section for this node. Ignored once the node has joined.
+    /// Add the node to a running cluster, through the router at this address. The configuration
+    /// needs only the cluster's section `[cluster]`, and one for this node. Once the node has joined, it
+    /// does not wait for that router.
     #[arg(long, env = "MERIDIAN_JOIN", value_name = "HOST:PORT")]
     pub join: Option<String>,
     /// Run only some of the node's roles, for example `journal,storage`.

@@ -28,6 +28,7 @@ use crate::certificates::{AUTHORITY_DAYS, CERTIFICATE_DAYS, Certificates};
 use crate::config::{self, ClusterSection, File, Loaded, NodeSection, Role};
 use crate::error::Error;
 use crate::files::{PUBLIC_FILE, write_as};
+use crate::members::MembersFile;
 use crate::new_identity;
 use crate::security::is_loopback;
 use crate::voters;
@@ -246,7 +247,12 @@ fn create_node(
     if let Some(dir) = service_dir(node, Role::Storage) {
         is_new |= create_dir(&dir)?;
     }
-    if let (Some(dir), None) = (journal_dir(node), node.disk_id) {
+    if file.is_later_journal(node) {
+        report.push(format!(
+            "{}: it gets its journal when it is started with `meridian serve --join`",
+            node.name
+        ));
+    } else if let (Some(dir), None) = (journal_dir(node), node.disk_id) {
         create_dir(&dir)?;
         let disk_id = register(&dir, node, cluster.stored_id().unwrap_or_default(), fresh)?;
         voters::check_or_record(node, file)?;
@@ -288,18 +294,20 @@ fn replace_disk(
 ) -> Result<(), Error> {
     let node = loaded.file.node(name)?;
     let cluster = &loaded.file.cluster;
-    let (Some(dir), Some(stored_id), Some(lost)) = (journal_dir(node), cluster.stored_id(), node.disk_id)
-    else {
+    let is_initialised = node.disk_id.is_some() || loaded.file.is_later_journal(node);
+    let (Some(dir), Some(stored_id), true) = (journal_dir(node), cluster.stored_id(), is_initialised) else {
         return Err(Error::Usage(format!(
             "{name} is not an initialised journal node: there is no disk to replace"
         )));
     };
-    if voters::of(&loaded.file).len() == 1 {
+    if is_only_journal_node(loaded, node, &dir) {
         return Err(Error::Usage(format!(
             "{name} is the only journal node, so no other can rebuild its disk: put the disk back, or restore the \
              archive into a new cluster (`kv-cli archive restore --config`)"
         )));
     }
+    let lost = node.disk_id.filter(|lost| *lost != DiskId::default());
+    let lost = lost.map_or_else(|| "the lost one".to_owned(), |lost| lost.to_string());
     create_data_dir(node, cluster)?;
     create_dir(&dir)?;
     disk::replace(&dir, stored_id, node.node_name(), fresh).map_err(|error| disk_error(node, &error))?;
@@ -310,6 +318,36 @@ fn replace_disk(
          If the node runs on another machine, copy the configuration file there"
     ));
     Ok(())
+}
+
+/// Whether the node is known to be alone. With an empty directory it may only have lost its record
+/// of those that have joined.
+fn is_only_journal_node(loaded: &Loaded, node: &NodeSection, dir: &Path) -> bool {
+    let file = &loaded.file;
+    let members = MembersFile::of(node, &loaded.path, file).read(file).members;
+    match members.stored() {
+        Some(members) => members.with_role(Role::Journal) == [node.node_name()],
+        None if file.founders() != [node.node_name()] => false,
+        None => !file.may_be_partial() || dir.read_dir().is_ok_and(|mut files| files.next().is_some()),
+    }
+}
+
+/// Whether the node's journal disk has replaced a lost one.
+pub(crate) fn has_replaced_disk(node: &NodeSection) -> bool {
+    let dir = journal_dir(node).filter(|dir| dir.is_dir());
+    dir.is_some_and(|dir| disk::load(&dir).is_ok_and(|found| found.rejoining))
+}
+
+/// The id of the disk with which a journal node joins. Registers its directory if that is empty.
+/// `None` for a disk that replaces a lost one.
+pub(crate) fn disk_to_join_with(node: &NodeSection, file: &File) -> Result<Option<DiskId>, Error> {
+    let (dir, cluster) = (journal_dir(node).unwrap_or_default(), file.cluster.stored_id());
+    create_dir(&dir)?;
+    if node.disk_id.is_none() && matches!(disk::load(&dir), Err(StartError::NotRegistered { .. })) {
+        register(&dir, node, cluster.unwrap_or_default(), DiskId(random_id()))?;
+    }
+    let found = load_identity(node, cluster.unwrap_or_default())?;
+    Ok((!found.rejoining).then_some(found.disk_id))
 }
 
 /// Reads the identity of a journal node's directory and checks it against the configuration.

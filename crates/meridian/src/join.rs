@@ -1,37 +1,78 @@
 //! `meridian serve --join`: registers a node with a router before its services start.
+//!
+//! A journal node first gives its empty directory a disk id, and joins with that. The cluster
+//! accepts a name with one id only, so an empty disk never gets the vote of a lost one.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_rpc::internal::MapMember;
 use meridian_rpc::internal::joining_client::JoiningClient;
-use meridian_rpc::{KvError, Network};
-use meridian_types::{Members, NodeName};
+use meridian_rpc::internal::{MapMember, MapRequest};
+use meridian_rpc::{Identity, KvError, LocalNodes, Network, TcpDialer, meta};
+use meridian_types::{Member, Members, NodeName, RangeMap, limits};
 use tokio::time::{sleep, timeout};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::config::{File, NodeSection, Role};
 use crate::error::Error;
+use crate::{init, security};
 
 /// The router may have to ask several adjudicators that do not answer.
 const TIMEOUT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Registers the node, and returns the members. Asks until the router agrees or refuses.
+/// Whether a node with `--join` has to wait for the router, given the map that it has recorded.
+pub(crate) fn is_needed(file: &File, node: &NodeSection, map: &RangeMap) -> bool {
+    if map.members.state(&node.node_name()).is_some() {
+        return map.version == RangeMap::CONFIGURED && file.is_partial();
+    }
+    // No router can answer before the founders run.
+    let is_founder = node.has(Role::Journal) && !file.is_later_journal(node);
+    !is_founder || !file.has_all_founders() || init::has_replaced_disk(node)
+}
+
+/// Joins through the router at this address. `node`: the section with which the process runs.
+pub(crate) async fn through(
+    router: &str,
+    identity: &Identity,
+    file: &File,
+    node: &NodeSection,
+) -> Result<RangeMap, Error> {
+    let has_port = router
+        .rsplit_once(':')
+        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    if !has_port || router.parse::<http::uri::Authority>().is_err() {
+        return Err(Error::Usage(format!(
+            "--join {router}: name a router as HOST:PORT"
+        )));
+    }
+    security::check_may_join(file, &node.name)?;
+    let name = NodeName(router.to_owned());
+    let dialer = TcpDialer::new([(name.clone(), router.to_owned())].into());
+    let dialer = Arc::new(dialer.encrypted(security::encryption(file, &node.name)?));
+    let network = Network::new(identity, LocalNodes::default(), dialer);
+    let mut member = file.node(&node.name)?.member();
+    if file.is_later_journal(node) {
+        member.disk = init::disk_to_join_with(node, file)?;
+    }
+    let map = register(&network, &name, file, &member).await?;
+    tracing::info!(node = %node.name, router, "joined");
+    Ok(map)
+}
+
+/// Registers the node, and returns a range map that lists it. Asks until the router agrees or
+/// refuses.
 pub async fn register(
     network: &Network,
     router: &NodeName,
     file: &File,
-    node: &NodeSection,
-) -> Result<Members, Error> {
-    let network = network.with_voters(&file.with_role(Role::Journal));
-    let mut client = JoiningClient::new(network.transport(router));
+    member: &Member,
+) -> Result<RangeMap, Error> {
+    let network = network.with_voters(&file.founders());
     let mut logged = String::new();
     loop {
-        let why = match timeout(TIMEOUT, client.join(MapMember::from(&node.member()))).await {
-            Ok(Ok(answer)) => {
-                let members = Members::try_from(answer.into_inner());
-                return members.map_err(|error| Error::Usage(format!("{router}: {error}")));
-            }
+        let why = match timeout(TIMEOUT, ask(&network, router, file, member)).await {
+            Ok(Ok(map)) => return Ok(map),
             Ok(Err(status)) => match KvError::from_status(&status) {
                 Some(error) if error.is_retryable() => error.to_string(),
                 Some(error) => return Err(Error::Usage(format!("{router}: {error}"))),
@@ -45,9 +86,37 @@ pub async fn register(
             Err(_) => format!("no answer within {TIMEOUT:?}"),
         };
         if why != logged {
-            tracing::warn!(node = %node.name, %router, why, "cannot join yet; trying again");
+            tracing::warn!(node = %member.name, %router, why, "cannot join yet; trying again");
             logged = why;
         }
         sleep(PAUSE).await;
     }
+}
+
+async fn ask(network: &Network, router: &NodeName, file: &File, member: &Member) -> Result<RangeMap, Status> {
+    let mut client = JoiningClient::new(network.transport(router));
+    let members = Members::try_from(client.join(MapMember::from(member)).await?.into_inner())?;
+    match newer_map(network, router, 0).await {
+        Ok(Some(map)) if map.members.version >= members.version => Ok(map),
+        // A router of cluster version 7 has only the members to give.
+        Err(status) if status.code() == Code::Unimplemented => Ok(RangeMap {
+            members,
+            ..file.range_map()
+        }),
+        Err(status) => Err(status),
+        // The address may stand for several routers.
+        Ok(_) => Err(KvError::unavailable("the router has not learnt the new members yet").into()),
+    }
+}
+
+/// The router's range map, if it is newer than this version.
+pub(crate) async fn newer_map(
+    network: &Network,
+    router: &NodeName,
+    known_version: u64,
+) -> Result<Option<RangeMap>, Status> {
+    let mut client =
+        JoiningClient::new(network.transport(router)).max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
+    let payload = client.map(MapRequest { known_version }).await?.into_inner().map;
+    Ok((!payload.is_empty()).then(|| meta::decode(&payload)).transpose()?)
 }

@@ -16,7 +16,7 @@
 //! - [`certificates`]: creates certificates for nodes and users.
 //! - [`config`]: the cluster's configuration file and the checks on it.
 //! - [`init`]: creates a cluster, once.
-//! - [`voters`]: keeps the set of journal nodes as it was created.
+//! - [`voters`]: keeps the journal nodes that a cluster was created with.
 //! - [`new_identity`]: gives a copy of a cluster its own identity.
 //! - [`restore`]: creates a cluster from an [`archive`].
 //! - [`node`]: starts and stops the services of one node, in any process.
@@ -45,6 +45,7 @@ pub mod init;
 pub mod join;
 mod lock;
 pub mod logging;
+mod map_refresh;
 mod mark;
 pub mod members;
 pub mod memory;

@@ -139,15 +139,18 @@ fn certificate(command: CertCommand) -> Result<(), Error> {
                 };
                 host.push(loaded.file.cluster.certificate_name().ok_or_else(missing)?);
             }
+            // The first certificate of a new authority replaces the one in use.
+            let has_last = chosen.dir.join(format!("{name}.crt")).exists();
+            let in_use = certificates(&CertArgs { dir: None, ..place });
+            let last = if has_last { &chosen } else { &in_use }.hosts_of(&name);
             if forget_hosts {
-                chosen.create_node_for(node, &host, days)?
+                // The others know a node that has joined by this name alone.
+                let joined = loaded.file.cluster.certificate_name();
+                host.extend(joined.filter(|joined| last.is_ok_and(|last| last.contains(joined))));
             } else {
-                // The first certificate of a new authority replaces the one in use.
-                if !chosen.dir.join(format!("{name}.crt")).exists() {
-                    host.extend(certificates(&CertArgs { dir: None, ..place }).hosts_of(&name)?);
-                }
-                chosen.create_node(node, &host, days)?
+                host.extend(last?);
             }
+            chosen.create_node_for(node, &host, days)?
         }
         CertCommand::Client { user, place, days } => certificates(&place).create_user(&user, days)?,
     })

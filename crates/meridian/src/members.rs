@@ -2,52 +2,77 @@
 //! when they say so.
 //!
 //! The record lets a node find the others, and know that it was decommissioned, before the journal
-//! has a majority. No decision is unsafe without it.
+//! has a majority. From cluster version 8 on it holds the whole range map, because the node's file
+//! need not name the ranges, nor any journal node that is left.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use meridian_rpc::members::{decode, encode};
-use meridian_types::{ClusterId, Member, MemberState, Members, RangeMap};
+use meridian_rpc::{members, meta};
+use meridian_types::{ClusterVersion, Member, MemberState, RangeMap};
 use tokio::sync::watch;
 
-use crate::config::NodeSection;
+use crate::config::{File, NodeSection};
 use crate::error::Error;
 use crate::files::{PRIVATE_FILE, write_as};
 use crate::init::create_dir;
-
-const HEADER: &str = "meridian-members 1";
 
 /// The file in which a node records the members.
 #[derive(Clone, Debug)]
 pub(crate) struct MembersFile {
     path: PathBuf,
-    /// The first line. It names the cluster, so that a new one, or a copy, ignores the file.
-    header: String,
+    /// The first line before the members alone. It names the cluster, so that a new one, or a copy,
+    /// ignores the file.
+    members_header: String,
+    /// The first line before the whole map. It names the data, since a copy has the same map.
+    map_header: String,
+    /// Whether the configuration keeps out the programs that cannot read the whole map.
+    may_be_partial: bool,
 }
 
 impl MembersFile {
     /// In the node's directory, or else beside its configuration.
-    pub(crate) fn of(node: &NodeSection, config: &Path, cluster: ClusterId) -> Self {
-        let name = format!("{}.members", node.name);
+    pub(crate) fn of(node: &NodeSection, config: &Path, file: &File) -> Self {
+        let (name, cluster) = (format!("{}.members", node.name), &file.cluster);
         Self {
             path: match &node.data_dir {
                 Some(dir) => dir.join(name),
                 None => config.with_file_name(name),
             },
-            header: format!("{HEADER} {cluster}\n"),
+            members_header: format!("meridian-members 1 {}\n", cluster.id.unwrap_or_default()),
+            map_header: format!("meridian-members 2 {}\n", cluster.stored_id().unwrap_or_default()),
+            may_be_partial: file.may_be_partial(),
         }
     }
 
-    /// The recorded members; none if the file is missing or cannot be used.
-    pub(crate) fn read(&self) -> Members {
+    /// The map to start with: that of the configuration if the record is missing or cannot be used.
+    pub(crate) fn read(&self, file: &File) -> RangeMap {
         let bytes = std::fs::read(&self.path).unwrap_or_default();
-        let members = bytes.strip_prefix(self.header.as_bytes()).map(decode);
-        members.and_then(Result::ok).unwrap_or_default()
+        if let Some(Ok(map)) = bytes.strip_prefix(self.map_header.as_bytes()).map(meta::decode) {
+            return map;
+        }
+        let members = bytes.strip_prefix(self.members_header.as_bytes()).map(members::decode);
+        RangeMap {
+            members: members.and_then(Result::ok).unwrap_or_default(),
+            ..file.range_map()
+        }
     }
 
-    pub(crate) fn write(&self, members: &Members) {
-        let bytes = [self.header.as_bytes(), &encode(members)].concat();
+    /// What to record of a map; `None` while it lists no members.
+    fn content(&self, map: &RangeMap) -> Option<Vec<u8>> {
+        let members = map.members.stored()?;
+        let is_whole = self.may_be_partial || map.cluster_version >= ClusterVersion::ELASTIC;
+        Some(match is_whole && map.version > RangeMap::CONFIGURED {
+            true => [self.map_header.as_bytes(), &meta::encode(map)].concat(),
+            false => [self.members_header.as_bytes(), &members::encode(members)].concat(),
+        })
+    }
+
+    pub(crate) fn write(&self, map: &RangeMap) {
+        let is_new = |bytes: &Vec<u8>| std::fs::read(&self.path).ok().as_ref() != Some(bytes);
+        let Some(bytes) = self.content(map).filter(is_new) else {
+            return;
+        };
         let dir = self
             .path
             .parent()
@@ -58,13 +83,15 @@ impl MembersFile {
         }
     }
 
-    /// Records each version after `recorded`. Ends with the node, which holds the map's sender.
-    pub(crate) async fn follow(self, mut map: watch::Receiver<Arc<RangeMap>>, mut recorded: u64) {
-        while map.wait_for(|map| map.members.version > recorded).await.is_ok() {
-            let (file, members) = (self.clone(), map.borrow().members.clone());
-            recorded = members.version;
-            // `write` reports its own failures.
-            let _ = tokio::task::spawn_blocking(move || file.write(&members)).await;
+    /// Records the map whenever it changes. Ends with the node, which holds the map's sender.
+    pub(crate) async fn follow(self, mut map: watch::Receiver<Arc<RangeMap>>) {
+        map.mark_changed();
+        while map.changed().await.is_ok() {
+            let (file, newest) = (self.clone(), map.borrow_and_update().clone());
+            if newest.members.stored().is_some() {
+                // `write` reports its own failures.
+                let _ = tokio::task::spawn_blocking(move || file.write(&newest)).await;
+            }
         }
     }
 }
@@ -83,17 +110,20 @@ pub enum Dismissal {
 }
 
 /// Why the node with this configuration must not run, if so.
-pub(crate) fn dismissal(members: &Members, configured: &Member) -> Option<Dismissal> {
-    let member = members.nodes.get(&configured.name)?;
+pub(crate) fn dismissal(map: &RangeMap, configured: &Member) -> Option<Dismissal> {
+    let member = map.members.nodes.get(&configured.name)?;
     match member.state {
-        MemberState::Leaving | MemberState::Removed => Some(Dismissal::Decommissioned),
-        MemberState::Joining | MemberState::Active => member.difference(configured).map(Dismissal::Differs),
+        MemberState::Removed => Some(Dismissal::Decommissioned),
+        MemberState::Leaving if map.duty_of(&member.name).is_none() => Some(Dismissal::Decommissioned),
+        MemberState::Joining | MemberState::Active | MemberState::Leaving => {
+            member.difference(configured).map(Dismissal::Differs)
+        }
     }
 }
 
 /// Refuses to start a node that the members have dismissed.
-pub(crate) fn check(members: &Members, configured: &Member) -> Result<(), Error> {
-    match dismissal(members, configured) {
+pub(crate) fn check(map: &RangeMap, configured: &Member) -> Result<(), Error> {
+    match dismissal(map, configured) {
         Some(why) => Err(Error::Usage(format!("{} does not start: {why}", configured.name))),
         None => Ok(()),
     }
@@ -101,24 +131,55 @@ pub(crate) fn check(members: &Members, configured: &Member) -> Result<(), Error>
 
 #[cfg(test)]
 mod tests {
+    use meridian_types::Members;
+
     use super::*;
-    use crate::config::File;
+
+    fn file(cluster: u8, lines: &str) -> File {
+        let node = "[[node]]\nname = 'q'\naddress = 'h:1'\nroles = ['query']";
+        let id = format!("id = '00000000-0000-0000-0000-00000000000{cluster}'");
+        File::parse(&format!("[cluster]\n{id}\n{lines}\n{node}")).unwrap()
+    }
+
+    const MEMBERS: &[u8] = b"\x08\x02\x12\x18\x0a\x01q\x12\x05local\x1a\x03h:1\x22\x05query\x38\x01";
+
+    fn map(cluster_version: ClusterVersion) -> RangeMap {
+        RangeMap {
+            version: 3,
+            cluster_version,
+            members: Members {
+                version: 2,
+                ..Members::configured([file(1, "").nodes[0].member()])
+            },
+            ..RangeMap::single(vec!["a".into()])
+        }
+    }
 
     #[test]
     fn a_node_reads_only_the_members_of_its_cluster() {
         let dir = tempfile::tempdir().unwrap();
-        let file =
-            File::parse("[cluster]\n[[node]]\nname = 'q'\naddress = 'h:1'\nroles = ['query']").unwrap();
-        let (node, config) = (&file.nodes[0], dir.path().join("cluster.toml"));
-        let of = |cluster| MembersFile::of(node, &config, ClusterId(uuid::Uuid::from_u128(cluster)));
-        let members = Members {
-            version: 2,
-            ..Members::configured([node.member()])
-        };
-        of(1).write(&members);
-        let stored = b"meridian-members 1 00000000-0000-0000-0000-000000000001\n\x08\x02\x12\x18\x0a\x01q\
-            \x12\x05local\x1a\x03h:1\x22\x05query\x38\x01";
+        let of = |file: &File| MembersFile::of(&file.nodes[0], &dir.path().join("cluster.toml"), file);
+        let read = |file: File| of(&file).read(&file);
+        let map = map(ClusterVersion::STORED_MEMBERS);
+        of(&file(1, "")).write(&map);
+        let stored = [b"meridian-members 1 00000000-0000-0000-0000-000000000001\n", MEMBERS].concat();
         assert_eq!(std::fs::read(dir.path().join("q.members")).unwrap(), stored);
-        assert_eq!((of(1).read(), of(2).read()), (members, Members::default()));
+        assert_eq!(read(file(1, "")).members, map.members);
+        assert_eq!(read(file(2, "")).members, Members::default());
+    }
+
+    #[test]
+    fn from_version_8_on_a_node_and_its_copy_start_with_the_whole_map() {
+        let dir = tempfile::tempdir().unwrap();
+        let of = |file: &File| MembersFile::of(&file.nodes[0], &dir.path().join("cluster.toml"), file);
+        let read = |file: File| of(&file).read(&file);
+        let map = map(ClusterVersion::ELASTIC);
+        of(&file(1, "")).write(&map);
+        let head: &[u8] = b"meridian-members 2 00000000-0000-0000-0000-000000000001\n\
+            \0\x08\x03\x12\x07\x08\x01\x10\x01\x2a\x01a\x3a\x01\x01\x50\x08\xa2\x01\x1c";
+        assert_eq!(std::fs::read(dir.path().join("q.members")).unwrap(), [head, MEMBERS].concat());
+        assert_eq!(read(file(1, "")), map);
+        assert_eq!(read(file(2, "data_id = '00000000-0000-0000-0000-000000000001'")), map);
+        assert_eq!(read(file(2, "")).version, RangeMap::CONFIGURED);
     }
 }

@@ -1,6 +1,7 @@
 //! Runs the services of one node: starts them in order behind one set of routes, and stops them,
 //! those that face clients first.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use meridian_archive::archiver::public_service;
 use meridian_clock::SharedClock;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{DESCRIPTORS, Env, Identity, Network, Service, ServiceFailure, Started, guard, meta};
-use meridian_types::{ClusterId, ClusterVersion, Member, Members, RangeMap};
+use meridian_types::{ClusterId, ClusterVersion, Member, NodeName, RangeMap};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -25,6 +26,7 @@ use crate::config::{File, NodeSection, Role};
 use crate::error::Error;
 use crate::front;
 use crate::health::NodeHealth;
+use crate::map_refresh;
 use crate::members::{self, Dismissal};
 use crate::services::{self, SharedParts};
 use crate::simulated::Simulated;
@@ -97,42 +99,48 @@ struct RunningService {
 impl Node {
     /// Starts the services. If one fails to start, stops those that did start.
     pub fn start(start: NodeStart<'_>) -> BoxFuture<'_, Result<Self, Error>> {
-        Self::start_from(start, None, Members::default())
+        let map = start.file.range_map();
+        Box::pin(Self::launch(start, None, map, None, None))
     }
 
-    /// [`Self::start`] for a node whose configuration is in the file `config`, and which knows
-    /// these members.
-    pub(crate) fn start_from(
+    /// [`Self::start`] for a node whose configuration is in the file `config`, and which knows this
+    /// map. `router`: the one that `--join` names.
+    pub(crate) fn start_process(
         start: NodeStart<'_>,
-        config: Option<PathBuf>,
-        members: Members,
+        config: PathBuf,
+        map: RangeMap,
+        router: Option<NodeName>,
     ) -> BoxFuture<'_, Result<Self, Error>> {
-        Box::pin(Self::launch(start, config, members, None))
+        Box::pin(Self::launch(start, Some(config), map, router, None))
     }
 
     /// [`Self::start`] on a simulated machine.
     pub fn start_simulated(start: NodeStart<'_>, machine: Simulated) -> BoxFuture<'_, Result<Self, Error>> {
-        let members = machine.members.clone();
-        Box::pin(Self::launch(start, None, members, Some(machine)))
+        let map = machine.map.clone().unwrap_or_else(|| start.file.range_map());
+        Box::pin(Self::launch(start, None, map, None, Some(machine)))
     }
 
     async fn launch(
         start: NodeStart<'_>,
         config: Option<PathBuf>,
-        members: Members,
+        mut map: RangeMap,
+        router: Option<NodeName>,
         simulated: Option<Simulated>,
     ) -> Result<Self, Error> {
         let is_process = config.is_some() || simulated.is_some();
         // `start.node` may have only some of the roles.
         let configured = start.file.node(&start.node.name).unwrap_or(start.node).member();
-        let (map, map_receiver) = watch::channel(Arc::new(RangeMap {
-            members,
-            ..start.file.range_map()
-        }));
+        let (written, file) = (start.file, start.file.with_members(&map.members, &start.node.name));
+        let start = NodeStart { file: &file, ..start };
+        if map.version == RangeMap::CONFIGURED && map.members.stored().is_none() {
+            // Without the nodes that have not joined yet.
+            map = file.range_map();
+        }
+        let (map, map_receiver) = watch::channel(Arc::new(map));
         let keeps_files = start.roles.iter().any(|role| role.keeps_files());
         let data_dir = start.node.data_dir.clone().filter(|_| keeps_files);
         let records = Records { data_dir, config };
-        let journals = start.file.with_role(Role::Journal);
+        let journals = start.file.founders();
         let membership = guard::Membership::new(journals.clone(), records.read()?);
         let membership = Arc::new(membership.with_members(map.subscribe()));
         let identity = Identity {
@@ -157,12 +165,19 @@ impl Node {
         let following = CancellationToken::new();
         let stops_following = following.clone().drop_guard();
         if start.roles.iter().any(|role| *role != Role::Journal) {
-            meta::follow(&env, &journals, &map, &following);
+            let named = journals.iter().cloned().chain(written.with_role(Role::Journal));
+            meta::follow(&env, &Vec::from_iter(BTreeSet::from_iter(named)), &map, &following);
         } else {
             // It needs only the cluster version and the members, and has the stream itself.
             meta::follow(&env, std::slice::from_ref(&env.node), &map, &following);
         }
         let named = ClusterVersion::from_wire(start.file.cluster.version.unwrap_or_default());
+        if is_process {
+            let routers = written.with_role(Role::Router).into_iter().chain(router).collect();
+            let known = named.max(membership.version());
+            let refreshing = map_refresh::run(network.clone(), routers, known, map.clone());
+            tokio::spawn(following.clone().run_until_cancelled_owned(refreshing));
+        }
         let common = SharedParts {
             known_version: named.max(membership.version()),
             owners: Owners::new(network, map_receiver.clone()),
@@ -284,7 +299,7 @@ impl Node {
         let (mut map, configured) = (self.map.subscribe(), self.configured.clone());
         async move {
             loop {
-                let dismissal = members::dismissal(&map.borrow_and_update().members, &configured);
+                let dismissal = members::dismissal(&map.borrow_and_update(), &configured);
                 if let Some(dismissal) = dismissal {
                     return dismissal;
                 }

@@ -116,6 +116,17 @@ pub(crate) fn node_tls(file: &File, section: &TlsSection, node: &str) -> Result<
     })
 }
 
+/// How the node calls a router to join.
+pub(crate) fn encryption(file: &File, node: &str) -> Result<Option<Encryption>, Error> {
+    let encryption = |section: &TlsSection| {
+        Ok(Encryption::Node {
+            tls: Arc::new(node_tls(file, section, node)?),
+            is_required: section.mode == TlsMode::Required,
+        })
+    };
+    file.cluster.tls.as_ref().map(encryption).transpose()
+}
+
 /// Refuses to let a node join whose certificate only some of the others might accept: their files
 /// do not name its host.
 pub(crate) fn check_may_join(file: &File, node: &str) -> Result<(), Error> {

@@ -8,14 +8,14 @@ use futures::future::BoxFuture;
 use meridian_clock::{Clock, SharedClock, SystemClock, TimeService};
 use meridian_rpc::metered::metered;
 use meridian_rpc::{Identity, Listener, LocalNodes, Network, TcpDialer};
-use meridian_types::{Members, NodeName};
+use meridian_types::{NodeName, RangeMap};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sd_notify::NotifyState;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{AgreedSettings, ClockSource, File, Loaded, NodeSection, Role};
+use crate::config::{AgreedSettings, ClockSource, File, Loaded, NodeSection, Role, check};
 use crate::error::Error;
 use crate::init;
 use crate::join;
@@ -26,6 +26,7 @@ use crate::metrics::Metrics;
 use crate::new_identity;
 use crate::node::{Node, NodeStart};
 use crate::security::{self, Security};
+use crate::voters;
 
 /// How often a process that is not ready yet logs what it waits for.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -62,16 +63,10 @@ pub fn serve(options: ServeOptions, shutdown: CancellationToken) -> BoxFuture<'s
 
 async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<(), Error> {
     let loaded = Loaded::read(&options.config)?;
-    if options.join.is_some() && loaded.file.node(&options.node)?.has(Role::Journal) {
-        return Err(Error::Usage(format!(
-            "{} cannot join, because it has the role journal: the journal nodes of a cluster are fixed. Start those \
-             without --join",
-            options.node
-        )));
-    }
-    let loaded = loaded.checked()?;
-    let Loaded { file, path, .. } = &loaded;
+    let Loaded { file, path, text } = &loaded;
+    loaded.refuse(check::check_as(file, text, !file.may_be_partial()))?;
     let mut section = file.node(&options.node)?.clone();
+    let configured = section.member();
     section.data_dir = options.data_dir.clone().or(section.data_dir);
     let roles = chosen_roles(&section, options.roles.as_deref())?;
     section.roles = roles.clone();
@@ -81,12 +76,17 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
             path.display()
         ))
     })?;
-    crate::voters::require_own_disk(&section, file)?;
-    let _lock = lock_directory(&section)?;
+    voters::require_own_disk(&section, file)?;
+    let members_file = MembersFile::of(&section, path, file);
+    let mut map = members_file.read(file);
+    let router = options.join.as_deref();
+    let awaited = router.filter(|_| join::is_needed(file, &section, &map));
+    if awaited.is_none() && map.version == RangeMap::CONFIGURED {
+        voters::check_file_suffices(&loaded, &section)?;
+    }
+    let _lock = lock_directory(&section, awaited.is_some() && file.is_later_journal(&section))?;
     new_identity::check_directory(&section, &file.cluster)?;
-    let members_file = MembersFile::of(&section, path, cluster);
-    let mut members = members_file.read();
-    members::check(&members, &file.node(&options.node)?.member())?;
+    members::check(&map, &configured)?;
     fit_memory(&mut section, &loaded);
 
     let listen = options.listen.as_deref().unwrap_or(&section.address);
@@ -112,31 +112,31 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
         region: section.region.clone(),
     };
     let clock = clock(section.clock.clone(), &file.cluster.settings)?;
-    let security = Security::open(file, &section, &clock)?;
+    if let Some(router) = awaited {
+        let joining = join::through(router, &identity, file, &section);
+        let Some(joined) = shutdown.run_until_cancelled(joining).await else {
+            return Ok(());
+        };
+        map = joined?;
+        if map.version == RangeMap::CONFIGURED {
+            voters::check_file_suffices(&loaded, &section)?;
+        }
+        members_file.write(&map);
+    }
+    voters::check_joined_disk(&section, file, &map.members)?;
+    // The certificates of the first nodes are valid only for their hosts, which the file may lack.
+    let security = Security::open(&file.with_members(&map.members, &section.name), &section, &clock)?;
     let mode = security.as_ref().map(|security| security.mode);
     security::warn_if_open(path, &section, listen, mode);
     if let Some(postgres) = section.postgres.as_deref().filter(|_| roles.contains(&Role::Sql)) {
         security::warn_if_open(path, &section, postgres, mode);
     }
-    if let Some(router) = options
-        .join
-        .as_deref()
-        .filter(|_| members.state(&identity.node).is_none())
-    {
-        let joining = join_through(router, &identity, file, security.as_ref());
-        let Some(joined) = shutdown.run_until_cancelled(joining).await else {
-            return Ok(());
-        };
-        members = joined?;
-        members_file.write(&members);
-    }
-    let recorded = members.version;
     let local = LocalNodes::default();
     local.announce(identity.node.clone());
     let network = Network::new(
         &identity,
         local.clone(),
-        Arc::new(dialer(file, security.as_ref())),
+        Arc::new(dialer(file, router, security.as_ref())),
     );
     let start = NodeStart {
         file,
@@ -149,7 +149,7 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
         tls: security.as_ref().map(Security::status),
         seed: options.seed,
     };
-    let starting = Node::start_from(start, Some(path.clone()), members);
+    let starting = Node::start_process(start, path.clone(), map, router.map(NodeName::from));
     let node = tokio::select! {
         biased;
         // Nothing relies on the node yet, so it may stop at any point, as if it had been killed.
@@ -159,7 +159,7 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
         }
         started = starting => started?,
     };
-    let recording = tokio::spawn(members_file.follow(node.range_map(), recorded));
+    let recording = tokio::spawn(members_file.follow(node.range_map()));
     let routes = match &metrics {
         Some(_) => metered(node.routes.clone(), &role_names(&roles)),
         None => node.routes.clone(),
@@ -213,30 +213,6 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
         tracing::info!(node = %section.name, "stopped");
     }
     ended
-}
-
-async fn join_through(
-    router: &str,
-    identity: &Identity,
-    file: &File,
-    security: Option<&Security>,
-) -> Result<Members, Error> {
-    let has_port = router
-        .rsplit_once(':')
-        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    if !has_port || router.parse::<http::uri::Authority>().is_err() {
-        return Err(Error::Usage(format!(
-            "--join {router}: name a router as HOST:PORT"
-        )));
-    }
-    security::check_may_join(file, &identity.node.0)?;
-    let name = NodeName(router.to_owned());
-    let dialer = TcpDialer::new([(name.clone(), router.to_owned())].into());
-    let dialer = Arc::new(dialer.encrypted(security.map(Security::encryption)));
-    let network = Network::new(identity, LocalNodes::default(), dialer);
-    let members = join::register(&network, &name, file, file.node(&identity.node.0)?).await?;
-    tracing::info!(node = %identity.node, router, "joined");
-    Ok(members)
 }
 
 /// The maximum age of a client's connection: a random 75 to 100 % of the configured age, so that
@@ -310,9 +286,9 @@ fn role_names(roles: &[Role]) -> Vec<&'static str> {
     roles.iter().map(|role| role.name()).collect()
 }
 
-/// Locks the node's data directory for this process. A journal node's directory must exist; a
-/// storage node's is created.
-fn lock_directory(node: &NodeSection) -> Result<Option<DirectoryLock>, Error> {
+/// Locks the node's data directory for this process. A journal node's directory must exist,
+/// unless it `joins`; a storage node's is created.
+fn lock_directory(node: &NodeSection, joins: bool) -> Result<Option<DirectoryLock>, Error> {
     let Some(dir) = node
         .data_dir
         .as_ref()
@@ -320,7 +296,7 @@ fn lock_directory(node: &NodeSection) -> Result<Option<DirectoryLock>, Error> {
     else {
         return Ok(None);
     };
-    if !dir.exists() && node.has(Role::Journal) {
+    if !dir.exists() && node.has(Role::Journal) && !joins {
         return Err(Error::Usage(format!(
             "{0}: {1} does not exist: run `meridian init` only while the cluster is being created. Otherwise mount \
              the right disk, or, if it is lost, run `meridian init --replace-lost-disk {0}`",
@@ -332,12 +308,14 @@ fn lock_directory(node: &NodeSection) -> Result<Option<DirectoryLock>, Error> {
     DirectoryLock::acquire(dir).map(Some)
 }
 
-fn dialer(file: &File, security: Option<&Security>) -> TcpDialer {
+/// Reaches the nodes of the file, and the router of `--join` with its address as its name.
+fn dialer(file: &File, router: Option<&str>, security: Option<&Security>) -> TcpDialer {
     let addresses = file
         .nodes
         .iter()
         .map(|node| (node.node_name(), node.address.clone()));
-    TcpDialer::new(addresses.collect()).encrypted(security.map(Security::encryption))
+    let router = router.map(|router| (NodeName::from(router), router.to_owned()));
+    TcpDialer::new(addresses.chain(router).collect()).encrypted(security.map(Security::encryption))
 }
 
 /// Fits the limits that the configuration does not set to the available memory.

@@ -88,7 +88,7 @@ async fn journal(
     };
     config.storage_nodes = node.file.with_role(Role::Storage);
     config.archivers = node.file.archivers();
-    let replicas = node.file.with_role(Role::Journal);
+    let replicas = node.file.founders();
     let started = meridian_journal::start(config, common.env.clone(), identity, replicas, files, shutdown);
     Ok(started.await.map_err(ServiceFailure::from)?)
 }
@@ -291,9 +291,13 @@ pub(crate) fn verifier(node: &NodeStart<'_>, common: &SharedParts, shutdown: Can
     Verifier::new(common.env.clone(), common.owners.clone(), configured, shutdown)
 }
 
-/// The nodes with the role, the nearest first.
+/// The nodes with the role, the nearest first. Of the journal nodes only the founders: services find
+/// the others in the range map.
 fn nearest(node: &NodeStart<'_>, role: Role) -> Vec<NodeName> {
-    node.file.nearest(role, node.node)
+    match role {
+        Role::Journal => node.file.nearest_founders(node.node),
+        _ => node.file.nearest(role, node.node),
+    }
 }
 
 /// The nodes with the role in this node's region.

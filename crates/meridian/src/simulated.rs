@@ -13,8 +13,8 @@ use meridian_storage::Disks;
 
 /// The disks of a node's roles, its object store and its fault points.
 pub struct Simulated {
-    /// The members that it has recorded.
-    pub members: meridian_types::Members,
+    /// The range map that it has recorded.
+    pub map: Option<meridian_types::RangeMap>,
     /// Where faults are injected into its services.
     pub fault_points: Arc<dyn FaultPoints>,
     /// The identity that the journal's disk must have.

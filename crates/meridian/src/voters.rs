@@ -1,7 +1,8 @@
-//! Keeps the voters of a cluster, its journal nodes, as they were when it was created.
+//! Keeps the first voters of a cluster, the journal nodes that it was created with, as they were.
+//! Only the log of a stream changes its voters afterwards (R32).
 //!
 //! Majorities of two different sets need not overlap: two empty disks beside one old one would
-//! commit a second history. So the set is recorded three times, and any other is refused:
+//! commit a second history. So the first set is recorded three times, and any other is refused:
 //!
 //! | record | refuses |
 //! |---|---|
@@ -15,24 +16,24 @@
 use std::path::PathBuf;
 
 use meridian_journal::disk;
+use meridian_types::{Members, NodeName};
 
-use crate::config::{File, NodeSection, Role};
+use crate::config::{File, Loaded, NodeSection, Role, check};
 use crate::error::Error;
 use crate::files::write_durably;
-use crate::init::service_dir;
+use crate::init::{self, service_dir};
 
 const VOTERS_FILE: &str = "VOTERS";
 const HEADER: &str = "meridian-voters 1";
 
 /// What to do instead of changing the voters.
-pub(crate) const ADVICE: &str = "Journal nodes cannot be added, removed or renamed, because that could split the \
-    history: undo the change. For other journal nodes, archive this cluster (`kv-cli archive start`) and restore it \
-    into a new one (`kv-cli archive restore --config`)";
+pub(crate) const ADVICE: &str = "Journal nodes cannot be added, removed or renamed by editing a file, because \
+    that could split the history: undo the change. With `version = 8` or later in the file, `meridian serve --join` \
+    adds one, and `kv-cli node decommission` removes one";
 
-/// The names of the file's journal nodes, sorted.
+/// The names of the first voters, sorted.
 pub(crate) fn of(file: &File) -> Vec<String> {
-    let names = file.with_role(Role::Journal).into_iter();
-    names.map(|name| name.0).collect()
+    file.founders().into_iter().map(|name| name.0).collect()
 }
 
 /// Whether the file shows no trace of `meridian init`, except perhaps an id that was chosen by
@@ -43,11 +44,11 @@ pub(crate) fn is_new(file: &File) -> bool {
     cluster.id.is_none() || !(is_recorded || file.nodes.iter().any(|node| node.disk_id.is_some()))
 }
 
-/// The journal nodes of an existing cluster that the file gives no disk, with their places.
+/// The first voters of an existing cluster that the file gives no disk, with their places.
 pub(crate) fn without_disk(file: &File) -> impl Iterator<Item = (usize, &NodeSection)> {
     file.nodes.iter().enumerate().filter(|(_, node)| {
         let is_awaited = is_new(file) || file.cluster.unregistered.contains(&node.name);
-        node.has(Role::Journal) && node.disk_id.is_none() && !is_awaited
+        node.has(Role::Journal) && node.disk_id.is_none() && !is_awaited && !file.is_later_journal(node)
     })
 }
 
@@ -82,19 +83,69 @@ fn refuse_missing_disk(found: Option<(usize, &NodeSection)>) -> Result<(), Error
     }
 }
 
-/// Refuses a file whose journal nodes are not the recorded ones.
+/// Refuses a file whose first voters are not the recorded ones.
 pub(crate) fn compare(recorded: &[String], file: &File) -> Result<(), String> {
-    let mut recorded = recorded.to_vec();
+    let mut recorded: Vec<NodeName> = recorded.iter().cloned().map(NodeName).collect();
     recorded.sort();
-    let configured = of(file);
-    if recorded == configured {
+    differing(&recorded, &file.founders()).map_or(Ok(()), Err)
+}
+
+/// What to say if the file's journal nodes are not those of its line `voters`.
+pub(crate) fn difference(file: &File) -> Option<String> {
+    differing(&file.founders(), &file.with_role(Role::Journal))
+}
+
+fn differing(recorded: &[NodeName], configured: &[NodeName]) -> Option<String> {
+    let listed = |names: &[NodeName]| Vec::from_iter(names.iter().map(|name| name.0.as_str())).join(", ");
+    (recorded != configured).then(|| {
+        format!(
+            "the cluster was created with the journal nodes [{}], but the configuration has [{}]. {ADVICE}",
+            listed(recorded),
+            listed(configured)
+        )
+    })
+}
+
+/// Refuses to start a node that knows the cluster only from its file, unless that describes it.
+pub(crate) fn check_file_suffices(loaded: &Loaded, own: &NodeSection) -> Result<(), Error> {
+    let (file, name) = (&loaded.file, &own.name);
+    let has_later = file.nodes.iter().any(|node| file.is_later_journal(node));
+    let why = if file.is_later_journal(own) {
+        "it is not one of the journal nodes that the cluster was created with"
+    } else if !file.has_all_founders() && !has_later {
+        "its file lacks journal nodes that the cluster was created with"
+    } else if file.founders().len() == 1 && !has_later && init::has_replaced_disk(own) {
+        "its disk was replaced, and it knows no other journal node that could rebuild it"
+    } else if !has_later {
+        return loaded.refuse(check::check_as(file, &loaded.text, true));
+    } else {
+        // If founders are missing, it lists a grown cluster, whose members the node is about to learn.
+        let joined = file.with_members(&Members::default(), name);
+        return loaded.refuse(check::check_as(&joined, "", file.has_all_founders()));
+    };
+    Err(Error::Usage(format!(
+        "{name} does not start: {why}, and it has no record of the members. Start it with --join and the address of a router"
+    )))
+}
+
+/// Refuses the disk of a journal node that has joined with another one, unless it replaces that.
+pub(crate) fn check_joined_disk(own: &NodeSection, file: &File, members: &Members) -> Result<(), Error> {
+    if !file.is_later_journal(own) {
         return Ok(());
     }
-    Err(format!(
-        "the cluster was created with the journal nodes [{}], but the configuration has [{}]. {ADVICE}",
-        recorded.join(", "),
-        configured.join(", ")
-    ))
+    let found = init::load_identity(own, file.cluster.stored_id().unwrap_or_default())?;
+    let joined = members.nodes.get(&own.node_name()).and_then(|member| member.disk);
+    match joined {
+        Some(disk) if disk == found.disk_id || found.rejoining => Ok(()),
+        Some(disk) => Err(Error::Usage(format!(
+            "{0} has joined with the disk {disk}, not {1}: mount the right disk, or, if it is lost, run `meridian init --replace-lost-disk {0}`",
+            own.name, found.disk_id
+        ))),
+        None => Err(Error::Usage(format!(
+            "{} is no journal node of this cluster: start it with --join and the address of a router",
+            own.name
+        ))),
+    }
 }
 
 /// Refuses a file whose journal nodes differ from those recorded in a journal directory on this

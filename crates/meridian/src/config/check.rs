@@ -39,8 +39,14 @@ impl fmt::Display for Problem {
 
 /// All problems, in the order of the checks. Empty if the configuration is valid.
 pub fn check(file: &File, text: &str) -> Vec<Problem> {
+    check_as(file, text, !file.is_partial())
+}
+
+/// [`check`]. `is_whole`: the file has to list a complete cluster.
+pub(crate) fn check_as(file: &File, text: &str, is_whole: bool) -> Vec<Problem> {
     let mut checker = Checker {
         file,
+        is_whole,
         lines: Lines::new(text),
         problems: Vec::new(),
     };
@@ -51,7 +57,9 @@ pub fn check(file: &File, text: &str) -> Vec<Problem> {
     checker.roles();
     checker.directories();
     checker.disk_ids();
-    checker.enough_of_each();
+    if is_whole {
+        checker.enough_of_each();
+    }
     members::check(&mut checker);
     storage::check(&mut checker);
     regions::check(&mut checker);
@@ -63,6 +71,7 @@ pub fn check(file: &File, text: &str) -> Vec<Problem> {
 pub(crate) fn check_regions(file: &File) -> Vec<Problem> {
     let mut checker = Checker {
         file,
+        is_whole: true,
         lines: Lines::new(""),
         problems: Vec::new(),
     };
@@ -72,6 +81,7 @@ pub(crate) fn check_regions(file: &File) -> Vec<Problem> {
 
 struct Checker<'a> {
     file: &'a File,
+    is_whole: bool,
     lines: Lines<'a>,
     problems: Vec<Problem>,
 }

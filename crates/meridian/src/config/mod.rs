@@ -7,6 +7,7 @@
 mod archive;
 pub mod check;
 mod lines;
+mod members;
 mod regions;
 mod security;
 mod settings;
@@ -55,8 +56,8 @@ pub struct ClusterSection {
     /// that do not support it refuse the file.
     #[serde(default)]
     pub version: Option<u32>,
-    /// The journal nodes that the cluster was created with, written by `meridian init`. They cannot
-    /// be changed.
+    /// The journal nodes that the cluster was created with, written by `meridian init`. The line
+    /// stays as it is when journal nodes join and leave.
     #[serde(default)]
     pub voters: Option<Vec<String>>,
     /// The voters whose disks `meridian init` has not registered yet. Only these get an empty disk
@@ -272,16 +273,22 @@ impl Loaded {
 
     /// Returns all errors of the file, if there are any.
     pub(crate) fn checked(self) -> Result<Self, Error> {
-        let errors: Vec<String> = check::check(&self.file, &self.text)
+        self.refuse(check::check(&self.file, &self.text))?;
+        Ok(self)
+    }
+
+    /// Fails if one of these problems is an error.
+    pub(crate) fn refuse(&self, problems: Vec<check::Problem>) -> Result<(), Error> {
+        let errors: Vec<String> = problems
             .into_iter()
             .filter(|problem| problem.is_error)
             .map(|problem| problem.to_string())
             .collect();
         if errors.is_empty() {
-            return Ok(self);
+            return Ok(());
         }
         Err(Error::Config {
-            path: self.path,
+            path: self.path.clone(),
             what: errors.join("\n"),
         })
     }

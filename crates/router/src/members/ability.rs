@@ -102,7 +102,14 @@ pub(crate) fn check_configured(
         .serving(Role::Storage)
         .map(|member| member.name.0.as_str());
     let configured: BTreeSet<&str> = storage.collect();
+    let journals = members.with_role(Role::Journal);
     for status in nodes {
+        if !status.voters.is_empty() && !status.voters.iter().eq(journals.iter().map(|node| &node.0)) {
+            return Err(format!(
+                "this router is not configured with the journal nodes that the cluster was created with ({}): restart it with a file that has them",
+                status.voters.join(", ")
+            ));
+        }
         let member = members.nodes.get(&NodeName::from(status.node.as_str()));
         let other = member.filter(|member| member.name != *changing);
         if let Some(what) = other.and_then(|member| difference(status, member)) {

@@ -16,11 +16,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     {
         checker.cluster_problem(true, &["version"], what);
     }
-    if let Some(Err(what)) = cluster
-        .voters
-        .as_ref()
-        .map(|recorded| voters::compare(recorded, file))
-    {
+    if let Some(what) = voters::difference(file).filter(|_| !file.may_be_partial()) {
         return checker.cluster_problem(true, &["voters"], what);
     }
     // Older programs needed only a node's own disk id, so its copy of the file may lack the others.

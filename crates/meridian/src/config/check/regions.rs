@@ -9,8 +9,11 @@ use crate::config::{RegionKind, Role};
 
 pub(super) fn check(checker: &mut Checker<'_>) {
     names(checker);
-    placement(checker);
-    replicas(checker);
+    witnesses(checker);
+    if checker.is_whole {
+        completeness(checker);
+        replicas(checker);
+    }
     ranges(checker);
 }
 
@@ -49,8 +52,8 @@ fn names(checker: &mut Checker<'_>) {
     }
 }
 
-/// Active regions have all roles, witnesses have journal nodes only.
-fn placement(checker: &mut Checker<'_>) {
+/// Witnesses have journal nodes only.
+fn witnesses(checker: &mut Checker<'_>) {
     let file = checker.file;
     for (index, node) in file.nodes.iter().enumerate() {
         let surplus = node.roles.iter().find(|role| **role != Role::Journal);
@@ -62,6 +65,11 @@ fn placement(checker: &mut Checker<'_>) {
             checker.node_problem(true, index, &["roles"], what);
         }
     }
+}
+
+/// Each listed region has all roles of its kind.
+fn completeness(checker: &mut Checker<'_>) {
+    let file = checker.file;
     for (index, region) in file.cluster.regions.iter().enumerate() {
         let has = |role| {
             let mut nodes = file.nodes.iter().filter(|node| node.region == region.name);
@@ -104,7 +112,7 @@ fn replicas(checker: &mut Checker<'_>) {
     for (index, region) in surplus {
         let what = format!(
             "region {region:?} already has a journal node: with several regions each has exactly one, so that the loss of \
-             a region leaves a majority"
+             a region leaves a majority. Further ones can join once the cluster runs"
         );
         checker.node_problem(true, index, &["roles"], what);
     }
@@ -133,7 +141,7 @@ fn ranges(checker: &mut Checker<'_>) {
             .nodes
             .iter()
             .any(|node| node.region == *region && node.has(Role::Adjudicator));
-        if !can_own {
+        if !can_own && checker.is_whole {
             let what = format!("region {region:?} has no adjudicator: name one that does");
             checker.listed_problem("range", index, "region", what);
         }

@@ -14,6 +14,9 @@ pub(super) fn check(checker: &mut Checker<'_>) {
             checker.node_problem(true, index, &["storage_keys"], what);
         }
     }
+    if !checker.is_whole {
+        return;
+    }
     let readers = file.nodes.iter().filter(|node| node.has(Role::Query));
     let regions: BTreeSet<&str> = readers.map(|node| node.region.as_str()).collect();
     for region in regions {

@@ -1,0 +1,40 @@
+//! Asks routers for the range map now and then. Nodes learn it from the journal nodes, but one that
+//! was away may know only some that have left since.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_rpc::Network;
+use meridian_types::{ClusterVersion, NodeName, RangeMap, Role};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::join::newer_map;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Asks one router after the other: the members that the map lists, and `named`, those of the
+/// configuration and of `--join`. `known`: the cluster version in the node's files.
+pub(crate) async fn run(
+    network: Network,
+    named: Vec<NodeName>,
+    known: ClusterVersion,
+    map: watch::Sender<Arc<RangeMap>>,
+) {
+    for turn in 0_usize.. {
+        sleep(INTERVAL).await;
+        let own = map.borrow().clone();
+        let is_unlisted = |router: &&NodeName| own.members.state(router).is_none();
+        let listed = own.members.serving(Role::Router).map(|router| &router.name);
+        let mut routers: Vec<&NodeName> = listed.chain(named.iter().filter(is_unlisted)).collect();
+        routers.retain(|router| *router != network.node());
+        if routers.is_empty() || known.max(own.cluster_version) < ClusterVersion::ELASTIC {
+            continue;
+        }
+        let asked = newer_map(&network, routers[turn % routers.len()], own.version);
+        if let Ok(Ok(Some(newer))) = timeout(TIMEOUT, asked).await {
+            map.send_if_modified(|map| map.updated(&newer).map(|next| *map = Arc::new(next)).is_some());
+        }
+    }
+}

@@ -13,6 +13,7 @@
 //! | `backends` | tracks which query processors are ready |
 //! | `admin`, `ranges`, `figures` | the status of the cluster and the router, changes of ranges |
 //! | `members` | lets nodes join, and decommissions them |
+//! | `journal_groups` | forms groups of journal nodes, and spreads the streams over them |
 //! | `version` | raises the cluster version |
 //!
 //! Invariant: the router does not know what a transaction means, and holds nothing that must
@@ -29,6 +30,7 @@ mod error;
 mod figures;
 mod frames;
 mod head;
+mod journal_groups;
 mod members;
 mod peek;
 mod proxy;
@@ -102,6 +104,7 @@ async fn launch(
             never = members::follow(&router) => match never {},
             () = router.run() => {}
             never = members::complete_changes(&router) => match never {},
+            never = journal_groups::run(&router) => match never {},
             never = version::raise_when_possible(&router) => match never {},
         }
         Ok(())

@@ -4,6 +4,7 @@
 //! and completes it. So no change depends on one router, or on the operator's connection.
 
 pub(crate) mod ability;
+pub(crate) mod silence;
 
 use std::convert::Infallible;
 use std::sync::Arc;

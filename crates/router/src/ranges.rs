@@ -40,11 +40,22 @@ pub(crate) async fn send(
     change: Change,
     unconfirmed: impl FnOnce(String) -> String,
 ) -> KvResult<u64> {
+    // Lets an owner that was replaced notice that its map is outdated, so that it does not refuse
+    // the change because of it.
+    let known_version = router.map.borrow().version;
+    send_for(router, known_version, change, unconfirmed).await
+}
+
+/// [`send`] for a change that was chosen for this version of the map.
+pub(crate) async fn send_for(
+    router: &Router,
+    known_version: u64,
+    change: Change,
+    unconfirmed: impl FnOnce(String) -> String,
+) -> KvResult<u64> {
     let request = ChangeRequest {
         change: Some(change),
-        // Lets an owner that was replaced notice that its map is outdated, so that it does not
-        // refuse the change because of it.
-        known_version: router.map.borrow().version,
+        known_version,
     };
     let mut open: VecDeque<NodeName> = adjudicators(router).into_iter().map(|(node, _)| node).collect();
     let mut last = "there is no adjudicator".to_owned();

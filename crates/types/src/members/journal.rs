@@ -98,10 +98,10 @@ impl RangeMap {
         };
         let fits =
             |(region, seats): (&String, &usize)| available.get(region).map_or(0, |count| count / seats);
-        JournalShape {
-            groups: seats.iter().map(fits).min().unwrap_or_default(),
-            seats,
-        }
+        let groups = seats.iter().map(fits).min().unwrap_or_default();
+        // Each further group without a node to spare would be another single point of failure.
+        let groups = if size < REDUNDANT { groups.min(1) } else { groups };
+        JournalShape { seats, groups }
     }
 
     /// Says why these journal nodes could not hold all streams as safely as they are held now.

@@ -210,7 +210,7 @@ fn a_journal_node_joins_again_only_with_its_own_disk() {
 #[test]
 fn the_shape_of_groups_follows_the_nodes_and_their_regions() {
     for (founders, joined, expected) in [
-        ("a1", "a2", "2 of a1"),
+        ("a1", "a2", "1 of a1"),
         ("a1", "a2 a3", "1 of a3"),
         ("a1", "a2 a3 a4 a5 a6 a7 a8 a9", "3 of a3"),
         ("a1 a2 a3 a4 a5", "a6", "1 of a5"),

@@ -1,0 +1,109 @@
+//! Keeps the streams spread over groups of the journal nodes that the cluster has.
+//!
+//! ```text
+//! status of journal nodes and adjudicators ──> policy: a few moves ──> owner of the meta stream
+//! ```
+//! The owners of the streams carry the moves out (R32). A change names the version of the map for
+//! which it was chosen, so routers need no election. Nothing runs before a journal node has joined.
+
+mod policy;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_rpc::groups::changes_to_wire;
+use meridian_rpc::internal::change_request::Change;
+use meridian_rpc::v1::NodeStatus;
+use meridian_types::{NodeName, RangeMap, Role, StreamId};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::admin::ask;
+use crate::members::silence::{self, Silence};
+use crate::ranges;
+use crate::router::Router;
+use policy::Survey;
+
+/// The pause between two surveys while the map stays the same.
+const INTERVAL: Duration = Duration::from_secs(2);
+const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
+/// Adjudicators measure the load about this often.
+const LOAD_INTERVAL: Duration = Duration::from_secs(4);
+
+/// Runs until the router stops.
+pub(crate) async fn run(router: &Arc<Router>) -> Infallible {
+    let mut map = router.map.clone();
+    let (mut silence, mut loads) = (Silence::new(router), Loads::default());
+    while map.wait_for(|map| !map.journal.groups.is_empty()).await.is_ok() {
+        if silence::acts(router).await {
+            let known = map.borrow_and_update().clone();
+            round(router, &known, &mut silence, &mut loads).await;
+        } else {
+            silence.note(&[]);
+        }
+        sleep(SHORTEST_PAUSE).await;
+        // Either way it is time to look again.
+        let _ = timeout(INTERVAL, map.changed()).await;
+    }
+    std::future::pending().await
+}
+
+async fn round(router: &Arc<Router>, map: &RangeMap, silence: &mut Silence, loads: &mut Loads) {
+    let measures = loads.is_due() && map.journal_shape().groups > 1;
+    let nodes = map.members.present();
+    let asked = nodes.filter(|node| node.has(Role::Journal) || (measures && node.has(Role::Adjudicator)));
+    let asked: Vec<_> = asked.map(|node| ask(router.clone(), node.clone())).collect();
+    let statuses = join_all(asked).await;
+    silence.note(&statuses);
+    if measures {
+        loads.add(map, &statuses);
+    }
+    let silent = statuses.iter().filter(|status| !status.unreachable.is_empty());
+    let silent = silent.map(|status| NodeName(status.node.clone()));
+    let survey = Survey {
+        dead: silent.clone().filter(|node| silence.is_dead(node)).collect(),
+        silent: silent.collect(),
+        loads: loads.per_stream.clone(),
+    };
+    let changes = policy::plan(map, &survey);
+    if changes.is_empty() {
+        return;
+    }
+    let change = Change::Groups(changes_to_wire(&changes));
+    match ranges::send_for(router, map.version, change, |last| last).await {
+        Ok(_) => tracing::info!(?changes, dead = ?survey.dead, "the journal groups are changed"),
+        Err(error) => tracing::debug!(?changes, %error, "the journal groups are not changed yet"),
+    }
+}
+
+/// The commits per second of each range, averaged so that a burst moves nothing.
+#[derive(Default)]
+struct Loads {
+    per_stream: BTreeMap<StreamId, u64>,
+    measured: Option<Instant>,
+}
+
+impl Loads {
+    fn is_due(&self) -> bool {
+        self.measured.is_none_or(|at| at.elapsed() >= LOAD_INTERVAL)
+    }
+
+    fn add(&mut self, map: &RangeMap, nodes: &[NodeStatus]) {
+        let mut now: BTreeMap<StreamId, u64> = BTreeMap::new();
+        let services = nodes.iter().flat_map(|node| &node.services);
+        for range in services.flat_map(|service| &service.ranges) {
+            *now.entry(StreamId(range.stream)).or_default() += range.load.values().sum::<u64>();
+        }
+        let averaged = map.entries.iter().map(|entry| {
+            let now = now.get(&entry.stream).copied().unwrap_or_default();
+            let before = self.per_stream.get(&entry.stream).copied().unwrap_or(now);
+            (entry.stream, (before * 7 + now) / 8)
+        });
+        self.per_stream = averaged.collect();
+        self.measured = Some(Instant::now());
+    }
+}

@@ -22,6 +22,7 @@ use clap::Parser;
 use sim_tests::driver::{self, Job};
 use sim_tests::invariants::coverage;
 use sim_tests::mutation::Mutation;
+use sim_tests::plan::Plan;
 use sim_tests::regressions::Regression;
 use sim_tests::run::{self, Report};
 use sim_tests::{regressions, table, trace};
@@ -70,6 +71,9 @@ struct Args {
     /// With --mutations: break only these rules.
     #[arg(long, value_delimiter = ',', requires = "mutations")]
     only: Vec<Mutation>,
+    /// Print the plan of each of --seeds on a line, and run none.
+    #[arg(long)]
+    plans: bool,
     /// Run the seeds of regressions.txt.
     #[arg(long, conflicts_with_all = ["mutation", "mutations", "minutes"])]
     regressions: bool,
@@ -92,6 +96,12 @@ fn parse_range(text: &str) -> Result<Range<u64>, String> {
 
 fn main() -> ExitCode {
     let args = Args::parse();
+    if args.plans {
+        args.seeds
+            .clone()
+            .for_each(|seed| println!("{:?}", Plan::new(seed, args.mutation)));
+        return ExitCode::SUCCESS;
+    }
     let passed = match args.seed {
         Some(seed) => one(&args, seed),
         None if args.mutations => all_mutations(&args),

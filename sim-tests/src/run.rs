@@ -204,9 +204,10 @@ impl Simulation {
             return Err(liveness(what));
         }
         if !self.until(CALM_LIMIT, || shared.are_members_settled())? {
-            let members = &shared.newest_map().members;
+            let map = shared.newest_map();
             return Err(liveness(format!(
-                "the members still change long after the last fault: {members:?}"
+                "the members still change long after the last fault: {:?} {:?}",
+                map.members, map.journal
             )));
         }
         self.until(CALM, || false)?;

@@ -118,5 +118,7 @@ pub(crate) async fn newer_map(
     let mut client =
         JoiningClient::new(network.transport(router)).max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
     let payload = client.map(MapRequest { known_version }).await?.into_inner().map;
-    Ok((!payload.is_empty()).then(|| meta::decode(&payload)).transpose()?)
+    Ok((!payload.is_empty())
+        .then(|| meta::decode(&payload))
+        .transpose()?)
 }

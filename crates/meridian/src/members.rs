@@ -51,7 +51,9 @@ impl MembersFile {
         if let Some(Ok(map)) = bytes.strip_prefix(self.map_header.as_bytes()).map(meta::decode) {
             return map;
         }
-        let members = bytes.strip_prefix(self.members_header.as_bytes()).map(members::decode);
+        let members = bytes
+            .strip_prefix(self.members_header.as_bytes())
+            .map(members::decode);
         RangeMap {
             members: members.and_then(Result::ok).unwrap_or_default(),
             ..file.range_map()
@@ -162,7 +164,11 @@ mod tests {
         let read = |file: File| of(&file).read(&file);
         let map = map(ClusterVersion::STORED_MEMBERS);
         of(&file(1, "")).write(&map);
-        let stored = [b"meridian-members 1 00000000-0000-0000-0000-000000000001\n", MEMBERS].concat();
+        let stored = [
+            b"meridian-members 1 00000000-0000-0000-0000-000000000001\n",
+            MEMBERS,
+        ]
+        .concat();
         assert_eq!(std::fs::read(dir.path().join("q.members")).unwrap(), stored);
         assert_eq!(read(file(1, "")).members, map.members);
         assert_eq!(read(file(2, "")).members, Members::default());
@@ -177,9 +183,15 @@ mod tests {
         of(&file(1, "")).write(&map);
         let head: &[u8] = b"meridian-members 2 00000000-0000-0000-0000-000000000001\n\
             \0\x08\x03\x12\x07\x08\x01\x10\x01\x2a\x01a\x3a\x01\x01\x50\x08\xa2\x01\x1c";
-        assert_eq!(std::fs::read(dir.path().join("q.members")).unwrap(), [head, MEMBERS].concat());
+        assert_eq!(
+            std::fs::read(dir.path().join("q.members")).unwrap(),
+            [head, MEMBERS].concat()
+        );
         assert_eq!(read(file(1, "")), map);
-        assert_eq!(read(file(2, "data_id = '00000000-0000-0000-0000-000000000001'")), map);
+        assert_eq!(
+            read(file(2, "data_id = '00000000-0000-0000-0000-000000000001'")),
+            map
+        );
         assert_eq!(read(file(2, "")).version, RangeMap::CONFIGURED);
     }
 }

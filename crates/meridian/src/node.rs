@@ -130,7 +130,10 @@ impl Node {
         let is_process = config.is_some() || simulated.is_some();
         // `start.node` may have only some of the roles.
         let configured = start.file.node(&start.node.name).unwrap_or(start.node).member();
-        let (written, file) = (start.file, start.file.with_members(&map.members, &start.node.name));
+        let (written, file) = (
+            start.file,
+            start.file.with_members(&map.members, &start.node.name),
+        );
         let start = NodeStart { file: &file, ..start };
         if map.version == RangeMap::CONFIGURED && map.members.stored().is_none() {
             // Without the nodes that have not joined yet.
@@ -166,14 +169,23 @@ impl Node {
         let stops_following = following.clone().drop_guard();
         if start.roles.iter().any(|role| *role != Role::Journal) {
             let named = journals.iter().cloned().chain(written.with_role(Role::Journal));
-            meta::follow(&env, &Vec::from_iter(BTreeSet::from_iter(named)), &map, &following);
+            meta::follow(
+                &env,
+                &Vec::from_iter(BTreeSet::from_iter(named)),
+                &map,
+                &following,
+            );
         } else {
             // It needs only the cluster version and the members, and has the stream itself.
             meta::follow(&env, std::slice::from_ref(&env.node), &map, &following);
         }
         let named = ClusterVersion::from_wire(start.file.cluster.version.unwrap_or_default());
         if is_process {
-            let routers = written.with_role(Role::Router).into_iter().chain(router).collect();
+            let routers = written
+                .with_role(Role::Router)
+                .into_iter()
+                .chain(router)
+                .collect();
             let known = named.max(membership.version());
             let refreshing = map_refresh::run(network.clone(), routers, known, map.clone());
             tokio::spawn(following.clone().run_until_cancelled_owned(refreshing));

@@ -30,7 +30,15 @@ const TIGHT: [fn(&mut ServiceSettings); 13] = [
 /// The file that the first nodes of the plan start with; or that of one node that joins.
 pub fn file(plan: &Plan, joining: Option<(String, Vec<Role>)>) -> Result<File, String> {
     let mut text = "[cluster]\n".to_owned();
-    for (name, roles) in plan.node_counts.nodes().into_iter().chain(joining) {
+    let mut first = plan.first_nodes();
+    if plan.growth.is_some() && joining.is_some() {
+        // It names no other node, and no range.
+        first.retain(|(_, roles)| roles.contains(&Role::Journal));
+        let voters: Vec<String> = first.drain(..).map(|(name, _)| name).collect();
+        let _ = writeln!(text, "id = '{}'\nvoters = {voters:?}", uuid::Uuid::nil());
+    }
+    let is_whole = !first.is_empty();
+    for (name, roles) in first.into_iter().chain(joining) {
         let region = plan.regions.of_node(&name);
         let roles: Vec<&str> = roles.into_iter().map(Role::name).collect();
         // Writing to a string does not fail.
@@ -39,7 +47,9 @@ pub fn file(plan: &Plan, joining: Option<(String, Vec<Role>)>) -> Result<File, S
     }
     let mut file = File::parse(&text)?;
     file.cluster.version = plan.has_locks.then_some(ClusterVersion::SUPPORTED.0);
-    file.cluster.ranges = plan.ranges.sections(&plan.regions);
+    if is_whole {
+        file.cluster.ranges = plan.ranges.sections(&plan.regions);
+    }
     file.cluster.archive = Some(plan.archive.settings.clone());
     file.cluster.settings = agreed(plan);
     for node in &mut file.nodes {
@@ -95,6 +105,9 @@ fn settings(plan: &Plan) -> ServiceSettings {
     storage.pin_lease_ms = millis(plan.pin_lease());
 
     settings.query.page_bytes = plan.page_bytes;
+    if let Some(growth) = plan.growth {
+        settings.router.replace_after_ms = millis(growth.replace_after);
+    }
 
     for (bit, tighten) in TIGHT.iter().enumerate() {
         if plan.tight_limits & (1 << bit) != 0 {

@@ -2,11 +2,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian::config::File;
 use meridian_rpc::Network;
-use meridian_types::{MemberState, Members};
+use meridian_types::{DiskId, MemberState, RangeMap};
 
 use super::{Role, Shared, config};
 use crate::plan::Plan;
@@ -18,8 +19,10 @@ pub struct MemberChanges {
     files: BTreeMap<String, File>,
     /// The nodes that the operator has started, until the router has answered them.
     pub asking: RefCell<BTreeSet<String>>,
-    /// The members that each node has recorded.
-    records: RefCell<BTreeMap<String, Members>>,
+    /// The map that each node has recorded.
+    records: RefCell<BTreeMap<String, Arc<RangeMap>>>,
+    /// The journal nodes that have died for good.
+    pub abandoned: RefCell<BTreeSet<String>>,
     /// Whether the operator may still ask for a change.
     pub is_operating: Cell<bool>,
     /// Whether the operator has asked to decommission a storage node. No store may be lost after
@@ -48,8 +51,8 @@ impl MemberChanges {
         self.files.contains_key(node)
     }
 
-    pub(super) fn record(&self, node: &str, members: &Members) {
-        self.records.borrow_mut().insert(node.to_owned(), members.clone());
+    pub(super) fn record(&self, node: &str, map: &Arc<RangeMap>) {
+        self.records.borrow_mut().insert(node.to_owned(), map.clone());
     }
 }
 
@@ -66,24 +69,40 @@ impl Shared {
         }
     }
 
+    /// Whether a node has been decommissioned, and has nothing left to hand over.
+    pub fn is_dismissed(&self, node: &str) -> bool {
+        self.state_of(node) >= Some(MemberState::Leaving) && self.newest_map().duty_of(&node.into()).is_none()
+    }
+
+    /// Whether every stream has a majority without any one of its journal nodes.
+    pub fn is_journal_redundant(&self) -> bool {
+        let map = self.newest_map();
+        let mut groups = map.journal.groups.iter();
+        match map.journal.groups.is_empty() {
+            true => self.names(Role::Journal).len() >= 3,
+            false => groups.all(|(group, nodes)| nodes.len() >= 3 || !map.journal.uses(*group)),
+        }
+    }
+
     /// Whether no change of the members is under way.
     pub fn are_members_settled(&self) -> bool {
         let map = self.newest_map();
         let is_asking = self.members.is_operating.get() || !self.members.asking.borrow().is_empty();
         !is_asking
+            && are_groups_settled(&map)
             && map
                 .members
                 .present()
                 .all(|member| member.state == MemberState::Active)
     }
 
-    /// Returns the members that a node starts with. A new one first waits for the operator, and
-    /// joins; if it is refused, it never starts.
-    pub(super) async fn join(&self, node: &str, network: &Network) -> Members {
+    /// Returns the map that a node starts with, if not that of its file. A new node first waits for
+    /// the operator, and joins with its `disk`; if it is refused, it never starts.
+    pub(super) async fn join(&self, node: &str, disk: DiskId, network: &Network) -> Option<RangeMap> {
         let recorded = self.members.records.borrow().get(node).cloned();
         if recorded.is_some() || !self.members.is_new(node) {
-            let are_recorded = self.plan.joins.as_ref().is_some_and(|joins| joins.are_recorded);
-            return recorded.filter(|_| are_recorded).unwrap_or_default();
+            let are_recorded = self.plan.joins.as_ref().is_none_or(|joins| joins.are_recorded);
+            return recorded.filter(|_| are_recorded).map(Arc::unwrap_or_clone);
         }
         loop {
             while !self.members.asking.borrow().contains(node) {
@@ -92,15 +111,19 @@ impl Shared {
             let file = self.file_of(node);
             let router = self.names(Role::Router).into_iter().next().unwrap_or_default();
             let joined = match file.node(node) {
-                Ok(section) => meridian::join::register(network, &router, file, section).await,
+                Ok(section) => {
+                    let mut member = section.member();
+                    member.disk = section.has(Role::Journal).then_some(disk);
+                    meridian::join::register(network, &router, file, &member).await
+                }
                 Err(error) => Err(error),
             };
             self.members.asking.borrow_mut().remove(node);
             match joined {
-                Ok(members) => {
+                Ok(map) => {
                     self.count_change("NodeJoin");
-                    self.members.record(node, &members);
-                    return members;
+                    self.members.record(node, &Arc::new(map.clone()));
+                    return Some(map);
                 }
                 Err(error)
                     if ["cannot join", "decommissioned"]
@@ -113,4 +136,31 @@ impl Shared {
             }
         }
     }
+}
+
+/// Whether no stream moves, every group has the cluster's shape, and as many have ranges as can.
+fn are_groups_settled(map: &RangeMap) -> bool {
+    let journal = &map.journal;
+    if journal.groups.is_empty() {
+        return true;
+    }
+    let shape = map.journal_shape();
+    let has_shape = |nodes: &BTreeSet<_>| {
+        let active = || {
+            map.members
+                .serving(Role::Journal)
+                .filter(|node| nodes.contains(&node.name))
+        };
+        let mut seats = shape.seats.iter();
+        active().count() == nodes.len()
+            && seats.all(|(region, seats)| active().filter(|node| node.region == *region).count() == *seats)
+    };
+    let used: BTreeSet<_> = map
+        .entries
+        .iter()
+        .map(|range| journal.of(range.stream).group)
+        .collect();
+    journal.moves.is_empty()
+        && journal.groups.values().all(has_shape)
+        && used.len() == shape.groups.min(map.entries.len())
 }

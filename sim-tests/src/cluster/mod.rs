@@ -132,8 +132,8 @@ impl Shared {
 
     /// Records that a node learnt this range map.
     pub fn learnt(&self, node: &str, map: &Arc<RangeMap>) {
-        if let Some(members) = map.members.stored() {
-            self.members.record(node, members);
+        if map.members.stored().is_some() {
+            self.members.record(node, map);
         }
         if map.cluster_version >= ClusterVersion::LOCKS {
             self.knowing_locks.borrow_mut().insert(node.to_owned());
@@ -148,6 +148,11 @@ impl Shared {
             {
                 let verb = note.1.split(' ').next().unwrap_or_default();
                 self.count_change(&format!("Balancer-{verb}"));
+            }
+            for stream in newest.journal.moves.keys() {
+                if newest.journal.of(*stream).group != map.journal.of(*stream).group {
+                    self.count_change("StreamMoved");
+                }
             }
             newest.clone_from(map);
         }
@@ -235,12 +240,7 @@ impl Cluster {
     /// A new cluster, with registered empty disks.
     pub fn new(shared: &Rc<Shared>) -> Self {
         let mut rng = StdRng::seed_from_u64(derive(shared.plan.seed, "nodes"));
-        let nodes = shared
-            .plan
-            .node_counts
-            .nodes()
-            .into_iter()
-            .chain(shared.plan.joining());
+        let nodes = shared.plan.first_nodes().into_iter().chain(shared.plan.joining());
         let nodes = nodes.map(|(name, roles)| Rc::new(new_node(shared, roles, NodeName(name), &mut rng)));
         let nodes = nodes.collect();
         let order = StdRng::seed_from_u64(derive(shared.plan.seed, "order"));

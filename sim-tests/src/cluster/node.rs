@@ -10,7 +10,7 @@ use meridian::simulated::Simulated;
 use meridian_journal::DiskIdentity;
 use meridian_rpc::v1::StreamStatus;
 use meridian_rpc::{Identity, Listener, LocalNodes, Network, Service, ServiceFailure};
-use meridian_types::{MemberState, Members};
+use meridian_types::RangeMap;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
@@ -277,8 +277,9 @@ impl Node {
     /// Runs the process for one step.
     pub fn step(&self) {
         let _span = tracing::info_span!("node", name = self.name()).entered();
+        let is_abandoned = self.shared.members.abandoned.borrow().contains(self.name());
         let goes_on = match self.process.borrow_mut().as_mut() {
-            Some(process) if self.is_paused.get() => {
+            Some(process) if self.is_paused.get() || is_abandoned => {
                 process.skip_step();
                 true
             }
@@ -294,7 +295,7 @@ impl Node {
     async fn run(self: Rc<Self>, stop: CancellationToken) {
         tracing::info!(start = self.starts.get(), "process starts");
         let ended = self.serve(stop.clone()).await;
-        if self.shared.state_of(self.name()) >= Some(MemberState::Leaving) {
+        if self.shared.is_dismissed(self.name()) {
             // Only a fault starts it again, as an operator might by mistake.
             tracing::info!(?ended, "is decommissioned");
             return stop.cancelled().await;
@@ -342,8 +343,8 @@ impl Node {
         let dialer = Arc::new(self.shared.dialer_of(self.name(), Some(self.sockets.clone())));
         let local = LocalNodes::default();
         let network = Network::new(&identity, local.clone(), dialer);
-        let Some(members) = stop
-            .run_until_cancelled(self.shared.join(self.name(), &network))
+        let Some(map) = stop
+            .run_until_cancelled(self.shared.join(self.name(), self.identity.disk_id, &network))
             .await
         else {
             return Ok(());
@@ -360,7 +361,7 @@ impl Node {
             tls: None,
             seed,
         };
-        let node = meridian::node::Node::start_simulated(start, self.machine(seed, members));
+        let node = meridian::node::Node::start_simulated(start, self.machine(seed, map));
         let node = node.await.map_err(failure)?;
         self.journal.replace(node.service(Role::Journal));
         local.register(identity.node.clone(), node.routes.clone());
@@ -393,12 +394,12 @@ impl Node {
         ended
     }
 
-    fn machine(&self, seed: u64, members: Members) -> Simulated {
+    fn machine(&self, seed: u64, map: Option<RangeMap>) -> Simulated {
         // A disk that replaced another one has an id of its own.
         let present = meridian_journal::disk::load_from(&self.disk.directory());
         let rng = StdRng::seed_from_u64(derive(seed, "object store"));
         Simulated {
-            members,
+            map,
             fault_points: self.shared.points.of(self.name()),
             disk: present.unwrap_or_else(|_| self.identity.clone()),
             replaces_lost_disk: self.loss.get() == DiskLoss::MayReplace,

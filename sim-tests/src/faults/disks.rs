@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_types::StreamId;
+use meridian_types::{MemberState, NodeName, StreamId};
 use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use turmoil::Sim;
@@ -65,20 +65,35 @@ impl Faults {
         }
     }
 
-    /// Whether all journal nodes vote in all streams, so that every replaced disk is rebuilt.
+    /// Whether all journal nodes vote in all of their streams, so that every replaced disk is rebuilt.
     fn is_rebuilt(&self, cluster: &Cluster) -> bool {
-        let mut streams = self.shared.newest_map().streams();
-        streams.insert(StreamId::META);
+        let map = self.shared.newest_map();
         let journals = self.journals(cluster).into_iter();
-        journals.filter_map(|index| cluster.nodes.get(index)).all(|node| {
-            let votes_in = node.votes_in();
-            !node.has_unnoticed_loss() && streams.iter().all(|stream| votes_in.contains(&stream.0))
-        })
+        let mut members = journals
+            .filter_map(|index| cluster.nodes.get(index))
+            .filter(|node| self.is_journal_member(node.name()));
+        map.journal.moves.is_empty()
+            && members.all(|node| {
+                let (votes_in, name) = (node.votes_in(), NodeName::from(node.name()));
+                let is_own = |stream: &StreamId| {
+                    map.journal
+                        .voters(*stream)
+                        .is_none_or(|voters| voters.contains(&name))
+                };
+                let mut own = map.journal_streams().into_iter().filter(is_own);
+                !node.has_unnoticed_loss() && own.all(|stream| votes_in.contains(&stream.0))
+            })
+    }
+
+    fn is_journal_member(&self, node: &str) -> bool {
+        self.shared.state_of(node) >= Some(MemberState::Active) && !self.shared.is_dismissed(node)
     }
 
     /// Whether a journal disk may be lost now: all others are complete and up to date.
     pub(super) fn may_lose_disk(&self, cluster: &Cluster) -> bool {
-        !self.older_disks.is_put_back() && (!self.has_lost_disk || self.is_rebuilt(cluster))
+        !self.older_disks.is_put_back()
+            && self.shared.is_journal_redundant()
+            && (!self.has_lost_disk || self.is_rebuilt(cluster))
     }
 
     /// Loses a journal node's disk, or flips a bit on it while the node is down. The node must
@@ -91,7 +106,8 @@ impl Faults {
         else {
             return;
         };
-        if !self.may_lose_disk(cluster) || self.down.get(index).copied().unwrap_or(true) {
+        let is_down = self.down.get(index).copied().unwrap_or(true);
+        if !self.may_lose_disk(cluster) || is_down || !self.is_journal_member(node.name()) {
             return;
         }
         self.older_disks.forget_copy();

@@ -175,6 +175,10 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
     let mut log = Log::new(evidence.events, evidence.map);
     log.held.extend(evidence.plan.shards.divided_nodes());
     log.storage = evidence.plan.node_counts.names(Role::Storage);
+    if evidence.plan.growth.is_some_and(|growth| growth.from_one) {
+        // The others join later.
+        log.storage.truncate(1);
+    }
     let tombstones = evidence.values.iter().filter(|(_, value)| value.is_none());
     log.tombstones = tombstones.map(|(place, _)| place.clone()).collect();
     // These hold only while all clocks keep their bounds.

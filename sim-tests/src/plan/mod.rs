@@ -6,6 +6,7 @@ mod archive;
 mod changes;
 mod clients;
 mod faults;
+mod growth;
 mod joins;
 mod large;
 mod locks;
@@ -32,6 +33,7 @@ pub use archive::ArchivePlan;
 pub use changes::RangeChanges;
 pub use clients::{ClientHost, Clients, WorkloadKind};
 pub use faults::{Faults, MessageFaults};
+pub use growth::Growth;
 pub use joins::Joins;
 pub use large::Large;
 pub use node_counts::NodeCounts;
@@ -71,6 +73,8 @@ pub struct Plan {
     pub changes: Option<RangeChanges>,
     /// The nodes that join, if members change.
     pub joins: Option<Joins>,
+    /// Set if journal nodes join and leave too.
+    pub growth: Option<Growth>,
     /// Which keys each storage node holds.
     pub shards: Shards,
     /// The engine of the storage nodes; `None` to keep versions in memory.
@@ -180,6 +184,7 @@ impl Plan {
             ranges: Ranges::default(),
             changes: None,
             joins: None,
+            growth: None,
             shards: Shards::default(),
             engine: engine(&mut part("engine")),
             archive: ArchivePlan::new(&mut part("archive")),
@@ -270,6 +275,7 @@ impl Plan {
         } else {
             plan.vary(&part);
             plan.joins = Joins::new(&mut part("joins")).filter(|_| plan.has_locks && !plan.is_quiet);
+            plan.growth = Growth::new(seed, &mut part("growth")).filter(|_| plan.has_locks);
         }
         // R22 holds while the journal keeps the first commit, which is minutes outside simulations.
         plan.resends &= plan.trim_min_age_ms.is_none();
@@ -278,6 +284,9 @@ impl Plan {
         }
         if plan.sql.is_some() {
             plan.add_sql(&mut part("sql ranges"));
+        }
+        if let Some(growth) = plan.growth {
+            plan.grow(growth, &mut part("growing nodes"));
         }
         plan
     }

@@ -23,10 +23,17 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>, joins: Joins) -> turm
     let mut rng = StdRng::seed_from_u64(derive(shared.plan.seed, NAME));
     let mut unstarted = joins.nodes.clone();
     unstarted.shuffle(&mut rng);
+    let planned = shared.plan.node_counts.nodes();
     // Clients cannot do without the routers and query processors that they are configured with.
-    let mut removable = shared.plan.node_counts.nodes();
-    let fixed = [Role::Journal, Role::Query, Role::Router];
-    removable.retain(|(_, roles)| !roles.iter().any(|role| fixed.contains(role)));
+    let is_removable = |node: &(String, Vec<Role>)| {
+        let is_fixed = |role: &Role| match role {
+            Role::Journal => shared.plan.growth.is_none(),
+            role => matches!(role, Role::Query | Role::Router),
+        };
+        !planned.contains(node) || !node.1.iter().any(is_fixed)
+    };
+    let mut removable = shared.plan.first_nodes();
+    removable.retain(is_removable);
     control.reached(Phase::Chaos).await;
     if joins.waits_for_loss {
         // The loss matters only once the journal is trimmed.
@@ -35,13 +42,20 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>, joins: Joins) -> turm
     loop {
         tokio::time::sleep(joins.every.mul_f64(rng.random_range(0.0..2.0))).await;
         if control.phase.get() > Phase::Chaos {
+            // A node that is joining may wait for another one of its region.
+            let awaited = unstarted.into_iter().filter(|node| planned.contains(node));
+            shared
+                .members
+                .asking
+                .borrow_mut()
+                .extend(awaited.map(|(name, _)| name));
             shared.members.is_operating.set(false);
             return Ok(());
         }
         if let Some(node) = unstarted.pop_if(|_| rng.random_bool(0.7)) {
             tracing::info!(node = node.0, "starts a new node");
             shared.members.asking.borrow_mut().insert(node.0.clone());
-            removable.push(node);
+            removable.extend(Some(node).filter(is_removable));
             continue;
         }
         if joins.waits_for_loss && !shared.members.has_lost_store.get() {
@@ -49,7 +63,10 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>, joins: Joins) -> turm
         }
         removable.retain(|(node, _)| shared.state_of(node) < Some(MemberState::Leaving));
         // Mostly the first nodes, so that the new ones have to do the work.
-        let weight = |(node, _): &(String, Vec<Role>)| if shared.members.is_new(node) { 1 } else { 4 };
+        let weight = |(node, roles): &(String, Vec<Role>)| {
+            (if shared.members.is_new(node) { 1 } else { 4 })
+                * if roles.contains(&Role::Journal) { 4 } else { 1 }
+        };
         let Ok((node, roles)) = removable.choose_weighted(&mut rng, weight) else {
             continue;
         };
@@ -58,6 +75,11 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>, joins: Joins) -> turm
         }
         let answer = client.decommission_node(node).await;
         tracing::info!(node, ?answer, "asked to decommission a node");
+        if answer.is_ok() && *roles == [Role::Journal] && may_abandon(&shared) {
+            tracing::info!(node, "fault: the leaving node dies for good");
+            shared.members.abandoned.borrow_mut().insert(node.clone());
+            shared.count_change("NodeAbandoned");
+        }
         match answer {
             Ok(_) => shared.count_change(&format!(
                 "NodeLeave {}",
@@ -69,4 +91,12 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>, joins: Joins) -> turm
             Err(_) => shared.count_change("NodeInDoubt"),
         }
     }
+}
+
+/// Whether every stream would keep a majority without another journal node.
+fn may_abandon(shared: &Shared) -> bool {
+    let abandoned = shared.members.abandoned.borrow();
+    shared.plan.growth.is_some_and(|growth| growth.abandons)
+        && shared.is_journal_redundant()
+        && abandoned.iter().all(|node| shared.is_dismissed(node))
 }

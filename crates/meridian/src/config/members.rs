@@ -54,7 +54,8 @@ impl File {
         let mut file = self.clone();
         let Some(members) = members.stored() else {
             if self.has_all_founders() {
-                file.nodes.retain(|node| node.name == own || !self.is_later_journal(node));
+                file.nodes
+                    .retain(|node| node.name == own || !self.is_later_journal(node));
             }
             return file;
         };
@@ -68,7 +69,8 @@ impl File {
         }
         // The router shows the nodes in this order.
         let place = |node: &NodeSection| self.nodes.iter().position(|other| other.name == node.name);
-        file.nodes.sort_by_cached_key(|node| place(node).unwrap_or(usize::MAX));
+        file.nodes
+            .sort_by_cached_key(|node| place(node).unwrap_or(usize::MAX));
         file
     }
 }
@@ -100,9 +102,16 @@ mod tests {
     use super::*;
 
     fn file(nodes: &[&str]) -> File {
-        let section = |name| format!("[[node]]\nname = '{name}'\naddress = '{name}:1'\nroles = ['journal']\n");
+        let section =
+            |name| format!("[[node]]\nname = '{name}'\naddress = '{name}:1'\nroles = ['journal']\n");
         let head = "[cluster]\nid = '00000000-0000-0000-0000-000000000001'\nversion = 8\nvoters = ['a']\n";
-        File::parse(&nodes.iter().map(section).fold(head.to_owned(), |text, node| text + &node)).unwrap()
+        File::parse(
+            &nodes
+                .iter()
+                .map(section)
+                .fold(head.to_owned(), |text, node| text + &node),
+        )
+        .unwrap()
     }
 
     fn addresses(file: &File) -> Vec<&str> {

@@ -112,11 +112,17 @@ fn targets(map: &RangeMap, survey: &Survey) -> Vec<Nodes> {
     for _ in 0..count {
         let nodes_of = |group: &GroupId| map.journal.groups.get(group).unwrap_or(&nobody);
         let kept = |group: &GroupId| {
-            let own = free.iter().copied().filter(|node| nodes_of(group).contains(&node.name));
+            let own = free
+                .iter()
+                .copied()
+                .filter(|node| nodes_of(group).contains(&node.name));
             seated(&shape, own)
         };
         // Of a group and its successor, the latter wins even if the replaced node is back.
-        let best = used.iter().copied().max_by_key(|group| (kept(group).len(), *group));
+        let best = used
+            .iter()
+            .copied()
+            .max_by_key(|group| (kept(group).len(), *group));
         let seated = best.as_ref().map(kept).unwrap_or_default();
         chosen.push((best.as_ref().map_or(&nobody, nodes_of), seated.clone()));
         free.retain(|node| !seated.contains(node));
@@ -152,7 +158,11 @@ impl Plan<'_> {
         let mut misplaced = Vec::new();
         for stream in self.map.journal_streams() {
             let nodes = self.map.journal.groups.get(&destination(self.map, stream));
-            match self.targets.iter_mut().find(|target| Some(&target.nodes) == nodes) {
+            match self
+                .targets
+                .iter_mut()
+                .find(|target| Some(&target.nodes) == nodes)
+            {
                 Some(target) => target.ranges.extend(self.weights.get_key_value(&stream)),
                 None => misplaced.push(stream),
             }
@@ -168,7 +178,9 @@ impl Plan<'_> {
         };
         let has_majority = |nodes: &Nodes| nodes.difference(&self.survey.silent).count() > nodes.len() / 2;
         let mut new = target.nodes.difference(voters);
-        has_majority(voters) && has_majority(&target.nodes) && new.all(|node| !self.survey.silent.contains(node))
+        has_majority(voters)
+            && has_majority(&target.nodes)
+            && new.all(|node| !self.survey.silent.contains(node))
     }
 
     fn begin(&mut self, stream: StreamId, to: usize) {
@@ -189,8 +201,13 @@ impl Plan<'_> {
             // A move whose target has lost a node only gets another one.
             let needed = usize::from(!journal.moves.contains_key(&stream));
             let cost = |target: &Target| {
-                let staying = journal.voters(stream).map(|voters| voters.intersection(&target.nodes).count());
-                (self.weights.get(&stream).map(|_| target.weight()), Reverse(staying))
+                let staying = journal
+                    .voters(stream)
+                    .map(|voters| voters.intersection(&target.nodes).count());
+                (
+                    self.weights.get(&stream).map(|_| target.weight()),
+                    Reverse(staying),
+                )
             };
             let targets = self.targets.iter().enumerate();
             let possible = targets.filter(|(_, target)| needed <= room && self.can_move(stream, target));
@@ -221,7 +238,9 @@ impl Plan<'_> {
         let ranges = gaps.flat_map(|(target, gap)| target.ranges.iter().map(move |range| (range, gap)));
         // With this margin, a range returns only if the gap changes by as much as the range weighs.
         let helpful = ranges.filter(|((stream, weight), gap)| {
-            **weight * 3 <= gap * 2 && !self.moves.contains_key(*stream) && self.map.pending_of(**stream).is_none()
+            **weight * 3 <= gap * 2
+                && !self.moves.contains_key(*stream)
+                && self.map.pending_of(**stream).is_none()
         });
         let best = helpful.max_by_key(|((_, weight), gap)| **weight * (gap - **weight));
         best.map(|((stream, _), _)| (*stream, to))

@@ -95,8 +95,13 @@ impl Cluster {
         let journal = &self.map.journal;
         let shown = journal.groups.iter().map(|(group, nodes)| {
             let ranges = self.map.entries.iter();
-            let count = ranges.filter(|range| journal.of(range.stream).group == *group).count();
-            format!("{}: {count}", Vec::from_iter(nodes.iter().map(|node| node.0.as_str())).join(" "))
+            let count = ranges
+                .filter(|range| journal.of(range.stream).group == *group)
+                .count();
+            format!(
+                "{}: {count}",
+                Vec::from_iter(nodes.iter().map(|node| node.0.as_str())).join(" ")
+            )
         });
         let mut shown: Vec<String> = shown.collect();
         shown.sort();
@@ -179,7 +184,12 @@ fn without_a_spare_the_other_group_takes_over_and_a_dead_target_is_given_up() {
     cluster.step();
     let journal = &cluster.map.journal;
     assert_eq!(journal.moves.len(), 2);
-    assert!(journal.moves.keys().all(|stream| journal.next_voters(*stream) == journal.voters(*stream)));
+    assert!(
+        journal
+            .moves
+            .keys()
+            .all(|stream| journal.next_voters(*stream) == journal.voters(*stream))
+    );
     cluster.survey = Survey::default();
     assert_eq!(cluster.settled(), ["a1 a2 a3: 2", "a4 a5 a6: 2"]);
     cluster.kill("a1");
@@ -243,8 +253,15 @@ fn assert_settled(map: &RangeMap, seed: u64) {
             *seats.entry(node.region.clone()).or_default() += 1;
         }
         assert_eq!(seats, shape.seats, "{seed}");
-        *count = map.entries.iter().filter(|range| journal.of(range.stream).group == *group).count();
+        *count = map
+            .entries
+            .iter()
+            .filter(|range| journal.of(range.stream).group == *group)
+            .count();
     }
     assert_eq!(counts.iter().sum::<usize>(), map.entries.len(), "{seed}");
-    assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{seed}: {counts:?}");
+    assert!(
+        counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1,
+        "{seed}: {counts:?}"
+    );
 }

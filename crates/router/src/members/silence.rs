@@ -38,7 +38,9 @@ impl Silence {
 
     /// Whether the node has been silent for so long that it is to be replaced.
     pub(crate) fn is_dead(&self, node: &NodeName) -> bool {
-        self.since.get(node).is_some_and(|since| since.elapsed() >= self.limit)
+        self.since
+            .get(node)
+            .is_some_and(|since| since.elapsed() >= self.limit)
     }
 }
 

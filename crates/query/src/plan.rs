@@ -10,7 +10,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::{DeletedRange, ReadRange};
 use meridian_rpc::shorten::ShortKey;
-use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{Key, KeyRange, KnownKeys, Mirror, RangeMap, RangeMapEntry, StreamId};
 
 /// What a transaction writes and checks in one range.
@@ -94,6 +94,7 @@ impl Plan {
         for read in reads.iter().filter(may_move) {
             match plan.stand_in(map, read) {
                 Some(part) => {
+                    tracing::trace!(target: PATHS, path = "mirror-check");
                     part.reads.push(read.clone().into());
                     part.stands_in = true;
                 }

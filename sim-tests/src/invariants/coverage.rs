@@ -33,7 +33,7 @@ const EXPECTED: [&str; 19] = [
 ];
 
 /// The optional paths, each with the number of seeds among which some must take it.
-const PATHS: [(&str, u64); 11] = [
+const PATHS: [(&str, u64); 12] = [
     ("direct-call", 24),
     ("shortcut", 24),
     ("sweep", 24),
@@ -45,6 +45,7 @@ const PATHS: [(&str, u64); 11] = [
     ("thin-checkpoint", 24),
     ("restore", 200),
     ("notification", 200),
+    ("mirror-check", 24),
 ];
 
 /// The paths that so many seeds should have taken, and have not.

@@ -126,6 +126,10 @@ impl Mutation {
                 "repeated takeovers, each with part of the journal",
                 journal::takeovers,
             ),
+            Self::Rule(Rule::MirroredWrites) => (
+                "SQL clients, split tables, constant changes of the schema",
+                sql::changing_split_tables,
+            ),
             Self::Rule(Rule::TableVersion) => (
                 "SQL clients, constant changes of the schema",
                 sql::changing_schema,

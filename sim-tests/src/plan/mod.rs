@@ -40,7 +40,7 @@ pub use node_counts::NodeCounts;
 pub use ranges::{MAY_CROSS, Ranges};
 pub use regions::{Distances, Region, Regions};
 pub use shards::Shards;
-pub use sql::SqlClients;
+pub use sql::{SqlClients, TableSplits};
 
 /// The least memory for recent writes if regions are far apart and transactions take long.
 const LEAST_RECENT_BYTES_FAR: usize = 64 << 10;
@@ -274,6 +274,7 @@ impl Plan {
             (bias.apply)(&mut plan);
         } else {
             plan.vary(&part);
+            plan.choose_table_splits(&mut part("table splits"));
             plan.joins = Joins::new(&mut part("joins")).filter(|_| plan.has_locks && !plan.is_quiet);
             plan.growth = Growth::new(seed, &mut part("growth")).filter(|_| plan.has_locks);
         }

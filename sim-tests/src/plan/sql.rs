@@ -8,8 +8,19 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
-use super::{ClientHost, pick};
+use super::{ClientHost, Plan, RangeChanges, Ranges, Region, pick};
 use crate::sql::Work;
+
+/// When the operator splits ranges inside tables (R36).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TableSplits {
+    /// Never.
+    Never,
+    /// A few times before the sessions begin, and then no range changes: the run stays quiet.
+    BeforeWork,
+    /// Among its other changes.
+    DuringWork,
+}
 
 /// The SQL clients of a run.
 #[derive(Clone, Debug)]
@@ -24,6 +35,8 @@ pub struct SqlClients {
     pub read_committed_sessions: usize,
     /// The mean time between two changes of the schema; `None` if it stays.
     pub change_every: Option<Duration>,
+    /// Whether their tables are split.
+    pub splits: TableSplits,
 }
 
 impl SqlClients {
@@ -43,6 +56,7 @@ impl SqlClients {
             read_committed: Vec::new(),
             read_committed_sessions: 1,
             change_every: Some(Duration::from_millis(*pick(rng, &[100, 400, 1_500]))),
+            splits: TableSplits::Never,
         }
     }
 
@@ -90,6 +104,7 @@ impl SqlClients {
             read_committed: Vec::new(),
             read_committed_sessions: 0,
             change_every: Some(Duration::from_millis(50)),
+            splits: TableSplits::Never,
         }
     }
 
@@ -98,5 +113,37 @@ impl SqlClients {
     pub(super) fn borders() -> Vec<Key> {
         let tables = [0, 40, 80, 200].map(|place| keys::index(FIRST_OID + place, 0));
         tables.into_iter().map(Key::from).collect()
+    }
+}
+
+impl Plan {
+    /// Splits the tables in every other quiet seed, and in most other seeds with SQL.
+    pub(super) fn choose_table_splits(&mut self, rng: &mut StdRng) {
+        let is_chosen = match self.is_quiet {
+            true => self.seed % 32 >= 16,
+            false => self.has_locks && rng.random_bool(0.7),
+        };
+        if is_chosen {
+            self.split_tables();
+        }
+    }
+
+    /// Lets the operator split the tables of the SQL clients, if there are any.
+    pub fn split_tables(&mut self) {
+        let Some(sql) = &mut self.sql else { return };
+        sql.splits = TableSplits::DuringWork;
+        if self.is_quiet {
+            (sql.splits, self.ranges) = (TableSplits::BeforeWork, Ranges::default());
+            // New owners grant no firm locks for this time.
+            self.chaos += Duration::from_secs(2);
+        }
+        let changes = self.changes.get_or_insert_with(|| RangeChanges {
+            every: Duration::from_millis(600),
+            weights: [1, 3, 1],
+            keys: Vec::new(),
+            most_streams: 16,
+            host: ClientHost::at_routers(Region::A),
+        });
+        changes.weights = changes.weights.map(|weight| weight.max(1));
     }
 }

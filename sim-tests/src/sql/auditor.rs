@@ -11,7 +11,7 @@ use rand::Rng;
 
 use super::session::{Level, Session};
 use super::{Process, Work, counters, forms, gauges, lots, seats, stock, upkeep};
-use crate::plan::SQL_HOST;
+use crate::plan::{SQL_HOST, TableSplits};
 use crate::workload::{Connect, Connector, Phase};
 
 /// The longest pause between two checks.
@@ -36,6 +36,9 @@ async fn audit(process: &Process, connector: &Connector) -> Result<(), Box<dyn s
     let engine_now = process.engine(connector.client()?, Duration::ZERO);
     let mut session = Session::new(&name, &engine_now, Level::Snapshot, process.rng("sql auditor"))?;
     set_up(process, &mut session).await;
+    while process.plan.splits == TableSplits::BeforeWork && control.is_operating.get() {
+        tokio::time::sleep(PAUSE / 10).await;
+    }
     notes.is_ready.set(true);
     while control.phase.get() < Phase::Finish {
         tokio::time::sleep(rng.random_range(Duration::ZERO..=PAUSE)).await;

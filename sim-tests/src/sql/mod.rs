@@ -30,11 +30,13 @@
 //! |---|---|
 //! | `changes` | changes the schema of all these tables |
 //! | `auditor` | creates the tables, and checks the rules |
+//! | `borders` | finds keys inside the tables, where the operator splits |
 //! | `upkeep` | background tasks, and processes that die during large commits |
 //! | `session` | runs statements like the server of PostgreSQL's protocol |
 //! | `notes` | what the clients tell each other without the cluster |
 
 mod auditor;
+pub mod borders;
 mod changes;
 mod counters;
 mod crowd;

@@ -13,19 +13,26 @@ use rand::{Rng, SeedableRng};
 
 use super::{Control, Phase};
 use crate::cluster::Shared;
-use crate::plan::{RangeChanges, Ranges, Region};
+use crate::plan::{RangeChanges, Ranges, Region, TableSplits};
 use crate::seams::derive;
+use crate::sql::borders;
 
 /// The name of the operator and of its host.
 pub const OPERATOR: &str = "operator";
 /// The pause between two attempts.
-const UNDRAIN_PAUSE: Duration = Duration::from_millis(200);
+const PAUSE: Duration = Duration::from_millis(200);
+/// How often tables are split before a quiet run.
+const FIRST_SPLITS: usize = 4;
 
 /// Changes the ranges while faults are injected.
 pub async fn run(client: &Client, control: &Control, shared: &Shared, changes: &RangeChanges) {
     let mut rng = StdRng::seed_from_u64(derive(shared.plan.seed, OPERATOR));
     let mut drained = BTreeSet::new();
     control.reached(Phase::Chaos).await;
+    let splits = shared.plan.sql.as_ref().map(|sql| sql.splits);
+    if splits == Some(TableSplits::BeforeWork) {
+        return split_tables(client, control, shared, &mut rng).await;
+    }
     loop {
         tokio::time::sleep(changes.every.mul_f64(rng.random_range(0.0..2.0))).await;
         if control.phase.get() > Phase::Chaos {
@@ -34,9 +41,18 @@ pub async fn run(client: &Client, control: &Control, shared: &Shared, changes: &
         // The map may be old; then the cluster must refuse the change.
         let map = shared.newest_map();
         let has_regions = shared.plan.regions.distances.is_some();
-        let Some((kind, change)) = choose(&mut rng, &map, changes, has_regions) else {
+        let Some((kind, mut change)) = choose(&mut rng, &map, changes, has_regions) else {
             continue;
         };
+        if let RangeChange::Split(at) = &mut change
+            && splits == Some(TableSplits::DuringWork)
+            && rng.random_ratio(4, 5)
+        {
+            let Some(key) = borders::in_table(client, &mut rng).await else {
+                continue;
+            };
+            *at = key.0;
+        }
         tracing::info!(kind, ?change, version = map.version, "requests a range change");
         if let RangeChange::Drain(region) = &change {
             drained.insert(region.clone());
@@ -56,6 +72,35 @@ pub async fn run(client: &Client, control: &Control, shared: &Shared, changes: &
     }
 }
 
+/// Splits some tables as soon as they exist, and returns when that is complete.
+async fn split_tables(client: &Client, control: &Control, shared: &Shared, rng: &mut StdRng) {
+    let mut left = FIRST_SPLITS;
+    while left > 0 && control.phase.get() == Phase::Chaos {
+        tokio::time::sleep(PAUSE / 10).await;
+        let Some(key) = borders::in_table(client, rng).await else {
+            continue;
+        };
+        left -= 1;
+        if client
+            .change_ranges(RangeChange::Split(key.0.clone()))
+            .await
+            .is_ok()
+        {
+            shared.count_change("RangeSplit");
+            while shared
+                .newest_map()
+                .entries
+                .iter()
+                .all(|range| range.keys.start != key)
+            {
+                tokio::time::sleep(PAUSE / 10).await;
+            }
+            // The read gives the new range its owner.
+            let _ = client.get(key).await;
+        }
+    }
+}
+
 /// Ends every drain after the faults, because clients that know one region only cannot work while
 /// it is drained.
 ///
@@ -65,7 +110,7 @@ async fn undrain_all(client: &Client, drained: BTreeSet<String>) {
     for region in drained {
         while let Err(error) = client.change_ranges(RangeChange::Undrain(region.clone())).await {
             tracing::info!(%error, "the outcome of an undrain is unknown");
-            tokio::time::sleep(UNDRAIN_PAUSE).await;
+            tokio::time::sleep(PAUSE).await;
         }
     }
 }

@@ -13,6 +13,8 @@ mod reader;
 mod scripts;
 #[cfg(target_os = "linux")]
 mod secured;
+#[cfg(feature = "embedded")]
+mod tables;
 mod terminal;
 mod transfers;
 mod typing;

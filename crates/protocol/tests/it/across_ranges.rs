@@ -641,3 +641,31 @@ fn a_floor_is_raised_for_other_owners_within_limits() {
     owner.stop();
     assert_eq!(owner.answer_raise_floor(Timestamp(120), at(100), allowance), None);
 }
+
+/// R36: this range has the row, and mirrors the version key.
+#[test]
+fn a_vote_on_a_mirrored_key_orders_a_schema_change_and_the_writers_of_rows() {
+    let (version, row) = ([key("table")], [key("table/row")]);
+    let check = [KeyRange::point(key("table"))];
+    let write = |owner: &mut Adjudication, txn, start, now| {
+        let request = request(attempt(txn, 1, HERE), start, &row, &check);
+        owner.decide(&request, at(now), Duration::ZERO)
+    };
+    let mut owner = owner();
+    let Decision::Commit { commit: before, .. } = write(&mut owner, 1, 10, 50) else {
+        panic!("nothing has changed");
+    };
+    let change = attempt(2, 1, THERE);
+    let vote = owner.prepare(&request(change, 10, &version, &[]), at(20), &terms(100));
+    let Vote::Yes { lower, promise } = vote else {
+        panic!("{vote:?}");
+    };
+    assert!(lower > before, "the change follows the writer that has passed");
+    let during = write(&mut owner, 3, before.0, 55);
+    assert_eq!(conflict_with(&during), Some((promise.0, false)));
+
+    let (commit, lsn) = (Timestamp(60), Lsn(7));
+    owner.end_prepare(&change, AttemptEnd::Committed { commit, lsn });
+    assert_eq!(conflict_with(&write(&mut owner, 4, 59, 65)), Some((60, true)));
+    assert!(matches!(write(&mut owner, 5, 60, 65), Decision::Commit { .. }));
+}

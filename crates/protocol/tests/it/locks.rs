@@ -394,3 +394,30 @@ fn a_long_queue_is_served_in_order_and_listed_briefly() {
     }
     assert!(range.table.is_empty());
 }
+
+#[test]
+fn mirrors_of_locks_overlap_hold_up_only_checks_and_are_not_listed() {
+    let mut range = Range::new();
+    range.table = LockTable::new(usize::MAX, false).starting_at("m".into());
+    let version = [KeyRange::point("a".into())];
+    let check = CommitKeys {
+        reads: &version,
+        ..CommitKeys::default()
+    };
+    range.table.clear();
+    for session in [1, 2] {
+        range.apply(locker(session), LockAction::Renew, keys("ax"), Exclusive);
+    }
+    assert_eq!((range.holders("a"), range.holders("x")), (vec![], vec![1]));
+    range.release(1);
+    assert_eq!(range.table.locked_key(&check), Some("a".into()));
+    assert!(range.may_write(None, "a"));
+
+    let mut successor = LockTable::new(usize::MAX, false).starting_at("m".into());
+    for request in range.table.hand_over(usize::MAX) {
+        successor.apply(&request, |_| Timestamp::ZERO);
+    }
+    assert_eq!(successor.locked_key(&check), Some("a".into()));
+    range.release(2);
+    assert_eq!(range.table.locked_key(&check), None);
+}

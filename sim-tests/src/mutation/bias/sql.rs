@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::plan::{ClientHost, Faults, Plan, SqlClients};
+use crate::plan::{ClientHost, Faults, Plan, Ranges, SqlClients};
 use crate::sql::Work;
 
 /// Neither locks nor the validation by storage may hide a missing check.
@@ -45,6 +45,14 @@ fn large_with(plan: &mut Plan, lease_ms: u64, owner_window_ms: u64) {
 
 pub(super) fn changing_schema(plan: &mut Plan) {
     plan.sql = Some(SqlClients::restless(&[Work::Forms, Work::Names]));
+}
+
+pub(super) fn changing_split_tables(plan: &mut Plan) {
+    plan.sql = Some(SqlClients::restless(&[Work::Transfers, Work::Counters]));
+    (plan.faults, plan.changes, plan.ranges) = (Faults::default(), None, Ranges::default());
+    plan.chaos = Duration::from_secs(8);
+    lose_locks(plan);
+    plan.split_tables();
 }
 
 pub(super) fn computing(plan: &mut Plan) {

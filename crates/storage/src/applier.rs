@@ -314,6 +314,7 @@ impl Applier {
                 })?;
             }
             self.shared.store.apply(&gathered.batch)?;
+            self.shared.checkpoints.changes.record(&gathered.batch);
             for (stream, progress) in &gathered.batch.progress {
                 self.shared.note_applied(*stream, progress.position.lsn);
             }

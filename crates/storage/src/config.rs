@@ -107,13 +107,16 @@ pub struct Config {
     /// in a crash are read from the journal again.
     pub flush_interval_ms: u64,
     /// How often the node writes a checkpoint, in milliseconds, if anything was applied since the
-    /// last one. Large stores write less often: the work takes at most a twentieth of the time. It
-    /// takes a twelfth of a processor for three quarters of this interval, and then a fifth. The
-    /// journal is kept for at least this interval.
+    /// last one. The journal is kept for at least this interval. A copy of the whole store takes a
+    /// twelfth of a processor for three quarters of it, and then a fifth. Such copies take at most a
+    /// twentieth of the time.
     pub checkpoint_interval_ms: u64,
     /// The versions that are copied to or from a checkpoint in one step. A writer with a thread of
-    /// its own takes eight times as many.
+    /// its own takes eight times as many. An increment is written early if the changes take 8 KiB
+    /// for each of them.
     pub checkpoint_chunk: usize,
+    /// The most bytes of a checkpoint that are sent to other nodes in a second.
+    pub checkpoint_copy_bytes_per_s: u64,
     /// What runs the writer of checkpoints.
     #[serde(skip)]
     pub checkpoint_writer: Writer,
@@ -192,6 +195,7 @@ impl Default for Config {
             flush_interval_ms: 500,
             checkpoint_interval_ms: 600_000,
             checkpoint_chunk: 1_000,
+            checkpoint_copy_bytes_per_s: 64 << 20,
             checkpoint_writer: Writer::default(),
         }
     }
@@ -224,6 +228,7 @@ impl Config {
             ("flush_interval_ms", self.flush_interval_ms),
             ("checkpoint_interval_ms", self.checkpoint_interval_ms),
             ("checkpoint_chunk", self.checkpoint_chunk as u64),
+            ("checkpoint_copy_bytes_per_s", self.checkpoint_copy_bytes_per_s),
         ];
         if let Some((name, _)) = positive.iter().find(|(_, value)| *value == 0) {
             return Err(format!("storage.{name} must be greater than zero"));

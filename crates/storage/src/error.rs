@@ -176,6 +176,14 @@ pub(crate) enum CheckpointFault {
         /// The keys that it should hold.
         wanted: String,
     },
+    /// A part that the manifest lists is missing, damaged, or another one.
+    #[error("incomplete: its file {name} is {what}")]
+    Part {
+        /// The name of the file.
+        name: String,
+        /// What is wrong with it.
+        what: String,
+    },
     /// The file cannot be read.
     #[error(transparent)]
     Io(#[from] io::Error),

@@ -131,7 +131,7 @@ fn spawn_tasks(shared: &Arc<Shared>, env: &Env, journals: &[NodeName]) -> Result
     let (to_applier, answers) = mpsc::channel(CLOSURES);
     let applier = Applier::new(shared.clone(), env.clone(), journals.to_vec(), answers)?;
     let mut workers = JoinSet::new();
-    let writer = checkpoint::CheckpointScheduler::new(shared.clone(), env.clone());
+    let writer = checkpoint::CheckpointScheduler::new(shared.clone(), env.clone(), journals.to_vec());
     checkpoint::spawn(&mut workers, writer);
     let reports = checkpoint::report_to_journals(shared.clone(), env.network.clone(), journals.to_vec());
     workers.spawn(reports.in_current_span());

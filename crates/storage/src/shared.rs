@@ -104,6 +104,10 @@ pub(crate) struct Figures {
     pub checkpoint_bytes: AtomicU64,
     pub checkpoint_begun: AtomicU64,
     pub checkpoint_ms: AtomicU64,
+    /// The number of its parts.
+    pub checkpoint_files: AtomicU64,
+    /// The bytes of all checkpoints, increments and merges that were written.
+    pub checkpoint_written_bytes: AtomicU64,
     pub checkpoints_written: AtomicU64,
     pub checkpoints_failed: AtomicU64,
     /// 1 if the last attempt to write a checkpoint failed.

@@ -30,6 +30,7 @@ pub(crate) fn add_counters(figures: &Figures, totals: &mut Totals) {
         ("reads_refused", &figures.reads_refused),
         ("reads_timed_out", &figures.reads_timed_out),
         ("checkpoints_written", &figures.checkpoints_written),
+        ("checkpoint_written_bytes", &figures.checkpoint_written_bytes),
         ("checkpoints_failed", &figures.checkpoints_failed),
         ("fills", &figures.fills),
         ("newest_hits", &figures.lookups.hits),
@@ -139,6 +140,7 @@ fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
             "checkpoint_begun",
             lowest_needed(|of| &of.checkpoint_begun).unwrap_or(now.0),
         ),
+        ("checkpoint_files", all(|of| &of.checkpoint_files).sum()),
         ("checkpoint_ms", highest(|of| &of.checkpoint_ms)),
         ("checkpoint_failing", highest(|of| &of.checkpoint_failing)),
         (

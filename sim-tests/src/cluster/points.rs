@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use meridian_rpc::FaultPoints;
 
 /// All places, by the names that services give them.
-pub const PLACES: [&str; 17] = [
+pub const PLACES: [&str; 18] = [
     "adjudicator: decided",
     "adjudicator: lease renewed",
     "adjudicator: voted",
@@ -23,6 +23,7 @@ pub const PLACES: [&str; 17] = [
     "query: commit answered",
     "storage: applied",
     "storage: checkpoint synced",
+    "storage: checkpoint merged",
     "storage: partly copied",
     "storage: partly loaded",
     "archive: transactions read",

@@ -1,4 +1,4 @@
-//! The binary format of a checkpoint.
+//! The binary format of the files of a checkpoint.
 //!
 //! ```text
 //! file     header frame, frames of versions, footer frame, and nothing after it
@@ -7,11 +7,11 @@
 //!          streams (4)  each: stream (8)  epoch (8)  lsn (8)  last commit (8)
 //! deletions 4  each: timestamp (8)  length of the keys (4)  keys
 //! versions 2  each: length of the key (4)  key  timestamp (8)  0, or 1  length of the value (4)  value
+//! list     5  each: id (16)  size (8)
 //! footer   3  frames before it (8)  versions (8)  horizon (8)  crc32c over the crcs of all frames before it (4)
 //! ```
-//! A checkpoint without deletions of key ranges has format 1, which older programs read too. In
-//! format 2, frames of deletions follow the header. Numbers are big-endian. Versions are ordered by
-//! key, then from the newest to the oldest. No I/O.
+//! The format says what the file is: [`Content`]. Frames of deletions precede the versions. Numbers
+//! are big-endian. Versions are ordered by key, then from the newest to the oldest. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +22,8 @@ use meridian_types::{ClusterId, Key, KeyRange, Position, StreamId, Timestamp};
 
 use crate::store::{Progress, VersionRef, VersionWrite, decode_key_range, encode_key_range};
 
-/// The version of the format. docs/storage.md lists which program reads which version.
-pub(crate) const FORMAT: u32 = 2;
-/// The version of a checkpoint without deletions of key ranges.
-const FORMAT_WITHOUT_DELETIONS: u32 = 1;
+/// The highest version of the format. docs/storage.md lists which program reads which version.
+pub(crate) const FORMAT: u32 = Content::Manifest as u32;
 /// The length of a frame's length and crc, before its body.
 pub(crate) const FRAME_BYTES: usize = 8;
 /// The longest body, which bounds the memory of a reader. Enough for the positions of 100,000
@@ -37,13 +35,45 @@ const HEADER: u8 = 1;
 const VERSIONS: u8 = 2;
 const FOOTER: u8 = 3;
 const DELETIONS: u8 = 4;
+const LIST: u8 = 5;
 const TOMBSTONE: u8 = 0;
 const VALUE: u8 = 1;
 
-/// The unique id of a checkpoint. A copy has the id of its original.
+/// The unique id of a file. An exact copy has the id of its original.
 pub(crate) type CheckpointId = [u8; 16];
 
-/// The header of a checkpoint.
+/// What a file holds, by its format. Older programs refuse the formats that they would misread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Content {
+    /// A whole checkpoint without deletions of key ranges.
+    Whole = 1,
+    /// A whole checkpoint with them.
+    WholeWithDeletions = 2,
+    /// Deletions and versions that are a checkpoint only with the other parts. It names no
+    /// positions.
+    Part = 3,
+    /// The list of a checkpoint's parts. A whole checkpoint can be one of them.
+    Manifest = 4,
+}
+
+impl Content {
+    /// That of a whole checkpoint with these deletions.
+    pub fn whole(deletions: &[RangeDeletion]) -> Self {
+        match deletions.is_empty() {
+            true => Self::Whole,
+            false => Self::WholeWithDeletions,
+        }
+    }
+}
+
+/// A part, as a manifest names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Listed {
+    pub id: CheckpointId,
+    pub size: u64,
+}
+
+/// The header of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub id: CheckpointId,
@@ -54,11 +84,23 @@ pub(crate) struct Header {
     pub begun: Timestamp,
     /// The checkpoint contains all entries up to these positions.
     pub progress: BTreeMap<StreamId, Progress>,
-    /// Deletions of key ranges follow.
-    pub has_deletions: bool,
+    pub content: Content,
 }
 
-/// The footer of a checkpoint.
+impl Header {
+    /// The header of a new part of this manifest.
+    pub fn of_part(&self, id: CheckpointId) -> Self {
+        Self {
+            id,
+            keys: self.keys.clone(),
+            progress: BTreeMap::new(),
+            content: Content::Part,
+            ..*self
+        }
+    }
+}
+
+/// The footer of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Footer {
     /// The number of frames before the footer.
@@ -76,6 +118,7 @@ pub(crate) enum Body {
     Header(Header),
     Deletions(Vec<RangeDeletion>),
     Versions(EncodedVersions),
+    List(Vec<Listed>),
     Footer(Footer),
 }
 
@@ -100,6 +143,16 @@ impl Checksums {
     pub fn add(&mut self, crc: u32) {
         self.frames += 1;
         self.sums = crc32c::crc32c_append(self.sums, &crc.to_be_bytes());
+    }
+
+    /// The footer after these frames.
+    pub fn footer(&self, versions: u64, horizon: Timestamp) -> Footer {
+        Footer {
+            frames: self.frames,
+            versions,
+            horizon,
+            sums: self.sums,
+        }
     }
 }
 
@@ -135,10 +188,7 @@ pub(crate) fn header(header: &Header) -> Vec<u8> {
     let keys = encode_key_range(&header.keys);
     let mut body = vec![HEADER];
     body.put_slice(MAGIC);
-    body.put_u32(match header.has_deletions {
-        true => FORMAT,
-        false => FORMAT_WITHOUT_DELETIONS,
-    });
+    body.put_u32(header.content as u32);
     body.put_slice(&header.id);
     body.put_slice(header.cluster.0.as_bytes());
     body.put_u64(header.begun.0);
@@ -166,6 +216,34 @@ pub(crate) fn deletions(deletions: &[RangeDeletion], most_bytes: usize) -> (Vec<
         count += 1;
     }
     (body, count)
+}
+
+/// The header and the deletions: the bodies with which a file of versions begins.
+pub(crate) fn beginning(first: &Header, mut rest: &[RangeDeletion], most_bytes: usize) -> Vec<Vec<u8>> {
+    let mut bodies = vec![header(first)];
+    while !rest.is_empty() {
+        let (body, count) = deletions(rest, most_bytes);
+        bodies.push(body);
+        rest = rest.get(count..).unwrap_or_default();
+    }
+    bodies
+}
+
+/// A complete manifest.
+pub(crate) fn manifest(first: &Header, parts: &[Listed], horizon: Timestamp) -> Bytes {
+    let mut list = vec![LIST];
+    for part in parts {
+        list.put_slice(&part.id);
+        list.put_u64(part.size);
+    }
+    let (mut file, mut sums) = (Vec::new(), Checksums::default());
+    for body in [header(first), list] {
+        let (bytes, crc) = frame(body);
+        sums.add(crc);
+        file.extend(bytes);
+    }
+    file.extend(frame(footer(&sums.footer(0, horizon))).0);
+    file.concat().into()
 }
 
 /// Gathers versions for one frame. They must be added in order.
@@ -197,6 +275,11 @@ impl Versions {
 
     pub fn bytes(&self) -> usize {
         self.body.len()
+    }
+
+    /// The version that was added when [`Self::bytes`] was `at`.
+    pub fn get(&self, at: usize) -> Option<VersionRef<'_>> {
+        Rest(self.body.get(at..)?).version()
     }
 
     pub fn into_body(self) -> Vec<u8> {
@@ -242,6 +325,7 @@ pub(crate) fn decode(body: &Bytes) -> Result<Body, Unreadable> {
         Some(HEADER) => return decode_header(rest),
         Some(DELETIONS) => decode_deletions(&mut rest).map(Body::Deletions),
         Some(VERSIONS) => skip_versions(&mut rest).map(|()| Body::Versions(EncodedVersions(body.slice(1..)))),
+        Some(LIST) => decode_list(&mut rest).map(Body::List),
         Some(FOOTER) => decode_footer(&mut rest).map(Body::Footer),
         _ => None,
     };
@@ -254,19 +338,21 @@ fn decode_header(mut rest: Rest<'_>) -> Result<Body, Unreadable> {
     if rest.array::<8>().as_ref() != Some(MAGIC) {
         return Err(Unreadable::Corrupt("it is not a checkpoint"));
     }
-    let has_deletions = match rest.u32() {
-        Some(FORMAT) => true,
-        Some(FORMAT_WITHOUT_DELETIONS) => false,
+    let content = match rest.u32() {
+        Some(1) => Content::Whole,
+        Some(2) => Content::WholeWithDeletions,
+        Some(3) => Content::Part,
+        Some(4) => Content::Manifest,
         Some(other) => return Err(Unreadable::Format(other)),
         None => return Err(Unreadable::Corrupt("its header is cut")),
     };
-    decode_fields(&mut rest, has_deletions)
+    decode_fields(&mut rest, content)
         .filter(|_| rest.0.is_empty())
         .map(Body::Header)
         .ok_or(Unreadable::Corrupt("its header cannot be read"))
 }
 
-fn decode_fields(rest: &mut Rest<'_>, has_deletions: bool) -> Option<Header> {
+fn decode_fields(rest: &mut Rest<'_>, content: Content) -> Option<Header> {
     let id = rest.array()?;
     let cluster = ClusterId::from_slice(&rest.array::<16>()?)?;
     let begun = Timestamp(rest.u64()?);
@@ -293,7 +379,7 @@ fn decode_fields(rest: &mut Rest<'_>, has_deletions: bool) -> Option<Header> {
         keys,
         begun,
         progress,
-        has_deletions,
+        content,
     })
 }
 
@@ -306,6 +392,17 @@ fn decode_deletions(rest: &mut Rest<'_>) -> Option<Vec<RangeDeletion>> {
         });
     }
     Some(deletions)
+}
+
+fn decode_list(rest: &mut Rest<'_>) -> Option<Vec<Listed>> {
+    let mut parts = Vec::new();
+    while !rest.0.is_empty() {
+        parts.push(Listed {
+            id: rest.array()?,
+            size: rest.u64()?,
+        });
+    }
+    Some(parts)
 }
 
 fn skip_versions(rest: &mut Rest<'_>) -> Option<()> {
@@ -322,6 +419,11 @@ fn decode_footer(rest: &mut Rest<'_>) -> Option<Footer> {
         horizon: Timestamp(rest.u64()?),
         sums: rest.u32()?,
     })
+}
+
+/// The bytes that a version takes in a frame.
+pub(crate) fn version_bytes(version: VersionRef<'_>) -> u64 {
+    (4 + version.key.len() + 8 + 1 + version.value.map_or(0, |value| 4 + value.len())) as u64
 }
 
 fn put_bytes(body: &mut Vec<u8>, bytes: &[u8]) {

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use meridian_files::{File, Files, RealFiles};
 use meridian_types::{ClusterId, Key, KeyRange, Timestamp};
 
-use super::format::{self, Checksums, Footer, Versions};
-use super::writer::FrameWriter;
-use super::{CHECKPOINT, DIRECTORY, Header, Next, PART_BYTES, Reader};
+use super::directory::CHECKPOINT;
+use super::format::{self, Checksums, Content, Versions};
+use super::output::FrameWriter;
+use super::{DIRECTORY, Header, Next, PART_BYTES, Reader};
 use crate::store::VersionWrite;
 
 /// The name of the file until it is complete. A node that starts leaves it alone.
@@ -54,7 +55,7 @@ impl InitialCheckpoint {
             keys,
             begun: at,
             progress: BTreeMap::new(),
-            has_deletions: false,
+            content: Content::Whole,
         };
         let (mut end, mut sums, mut versions, mut last) = (0, Checksums::default(), 0, None);
         if let Ok((found, mut reader)) = Reader::open(file.clone())
@@ -107,13 +108,7 @@ impl InitialCheckpoint {
 
     /// Makes it the node's checkpoint, durably. Returns the number of its keys.
     pub fn finish(mut self) -> io::Result<u64> {
-        self.out.frame(format::footer(&Footer {
-            frames: self.out.sums.frames,
-            versions: self.versions,
-            horizon: self.at,
-            sums: self.out.sums.sums,
-        }))?;
-        self.out.file.sync_data()?;
+        self.out.finish(self.versions, self.at)?;
         self.files.rename(UNFINISHED, CHECKPOINT)?;
         self.files.sync_dir()?;
         Ok(self.versions)

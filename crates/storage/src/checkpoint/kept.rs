@@ -1,12 +1,17 @@
 //! Kept checkpoints: their store followed another journal than the present one. They may be the
-//! only copy of its data, so the node never overwrites or deletes them.
+//! only copy of its data, so the node never overwrites or deletes them. Each is a single file.
 
 use std::io;
 use std::sync::Arc;
 
 use meridian_files::File;
+use tokio::task::yield_now;
 
-use super::{CHECKPOINT, Checkpoint, CheckpointState, Checkpoints, Header, Reader, Throttle, check_header};
+use super::directory::{CHECKPOINT, NEXT, part_name};
+use super::format::Content;
+use super::merged::Merged;
+use super::output::Output;
+use super::{Checkpoint, CheckpointState, Checkpoints, Header, Reader, Throttle, WriteError, check_header};
 use crate::error::CheckpointFault;
 use crate::shared::Figures;
 
@@ -14,17 +19,44 @@ use crate::shared::Figures;
 const KEPT: &str = "kept-";
 
 impl Checkpoints {
-    /// Renames the checkpoint to a kept one, so that it no longer counts.
-    pub fn keep(&self, checkpoint: &Checkpoint) -> io::Result<()> {
+    /// Turns the checkpoint into a kept one, so that it no longer counts.
+    pub async fn keep(&self, checkpoint: &Checkpoint) -> Result<(), WriteError> {
         let name = format!("{KEPT}{:032x}", u128::from_be_bytes(checkpoint.header.id));
-        self.files.rename(CHECKPOINT, &name)?;
+        if checkpoint.header.content == Content::Manifest {
+            self.join(checkpoint).await.inspect_err(|_| self.discard(NEXT))?;
+            self.files.rename(NEXT, &name)?;
+            self.files.sync_dir()?;
+            self.files.remove(CHECKPOINT)?;
+        } else {
+            self.files.rename(CHECKPOINT, &name)?;
+        }
         self.files.sync_dir()?;
         self.known.send_replace(CheckpointState::None);
+        self.remove_parts_except(&[]);
         tracing::warn!(
             node = %self.node, file = self.files.describe(&name),
             "the checkpoint of a store that followed another journal is kept. Delete it when that journal is \
              no longer needed"
         );
+        Ok(())
+    }
+
+    /// Writes all parts into the file `next`.
+    async fn join(&self, checkpoint: &Checkpoint) -> Result<(), WriteError> {
+        let mut merged = Merged::open(&checkpoint.parts)?;
+        let deletions = Merged::deletions(&checkpoint.parts, &checkpoint.header.keys);
+        let header = Header {
+            content: Content::whole(&deletions),
+            ..checkpoint.header.clone()
+        };
+        let mut out = Output::create(self, NEXT, &header, &deletions, usize::MAX)?;
+        let mut throttle = Throttle::urgent();
+        while let Some(version) = merged.next()? {
+            if header.keys.contains(version.key.as_ref()) && out.push(version.borrowed())? {
+                yield_now().await;
+            }
+        }
+        out.finish(checkpoint.horizon(), &mut throttle).await?;
         Ok(())
     }
 
@@ -55,7 +87,7 @@ impl Checkpoints {
     /// Makes a kept checkpoint the node's checkpoint again, if it is intact.
     pub async fn take_back(&self, name: &str, figures: &Figures) -> io::Result<Option<Arc<Checkpoint>>> {
         let file: Arc<dyn File> = self.files.open(name)?.into();
-        match self.verify(file, Throttle::urgent(), |_, _| {}).await {
+        match self.verify(file, part_name, Throttle::urgent(), |_, _| {}).await {
             Ok(checkpoint) => {
                 self.install(name, checkpoint, figures)?;
                 Ok(self.verified())

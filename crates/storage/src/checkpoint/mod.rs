@@ -1,20 +1,34 @@
 //! Checkpoints: files with the versions of the node, synced and verified by reading them back.
 //!
 //! ```text
-//! store ── writer ──> next ── sync, read back ──┐
-//! peer ── fill ─────> copy ── sync, read back ──┴── rename ──> checkpoint ── reported to the journal nodes, sent to peers
+//! store ───── writer ─────> a whole checkpoint ──┐
+//! applier ─── changes ──┬─> increment ───────────┤ sync,
+//! journal ─── replay ───┘                        ├─ read back, ──> checkpoint ── reported to the journal
+//! parts ───── merge ──────> fewer parts ─────────┤ rename                        nodes, sent to peers
+//! peer ────── serve ──────> a copy ──────────────┘
 //! ```
-//! Only the file `checkpoint` counts, and only after this process has verified it. Files named
-//! `kept-...` belong to a store that followed another journal (`history`). docs/storage.md explains
-//! what checkpoints are for.
+//! Only the file `checkpoint` counts, and only after this process has verified it. It holds the
+//! versions itself, or is a manifest of parts, which hold them together. Files named `kept-...`
+//! belong to a store that followed another journal (`history`). docs/storage.md explains what
+//! checkpoints are for.
 
+pub(crate) mod changes;
+mod directory;
 mod format;
+mod increment;
 mod initial;
 mod kept;
+mod merge;
+mod merge_policy;
+mod merged;
+mod output;
+mod part;
 mod reader;
+mod replay;
 mod report;
 mod schedule;
 mod serve;
+mod slice;
 mod thinning;
 mod throttle;
 mod writer;
@@ -22,23 +36,29 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-use std::borrow::BorrowMut;
-use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use meridian_files::{File, Files};
 use meridian_protocol::events;
-use meridian_types::{ClusterId, KeyRange, Lsn, NodeName, StreamId};
-use tokio::sync::{Mutex, MutexGuard, Notify, Semaphore, watch};
-use tokio::time::Instant;
+use meridian_types::{ClusterId, ClusterVersion, KeyRange, Lsn, NodeName, StreamId, Timestamp};
+use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 
 use crate::error::CheckpointFault;
-use crate::shared::Figures;
+use crate::shared::{Figures, Shared};
 use crate::store::describe_keys;
+use changes::Changes;
+use directory::{CHECKPOINT, part_name};
+use format::Content;
+use part::Part;
+use reader::Counts;
+use serve::Sending;
 
-pub(crate) use format::{CheckpointId, FORMAT, Footer, Header};
+pub(crate) use directory::{COPY, copy_name};
+pub(crate) use format::{CheckpointId, FORMAT, Header, Listed};
 pub use initial::InitialCheckpoint;
+pub(crate) use merged::Merged;
+pub(crate) use part::read_list;
 pub(crate) use reader::{Next, Reader};
 pub(crate) use report::report_to_journals;
 pub(crate) use schedule::{CheckpointScheduler, spawn};
@@ -48,27 +68,58 @@ pub(crate) use writer::{WriteError, has_news, write_now};
 
 /// The directory of the checkpoints, beside the store's files.
 pub(crate) const DIRECTORY: &str = "checkpoint";
-/// The name of the checkpoint.
-const CHECKPOINT: &str = "checkpoint";
-/// The name of the next checkpoint while it is written.
-const NEXT: &str = "next";
-/// The name of a peer's checkpoint while it is copied.
-pub(crate) const COPY: &str = "copy";
-/// The size of one part that is sent to a peer, in bytes.
+/// The size of a frame, about, and of one message to a peer, in bytes.
 pub(crate) const PART_BYTES: usize = 256 << 10;
 
-/// The most peers that a checkpoint is sent to at the same time.
-const MAX_SENDING: usize = 4;
-
 /// A verified checkpoint.
+#[derive(Clone)]
 pub(crate) struct Checkpoint {
+    /// That of the file `checkpoint`.
     pub header: Header,
-    pub footer: Footer,
-    /// Stays readable when another checkpoint replaces it.
-    pub file: Arc<dyn File>,
-    pub size: u64,
-    /// The number of different keys.
-    pub keys: u64,
+    /// The files with its versions, in no order. A version may be in several.
+    pub parts: Vec<Arc<Part>>,
+    /// No entry after its positions writes one of its keys at or below this timestamp. Not stored.
+    closed: Timestamp,
+}
+
+impl Checkpoint {
+    /// A checkpoint in one file.
+    fn whole(file: Part) -> Self {
+        Self {
+            header: file.header.clone(),
+            parts: vec![Arc::new(file)],
+            closed: Timestamp::ZERO,
+        }
+    }
+
+    /// The size of its parts in bytes.
+    pub fn size(&self) -> u64 {
+        self.parts.iter().map(|part| part.size).sum()
+    }
+
+    /// Reads below this timestamp cannot be answered from it.
+    pub fn horizon(&self) -> Timestamp {
+        let horizons = self.parts.iter().map(|part| part.horizon);
+        horizons.max().unwrap_or_default()
+    }
+
+    fn sum(&self, count: impl Fn(&Counts) -> u64) -> u64 {
+        self.parts.iter().map(|part| count(&part.counts)).sum()
+    }
+
+    /// The header of the manifest that follows. The node may have given up keys since the last one.
+    fn revised_header(&self, id: CheckpointId, keys: &KeyRange) -> Header {
+        Header {
+            id,
+            keys: keys.clone(),
+            content: Content::Manifest,
+            ..self.header.clone()
+        }
+    }
+
+    fn has(&self, part: &Arc<Part>) -> bool {
+        self.parts.iter().any(|own| Arc::ptr_eq(own, part))
+    }
 }
 
 /// The state of the node's checkpoint.
@@ -88,7 +139,9 @@ pub(crate) struct Checkpoints {
     pub keys: KeyRange,
     node: NodeName,
     known: watch::Sender<CheckpointState>,
-    /// Held while a checkpoint is written or the store is restored.
+    /// What was applied since the last increment.
+    pub changes: Changes,
+    /// Held while a checkpoint is written, a merge is published, or the store is restored.
     pub write_lock: Mutex<()>,
     /// Held by each chunk of a sweep, and while the store is copied. Otherwise a sweep could remove
     /// a tombstone that is not copied yet, and the journal could bring back the version that it
@@ -96,8 +149,10 @@ pub(crate) struct Checkpoints {
     pub sweep_lock: Mutex<()>,
     /// Notified when a task or a peer waits for a checkpoint, or for `write_lock`.
     requested: Notify,
-    /// Limits the number of peers that the checkpoint is sent to.
-    sending: Arc<Semaphore>,
+    /// Set by [`Self::request`] until the next attempt begins.
+    is_wanted: AtomicBool,
+    /// Limits the copies that are sent to peers.
+    sending: Sending,
 }
 
 impl Checkpoints {
@@ -111,31 +166,40 @@ impl Checkpoints {
         keys: KeyRange,
     ) -> Result<Self, CheckpointFault> {
         let cluster = cluster.unwrap_or_default();
-        let names = files.list()?;
-        for name in names.iter().filter(|name| [NEXT, COPY].contains(&name.as_str())) {
-            files.remove(name)?;
-        }
-        // A visible rename may not be durable yet.
-        files.sync_dir()?;
-        let mut known = CheckpointState::None;
-        if names.iter().any(|name| name == CHECKPOINT) {
-            match open_existing(&*files, cluster, &keys) {
-                Ok((header, file)) => known = CheckpointState::Unverified(header, file),
-                Err(error) if error.is_foreign() => return Err(error),
-                Err(error) => log_unusable(&node, &files.describe(CHECKPOINT), &error),
-            }
-        }
-        Ok(Self {
+        let exists = directory::recover(&*files)?;
+        let checkpoints = Self {
             files,
             cluster,
             keys,
             node,
-            known: watch::Sender::new(known),
+            known: watch::Sender::new(CheckpointState::None),
+            changes: Changes::default(),
             write_lock: Mutex::default(),
             sweep_lock: Mutex::default(),
             requested: Notify::new(),
-            sending: Arc::new(Semaphore::new(MAX_SENDING)),
-        })
+            is_wanted: AtomicBool::new(false),
+            sending: Sending::default(),
+        };
+        if exists {
+            match open_existing(&*checkpoints.files, cluster, &checkpoints.keys) {
+                Ok((header, listed, file)) => {
+                    let ids: Vec<_> = listed.iter().map(|part| part.id).collect();
+                    checkpoints.remove_parts_except(&ids);
+                    checkpoints
+                        .known
+                        .send_replace(CheckpointState::Unverified(header, file));
+                }
+                Err(error) if error.is_foreign() => return Err(error),
+                Err(error) => checkpoints.give_up(&error),
+            }
+        }
+        Ok(checkpoints)
+    }
+
+    /// Has the next checkpoint written now, if anything was applied. It counts at once.
+    pub fn request(&self) {
+        self.is_wanted.store(true, Ordering::Relaxed);
+        self.requested.notify_one();
     }
 
     /// The header of the checkpoint, verified or not.
@@ -173,13 +237,29 @@ impl Checkpoints {
             CheckpointState::Unverified(_, file) => file.clone(),
             _ => return,
         };
-        match self.verify(found, Throttle::urgent(), |_, _| {}).await {
+        match self.verify(found, part_name, Throttle::urgent(), |_, _| {}).await {
             Ok(checkpoint) => self.activate(checkpoint, figures),
-            Err(error) => {
-                log_unusable(&self.node, &self.files.describe(CHECKPOINT), &error);
-                self.known.send_replace(CheckpointState::None);
-            }
+            Err(error) => self.give_up(&error),
         }
+    }
+
+    /// Called when a verified part cannot be read any more. The store is then the only copy, so a
+    /// whole checkpoint follows at once.
+    fn on_damage(&self, part: &Arc<Part>, error: &CheckpointFault) {
+        if self.verified().is_some_and(|checkpoint| checkpoint.has(part)) {
+            self.give_up(error);
+            self.request();
+        }
+    }
+
+    /// The checkpoint counts no more. Its files stay until another one replaces it.
+    fn give_up(&self, error: &CheckpointFault) {
+        tracing::error!(
+            node = %self.node, file = self.files.describe(CHECKPOINT), %error,
+            "the checkpoint cannot be used: it is ignored, and the node writes a new one. If it is corrupt, \
+             check whether the disk is healthy"
+        );
+        self.known.send_replace(CheckpointState::None);
     }
 
     /// Takes `write_lock` to restore the store. If a checkpoint is being written, that one hurries
@@ -192,62 +272,30 @@ impl Checkpoints {
         self.write_lock.lock().await
     }
 
-    /// Verifies a file by reading it completely.
-    pub async fn verify(
-        &self,
-        file: Arc<dyn File>,
-        mut throttle: impl BorrowMut<Throttle> + Send,
-        mut told: impl FnMut(u64, u64) + Send,
-    ) -> Result<Checkpoint, CheckpointFault> {
-        let (header, mut reader) = Reader::open(file.clone())?;
-        check_header(&header, self.cluster, &self.keys)?;
-        loop {
-            let began = Instant::now();
-            if let Next::End(footer) = reader.next()? {
-                return Ok(Checkpoint {
-                    header,
-                    footer,
-                    file,
-                    size: reader.size(),
-                    keys: reader.keys(),
-                });
-            }
-            told(reader.at(), reader.size());
-            throttle.borrow_mut().pause_after(began.elapsed(), self).await;
-        }
-    }
-
-    /// Creates a file, replacing an existing one of this name.
-    pub fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        match self.files.remove(name) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        Ok(self.files.create(name)?.into())
-    }
-
-    /// Replaces the checkpoint with a synced and verified file.
-    pub fn install(&self, name: &str, checkpoint: Checkpoint, figures: &Figures) -> io::Result<()> {
-        self.files.rename(name, CHECKPOINT)?;
-        self.files.sync_dir()?;
-        self.activate(checkpoint, figures);
-        Ok(())
-    }
-
     fn activate(&self, checkpoint: Checkpoint, figures: &Figures) {
-        figures.checkpoint_bytes.store(checkpoint.size, Ordering::Relaxed);
+        figures
+            .checkpoint_bytes
+            .store(checkpoint.size(), Ordering::Relaxed);
+        let (files, horizon) = (checkpoint.parts.len() as u64, checkpoint.horizon());
+        figures.checkpoint_files.store(files, Ordering::Relaxed);
         let begun = checkpoint.header.begun.0;
         figures.checkpoint_begun.store(begun, Ordering::Relaxed);
         for (stream, progress) in &checkpoint.header.progress {
             let at = progress.position;
             tracing::trace!(
                 target: events::TARGET, event = "checkpointed", node = %self.node, stream = stream.0,
-                epoch = at.epoch.0, lsn = at.lsn.0, horizon = checkpoint.footer.horizon.0
+                epoch = at.epoch.0, lsn = at.lsn.0, horizon = horizon.0
             );
         }
         self.known
             .send_replace(CheckpointState::Verified(Arc::new(checkpoint)));
     }
+}
+
+/// Whether all nodes understand checkpoints in several files.
+fn is_incremental(shared: &Shared) -> bool {
+    let version = shared.owners.map().cluster_version;
+    version.max(shared.config.known_version) >= ClusterVersion::ELASTIC
 }
 
 /// Fails if the checkpoint must not be overwritten. Changes nothing.
@@ -266,11 +314,11 @@ fn open_existing(
     files: &dyn Files,
     cluster: ClusterId,
     keys: &KeyRange,
-) -> Result<(Header, Arc<dyn File>), CheckpointFault> {
+) -> Result<(Header, Vec<Listed>, Arc<dyn File>), CheckpointFault> {
     let file: Arc<dyn File> = files.open(CHECKPOINT)?.into();
-    let (header, _) = Reader::open(file.clone())?;
+    let (header, listed) = read_list(file.clone())?;
     check_header(&header, cluster, keys)?;
-    Ok((header, file))
+    Ok((header, listed, file))
 }
 
 /// The last entry of the stream in the checkpoint.
@@ -298,12 +346,4 @@ pub(crate) fn check_header(
         });
     }
     Ok(())
-}
-
-fn log_unusable(node: &NodeName, file: &str, error: &CheckpointFault) {
-    tracing::error!(
-        %node, file, %error,
-        "the checkpoint cannot be used: it is ignored, and the node writes a new one. If it is corrupt, \
-         check whether the disk is healthy"
-    );
 }

@@ -1,4 +1,4 @@
-//! Reads a checkpoint and checks everything that it reads.
+//! Reads a file of a checkpoint and checks everything that it reads.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -8,7 +8,9 @@ use meridian_files::{File, read_exact_at};
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::{Key, Timestamp};
 
-use super::format::{self, Body, Checksums, EncodedVersions, FRAME_BYTES, Footer, Header, Unreadable};
+use super::format::{
+    self, Body, Checksums, Content, EncodedVersions, FRAME_BYTES, Footer, Header, Listed, Unreadable,
+};
 use crate::error::CheckpointFault;
 
 /// Reads a file frame by frame.
@@ -18,18 +20,37 @@ pub(crate) struct Reader {
     size: u64,
     at: u64,
     sums: Checksums,
-    versions: u64,
-    keys: u64,
-    has_deletions: bool,
+    /// The crc of the last frame.
+    crc: u32,
+    counts: Counts,
+    content: Content,
     /// The last version read.
     last: Option<(Key, Timestamp)>,
 }
 
-/// The next part of a file.
+/// What the versions of a file consist of.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counts {
+    pub versions: u64,
+    /// The number of different keys.
+    pub keys: u64,
+    /// The bytes of the newest version of each key.
+    pub newest_bytes: u64,
+    /// The bytes of the other versions.
+    pub superseded_bytes: u64,
+    /// The number of keys whose newest version is a tombstone.
+    pub tombstones: u64,
+    /// The highest timestamp.
+    pub latest: Timestamp,
+}
+
+/// The next frame of a file.
 pub(crate) enum Next {
     /// They come before the versions.
     Deletions(Vec<RangeDeletion>),
     Versions(EncodedVersions),
+    /// Only in a manifest.
+    List(Vec<Listed>),
     /// The end. The whole file is intact.
     End(Footer),
 }
@@ -43,16 +64,16 @@ impl Reader {
             size,
             at: 0,
             sums: Checksums::default(),
-            versions: 0,
-            keys: 0,
-            has_deletions: false,
+            crc: 0,
+            counts: Counts::default(),
+            content: Content::Whole,
             last: None,
         };
         let (body, crc) = reader.frame()?;
         reader.sums.add(crc);
         match body {
             Body::Header(header) => {
-                reader.has_deletions = header.has_deletions;
+                reader.content = header.content;
                 Ok((header, reader))
             }
             _ => Err(reader.corrupt("it does not begin with a header")),
@@ -69,9 +90,14 @@ impl Reader {
         self.size
     }
 
-    /// The number of different keys read so far.
-    pub fn keys(&self) -> u64 {
-        self.keys
+    /// The versions read so far.
+    pub fn counts(&self) -> Counts {
+        self.counts
+    }
+
+    /// The crc of the frame that [`Self::next`] has read.
+    pub fn crc(&self) -> u32 {
+        self.crc
     }
 
     /// The checksums of the frames read so far.
@@ -82,20 +108,25 @@ impl Reader {
     /// Reads the next frame. Do not call it again after the end.
     pub fn next(&mut self) -> Result<Next, CheckpointFault> {
         let (body, crc) = self.frame()?;
-        match body {
-            Body::Header(_) => Err(self.corrupt("a second header")),
-            Body::Deletions(deletions) if self.has_deletions && self.versions == 0 => {
-                self.sums.add(crc);
-                Ok(Next::Deletions(deletions))
+        self.crc = crc;
+        let may_delete = matches!(self.content, Content::WholeWithDeletions | Content::Part);
+        let is_manifest = self.content == Content::Manifest;
+        let next = match body {
+            Body::Header(_) => return Err(self.corrupt("a second header")),
+            Body::Deletions(deletions) if may_delete && self.counts.versions == 0 => {
+                Next::Deletions(deletions)
             }
-            Body::Deletions(_) => Err(self.corrupt("deletions that do not follow the header")),
-            Body::Versions(versions) => {
-                self.sums.add(crc);
+            Body::Deletions(_) => return Err(self.corrupt("deletions that do not follow the header")),
+            Body::Versions(versions) if !is_manifest => {
                 self.take(&versions)?;
-                Ok(Next::Versions(versions))
+                Next::Versions(versions)
             }
-            Body::Footer(footer) => self.end(footer).map(Next::End),
-        }
+            Body::List(parts) if is_manifest => Next::List(parts),
+            Body::Versions(_) | Body::List(_) => return Err(self.corrupt("a frame of another format")),
+            Body::Footer(footer) => return self.end(footer).map(Next::End),
+        };
+        self.sums.add(crc);
+        Ok(next)
     }
 
     fn take(&mut self, versions: &EncodedVersions) -> Result<(), CheckpointFault> {
@@ -108,16 +139,24 @@ impl Reader {
             if next <= last {
                 return Err(self.corrupt("its versions are out of order"));
             }
-            self.keys += u64::from(last.is_none_or(|(key, _)| key != version.key));
+            let counts = &mut self.counts;
+            if last.is_none_or(|(key, _)| key != version.key) {
+                counts.keys += 1;
+                counts.newest_bytes += format::version_bytes(version);
+                counts.tombstones += u64::from(version.value.is_none());
+                counts.latest = counts.latest.max(version.timestamp);
+            } else {
+                counts.superseded_bytes += format::version_bytes(version);
+            }
+            counts.versions += 1;
             last = next;
-            self.versions += 1;
         }
         self.last = last.map(|(key, Reverse(timestamp))| (key.into(), timestamp));
         Ok(())
     }
 
     fn end(&self, footer: Footer) -> Result<Footer, CheckpointFault> {
-        let found = (self.sums.frames, self.sums.sums, self.versions);
+        let found = (self.sums.frames, self.sums.sums, self.counts.versions);
         if found != (footer.frames, footer.sums, footer.versions) {
             return Err(self.corrupt("its footer does not match its content"));
         }

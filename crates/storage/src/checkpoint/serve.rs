@@ -1,21 +1,25 @@
 //! Sends the checkpoint to another storage node that must restore its store.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
-use meridian_files::read_exact_at;
 use meridian_rpc::KvError;
 use meridian_rpc::internal::{CheckpointPart, CheckpointRequest};
 use meridian_types::KeyRange;
 use meridian_types::limits::MAX_KEY_BYTES;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
-use super::{Checkpoint, PART_BYTES};
-use crate::shared::Shared;
+use super::format::Content;
+use super::is_incremental;
+use super::merged::Damage;
+use super::slice::{Slice, slices};
+use crate::shared::{Shared, lock};
 
 /// The parts that the caller lacks.
 pub(crate) type PartStream = BoxStream<'static, Result<CheckpointPart, Status>>;
@@ -23,10 +27,41 @@ pub(crate) type PartStream = BoxStream<'static, Result<CheckpointPart, Status>>;
 /// When to retry at a node that is already sending to others.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// The most peers that a checkpoint is sent to at the same time.
+const MAX_SENDING: usize = 4;
+
+/// Limits the number of copies, and their speed together.
+pub(super) struct Sending {
+    permits: Arc<Semaphore>,
+    /// Nothing is sent before this time.
+    next: Mutex<Option<Instant>>,
+}
+
+impl Default for Sending {
+    fn default() -> Self {
+        Self {
+            permits: Arc::new(Semaphore::new(MAX_SENDING)),
+            next: Mutex::default(),
+        }
+    }
+}
+
+impl Sending {
+    /// When so many bytes may be sent.
+    fn reserve(&self, bytes: usize, bytes_per_s: u64) -> Instant {
+        let mut next = lock(&self.next);
+        let due = next.unwrap_or_else(Instant::now).max(Instant::now());
+        *next = Some(due + Duration::from_nanos(bytes as u64 * 1_000_000_000 / bytes_per_s.max(1)));
+        due
+    }
+}
+
 /// A checkpoint on its way to a peer.
-struct Sending {
-    checkpoint: Arc<Checkpoint>,
-    at: u64,
+struct Transfer {
+    /// A peer that does not read must not keep the store open.
+    shared: Weak<Shared>,
+    /// What is left of the files. They stay readable when merges replace them.
+    files: VecDeque<Slice>,
     /// Counts towards the limit of concurrent copies.
     _permit: OwnedSemaphorePermit,
 }
@@ -45,29 +80,34 @@ pub(crate) fn serve(shared: &Arc<Shared>, request: CheckpointRequest) -> Result<
         let why = format!("the checkpoint of storage node {node} does not hold all of these keys");
         return Err(KvError::unavailable(why).into());
     }
-    let is_same = request.id == checkpoint.header.id.as_slice();
-    if is_same && request.offset > checkpoint.size {
-        return Err(KvError::invalid(format!(
-            "offset {} lies behind the end of the checkpoint, which has {} bytes",
-            request.offset, checkpoint.size
-        ))
-        .into());
-    }
-    let permit = shared.checkpoints.sending.clone().try_acquire_owned();
+    let permit = shared.checkpoints.sending.permits.clone().try_acquire_owned();
     let permit = permit.map_err(|_| {
         let what = format!("storage node {node} is already sending its checkpoint to others");
         KvError::overloaded(what, RETRY_AFTER)
     })?;
-    tracing::info!(%node, bytes = checkpoint.size, from = request.offset, is_same, "sending the checkpoint \
-                                                                                    to a peer");
-    let sending = Sending {
-        at: if is_same { request.offset } else { 0 },
-        checkpoint,
+    let sent = match is_incremental(shared) || checkpoint.header.content == Content::Manifest {
+        true => &keys,
+        false => &checkpoint.header.keys,
+    };
+    let mut files = slices(&checkpoint, sent).map_err(|damage| unreadable(shared, &damage))?;
+    for file in &mut files {
+        file.begin_at(received(&request, file)?);
+    }
+    let bytes: u64 = files.iter().map(|slice| slice.file.size - slice.at).sum();
+    tracing::info!(%node, bytes, "sending the checkpoint to a peer");
+    let transfer = Transfer {
+        shared: Arc::downgrade(shared),
+        files,
         _permit: permit,
     };
-    let parts = stream::try_unfold(sending, |mut sending| async move {
-        let part = sending.next()?;
-        Ok(part.map(|part| (part, sending)))
+    let parts = stream::try_unfold(transfer, |mut transfer| async move {
+        let Some((part, due)) = transfer.next()? else {
+            return Ok::<_, Status>(None);
+        };
+        if due > Instant::now() {
+            sleep_until(due).await;
+        }
+        Ok(Some((part, transfer)))
     });
     let shutdown = shared.shutdown.clone();
     Ok(parts.take_until(shutdown.cancelled_owned()).boxed())
@@ -85,29 +125,43 @@ fn keys(request: &CheckpointRequest) -> Result<KeyRange, Status> {
     })
 }
 
-impl Sending {
-    fn next(&mut self) -> Result<Option<CheckpointPart>, Status> {
-        let Checkpoint {
-            header, file, size, ..
-        } = &*self.checkpoint;
-        let left = size.saturating_sub(self.at);
-        if left == 0 {
+/// How many bytes of the file the caller has.
+fn received(request: &CheckpointRequest, slice: &Slice) -> Result<u64, Status> {
+    let (id, size) = (slice.file.id.as_slice(), slice.file.size);
+    let bytes = match request.copied.iter().find(|file| file.id == id) {
+        Some(file) => file.bytes,
+        None if request.id == id => request.offset,
+        None => 0,
+    };
+    if bytes > size {
+        let why = format!("offset {bytes} lies behind the end of the checkpoint, which has {size} bytes");
+        return Err(KvError::invalid(why).into());
+    }
+    Ok(bytes)
+}
+
+fn unreadable(shared: &Shared, Damage { part, fault }: &Damage) -> Status {
+    shared.checkpoints.on_damage(part, fault);
+    KvError::unavailable(format!("the checkpoint cannot be read: {fault}")).into()
+}
+
+impl Transfer {
+    /// The next message, and when it may be sent.
+    fn next(&mut self) -> Result<Option<(CheckpointPart, Instant)>, Status> {
+        self.files.retain(|slice| slice.at < slice.file.size);
+        let (Some(shared), Some(slice)) = (self.shared.upgrade(), self.files.front_mut()) else {
             return Ok(None);
-        }
-        let length = usize::try_from(left).map_or(PART_BYTES, |left| left.min(PART_BYTES));
-        let data = read_exact_at(&**file, self.at, length).map_err(|error| {
-            tracing::error!(%error, at = self.at, "the checkpoint cannot be read any more");
-            Status::from(KvError::unavailable(format!(
-                "the checkpoint cannot be read: {error}"
-            )))
-        })?;
+        };
+        let offset = slice.at;
+        let data = slice.read().map_err(|damage| unreadable(&shared, &damage))?;
+        let rate = shared.config.checkpoint_copy_bytes_per_s;
+        let due = shared.checkpoints.sending.reserve(data.len(), rate);
         let part = CheckpointPart {
-            id: Bytes::copy_from_slice(&header.id),
-            offset: self.at,
-            size: *size,
+            id: Bytes::copy_from_slice(&slice.file.id),
+            offset,
+            size: slice.file.size,
             data,
         };
-        self.at += length as u64;
-        Ok(Some(part))
+        Ok(Some((part, due)))
     }
 }

@@ -1,6 +1,9 @@
 //! The format of checkpoints, and which files are refused.
 
 mod copying;
+mod increments;
+mod model;
+mod slices;
 mod thin;
 
 use std::sync::Arc;
@@ -11,9 +14,10 @@ use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::{ClusterId, KeyRange, Position, StreamId, Timestamp};
 use proptest::prelude::*;
 
-use super::format::{self, Checksums, Footer, Header, Versions};
+use super::Checkpoints;
+use super::directory::{CHECKPOINT, COPY, NEXT};
+use super::format::{self, Checksums, Content, Footer, Header, Versions};
 use super::reader::{Next, Reader};
-use super::{CHECKPOINT, Checkpoints};
 use crate::error::CheckpointFault;
 use crate::shared::Figures;
 use crate::store::{Progress, VersionWrite};
@@ -39,7 +43,7 @@ fn header() -> Header {
             (StreamId(8), progress(1, 2, 0)),
         ]
         .into(),
-        has_deletions: false,
+        content: Content::Whole,
     }
 }
 
@@ -98,7 +102,7 @@ fn read(bytes: &[u8]) -> Result<(Header, Vec<VersionWrite>, Footer), CheckpointF
     let mut all = Vec::new();
     loop {
         match reader.next()? {
-            Next::Deletions(_) => {}
+            Next::Deletions(_) | Next::List(_) => {}
             Next::Versions(versions) => all.extend(versions.writes()),
             Next::End(footer) => return Ok((header, all, footer)),
         }
@@ -137,12 +141,9 @@ fn deletions_of_key_ranges_follow_the_header_in_format_2() {
     assert_eq!((body, count), (expected.concat(), 2));
     assert_eq!(format::deletions(&deletions, 1).1, 1, "a frame is bounded");
 
-    let file_of = |has_deletions| {
+    let file_of = |content| {
         let (mut bytes, mut sums) = (Vec::new(), Checksums::default());
-        let header = Header {
-            has_deletions,
-            ..header()
-        };
+        let header = Header { content, ..header() };
         for body in [format::header(&header), format::deletions(&deletions, 1_000).0] {
             let (frame, crc) = format::frame(body);
             sums.add(crc);
@@ -157,11 +158,11 @@ fn deletions_of_key_ranges_follow_the_header_in_format_2() {
         bytes.extend(format::frame(footer).0.concat());
         file(&bytes)
     };
-    let (header, mut reader) = Reader::open(file_of(true)).unwrap();
-    assert!(header.has_deletions);
+    let (header, mut reader) = Reader::open(file_of(Content::WholeWithDeletions)).unwrap();
+    assert_eq!(header.content as u32, 2);
     assert!(matches!(reader.next(), Ok(Next::Deletions(found)) if found == deletions));
     assert!(matches!(reader.next(), Ok(Next::End(_))));
-    let (_, mut reader) = Reader::open(file_of(false)).unwrap();
+    let (_, mut reader) = Reader::open(file_of(Content::Whole)).unwrap();
     assert!(reader.next().is_err(), "format 1 has no deletions");
 }
 
@@ -276,7 +277,7 @@ fn open(files: &MemoryFiles, cluster: u128, keys: KeyRange) -> Result<Checkpoint
 
 fn directory(bytes: &[u8]) -> MemoryFiles {
     let files = MemoryFiles::new();
-    for name in [CHECKPOINT, super::NEXT, super::COPY, "other"] {
+    for name in [CHECKPOINT, NEXT, COPY, "other"] {
         let file = files.create(name).unwrap();
         file.write_all_at(0, &[Bytes::copy_from_slice(bytes)]).unwrap();
         file.sync_data().unwrap();

@@ -29,6 +29,8 @@ enum Urgency {
     Urgent,
     /// Short pauses: a task or a peer waits for the checkpoint.
     Awaited,
+    /// Pauses that are this many times as long as the work, whoever waits for the writer.
+    Paced(u32),
     /// Pauses that are longer than the work, and longer still until this time.
     Background { spread_until: Instant },
 }
@@ -49,6 +51,11 @@ impl Throttle {
     pub fn background(interval: Duration) -> Self {
         let spread_until = Instant::now() + interval * 3 / 4;
         Self::new(Urgency::Background { spread_until })
+    }
+
+    /// Takes at most one part in `share` of a processor.
+    pub fn one_in(share: u32) -> Self {
+        Self::new(Urgency::Paced(share.saturating_sub(1)))
     }
 
     fn new(urgency: Urgency) -> Self {
@@ -73,6 +80,9 @@ impl Throttle {
         }
         let began = Instant::now();
         sleep(PAUSE.max(checkpoints.files.delay())).await;
+        if let Urgency::Paced(pauses) = self.urgency {
+            sleep_until(began + work * pauses).await;
+        }
         if let Urgency::Background { spread_until } = self.urgency {
             let end = spread_until.clamp(began + work * PAUSES, began + work * SPREAD_PAUSES);
             tokio::select! {

@@ -1,4 +1,4 @@
-//! Writes a checkpoint: copies the store in small steps while the applier continues.
+//! Writes a whole checkpoint: copies the store in small steps while the applier continues.
 //!
 //! Invariants: the positions are read before the first version, so the checkpoint contains every
 //! write of the entries up to them that its horizon does not hide. The deletions of key ranges are
@@ -8,27 +8,25 @@
 
 use std::io;
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use meridian_files::{File, is_full};
+use meridian_files::is_full;
 use meridian_rpc::Env;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{Key, Timestamp};
 use rand::RngCore;
 use rand::rngs::StdRng;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::format::{self, Checksums, Footer, Versions};
+use super::directory::NEXT;
+use super::format::{Content, Versions};
+use super::output::FrameWriter;
 use super::thinning::{Extent, Thinning};
-use super::{Checkpoint, CheckpointId, Header, NEXT, PART_BYTES, Throttle};
+use super::{Checkpoint, CheckpointId, Header, PART_BYTES, Throttle, changes};
 use crate::config::{Config, Writer};
 use crate::error::{CheckpointFault, StoreError};
 use crate::shared::{Figures, Shared};
-
-/// The file is synced after this many bytes, so that the last sync is short.
-const SYNC_BYTES: u64 = 8 << 20;
 
 /// How often a checkpoint that waits for a feed looks for one.
 const FEED_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -48,6 +46,16 @@ pub(crate) enum WriteError {
     /// The data that was read back differs from what was written.
     #[error("what was read back is not what was written: {0}")]
     NotVerified(CheckpointFault),
+    /// Merges fail, or do not keep up with the increments.
+    #[error("the checkpoint has {0} files, and gets no more until they are merged")]
+    TooManyParts(usize),
+}
+
+impl WriteError {
+    /// Whether this process must write no more checkpoints.
+    pub fn is_final(&self) -> bool {
+        matches!(self, Self::Store(_) | Self::Failed(_))
+    }
 }
 
 impl From<io::Error> for WriteError {
@@ -133,9 +141,8 @@ async fn prepare(
     let written = copy_and_sync(shared, env, rng, throttle, horizon).await;
     written.inspect_err(|_| discard(shared))?;
     env.reached("storage: checkpoint synced").await;
-    let file: Arc<dyn File> = shared.checkpoints.files.open(NEXT)?.into();
-    let verified = shared.checkpoints.verify(file, throttle, |_, _| {}).await;
-    Ok(verified.inspect_err(|_| discard(shared))?)
+    let verified = shared.checkpoints.read_back(NEXT, throttle).await;
+    Ok(Checkpoint::whole(verified.inspect_err(|_| discard(shared))?))
 }
 
 /// Waits until no read before `horizon` is within the retention. Returns `false` if a restore needs
@@ -166,19 +173,24 @@ async fn wait_for_feed(shared: &Shared, throttle: &Throttle) -> bool {
     true
 }
 
-/// Frees the space of `next`. If this fails, the next attempt or the next start deletes the file.
 fn discard(shared: &Shared) {
-    let _ = shared.checkpoints.files.remove(NEXT);
+    shared.checkpoints.discard(NEXT);
 }
 
 fn publish(shared: &Shared, checkpoint: Checkpoint, took: Duration) -> io::Result<()> {
-    let (bytes, versions) = (checkpoint.size, checkpoint.footer.versions);
+    let (bytes, versions) = (checkpoint.size(), checkpoint.sum(|counts| counts.versions));
     shared.checkpoints.install(NEXT, checkpoint, &shared.figures)?;
-    let millis = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-    shared.figures.checkpoint_ms.store(millis, Ordering::Relaxed);
-    Figures::add(&shared.figures.checkpoints_written, 1);
+    Figures::add(&shared.figures.checkpoint_written_bytes, bytes);
+    note_written(&shared.figures, took);
     tracing::info!(node = %shared.node, bytes, versions, ?took, "checkpoint written");
     Ok(())
+}
+
+/// Counts a checkpoint that has caught up with the store.
+pub(super) fn note_written(figures: &Figures, took: Duration) {
+    let millis = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+    figures.checkpoint_ms.store(millis, Ordering::Relaxed);
+    Figures::add(&figures.checkpoints_written, 1);
 }
 
 /// Whether anything was applied since the last checkpoint.
@@ -196,14 +208,12 @@ async fn copy_and_sync(
     throttle: &mut Throttle,
     horizon: Timestamp,
 ) -> Result<(), WriteError> {
-    let files = &shared.checkpoints.files;
-    let mut out = FrameWriter {
-        file: shared.checkpoints.create(NEXT)?,
-        at: 0,
-        synced: 0,
-        sums: Checksums::default(),
-    };
     let sweeping = shared.checkpoints.sweep_lock.lock().await;
+    // An earlier change must not come again: a sweep may have removed the tombstone that hid it.
+    match horizon == Timestamp::ZERO {
+        true => changes::restart(shared)?,
+        false => shared.checkpoints.changes.stop(),
+    }
     let progress = shared.store.progress()?;
     let deletions = shared.store.deletions()?;
     let header = Header {
@@ -212,19 +222,9 @@ async fn copy_and_sync(
         keys: shared.config.keys.clone(),
         begun: env.clock.now().latest,
         progress,
-        has_deletions: !deletions.is_empty(),
+        content: Content::whole(&deletions),
     };
-    let body = format::header(&header);
-    if body.len() > format::MAX_BODY_BYTES {
-        return Err(WriteError::Failed(io::Error::other("too many streams")));
-    }
-    out.frame(body)?;
-    let mut rest = deletions.as_slice();
-    while !rest.is_empty() {
-        let (body, count) = format::deletions(rest, PART_BYTES);
-        out.frame(body)?;
-        rest = rest.get(count..).unwrap_or_default();
-    }
+    let mut out = FrameWriter::begin(shared.checkpoints.create(NEXT)?, &header, &deletions)?;
     let mut versions = 0;
     let mut thinning = Thinning::new(horizon);
     let mut after: Option<(Key, Timestamp)> = None;
@@ -242,17 +242,9 @@ async fn copy_and_sync(
         out.sync_if_due()?;
         throttle.pause_after(began.elapsed(), &shared.checkpoints).await;
     }
-    let footer = Footer {
-        frames: out.sums.frames,
-        versions,
-        horizon: horizon.max(shared.store.horizon()?),
-        sums: out.sums.sums,
-    };
+    let horizon = horizon.max(shared.store.horizon()?);
     drop(sweeping);
-    out.frame(format::footer(&footer))?;
-    out.file.sync_data()?;
-    sleep(files.delay()).await;
-    Ok(())
+    Ok(out.finish(versions, horizon)?)
 }
 
 /// The next versions, the last one examined, and whether it was the last of the store.
@@ -287,7 +279,7 @@ fn chunk(
 /// The versions and the bytes at which a step ends. Each step seeks in all files of the store, and
 /// its pause lets the processor's caches go cold, so a writer with its own thread takes long ones.
 /// A restore takes the same in its task: they are still shorter than its steps of loading.
-fn step_limits(config: &Config) -> (usize, usize) {
+pub(super) fn step_limits(config: &Config) -> (usize, usize) {
     match config.checkpoint_writer {
         Writer::Task => (config.checkpoint_chunk, PART_BYTES),
         Writer::Thread => (config.checkpoint_chunk.saturating_mul(8), 4 * PART_BYTES),
@@ -295,34 +287,7 @@ fn step_limits(config: &Config) -> (usize, usize) {
 }
 
 /// The id contains the time, so that it is new even if the random numbers repeat.
-fn new_id(env: &Env, rng: &mut StdRng) -> CheckpointId {
+pub(super) fn new_id(env: &Env, rng: &mut StdRng) -> CheckpointId {
     let now = u128::from(env.clock.now().latest.0);
     (now << 64 | u128::from(rng.next_u64())).to_be_bytes()
-}
-
-/// Writes the frames of a checkpoint.
-pub(super) struct FrameWriter {
-    pub file: Arc<dyn File>,
-    pub at: u64,
-    pub synced: u64,
-    pub sums: Checksums,
-}
-
-impl FrameWriter {
-    pub fn frame(&mut self, body: Vec<u8>) -> io::Result<()> {
-        let bytes = (format::FRAME_BYTES + body.len()) as u64;
-        let (frame, crc) = format::frame(body);
-        self.sums.add(crc);
-        self.file.write_all_at(self.at, &frame)?;
-        self.at += bytes;
-        Ok(())
-    }
-
-    pub fn sync_if_due(&mut self) -> io::Result<()> {
-        if self.at - self.synced >= SYNC_BYTES {
-            self.file.sync_data()?;
-            self.synced = self.at;
-        }
-        Ok(())
-    }
 }

@@ -2,19 +2,19 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_files::{File, is_full};
+use meridian_rpc::internal::CheckpointRequest;
 use meridian_rpc::internal::storage_client::StorageClient;
-use meridian_rpc::internal::{CheckpointPart, CheckpointRequest};
 use meridian_rpc::{Env, KvError};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::{PAUSE, RestoreError, TrimmedStream};
-use crate::checkpoint::{
-    COPY, Checkpoint, CheckpointId, Header, PART_BYTES, Reader, Throttle, check_header, lsn_of,
-};
+use super::received::Received;
+use super::{PAUSE, RestoreError, TrimmedStream, throttle};
+use crate::checkpoint::{COPY, Checkpoint, Header, Reader, check_header, copy_name, lsn_of};
 use crate::error::CheckpointFault;
 use crate::history::{HistoryMatch, JournalHistory};
 use crate::shared::Shared;
@@ -23,20 +23,9 @@ use crate::store::describe_keys;
 
 /// The timeout for one part.
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
-/// The file is synced after this many bytes, so that the last sync is short.
-const SYNC_BYTES: u64 = 8 << 20;
-
-/// A partial copy.
-struct Copy {
-    id: CheckpointId,
-    size: u64,
-    file: Arc<dyn File>,
-    at: u64,
-    synced: u64,
-}
 
 /// Why an attempt failed.
-enum Stopped {
+pub(super) enum Stopped {
     /// The peer has no usable checkpoint, or the connection broke.
     Peer(String),
     /// This node's disk failed.
@@ -73,7 +62,7 @@ pub(super) async fn from_peers(
     history: &JournalHistory,
     trimmed: TrimmedStream,
 ) -> Result<Arc<Checkpoint>, RestoreError> {
-    let (mut copy, mut turn) = (None, 0_usize);
+    let (mut copy, mut turn) = (Received::new(&shared.checkpoints), 0_usize);
     loop {
         let peers = sources::of(shared, env);
         if peers.is_empty()
@@ -93,13 +82,16 @@ pub(super) async fn from_peers(
         }
         let peer = turn.checked_rem(peers.len()).and_then(|place| peers.get(place));
         let peer = peer.ok_or_else(|| RestoreError::NoPeer(no_peer(shared, trimmed)))?;
-        let before = copy.as_ref().map(Copy::key);
+        let before = copy.bytes().0;
         let copied = match fetch(shared, env, history, peer, trimmed, &mut copy).await {
             Ok(()) => finish(shared, history, trimmed, &mut copy).await,
             Err(stopped) => Err(stopped),
         };
         let why = match copied {
-            Ok(checkpoint) => return Ok(checkpoint),
+            Ok(checkpoint) => {
+                show_progress(shared, (0, 0));
+                return Ok(checkpoint);
+            }
             Err(Stopped::Peer(why)) => why,
             Err(Stopped::Io(error)) if is_full(&error) => error.to_string(),
             Err(Stopped::Io(error)) => {
@@ -108,8 +100,8 @@ pub(super) async fn from_peers(
             }
         };
         tracing::warn!(node = %shared.node, %peer, why, "copying a peer's checkpoint failed");
-        let after = copy.as_ref().map(Copy::key);
-        if after.is_none() || after == before {
+        let after = copy.bytes().0;
+        if after == 0 || after == before {
             let advice = match trimmed {
                 TrimmedStream::NOTHING => ". If no node has one, run the same `kv-cli archive restore` again",
                 _ => "",
@@ -152,99 +144,44 @@ async fn fetch(
     history: &JournalHistory,
     peer: &Source,
     trimmed: TrimmedStream,
-    copy: &mut Option<Copy>,
+    copy: &mut Received<'_>,
 ) -> Result<(), Stopped> {
     let keys = &shared.config.keys;
-    let request = CheckpointRequest {
+    let mut request = CheckpointRequest {
         start: keys.start.0.clone(),
         end: keys.end.as_ref().map(|end| end.0.clone()).unwrap_or_default(),
-        id: copy
-            .as_ref()
-            .map(|copy| copy.id.to_vec())
-            .unwrap_or_default()
-            .into(),
-        offset: copy.as_ref().map_or(0, |copy| copy.at),
-        copied: Vec::new(),
         replica: peer.replica.0,
+        ..CheckpointRequest::default()
     };
+    copy.resume(&mut request);
     let late = |_| Stopped::Peer(format!("no answer in {PART_TIMEOUT:?}"));
     let mut client = StorageClient::new(env.network.transport(&peer.node));
     let mut parts = timeout(PART_TIMEOUT, client.checkpoint(request))
         .await
         .map_err(late)??
         .into_inner();
-    loop {
-        if copy.as_ref().is_some_and(|copy| copy.at == copy.size) {
-            return Ok(());
-        }
+    copy.read_list()?;
+    while !copy.is_complete() {
         let part = timeout(PART_TIMEOUT, parts.message()).await.map_err(late)??;
         let part = part.ok_or_else(|| Stopped::Peer("it ended the copy early".to_owned()))?;
-        take(shared, part, copy)?;
-        let Some((at, size)) = copy.as_ref().map(|copy| (copy.at, copy.size)) else {
-            continue;
-        };
-        let is_first = at <= PART_BYTES as u64;
-        if is_first && let Err(useless) = check_beginning(shared, history, trimmed, copy).await {
-            *copy = None;
-            return Err(useless);
+        if let Some(first) = copy.take(part)? {
+            let checked = check_beginning(shared, history, trimmed, first).await;
+            checked.inspect_err(|_| copy.drop_first())?;
         }
+        copy.read_list()?;
+        let (at, size) = copy.bytes();
+        show_progress(shared, (at, size));
         shared.set_restore_status(Some(format!(
             "copied {at} of {size} bytes of {peer}'s checkpoint"
         )));
         env.reached("storage: partly copied").await;
     }
+    Ok(())
 }
 
-/// Writes one part. If the part belongs to another checkpoint, the copy starts over.
-fn take(shared: &Shared, part: CheckpointPart, copy: &mut Option<Copy>) -> Result<(), Stopped> {
-    let wrong = |what: &str| Stopped::Peer(format!("it sent {what}"));
-    let id: CheckpointId = part.id.as_ref().try_into().map_err(|_| wrong("no id"))?;
-    let length = part.data.len() as u64;
-    let end = part.offset.saturating_add(length);
-    if length == 0 || length > PART_BYTES as u64 || end > part.size {
-        return Err(wrong("a part of an impossible size"));
-    }
-    let begun = copy
-        .take()
-        .filter(|begun| begun.id == id && begun.size == part.size);
-    let mut begun = match begun {
-        Some(begun) => begun,
-        None => Copy {
-            id,
-            size: part.size,
-            file: shared.checkpoints.create(COPY)?,
-            at: 0,
-            synced: 0,
-        },
-    };
-    let is_next = part.offset == begun.at;
-    let written = match is_next {
-        true => begun.write(part),
-        false => Ok(()),
-    };
-    *copy = Some(begun);
-    written?;
-    is_next
-        .then_some(())
-        .ok_or_else(|| wrong("another part than the next one"))
-}
-
-impl Copy {
-    /// Identifies the progress: which checkpoint, and how much of it.
-    fn key(&self) -> (CheckpointId, u64) {
-        (self.id, self.at)
-    }
-
-    fn write(&mut self, part: CheckpointPart) -> io::Result<()> {
-        let length = part.data.len() as u64;
-        self.file.write_all_at(self.at, &[part.data])?;
-        self.at += length;
-        if self.at - self.synced >= SYNC_BYTES {
-            self.file.sync_data()?;
-            self.synced = self.at;
-        }
-        Ok(())
-    }
+fn show_progress(shared: &Shared, (at, size): (u64, u64)) {
+    shared.figures.copied_bytes.store(at, Ordering::Relaxed);
+    shared.figures.copy_bytes.store(size, Ordering::Relaxed);
 }
 
 /// Checks the header as soon as it has arrived, so that a useless checkpoint is not copied
@@ -253,10 +190,9 @@ async fn check_beginning(
     shared: &Shared,
     history: &JournalHistory,
     trimmed: TrimmedStream,
-    copy: &Option<Copy>,
+    first: Arc<dyn File>,
 ) -> Result<(), Stopped> {
-    let Some(copy) = copy else { return Ok(()) };
-    match Reader::open(copy.file.clone()) {
+    match Reader::open(first) {
         // The header may still be incomplete. It is checked again at the end.
         Err(CheckpointFault::Corrupt { .. }) => Ok(()),
         Err(other) => Err(other.into()),
@@ -299,19 +235,20 @@ async fn finish(
     shared: &Shared,
     history: &JournalHistory,
     trimmed: TrimmedStream,
-    copy: &mut Option<Copy>,
+    copy: &mut Received<'_>,
 ) -> Result<Arc<Checkpoint>, Stopped> {
     let checkpoints = &shared.checkpoints;
-    if let Some(copy) = copy.take() {
-        copy.file.sync_data()?;
-    }
+    copy.sync().inspect_err(|_| copy.drop_all())?;
     sleep(checkpoints.files.delay()).await;
     let file: Arc<dyn File> = checkpoints.files.open(COPY)?.into();
     let told =
         |at, size| shared.set_restore_status(Some(format!("checked {at} of {size} bytes of the copy")));
-    let checkpoint = checkpoints.verify(file, Throttle::urgent(), told).await?;
-    check_use(shared, history, trimmed, &checkpoint.header).await?;
-    checkpoints.install(COPY, checkpoint, &shared.figures)?;
+    let verified = checkpoints.verify(file, copy_name, throttle(shared), told).await;
+    let checkpoint = verified.inspect_err(|_| copy.drop_all())?;
+    let checked = check_use(shared, history, trimmed, &checkpoint.header).await;
+    checked.inspect_err(|_| copy.drop_first())?;
+    let installed = checkpoints.install_copy(checkpoint, &shared.figures);
+    installed.inspect_err(|_| copy.drop_all())?;
     let own = checkpoints.verified();
     own.ok_or_else(|| Stopped::Peer("its checkpoint cannot be used".to_owned()))
 }

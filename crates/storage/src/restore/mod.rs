@@ -12,17 +12,21 @@
 //! Invariant: while the store is being restored, no range is closed, so no read is answered.
 
 mod copy;
+mod received;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::Env;
-use meridian_types::{Position, StreamId, Timestamp};
+use meridian_types::mutation::PATHS;
+use meridian_types::{MemberState, Position, ReplicaId, StreamId, Timestamp};
 use tokio::task::yield_now;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use crate::checkpoint::{Checkpoint, Header, Next, Reader, WriteError, has_news, lsn_of, write_now};
+use crate::checkpoint::{
+    Checkpoint, Header, Merged, PART_BYTES, Throttle, WriteError, changes, has_news, lsn_of, write_now,
+};
 use crate::config::Origin;
 use crate::error::{CheckpointFault, StoreError};
 use crate::history::{HistoryMatch, JournalHistory};
@@ -139,7 +143,7 @@ impl StoreRestorer {
             },
         };
         tracing::info!(
-            node = %shared.node, stream = %trimmed.stream, base = %trimmed.base, bytes = checkpoint.size,
+            node = %shared.node, stream = %trimmed.stream, base = %trimmed.base, bytes = checkpoint.size(),
             "the journal was trimmed: restoring the store from a checkpoint"
         );
         self.load(&checkpoint).await?;
@@ -169,19 +173,20 @@ impl StoreRestorer {
         let (shared, checkpoints) = (&self.shared, &self.shared.checkpoints);
         let own = checkpoints.wait_for_verified().await;
         let has_more = has_news(shared)? && !shared.store.is_incomplete()?;
+        let failed = |error| {
+            let dir = checkpoints.files.describe(".");
+            RestoreError::Keep { dir, error }
+        };
         if let Some(own) = own {
-            self.io(checkpoints.keep(&own))?;
+            checkpoints.keep(&own).await.map_err(failed)?;
         }
         if !has_more {
             return Ok(());
         }
         let written = write_now(shared, &self.env, &mut self.env.rng()).await;
-        written.map_err(|error| {
-            let dir = checkpoints.files.describe(".");
-            RestoreError::Keep { dir, error }
-        })?;
+        written.map_err(failed)?;
         match checkpoints.verified() {
-            Some(written) => self.io(checkpoints.keep(&written)),
+            Some(written) => checkpoints.keep(&written).await.map_err(failed),
             None => Ok(()),
         }
     }
@@ -256,56 +261,77 @@ impl StoreRestorer {
         let (shared, store) = (&self.shared, &self.shared.store);
         let node = &shared.node;
         self.clear_store().await?;
-        let (_, mut reader) = Reader::open(checkpoint.file.clone())?;
-        let run_bytes = RUN_BYTES_PER_CHUNK_VERSION.saturating_mul(shared.config.checkpoint_chunk as u64);
-        let (mut run, mut loaded) = (Vec::new(), 0);
-        let footer = loop {
-            let keys = &shared.config.keys;
-            let versions = match reader.next()? {
-                Next::Deletions(deletions) => {
-                    let ours = deletions.iter().filter_map(|deletion| deletion.within(keys));
-                    store.apply(&AppliedBatch {
-                        deletions: ours.collect(),
-                        ..AppliedBatch::default()
-                    })?;
-                    continue;
-                }
-                Next::Versions(versions) => versions,
-                Next::End(footer) => break footer,
-            };
-            let ours = versions
-                .writes()
-                .filter(|write| keys.contains(write.key.as_ref()));
-            run.extend(ours);
-            let (at, size) = (reader.at(), reader.size());
-            if at - loaded >= run_bytes {
-                store.load(&run)?;
+        store.apply(&AppliedBatch {
+            deletions: Merged::deletions(&checkpoint.parts, &shared.config.keys),
+            ..AppliedBatch::default()
+        })?;
+        let versions = self.load_versions(checkpoint).await?;
+        // Raise the horizon before any read is answered.
+        let horizon = checkpoint.horizon();
+        shared.raise_horizon(horizon);
+        store.end_restore(&checkpoint.header.progress, horizon)?;
+        store.flush()?;
+        shared.set_applied(&checkpoint.header.progress);
+        changes::restart(shared)?;
+        Figures::add(&shared.figures.fills, 1);
+        if checkpoint.parts.len() > 1 {
+            tracing::trace!(target: PATHS, path = "restore-of-parts");
+        }
+        tracing::info!(%node, versions, %horizon, "the store is restored");
+        Ok(())
+    }
+
+    /// Loads the versions of all parts, in order. Returns their number.
+    async fn load_versions(&self, checkpoint: &Checkpoint) -> Result<usize, RestoreError> {
+        let (shared, config) = (&self.shared, &self.shared.config);
+        let run_bytes = RUN_BYTES_PER_CHUNK_VERSION.saturating_mul(config.checkpoint_chunk as u64);
+        let mut merged = Merged::open(&checkpoint.parts).map_err(CheckpointFault::from)?;
+        let mut throttle = throttle(shared);
+        let (mut run, mut loaded, mut versions) = (Vec::new(), 0, 0);
+        loop {
+            let began = Instant::now();
+            let step = merged.step(config.checkpoint_chunk, PART_BYTES);
+            let step = step.map_err(CheckpointFault::from)?.into_iter();
+            run.extend(step.filter(|write| config.keys.contains(write.key.as_ref())));
+            let (at, size) = (merged.bytes_read(), checkpoint.size());
+            if at - loaded >= run_bytes || merged.is_done() {
+                shared.store.load(&run)?;
+                versions += run.len();
                 run.clear();
                 loaded = at;
             }
+            if merged.is_done() {
+                return Ok(versions);
+            }
             shared.set_restore_status(Some(format!("loaded {at} of {size} bytes of its checkpoint")));
+            let work = began.elapsed();
             self.env.reached("storage: partly loaded").await;
-            yield_now().await;
-        };
-        store.load(&run)?;
-        // Raise the horizon before any read is answered.
-        shared.raise_horizon(footer.horizon);
-        store.end_restore(&checkpoint.header.progress, footer.horizon)?;
-        store.flush()?;
-        shared.set_applied(&checkpoint.header.progress);
-        Figures::add(&shared.figures.fills, 1);
-        tracing::info!(%node, versions = footer.versions, horizon = %footer.horizon, "the store is restored");
-        Ok(())
+            throttle.pause_after(work, &shared.checkpoints).await;
+        }
     }
 
     /// Marks the store as incomplete, durably, and deletes all versions.
     async fn clear_store(&self) -> Result<(), StoreError> {
         let store = &self.shared.store;
+        self.shared.checkpoints.changes.stop();
         store.begin_restore()?;
         store.flush()?;
         while !store.clear(self.shared.config.checkpoint_chunk)? {
             yield_now().await;
         }
         Ok(())
+    }
+}
+
+/// No client waits for a new replica of a shard, but other replicas of its node serve clients.
+fn throttle(shared: &Shared) -> Throttle {
+    let id = shared.config.replica;
+    let replicas = shared.owners.map().members.replicas_of(&shared.node);
+    let mut joining = replicas
+        .iter()
+        .filter(|replica| replica.state == MemberState::Joining);
+    match id != ReplicaId::CONFIGURED && joining.any(|replica| replica.id == id) {
+        true => Throttle::one_in(2),
+        false => Throttle::urgent(),
     }
 }

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::checkpoint::{CheckpointScheduler, NEXT, spawn};
+use crate::checkpoint::{CheckpointScheduler, spawn};
 use crate::config::{Config, Writer};
 use crate::store::{AppliedBatch, MemoryStore};
 use crate::test_node::TestNode;
@@ -35,7 +35,7 @@ impl Busy {
         let mut tasks = JoinSet::new();
         spawn(
             &mut tasks,
-            CheckpointScheduler::new(node.shared.clone(), node.env.clone()),
+            CheckpointScheduler::new(node.shared.clone(), node.env.clone(), Vec::new()),
         );
         Self {
             node,
@@ -85,7 +85,7 @@ impl Busy {
             let found = self.node.shared.checkpoints.verified();
             if let Some(new) = found.filter(|found| Some(&found.header) != before.as_ref()) {
                 let age = self.now().since(new.header.begun);
-                return (new.footer.versions, age.as_secs() / 60);
+                return (new.sum(|counts| counts.versions), age.as_secs() / 60);
             }
         }
         panic!("no checkpoint within two intervals");

@@ -1,0 +1,217 @@
+//! Records in memory what the applier gives the store, for the next increment.
+//!
+//! ```text
+//! checkpoint            from                            store
+//!     ├── only in the journal ──┼── recorded here ────────┤      positions in a stream
+//! ```
+//! Changes are selected by position, because versions arrive out of the order of their timestamps.
+//! Forgetting them is always safe: `from` moves on, and the gap is read from the journal again
+//! (`replay`). That happens after a restart or a failed attempt, and bounds the memory.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use meridian_protocol::deletions::RangeDeletion;
+use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{Key, KeyRange, StreamId};
+use tokio::sync::Notify;
+
+use super::format::{self, Versions};
+use super::is_incremental;
+use crate::config::Config;
+use crate::error::StoreError;
+use crate::shared::{Shared, lock};
+use crate::store::{AppliedBatch, Progress, VersionRef};
+
+/// The size at which an increment is written early, as bytes for each version of
+/// `checkpoint_chunk`: 8 MB by default.
+const BYTES_PER_CHUNK_VERSION: usize = 8 << 10;
+/// The changes are forgotten when they would fill this many increments.
+const MOST_INCREMENTS: usize = 8;
+
+/// The last entry of each stream.
+pub(super) type Positions = BTreeMap<StreamId, Progress>;
+
+/// The size at which an increment is written, in bytes.
+pub(super) fn increment_bytes(config: &Config) -> usize {
+    config.checkpoint_chunk.saturating_mul(BYTES_PER_CHUNK_VERSION)
+}
+
+/// The writes of consecutive entries of each stream.
+pub(super) struct Increment {
+    /// Where they end.
+    pub progress: Positions,
+    pub deletions: Vec<RangeDeletion>,
+    /// In the order in which they were applied.
+    versions: Versions,
+    /// Where each of them begins.
+    starts: Vec<usize>,
+    deletion_bytes: usize,
+}
+
+impl Increment {
+    /// An empty one after these positions.
+    pub fn after(progress: Positions) -> Self {
+        Self {
+            progress,
+            deletions: Vec::new(),
+            versions: Versions::with_capacity(0),
+            starts: Vec::new(),
+            deletion_bytes: 0,
+        }
+    }
+
+    /// Copies the batch: its keys and values would keep whole messages alive.
+    pub fn add(&mut self, batch: &AppliedBatch) {
+        for write in &batch.versions {
+            self.starts.push(self.versions.bytes());
+            self.versions.push(write.borrowed());
+        }
+        for RangeDeletion { timestamp, keys } in &batch.deletions {
+            let copy = |key: &Key| Key::from(&key.0[..]);
+            let (start, end) = (copy(&keys.start), keys.end.as_ref().map(copy));
+            self.deletion_bytes +=
+                size_of::<RangeDeletion>() + start.0.len() + end.as_ref().map_or(0, |end| end.0.len());
+            self.deletions.push(RangeDeletion {
+                timestamp: *timestamp,
+                keys: KeyRange { start, end },
+            });
+        }
+        self.progress
+            .extend(batch.progress.iter().map(|(stream, at)| (*stream, *at)));
+    }
+
+    /// Whether it has no writes. Its positions may have moved all the same.
+    pub fn is_empty(&self) -> bool {
+        self.starts.is_empty() && self.deletions.is_empty()
+    }
+
+    /// The memory that it takes, about.
+    pub fn bytes(&self) -> usize {
+        self.versions.bytes() + size_of_val(self.starts.as_slice()) + self.deletion_bytes
+    }
+
+    /// Its versions in the order of a file. Of two writes of one version the later one counts, as in
+    /// the store.
+    pub fn sorted(&self) -> Vec<VersionRef<'_>> {
+        let latest_first = self.starts.iter().rev();
+        let mut sorted: Vec<_> = latest_first.filter_map(|at| self.versions.get(*at)).collect();
+        sorted.sort_by_key(|version| (version.key, Reverse(version.timestamp)));
+        sorted.dedup_by_key(|version| (version.key, version.timestamp));
+        sorted
+    }
+}
+
+/// Whether a checkpoint that has a stream up to `held` must be continued up to `wanted`.
+pub(super) fn lacks(held: Option<&Progress>, wanted: &Progress) -> bool {
+    let held = held.copied().unwrap_or_default();
+    held.position.lsn <= wanted.position.lsn && held != *wanted
+}
+
+/// What follows a checkpoint.
+pub(super) enum Taken {
+    Recorded(Increment),
+    /// The entries up to these positions were not recorded.
+    Gap(Positions),
+}
+
+/// The recorded changes of one store.
+#[derive(Default)]
+pub(crate) struct Changes {
+    /// `None` while nothing is recorded.
+    recording: Mutex<Option<Recording>>,
+    /// The bytes of all versions that were applied, recorded or not.
+    applied_bytes: AtomicU64,
+    /// Notified when the changes fill an increment.
+    pub(super) filled: Notify,
+}
+
+struct Recording {
+    /// All entries that were applied after these are in the increment.
+    from: Positions,
+    increment: Increment,
+    increment_bytes: usize,
+}
+
+impl Recording {
+    /// Begins at the positions of the store, if the cluster has increments.
+    fn begin(shared: &Shared) -> Result<Option<Self>, StoreError> {
+        if !is_incremental(shared) {
+            return Ok(None);
+        }
+        let from = shared.store.progress()?;
+        Ok(Some(Self {
+            increment: Increment::after(from.clone()),
+            from,
+            increment_bytes: increment_bytes(&shared.config),
+        }))
+    }
+
+    fn cut(&mut self) -> Increment {
+        self.from.clone_from(&self.increment.progress);
+        std::mem::replace(&mut self.increment, Increment::after(self.from.clone()))
+    }
+}
+
+impl Changes {
+    /// Called after the store has applied the batch, and before closures count that depend on it.
+    pub fn record(&self, batch: &AppliedBatch) {
+        let bytes = batch
+            .versions
+            .iter()
+            .map(|write| format::version_bytes(write.borrowed()));
+        self.applied_bytes.fetch_add(bytes.sum(), Ordering::Relaxed);
+        let mut recording = lock(&self.recording);
+        let Some(recording) = &mut *recording else { return };
+        let was_filled = recording.increment.bytes() >= recording.increment_bytes;
+        recording.increment.add(batch);
+        let bytes = recording.increment.bytes();
+        if was_filled && bytes > recording.increment_bytes.saturating_mul(MOST_INCREMENTS) {
+            recording.cut();
+        } else if !was_filled && bytes >= recording.increment_bytes {
+            self.filled.notify_one();
+        }
+    }
+
+    /// Forgets the changes, and records no more.
+    pub fn stop(&self) {
+        *lock(&self.recording) = None;
+    }
+
+    pub(super) fn applied_bytes(&self) -> u64 {
+        self.applied_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Takes the changes if they continue a checkpoint with these positions. `None` while nothing is
+    /// recorded.
+    pub(super) fn take(&self, held: &Positions) -> Option<Taken> {
+        let mut recording = lock(&self.recording);
+        let recording = recording.as_mut()?;
+        let has_gap = recording
+            .from
+            .iter()
+            .any(|(stream, from)| lacks(held.get(stream), from));
+        Some(match has_gap && !is_broken(Rule::IncrementGap) {
+            true => Taken::Gap(recording.from.clone()),
+            false => Taken::Recorded(recording.cut()),
+        })
+    }
+}
+
+/// Forgets the changes, and records those after the present positions of the store.
+pub(crate) fn restart(shared: &Shared) -> Result<(), StoreError> {
+    let mut recording = lock(&shared.checkpoints.changes.recording);
+    *recording = Recording::begin(shared)?;
+    Ok(())
+}
+
+/// Records changes from now on, unless that is the case already.
+pub(super) fn resume(shared: &Shared) -> Result<(), StoreError> {
+    let mut recording = lock(&shared.checkpoints.changes.recording);
+    if recording.is_none() {
+        *recording = Recording::begin(shared)?;
+    }
+    Ok(())
+}

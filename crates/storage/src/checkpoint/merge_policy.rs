@@ -1,0 +1,135 @@
+//! Decides which parts are merged, and what a merge leaves out. No I/O.
+//!
+//! | merge | when | bounds |
+//! |---|---|---|
+//! | partial | four parts have about the same size | the number of files: three for each power of four |
+//! | complete | a third of all bytes is waste, at a guess | the size: one and a half times what is needed |
+//!
+//! So a version is written once for each power of four between an increment and the checkpoint, and
+//! complete merges write at most three bytes for each one that was changed or deleted.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meridian_protocol::deletions::{Deleted, RangeDeletion, newest_of};
+use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{KeyRange, Timestamp};
+
+use super::Part;
+use super::thinning::Thinning;
+use crate::store::VersionRef;
+
+/// A checkpoint with so many parts gets no increment. Bounds open files and the memory of a restore.
+pub(super) const MOST_PARTS: usize = 128;
+/// So many parts of one size are merged.
+const FAN_IN: u64 = 4;
+/// An expired deletion of a range counts as so many bytes of waste, because it takes memory.
+const DELETION_BYTES: u64 = 16 << 10;
+
+/// What no read needs any more.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Expiry {
+    /// Versions that newer ones hide at this timestamp.
+    pub horizon: Timestamp,
+    /// Tombstones and deletions up to this timestamp, with all that they hide. At most `horizon`.
+    pub deletions: Timestamp,
+}
+
+impl Expiry {
+    /// An older version of a deleted key can arrive until the key is `closed`.
+    pub fn new(horizon: Timestamp, closed: Timestamp) -> Self {
+        let deletions = match is_broken(Rule::MergeClosed) {
+            true => horizon,
+            false => horizon.min(closed),
+        };
+        Self { horizon, deletions }
+    }
+
+    /// The same for a merge of some parts: another one may have a version that a tombstone hides.
+    pub fn partial(self) -> Self {
+        match is_broken(Rule::PartialMerge) {
+            true => self,
+            false => self.without_deletions(),
+        }
+    }
+
+    pub fn without_deletions(self) -> Self {
+        let deletions = Timestamp::ZERO;
+        Self { deletions, ..self }
+    }
+}
+
+/// Whether to merge all parts. Less waste than `least_bytes` is not worth it.
+pub(super) fn is_wasteful(parts: &[Arc<Part>], keys: &KeyRange, expiry: Expiry, least_bytes: u64) -> bool {
+    let Some(base) = parts.iter().max_by_key(|part| part.size) else {
+        return false;
+    };
+    let total: u64 = parts.iter().map(|part| part.size).sum();
+    // Each version in another part may replace one of the base.
+    let mut waste = total - base.size;
+    if base.counts.latest <= expiry.horizon {
+        waste += base.counts.superseded_bytes;
+    }
+    let mean_bytes = base.counts.newest_bytes / base.counts.keys.max(1);
+    let expired = parts.iter().filter(|part| part.counts.latest <= expiry.deletions);
+    waste += expired
+        .map(|part| part.counts.tombstones * mean_bytes)
+        .sum::<u64>();
+    let deletions = parts.iter().flat_map(|part| &part.deletions);
+    let expired: Vec<_> = deletions
+        .filter(|deletion| deletion.timestamp <= expiry.deletions)
+        .collect();
+    waste += expired.len() as u64 * DELETION_BYTES;
+    if !expired.is_empty() || !keys.includes(&base.header.keys) {
+        let deleted = newest_of(expired);
+        let is_gone = |key: &[u8]| deleted.get(key).is_some() || !keys.contains(key);
+        let gone = base.frames.iter().filter(|frame| is_gone(&frame.first.0));
+        waste += gone.map(|frame| frame.bytes as u64).sum::<u64>();
+    }
+    waste >= least_bytes.max(total / 3).max(1)
+}
+
+/// The smallest parts of which enough have about the same size.
+pub(super) fn of_one_size<'a>(parts: impl Iterator<Item = &'a Arc<Part>>) -> Option<Vec<Arc<Part>>> {
+    let mut tiers: BTreeMap<u32, Vec<Arc<Part>>> = BTreeMap::new();
+    for part in parts {
+        let tier = part.size.max(1).ilog(FAN_IN);
+        tiers.entry(tier).or_default().push(part.clone());
+    }
+    tiers.into_values().find(|tier| tier.len() as u64 >= FAN_IN)
+}
+
+/// Finds the versions that a merge keeps.
+pub(super) struct Sieve {
+    keys: KeyRange,
+    thinning: Thinning,
+    expiry: Expiry,
+    /// By the deletions that the merge drops.
+    deleted: Deleted,
+}
+
+impl Sieve {
+    /// Removes the expired ones from the `deletions` of the merged parts.
+    pub fn new(keys: KeyRange, expiry: Expiry, deletions: &mut Vec<RangeDeletion>) -> Self {
+        let has_expired = |deletion: &RangeDeletion| deletion.timestamp <= expiry.deletions;
+        let deleted = newest_of(deletions.iter().filter(|deletion| has_expired(deletion)));
+        deletions.retain(|deletion| !has_expired(deletion));
+        Self {
+            keys,
+            thinning: Thinning::new(expiry.horizon),
+            expiry,
+            deleted,
+        }
+    }
+
+    /// Must be called for all versions in order.
+    pub fn keeps(&mut self, version: VersionRef<'_>) -> bool {
+        self.keys.contains(version.key)
+            && self.thinning.keeps(version)
+            && (version.value.is_some() || version.timestamp > self.expiry.deletions)
+            && self
+                .deleted
+                .get(version.key)
+                .is_none_or(|deleted| deleted <= version.timestamp)
+    }
+}

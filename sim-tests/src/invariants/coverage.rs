@@ -33,7 +33,7 @@ const EXPECTED: [&str; 19] = [
 ];
 
 /// The optional paths, each with the number of seeds among which some must take it.
-const PATHS: [(&str, u64); 12] = [
+const PATHS: [(&str, u64); 14] = [
     ("direct-call", 24),
     ("shortcut", 24),
     ("sweep", 24),
@@ -44,6 +44,8 @@ const PATHS: [(&str, u64); 12] = [
     ("run-deleted", 24),
     ("thin-checkpoint", 24),
     ("restore", 200),
+    ("filtered-feed", 200),
+    ("partial-feed", 200),
     ("notification", 200),
     ("mirror-check", 24),
 ];

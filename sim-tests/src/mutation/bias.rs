@@ -59,6 +59,9 @@ impl Mutation {
             Self::Rule(Rule::FeedFilter) => {
                 ("storage nodes with different keys, deletions", storage::filtering)
             }
+            Self::Rule(Rule::GroupDependency) => {
+                ("transactions across journal groups", ranges::across_groups)
+            }
             Self::Rule(Rule::Pins) => ("an eager balancer, an operator who moves and pins", ranges::pins),
             Self::Rule(Rule::WindowLow) => ("little memory for recent writes", owners::little_memory),
             Self::Rule(Rule::TakeoverFloor | Rule::ClosureLease) => (

@@ -12,6 +12,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::carry;
 use meridian_rpc::internal::feed_event::Event;
 use meridian_rpc::internal::{self, Entry, FeedBatch, FeedEntry, FeedEvent, FeedRequest, StreamLsn};
+use meridian_types::mutation::PATHS;
 use meridian_types::{LogBase, Lsn, StreamId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -61,6 +62,12 @@ pub fn serve(
         .iter()
         .map(|start| (StreamId(start.stream), Lsn(start.after_lsn)))
         .collect();
+    if request.is_partial {
+        tracing::trace!(target: PATHS, path = "partial-feed");
+    }
+    if request.filter.is_some() {
+        tracing::trace!(target: PATHS, path = "filtered-feed");
+    }
     let subscriber = Subscriber {
         name: request.subscriber.clone(),
         journal,

@@ -13,8 +13,8 @@ use meridian_rpc::internal::journal_server::Journal;
 use meridian_rpc::internal::{
     AppendBatch, AppendReplyBatch, CheckpointedRequest, CheckpointedResponse, Closure as ClosureMessage,
     Entry, FeedBatch, FeedEntry, FeedEvent, FeedRequest, FenceRequest, FenceResponse, LogBase, Position,
-    ReadRequest, ReadResponse, StateRequest, StateResponse, StreamLsn, StreamState, Trimmed, WatchBatch,
-    WatchRequest,
+    ReadRequest, ReadResponse, StateRequest, StateResponse, StreamLsn, StreamState, Trimmed, Voters,
+    WatchBatch, WatchRequest,
 };
 use meridian_types::{Epoch, Lsn, RangeId, StreamId, Timestamp};
 use tokio::sync::{mpsc, watch};
@@ -110,6 +110,8 @@ pub struct FakeJournal {
     pub reported: Arc<Mutex<Vec<CheckpointedRequest>>>,
     /// Entries up to this lsn are trimmed; 0 if none.
     pub base: Arc<watch::Sender<u64>>,
+    /// The newest list of voters in its log.
+    pub voters: Arc<watch::Sender<Option<Voters>>>,
 }
 
 impl FakeJournal {
@@ -120,6 +122,7 @@ impl FakeJournal {
             subscriptions: Arc::default(),
             reported: Arc::default(),
             base: Arc::new(watch::Sender::new(0)),
+            voters: Arc::default(),
         }
     }
 
@@ -303,6 +306,7 @@ impl Journal for FakeJournal {
             last: Some(last),
             last_commit: last_commit(&entries, last.lsn),
             rejoining: is_rebuilt,
+            voters: self.voters.borrow().clone(),
             base: (base > 0).then(|| log_base(&entries, base)),
             ..StreamState::default()
         };

@@ -5,6 +5,7 @@ mod advice;
 mod broken_store;
 mod catching_up;
 mod checkpoints;
+mod groups;
 mod journal;
 mod other_journals;
 mod owner;

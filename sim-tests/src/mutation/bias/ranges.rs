@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::owners::clocks_apart;
 use crate::cluster::Role;
-use crate::plan::{Clients, Faults, MessageFaults, Plan, RangeChanges, Ranges};
+use crate::plan::{Clients, Faults, Growth, MessageFaults, Plan, RangeChanges, Ranges};
 
 pub(super) fn resent(plan: &mut Plan) {
     plan.ranges = Ranges::crossing(&plan.clients, plan.keys);
@@ -21,6 +21,13 @@ pub(super) fn resent_restless(plan: &mut Plan) {
 pub(super) fn across(plan: &mut Plan) {
     plan.ranges = Ranges::crossing(&plan.clients, plan.keys);
     plan.think = Duration::from_millis(5);
+}
+
+/// Further journal nodes join, so that the ranges of a transaction are in different groups.
+pub(super) fn across_groups(plan: &mut Plan) {
+    across(plan);
+    plan.latency = (Duration::ZERO, Duration::from_millis(20));
+    plan.growth = Some(Growth::restless());
 }
 
 /// Votes reach the home after the promises of others have passed.

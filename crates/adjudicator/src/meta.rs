@@ -1,11 +1,12 @@
 //! Asks for changes of the range map, and keeps up the meta stream that holds the map.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::internal::meta_client::MetaClient;
 use meridian_rpc::internal::{ChangeRequest, StreamState};
-use meridian_types::{ChangeRefused, RangeMap, StreamId};
+use meridian_types::{ChangeRefused, NodeName, RangeMap, StreamId};
 use tokio::sync::oneshot;
 
 use crate::context::Context;
@@ -28,14 +29,24 @@ pub(crate) async fn request_change(
     request: ChangeRequest,
 ) -> Option<Result<(), ChangeRefused>> {
     let mut refusal = None;
-    for node in map.adjudicators() {
-        let mut client = MetaClient::new(ctx.env.network.transport(node));
+    let mut known: Vec<NodeName> = map.adjudicators().into_iter().cloned().collect();
+    let mut open = VecDeque::from(known.clone());
+    while let Some(node) = open.pop_front() {
+        let mut client = MetaClient::new(ctx.env.network.transport(&node));
         match tokio::time::timeout(CHANGE_TIMEOUT, client.change(request.clone())).await {
             Ok(Ok(answer)) if answer.get_ref().version > 0 => return Some(Ok(())),
             Ok(Ok(answer)) if !answer.get_ref().refused.is_empty() => {
                 refusal = Some(ChangeRefused(answer.into_inner().refused))
             }
-            // Another node owns the meta stream, or none does yet.
+            // A node that is joining or leaving is not in the map, but may own the meta stream.
+            Ok(Ok(answer)) if !answer.get_ref().owner.is_empty() => {
+                let owner = NodeName(answer.into_inner().owner);
+                if !known.contains(&owner) {
+                    known.push(owner.clone());
+                    open.push_front(owner);
+                }
+            }
+            // No node owns the meta stream yet, or this one does not answer.
             _ => {}
         }
     }

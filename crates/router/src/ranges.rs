@@ -1,6 +1,6 @@
 //! Forwards changes of the range map to the adjudicator that owns it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use meridian_rpc::internal::change_request::Change;
@@ -59,7 +59,11 @@ pub(crate) async fn send_for(
     };
     let mut open: VecDeque<NodeName> = adjudicators(router).into_iter().map(|(node, _)| node).collect();
     let mut last = "there is no adjudicator".to_owned();
+    let mut asked = BTreeSet::new();
     while let Some(node) = open.pop_front() {
+        if !asked.insert(node.clone()) {
+            continue;
+        }
         let mut client = MetaClient::new(SafeTransport(router.env.network.transport(&node)));
         let answer = match tokio::time::timeout(TIMEOUT, client.change(request.clone())).await {
             Ok(Ok(answer)) => answer.into_inner(),
@@ -87,12 +91,10 @@ pub(crate) async fn send_for(
         last = format!("{node} does not know whether the change was made");
         if not_owner {
             last = format!("{node} does not own the range map");
-            // Removing it first ensures that two adjudicators that name each other are each asked
-            // only once.
-            if let Some(place) = open.iter().position(|name| name.0 == owner)
-                && let Some(named) = open.remove(place)
-            {
-                open.push_front(named);
+            // Also one that is not listed: a node that is joining or leaving may own the map, and
+            // only a change of the map ends that state.
+            if !owner.is_empty() {
+                open.push_front(NodeName(owner));
             }
         }
     }

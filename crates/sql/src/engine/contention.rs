@@ -128,11 +128,15 @@ impl Contender {
         let held = &open.scope.held;
         let wanted = self.wanted(open);
         if wanted.iter().all(|lock| held.has(lock)) {
-            if conflict.is_locked() {
-                // The owner has lost these locks, and given one to another session.
-                self.back_off(engine).await;
+            if !conflict.is_locked() {
+                return Ok(written_at);
             }
-            return Ok(written_at);
+            // The owner has lost the lock on this key, and given it to another session. That one
+            // may wait for this one, and only a wait in the queue shows such a deadlock.
+            self.back_off(engine).await;
+            let is_lost = |lock: &&Lock| conflict.key.as_ref() == Some(&lock.key.0);
+            let lost: Vec<Lock> = wanted.iter().filter(is_lost).cloned().collect();
+            held.release(&lost, 0).await;
         }
         // Holding some of them while it waits for the others could deadlock.
         held.release(&self.locks, *self.mark.get_or_insert(held.mark()))

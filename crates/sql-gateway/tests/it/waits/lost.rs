@@ -121,3 +121,30 @@ async fn the_holder_does_not_commit_after_a_transaction_that_it_should_have_excl
         .collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
+
+#[tokio::test]
+async fn a_commit_waits_for_a_lost_lock_so_that_a_deadlock_is_found() {
+    let mut sessions = Sessions::by_default().await;
+    let script = "
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on
+        a: BEGIN; UPDATE t SET n = 11 WHERE id = 1";
+    sessions.run(script).await;
+    // Again and again, because each renewal restores the lock.
+    loop {
+        sessions.cluster.forget_locks();
+        let take = "BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE NOWAIT";
+        if answer(sessions.client("b"), take).await == "10" {
+            break;
+        }
+        sessions.run("b: ROLLBACK").await;
+    }
+    let script = "
+        a: UPDATE t SET n = 21 WHERE id = 2
+        b: UPDATE t SET n = 22 WHERE id = 2 => waits
+        a: COMMIT => error 40P01
+        b resumes
+        b: COMMIT
+        c: SELECT sum(n) FROM t => 102";
+    sessions.run(script).await;
+}

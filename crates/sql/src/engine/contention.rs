@@ -19,7 +19,7 @@ use meridian_sql_transaction::Usage;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Statement;
 use meridian_sql_types::{Context, SqlError, SqlResult};
-use meridian_types::{Lock, LockMode, LockWait};
+use meridian_types::{Key, KeyRange, Lock, LockMode, LockWait};
 
 use super::client::EngineSession;
 use super::transaction::TransactionState;
@@ -153,7 +153,7 @@ impl Contender {
             is_firm: session.is_firm || self.losses > 1 || open.workspace.is_large(),
             timeout_ms: session.timeout_ms,
         };
-        match held.take(self.locks.clone(), Vec::new(), waiting).await {
+        match held.take(self.locks.clone(), watched(&self.locks), waiting).await {
             Ok(Some(grant)) => Ok(written_at.max(grant.newest.0)),
             Err(error) if error.code == state::LOCK_NOT_AVAILABLE => Err(error),
             Err(error) if error.code == state::DEADLOCK_DETECTED => Err(match has_firm_locks(context) {
@@ -236,6 +236,26 @@ impl Contender {
     }
 }
 
+/// The other keys whose last writes the next run must see, or it would lose against the very
+/// transaction that it has waited for: the tables whose writers it stops, and the fences of the
+/// others, because a layer changes a row before its fold writes the key.
+fn watched(locks: &[Lock]) -> Vec<KeyRange> {
+    let mut tables: BTreeMap<u32, bool> = BTreeMap::new();
+    for lock in locks {
+        if let Some(storage) = keys::storage(&lock.key.0) {
+            *tables.entry(storage).or_default() |= lock.mode == LockMode::ShareRowExclusive;
+        }
+    }
+    let keys = |(storage, is_whole)| match is_whole {
+        true => {
+            let (start, end) = keys::table_contents(storage);
+            KeyRange::new(Key(start), Key(end))
+        }
+        false => KeyRange::point(Key(keys::fence(storage))),
+    };
+    tables.into_iter().map(keys).collect()
+}
+
 impl TransactionState {
     /// Whether a key is a row or an entry of a unique index.
     fn is_unique_key(&self, key: &Bytes) -> bool {
@@ -272,7 +292,8 @@ impl EngineSession {
             timeout_ms: RETRY_WAIT_MS,
         };
         // Without the locks it runs as any other transaction.
-        if let Ok(Some(grant)) = held.take(lost.locks, Vec::new(), waiting).await {
+        let watched = watched(&lost.locks);
+        if let Ok(Some(grant)) = held.take(lost.locks, watched, waiting).await {
             held.note_outdated(grant.newest.0);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -96,6 +96,8 @@ pub struct EngineSession {
     pub(super) locks: Arc<SessionLocks>,
     pub(super) listener: Option<Listener>,
     pub(super) plans: HashMap<usize, CachedPlan>,
+    /// The statement that this transaction has described, if it has executed no other since.
+    pub(super) described: Weak<Prepared>,
     /// The next statement is the only one of its transaction.
     pub(super) is_alone: bool,
     /// The running one is.
@@ -150,6 +152,7 @@ impl EngineSession {
             building: Vec::new(),
             listener: None,
             plans: HashMap::new(),
+            described: Weak::new(),
             is_alone: false,
             is_autocommit: false,
         };
@@ -160,6 +163,11 @@ impl EngineSession {
     /// The schemas in which names without one are looked up.
     pub(super) fn search_path(&self, catalog: &Catalog) -> Arc<[Oid]> {
         search_path_of(&self.context, catalog)
+    }
+
+    /// Whether only other transactions can have changed its columns since it was described.
+    pub(super) fn was_just_described(&self, prepared: &Arc<Prepared>) -> bool {
+        std::ptr::eq(self.described.as_ptr(), Arc::as_ptr(prepared))
     }
 
     fn show_waiting(&self) {
@@ -325,6 +333,7 @@ impl EngineSession {
         self.pending_locks.clear();
         self.settle_listening();
         self.held = None;
+        self.described = Weak::new();
         (self.is_autocommit, self.is_ending) = (false, false);
         self.reset_modes();
         self.has_begun = false;
@@ -441,6 +450,7 @@ impl Session for EngineSession {
     ) -> BoxFuture<'a, SqlResult<Arc<Prepared>>> {
         async move {
             let result = self.describe(statement, parameters).await;
+            self.described = result.as_ref().map(Arc::downgrade).unwrap_or_default();
             self.finish(result).await
         }
         .boxed()
@@ -460,6 +470,9 @@ impl Session for EngineSession {
                 now
             };
             context.backend.begin(&prepared.statement.text, began, now);
+            if !self.was_just_described(&prepared) {
+                self.described = Weak::new();
+            }
             let result = self.run_statement(prepared, parameters, 0).await;
             self.finish(result).await
         }

@@ -259,6 +259,22 @@ impl Frame {
     }
 }
 
+/// Drivers prepare a statement again if the error names this routine.
+const REVALIDATION: &str = "RevalidateCachedQuery";
+
+/// For a statement that was described just before it runs: other columns are a conflict with a
+/// change of the schema, which a lock on the table prevents in PostgreSQL. Its client has kept no
+/// plan, and expects no error about one.
+pub(super) fn changed_meanwhile(error: SqlError) -> SqlError {
+    if error.names.as_ref().and_then(|names| names.routine) != Some(REVALIDATION) {
+        return error;
+    }
+    let what = "could not serialize access due to concurrent update (OC001)";
+    SqlError::new(state::SERIALIZATION_FAILURE, what)
+        .detail("Another transaction has changed the columns that the statement returns.")
+        .hint("Run the transaction again.")
+}
+
 /// Refuses columns other than those that were described to the client.
 pub(super) fn check_result_type<'a>(
     prepared: &'a Prepared,
@@ -268,9 +284,8 @@ pub(super) fn check_result_type<'a>(
     if known.is_none_or(|known| now.eq(known.iter().map(|column| (&column.name, column.ty)))) {
         return Ok(());
     }
-    // Drivers prepare the statement again if the error names this routine.
     let names = ErrorNames {
-        routine: Some("RevalidateCachedQuery"),
+        routine: Some(REVALIDATION),
         ..ErrorNames::default()
     };
     Err(SqlError::new(

@@ -14,7 +14,7 @@ use super::client::EngineSession;
 use super::contention::Contender;
 use super::frame::Frame;
 use super::modes::takes_snapshot;
-use super::plans::{Plannable, StatementPlan};
+use super::plans::{Plannable, StatementPlan, changed_meanwhile};
 use super::portal::{OpenPortal, sendable};
 use super::replay::{Step, checksum_of};
 use super::routines::Progress;
@@ -203,6 +203,7 @@ impl EngineSession {
                 {
                     continue;
                 }
+                Err(error) if self.was_just_described(prepared) => return Err(changed_meanwhile(error)),
                 plan => plan?,
             };
             if !plan.properties.writes && !plan.properties.locks {

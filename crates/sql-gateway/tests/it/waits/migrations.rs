@@ -133,3 +133,19 @@ async fn a_timeout_ends_the_build_of_an_index() {
         b: COMMIT; SELECT to_regclass('by_n') => NULL";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn a_query_whose_columns_change_while_it_waits_has_a_conflict() {
+    let mut sessions = Sessions::by_default().await;
+    let script = "
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on
+        a: BEGIN; ALTER TABLE t ALTER n TYPE bigint
+        b: SELECT n FROM t WHERE id = 1 FOR UPDATE => waits
+        a: COMMIT
+        b resumes => error 40001
+        b: PREPARE p AS SELECT n FROM t WHERE id = 1
+        a: ALTER TABLE t ALTER n TYPE int
+        b: EXECUTE p => error 0A000";
+    sessions.run(script).await;
+}

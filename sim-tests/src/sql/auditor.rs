@@ -47,6 +47,10 @@ async fn audit(process: &Process, connector: &Connector) -> Result<(), Box<dyn s
         session.leave().await;
     }
     control.reached(Phase::Audit).await;
+    // The rows that a change has loaded belong to no table until it commits.
+    while notes.changers.get() > 0 {
+        tokio::time::sleep(PAUSE / 10).await;
+    }
     let tomorrow = process.engine(connector.client()?, TOMORROW);
     let client = notes.large.get().map(|_| connector.client()).transpose()?;
     while !judge(

@@ -121,9 +121,10 @@ pub(super) async fn run(process: &Process, every: Duration, mut sessions: [Sessi
         plan, control, notes, ..
     } = process;
     notes.ready().await;
+    notes.changers.set(notes.changers.get() + 1);
     while control.phase.get() < Phase::Finish {
         let Some(work) = plan.works.choose(&mut rng) else {
-            return;
+            break;
         };
         let change = changes(*work).choose(&mut rng);
         let may_wait = plan.read_committed.contains(work) && change != Some(&payments::UNLOCKED_COPY);
@@ -144,4 +145,5 @@ pub(super) async fn run(process: &Process, every: Duration, mut sessions: [Sessi
         };
         tokio::time::sleep(rng.random_range(Duration::ZERO..=mean * 2)).await;
     }
+    notes.changers.set(notes.changers.get() - 1);
 }

@@ -39,6 +39,8 @@ pub struct Notes {
     pub(super) receipts: Tallies,
     /// The increments of each gauge.
     pub(super) gauges: Tallies,
+    /// How many processes still change the schema.
+    pub(super) changers: Cell<usize>,
     /// How many sessions still wait for notifications.
     pub(super) listeners: Cell<usize>,
     /// The jobs that a session has locked.

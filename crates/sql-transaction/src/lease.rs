@@ -29,6 +29,7 @@ const MARGIN_MICROS: i64 = 3_600_000_000;
 pub(crate) struct Lease {
     pub(crate) number: u32,
     pub(crate) is_renewed: bool,
+    term_micros: i64,
     expires: AtomicI64,
     may_be_published: AtomicBool,
     leases: Arc<Leases>,
@@ -91,6 +92,7 @@ impl Lease {
         let lease = Arc::new(Self {
             number: persist(&*resources.store, take).await?,
             is_renewed,
+            term_micros: term,
             expires: expires.into(),
             may_be_published: false.into(),
             leases: shared.leases.clone(),
@@ -104,6 +106,20 @@ impl Lease {
     /// Set before a commit, and cleared only if that is certainly refused.
     pub(crate) fn set_may_be_published(&self, may_be: bool) {
         self.may_be_published.store(may_be, Relaxed);
+    }
+
+    /// For a transaction that writes keys under this number. If the collector has removed the mark,
+    /// it writes one that is due, or these keys would outlive a process that dies now. A lease with
+    /// half of its term left costs no read.
+    pub(crate) async fn keep_marked(&self, txn: &dyn Transaction, now: i64) -> SqlResult<()> {
+        if !self.is_renewed || now < self.expires.load(Relaxed) - self.term_micros / 2 {
+            return Ok(());
+        }
+        let mark = keys::garbage(self.number);
+        match txn.get(vec![mark.clone()], false).await?.pop().flatten() {
+            Some(_) => Ok(()),
+            None => txn.put(mark, Bytes::new()).await,
+        }
     }
 
     /// For a lease that is not renewed.

@@ -16,7 +16,7 @@ use meridian_sql_types::SqlResult;
 use crate::lease::Lease;
 use crate::pipeline::{Pipeline, persist, send};
 use crate::run::hash;
-use crate::{CHUNK_BYTES, Transactions};
+use crate::{CHUNK_BYTES, Clock, Transactions};
 
 /// So many hashes of keys take 18 MiB.
 const MAX_HASHES: usize = 1_800_000;
@@ -27,10 +27,11 @@ type Chunk = BTreeMap<Bytes, Option<Bytes>>;
 /// The loads of one transaction. One chunk is committed while the next is filled.
 pub(crate) struct Chunks {
     store: Arc<dyn Store>,
+    clock: Clock,
     chunk_keys: usize,
     next: Chunk,
     next_bytes: usize,
-    /// Those of `next`. Rows that arrived after the end of their lease would stay for ever.
+    /// Those of `next`. They must not be ended before its rows have arrived.
     leases: Vec<Arc<Lease>>,
     /// Only one at a time, because two chunks may write the same key.
     committing: Pipeline,
@@ -43,6 +44,7 @@ impl Chunks {
     pub(crate) fn new(shared: &Transactions) -> Self {
         Self {
             store: shared.store().clone(),
+            clock: shared.resources.clock.clone(),
             chunk_keys: shared.resources.thresholds.chunk_keys(),
             next: Chunk::new(),
             next_bytes: 0,
@@ -84,10 +86,13 @@ impl Chunks {
         let (chunk, leases) = (std::mem::take(&mut self.next), std::mem::take(&mut self.leases));
         chunk.keys().for_each(|key| self.sent.add(key));
         (self.next_bytes, self.reading) = (0, None);
-        let store = self.store.clone();
+        let (store, clock) = (self.store.clone(), self.clock.clone());
         self.committing.start(async move {
-            let (chunk, _leases) = (&chunk, leases);
+            let (chunk, leases, clock) = (&chunk, &leases, &clock);
             let write = |txn: Arc<dyn Transaction>| async move {
+                for lease in leases {
+                    lease.keep_marked(&*txn, clock()).await?;
+                }
                 for (key, value) in chunk {
                     send(&*txn, key.clone(), value.clone()).await?;
                 }

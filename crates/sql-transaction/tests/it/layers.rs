@@ -294,3 +294,20 @@ async fn an_older_cluster_refuses_the_write_that_passes_its_limit() {
     txn.commit().await.unwrap();
     assert_eq!(sum(&transactions).await, 3 * (MAX_TXN_KEYS as i64 + 1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn rows_that_are_loaded_after_the_end_of_their_lease_are_garbage() {
+    let (store, transactions) = cluster();
+    let txn = begin(&transactions).await;
+    let storage = txn.write_ahead().await.unwrap().unwrap();
+    store.pass(300);
+    let collector = store.begin(Begin::default()).await.unwrap();
+    collector.delete(keys::garbage(storage)).await.unwrap();
+    collector.commit().await.unwrap();
+    fill(&*txn, storage, 0..20, 1).await;
+    txn.flush_loads().await.unwrap();
+    let left = store.keys();
+    assert!(left.contains(&row(storage, 0)) && left.contains(&keys::garbage(storage)));
+    let error = txn.commit().await.unwrap_err();
+    assert_eq!(error.code, state::OBJECT_NOT_IN_PREREQUISITE_STATE);
+}

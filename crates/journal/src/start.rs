@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use meridian_protocol::events;
 use meridian_rpc::guard::{Identity, guarded};
 use meridian_rpc::{Env, Listener, ServiceFailure, Started};
+use meridian_types::mutation::PATHS;
 use meridian_types::{DiskId, NodeName, StreamId};
 use rand::RngCore;
 use tokio::sync::oneshot;
@@ -238,7 +239,10 @@ fn recover(
             }
             stream.durable.is_rebuilt = true;
         }
-        Body::Base(_, base) => stream.recover_base(base, location),
+        Body::Base(_, base) => {
+            tracing::trace!(target: PATHS, path = "base-recovered");
+            stream.recover_base(base, location);
+        }
         Body::End(_) => {}
     }
     Ok(())

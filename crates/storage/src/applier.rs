@@ -18,7 +18,7 @@ use meridian_protocol::events;
 use meridian_rpc::Env;
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::FeedBatch;
-use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{NodeName, RangeMap, StreamId};
 use prost::Message;
 use tokio::sync::mpsc;
@@ -148,6 +148,7 @@ impl Applier {
             ));
         }
         tracing::error!(node = %self.shared.node, what, "the store is restored to match the journal");
+        tracing::trace!(target: PATHS, path = "other-history");
         let filled = self.restorer().on_other_history().await;
         filled.map_err(|error| error.to_string())?;
         self.begin().map_err(|error| error.to_string())

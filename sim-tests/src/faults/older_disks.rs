@@ -123,7 +123,8 @@ impl Faults {
             Stage::Outdated(copy, at) if at <= now => {
                 if !self.may_lose_disk(cluster) || !self.is_known_to_be_outdated(cluster, &copy) {
                     Stage::Copied(copy)
-                } else if self.older_disks.rng.random_bool(0.5) {
+                } else if self.older_disks.rng.random_bool(0.5) && !self.shared.plan.faults.stores_start_first
+                {
                     self.put_back_journal_disk(sim, cluster, copy)
                 } else {
                     self.cut_off_witness(sim, cluster, copy, now)
@@ -219,11 +220,14 @@ impl Faults {
     /// Stops the third journal node and all adjudicators, so that the next owners find only the
     /// witness and the node on the older copy.
     fn stop_all_but(&mut self, cluster: &Cluster, witness: Witness, copied: usize, now: Duration) {
+        let stores_start_first = self.shared.plan.faults.stores_start_first;
         for (index, node) in cluster.nodes.iter().enumerate() {
             let longest = match (node.has(Role::Journal), node.has(Role::Adjudicator)) {
                 (true, _) if ![witness.node, copied].contains(&index) => 6_000,
                 // One that shares its process with the witness must stay.
+                (false, true) if stores_start_first => 4_000,
                 (false, true) => 300,
+                (false, false) if stores_start_first && node.has(Role::Storage) => 1_000,
                 _ => continue,
             };
             if self.down.get(index).copied().unwrap_or(true) {

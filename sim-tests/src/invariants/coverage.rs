@@ -33,7 +33,7 @@ const EXPECTED: [&str; 19] = [
 ];
 
 /// The optional paths, each with the number of seeds among which some must take it.
-const PATHS: [(&str, u64); 14] = [
+const PATHS: &[(&str, u64)] = &[
     ("direct-call", 24),
     ("shortcut", 24),
     ("sweep", 24),
@@ -48,6 +48,12 @@ const PATHS: [(&str, u64); 14] = [
     ("partial-feed", 200),
     ("notification", 200),
     ("mirror-check", 24),
+    ("log-cut", 200),
+    ("log-restart", 200),
+    ("base-recovered", 200),
+    ("older-positions", 200),
+    ("deadlock-across", 200),
+    ("other-history", 400),
 ];
 
 /// The paths that so many seeds should have taken, and have not.

@@ -76,6 +76,9 @@ pub struct Faults {
     /// Every partition separates one node of each of those roles, the owner among them, from all
     /// others. The next owner may crash while it opens.
     pub one_of_each: bool,
+    /// An older copy of a journal disk is always put back beside a journal node that lags, and
+    /// storage nodes restart before an adjudicator can detect it.
+    pub stores_start_first: bool,
     /// The probability that a block survives a power loss although it was not synced.
     pub unsynced_survives: f64,
 }

@@ -16,6 +16,12 @@ pub(super) fn is_quiet(seed: u64) -> bool {
     seed % 16 == 5
 }
 
+/// Whether the seed is a quiet one whose accounts lie in two ranges, so that transfers deadlock
+/// across them.
+pub(super) fn has_divided_accounts(seed: u64) -> bool {
+    seed % 32 == 21
+}
+
 impl Plan {
     /// Chooses the cluster version, the loss of locks, and the clients that add.
     pub(super) fn add_locks(&mut self, rng: &mut StdRng) {

@@ -12,6 +12,7 @@ mod large;
 mod locks;
 mod node_counts;
 mod ranges;
+mod recoveries;
 mod regions;
 mod retention;
 mod shards;
@@ -27,6 +28,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::mutation::Mutation;
 use crate::seams::derive;
+use crate::sql::Work;
 use crate::workload::OPERATOR;
 
 pub use archive::ArchivePlan;
@@ -302,7 +304,8 @@ impl Plan {
         // Without pins, SQL transactions may all take longer than the retention.
         let may_be_short = !self.clocks_beyond_bound && (self.sql.is_none() || self.has_locks);
         if locks::is_quiet(self.seed) {
-            self.make_quiet(SqlClients::quiet(&mut part("quiet")));
+            let first = locks::has_divided_accounts(self.seed).then_some(Work::Transfers);
+            self.make_quiet(SqlClients::quiet(&mut part("quiet"), first));
         } else if large::is_large(self.seed) {
             self.make_large(&mut part("large"), self.seed % 64 != 25);
         } else {
@@ -318,12 +321,16 @@ impl Plan {
             let disks = &mut part("checkpoint disks");
             let mean = Duration::from_millis(disks.random_range(500..=4_000));
             self.faults.checkpoint_disk = disks.random_bool(0.3).then_some(mean);
+            self.aim_at_recovery(&mut part("recovery"));
         }
     }
 
     /// Adapts the plan to its SQL clients.
     fn add_sql(&mut self, rng: &mut StdRng) {
         self.ranges.divide_sql(rng);
+        if locks::has_divided_accounts(self.seed) && self.is_quiet {
+            self.ranges.divide_at(SqlClients::middle_account());
+        }
         self.recent_bytes = self.recent_bytes.max(LEAST_RECENT_BYTES_SQL);
         if let Some(changes) = &mut self.changes {
             changes.keys.extend(SqlClients::borders());

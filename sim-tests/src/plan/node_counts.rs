@@ -73,6 +73,11 @@ impl NodeCounts {
         self.groups = Self::TOGETHER;
     }
 
+    /// Gives each node one role.
+    pub(super) fn share_none(&mut self) {
+        self.groups = &[];
+    }
+
     /// All nodes with their roles.
     pub fn nodes(&self) -> Vec<(String, Vec<Role>)> {
         let mut nodes: Vec<(String, Vec<Role>)> = Vec::new();

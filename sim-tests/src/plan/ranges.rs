@@ -77,6 +77,13 @@ impl Ranges {
         self.splits.extend(splits);
     }
 
+    /// Lets a range begin at this key, instead of the last one if no more are allowed.
+    pub(super) fn divide_at(&mut self, key: Key) {
+        self.splits.truncate(Self::MOST - 2);
+        self.splits.push(key);
+        self.splits.sort();
+    }
+
     /// The number of ranges.
     pub fn count(&self) -> usize {
         self.splits.len() + 1

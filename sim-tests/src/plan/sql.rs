@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use meridian_sql::catalog::{FIRST_OID, keys};
+use meridian_sql::{Datum, encoding};
 use meridian_types::Key;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -76,9 +77,10 @@ impl SqlClients {
     }
 
     /// Clients with some of the workloads at both levels, and a schema that stays.
-    pub(super) fn quiet(rng: &mut StdRng) -> Self {
+    pub(super) fn quiet(rng: &mut StdRng, first: Option<Work>) -> Self {
         let mut works = Work::READ_COMMITTED.to_vec();
         works.shuffle(rng);
+        works.sort_by_key(|work| Some(*work) != first);
         works.truncate(3);
         Self {
             hosts: (0..2).map(|_| ClientHost::new(rng)).collect(),
@@ -106,6 +108,13 @@ impl SqlClients {
             change_every: Some(Duration::from_millis(50)),
             splits: TableSplits::Never,
         }
+    }
+
+    /// The key of the fourth of six accounts, if theirs is the first table.
+    pub(super) fn middle_account() -> Key {
+        let mut key = keys::index(FIRST_OID, 1);
+        encoding::key::append(&Datum::Int4(4), false, &mut key);
+        key.into()
     }
 
     /// Keys at which ranges may begin: between the catalogue and the rows, and between the rows of

@@ -14,7 +14,7 @@ use meridian_rpc::internal::{
     self, AppendBatch, AppendReply, AppendReplyBatch, AppendRequest, Entry, FenceRequest, FenceResponse,
     StreamLsn,
 };
-use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{DiskId, Epoch, LogBase, Lsn, NodeName, Position, RangeId, StreamId, Timestamp};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
@@ -477,6 +477,7 @@ fn begin(
     undo: &mut Undo,
     decided: &mut BatchDecision,
 ) {
+    tracing::trace!(target: PATHS, path = "log-restart");
     stream.begin(base, undo);
     decided.records.push(Body::Base(id, base));
     tracing::info!(stream = %id, %epoch, base = %base.position, "the log restarts at the base of its owner's \
@@ -503,6 +504,7 @@ impl BatchDecision {
         entries: impl Iterator<Item = Entry>,
     ) {
         if let Some(lsn) = cut_to {
+            tracing::trace!(target: PATHS, path = "log-cut");
             stream.cut_after(lsn, &mut decision.undo);
         }
         for entry in entries {

@@ -9,7 +9,7 @@ use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::{ListLocksRequest, ListLocksResponse, LockEntry, LockRequest};
 use meridian_types::limits;
-use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use prost::Message;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -80,6 +80,7 @@ impl Processor {
             return None;
         }
         tracing::trace!(target: events::TARGET, event = "deadlock", session = locker.session, cycle = ?cycle);
+        tracing::trace!(target: PATHS, path = "deadlock-across");
         let now = Instant::now();
         let limits = Limits {
             wait: now,

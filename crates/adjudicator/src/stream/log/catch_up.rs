@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use meridian_protocol::EpochRuns;
 use meridian_rpc::internal::Entry;
+use meridian_types::mutation::PATHS;
 use meridian_types::{Epoch, LogBase, Lsn, Position, StreamId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -185,6 +186,7 @@ async fn trimmed_everywhere(fetch: &Fetch, from: Lsn) -> Option<LogBase> {
 }
 
 async fn fetch_older(fetch: Fetch, events: mpsc::Sender<LinkEvent>) {
+    tracing::trace!(target: PATHS, path = "older-positions");
     let (mut positions, mut trimmed) = (Vec::new(), None);
     for source in fetch.sources.clone() {
         match read_positions(&fetch, source).await {

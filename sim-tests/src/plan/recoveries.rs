@@ -1,0 +1,73 @@
+//! Chooses the runs that aim at one way to recover. Each needs several faults and settings at once,
+//! which independent choices rarely give.
+
+use std::time::Duration;
+
+use rand::Rng;
+use rand::rngs::StdRng;
+
+use super::{Faults, Plan};
+use crate::cluster::Role;
+
+const fn every(millis: u64) -> Option<Duration> {
+    Some(Duration::from_millis(millis))
+}
+
+impl Plan {
+    /// In one run of eight, replaces the faults by those that lead to a rare recovery.
+    pub(super) fn aim_at_recovery(&mut self, rng: &mut StdRng) {
+        let aim: fn(&mut Self) = match rng.random_range(0..32) {
+            0 => Self::lose_trimmed_disks,
+            1 => Self::lose_disks_of_standbys,
+            2 => Self::leave_owners_behind,
+            3 => Self::put_journal_behind_stores,
+            _ => return,
+        };
+        // Slow runs write too few entries.
+        self.latency.1 = self.latency.1.min(Duration::from_millis(5));
+        self.clocks_beyond_bound = false;
+        self.faults = Faults {
+            unsynced_survives: self.faults.unsynced_survives,
+            messages: self.faults.messages,
+            max_down: 1,
+            ..Faults::default()
+        };
+        aim(self);
+    }
+
+    /// Journal nodes begin at the base of another log and restart there; stores are restored.
+    fn lose_trimmed_disks(&mut self) {
+        (self.trim_min_age_ms, self.segment_bytes) = (Some(1_000), 4 << 10);
+        self.checkpoints.0 = Duration::from_secs(1);
+        self.archive.outage = Duration::ZERO;
+        self.chaos = self.chaos.max(Duration::from_secs(14));
+        self.faults.disk_loss = every(4_000);
+        self.faults.storage_loss = every(6_000);
+        self.faults.power_loss = every(3_000);
+    }
+
+    /// An owner that has read the log as a standby lacks its first positions, and must fetch them
+    /// for a new disk.
+    fn lose_disks_of_standbys(&mut self) {
+        (self.trim_min_age_ms, self.read_along_entries) = (None, 1);
+        self.node_counts.share_none();
+        self.faults.disk_loss = every(3_000);
+        self.faults.crash = every(2_000);
+        self.faults.stopped_roles = &[Role::Adjudicator];
+    }
+
+    /// A replaced owner writes to one journal node, whose entries are then cut.
+    fn leave_owners_behind(&mut self) {
+        self.node_counts.share_none();
+        self.faults.partition = every(4_000);
+        self.faults.partitioned_roles = &[Role::Adjudicator, Role::Journal];
+        self.faults.one_of_each = true;
+    }
+
+    /// A storage node starts while a majority of the journal nodes lacks what it has applied.
+    fn put_journal_behind_stores(&mut self) {
+        self.node_counts.share_none();
+        self.faults.older_journal_disk = every(500);
+        self.faults.stores_start_first = true;
+    }
+}

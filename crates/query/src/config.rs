@@ -47,6 +47,9 @@ pub struct Config {
     pub batch_bytes: usize,
     /// How long one storage node may take before another one is asked, in milliseconds.
     pub read_attempt_ms: u64,
+    /// At most this share of the reads is sent to a second storage node because the first is slow,
+    /// in percent. 0: none.
+    pub hedge_percent: u8,
     /// How long one adjudicator may take to answer a question about an outcome, in milliseconds.
     pub outcome_attempt_ms: u64,
     /// First pause before a retry, in milliseconds. It doubles with each retry and has jitter.
@@ -86,6 +89,7 @@ impl Default for Config {
             batch_requests: 256,
             batch_bytes: 1 << 20,
             read_attempt_ms: 2_000,
+            hedge_percent: 3,
             outcome_attempt_ms: 2_000,
             retry_min_ms: 5,
             retry_max_ms: 500,

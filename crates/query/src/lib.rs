@@ -204,6 +204,7 @@ impl Service for QueryService {
         let sessions = self.processor.open_sessions();
         figures.insert("sessions_open".to_owned(), sessions as u64);
         figures.insert("bytes_held".to_owned(), self.processor.budget.used() as u64);
+        figures.extend(self.processor.storage().figures());
         let state = match self.processor.check_ready() {
             Ok(()) => "ready".to_owned(),
             Err(error) => error.to_string(),

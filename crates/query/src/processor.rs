@@ -43,7 +43,7 @@ pub(crate) struct Processor {
     pub(crate) config: Config,
     pub(crate) env: Env,
     pub(crate) owners: Owners,
-    storage: tokio::sync::watch::Sender<Arc<StorageNodes>>,
+    storage: StorageNodes,
     pub(crate) adjudicators: Arc<Adjudicators>,
     /// Which journal entries are committed.
     pub(crate) committed: CommittedWatch,
@@ -86,14 +86,12 @@ impl Processor {
             batch: config.batch_requests,
             batch_bytes: config.batch_bytes,
         };
-        let read_attempt = Duration::from_millis(config.read_attempt_ms);
         let outcome_attempt = Duration::from_millis(config.outcome_attempt_ms);
         let network = env.network.clone();
-        let storage = StorageNodes::new(&network, storage, limits, &retry, &closed, read_attempt, spread)
-            .with_far(&config.far_storage);
+        let storage = StorageNodes::new(&config, &env, storage, limits, &retry, &closed, spread);
         Self {
             owners,
-            storage: tokio::sync::watch::Sender::new(Arc::new(storage)),
+            storage,
             adjudicators: Arc::new(Adjudicators::new(
                 network,
                 limits,
@@ -120,17 +118,14 @@ impl Processor {
         }
     }
 
-    /// The storage nodes at present.
-    pub(crate) fn storage(&self) -> Arc<StorageNodes> {
-        self.storage.borrow().clone()
+    /// The storage nodes.
+    pub(crate) fn storage(&self) -> &StorageNodes {
+        &self.storage
     }
 
     /// Reads from the storage nodes among the members, whenever they change.
     pub(crate) async fn follow_members(&self) -> std::convert::Infallible {
-        let replace = |members: &meridian_types::Members| {
-            let storage = self.storage().among(members, &self.env.region);
-            self.storage.send_replace(Arc::new(storage));
-        };
+        let replace = |members: &meridian_types::Members| self.storage.follow(members, &self.env.region);
         meridian_rpc::members::follow(self.owners.map_changes(), replace).await
     }
 

@@ -9,6 +9,7 @@
 //! reads at one snapshot.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use meridian_types::{Key, KeyRange, NodeName};
@@ -47,9 +48,10 @@ pub(crate) struct Shards {
 }
 
 impl Shards {
-    pub(crate) fn new(nodes: &[StorageNode]) -> Self {
-        let starts = nodes.iter().map(|node| &node.keys.start);
-        let ends = nodes.iter().filter_map(|node| node.keys.end.as_ref());
+    /// The parts between the borders of these replicas.
+    pub(crate) fn new<'a>(replicas: impl Iterator<Item = &'a KeyRange> + Clone) -> Self {
+        let starts = replicas.clone().map(|keys| &keys.start);
+        let ends = replicas.filter_map(|keys| keys.end.as_ref());
         let mut borders: Vec<Key> = starts
             .chain(ends)
             .filter(|key| !key.0.is_empty())
@@ -60,24 +62,46 @@ impl Shards {
         Self { borders }
     }
 
-    /// Whether the same nodes hold all keys.
-    pub(crate) fn is_one_part(&self) -> bool {
-        self.borders.is_empty()
+    /// The number of parts.
+    pub(crate) fn count(&self) -> usize {
+        self.borders.len() + 1
+    }
+
+    /// The number of the part that has this key.
+    pub(crate) fn part_of(&self, key: &[u8]) -> usize {
+        self.borders.partition_point(|border| border.as_ref() <= key)
+    }
+
+    /// Whether the keys lie in one part.
+    pub(crate) fn are_together(&self, keys: &[Bytes]) -> bool {
+        let mut parts = keys.iter().map(|key| self.part_of(key));
+        let first = parts.next();
+        parts.all(|part| Some(part) == first)
+    }
+
+    /// The numbers of the parts that lie completely within the range.
+    pub(crate) fn parts_within(&self, keys: &KeyRange) -> Range<usize> {
+        let first = match keys.start.0.is_empty() {
+            true => 0,
+            false => self.borders.partition_point(|border| *border < keys.start) + 1,
+        };
+        first
+            ..keys
+                .end
+                .as_ref()
+                .map_or(self.count(), |end| self.part_of(end.as_ref()))
     }
 
     /// The end of the part that has this key. `None`: it is the last part.
     pub(crate) fn end_of_part(&self, key: &Key) -> Option<&Key> {
-        self.borders.iter().find(|border| *border > key)
+        self.borders.get(self.part_of(key.as_ref()))
     }
 
     /// Groups the keys by part.
     pub(crate) fn divide(&self, keys: Vec<Bytes>) -> Vec<KeyGroup> {
         let mut groups: BTreeMap<usize, KeyGroup> = BTreeMap::new();
         for (position, key) in keys.into_iter().enumerate() {
-            let part = self
-                .borders
-                .partition_point(|border| border.as_ref() <= key.as_ref());
-            let group = groups.entry(part).or_default();
+            let group = groups.entry(self.part_of(&key)).or_default();
             group.positions.push(position);
             group.keys.push(key);
         }
@@ -90,10 +114,12 @@ impl Shards {
         let inside =
             |border: &&Key| **border > keys.start && keys.end.as_ref().is_none_or(|end| *border < end);
         if reverse {
-            if let Some(border) = self.borders.iter().rfind(inside) {
+            let before_end = |border: &Key| keys.end.as_ref().is_none_or(|end| border < end);
+            let last = self.borders.partition_point(before_end).checked_sub(1);
+            if let Some(border) = last.and_then(|last| self.borders.get(last)).filter(inside) {
                 part.start = border.clone();
             }
-        } else if let Some(border) = self.borders.iter().find(inside) {
+        } else if let Some(border) = self.end_of_part(&keys.start).filter(inside) {
             part.end = Some(border.clone());
         }
         part
@@ -135,7 +161,7 @@ mod tests {
     }
 
     fn overlapping() -> Shards {
-        Shards::new(&[node("", "m"), node("g", "")])
+        Shards::new([range("", "m"), range("g", "")].iter())
     }
 
     #[test]
@@ -144,7 +170,17 @@ mod tests {
         let groups = overlapping().divide(keys.to_vec());
         let positions: Vec<_> = groups.iter().map(|group| group.positions.clone()).collect();
         assert_eq!(positions, [vec![1, 3], vec![2], vec![0, 4]]);
-        assert_eq!(Shards::new(&[node("", "")]).divide(keys.to_vec()).len(), 1);
+        assert_eq!(Shards::new([range("", "")].iter()).divide(keys.to_vec()).len(), 1);
+    }
+
+    #[test]
+    fn a_range_holds_only_the_parts_that_it_covers_completely() {
+        let within = |start, end| overlapping().parts_within(&range(start, end)).collect::<Vec<_>>();
+        assert_eq!(within("", ""), [0, 1, 2]);
+        assert_eq!(within("", "m"), [0, 1]);
+        assert_eq!(within("g", "x"), [1]);
+        assert_eq!(within("a", ""), [1, 2]);
+        assert_eq!(within("h", "j"), [0; 0]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use meridian_rpc::Env;
-use meridian_types::{MemberState, NodeName, Replica, ReplicaId, Role};
+use meridian_types::{MemberState, NodeName, Replica, ReplicaId};
 
 use crate::shared::Shared;
 
@@ -38,14 +38,24 @@ pub(crate) fn of(shared: &Shared, env: &Env) -> Vec<Source> {
         });
         return sources.collect();
     };
-    let (near, far) = members.near_and_far(Role::Storage, &env.node, &env.region);
-    let nodes = near.into_iter().chain(far);
     let is_other = |replica: &Replica| replica.node != env.node || replica.id != config.replica;
-    let mut replicas: Vec<Replica> = nodes
-        .flat_map(|node| members.replicas_of(&node.name))
-        .filter(|replica| is_other(replica) && replica.keys.includes(&config.keys))
-        .collect();
-    replicas.sort_by_key(|replica| replica.state != MemberState::Active);
+    let runs = |replica: &Replica| {
+        replica.state == MemberState::Active || members.placement.nodes.contains_key(&replica.node)
+    };
+    let mut replicas = members.replicas();
+    replicas.retain(|replica| is_other(replica) && runs(replica) && replica.keys.includes(&config.keys));
+    replicas.sort_by_key(|replica| {
+        let is_far = members
+            .nodes
+            .get(&replica.node)
+            .is_none_or(|node| node.region != env.region);
+        // The own name and the following ones come first, which spreads the copies.
+        (
+            replica.state != MemberState::Active,
+            is_far,
+            replica.node < env.node,
+        )
+    });
     let sources = replicas.into_iter().map(|replica| Source {
         node: replica.node,
         replica: replica.id,

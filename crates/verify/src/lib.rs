@@ -29,7 +29,7 @@ mod tables;
 mod throttle;
 
 use meridian_rpc::Network;
-use meridian_types::{KeyRange, NodeName, Role};
+use meridian_types::{KeyRange, MemberState, NodeName, Role};
 
 pub use service::Verifier;
 
@@ -38,7 +38,7 @@ pub use service::Verifier;
 pub struct Members {
     /// The journal nodes that the cluster was created with.
     pub journals: Vec<NodeName>,
-    /// The storage nodes, each with the keys that it holds.
+    /// The active replicas: each with its node and its keys, in the order of the nodes.
     pub storage: Vec<(NodeName, KeyRange)>,
     /// The query processors, the nearest first.
     pub queries: Vec<NodeName>,
@@ -51,12 +51,11 @@ impl Members {
         let Some(stored) = map.members.stored() else {
             return self.clone();
         };
-        let storage = stored.serving(Role::Storage);
+        let replicas = stored.replicas().into_iter();
+        let active = replicas.filter(|replica| replica.state == MemberState::Active);
         Self {
             journals: self.journals.clone(),
-            storage: storage
-                .map(|node| (node.name.clone(), node.keys.clone()))
-                .collect(),
+            storage: active.map(|replica| (replica.node, replica.keys)).collect(),
             queries: network.nearest(Role::Query, &self.queries),
         }
     }

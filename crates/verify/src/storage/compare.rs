@@ -20,7 +20,10 @@ pub(super) fn shard(nodes: &[(NodeName, KeyRange)], start: &Key) -> (KeyRange, V
         end: borders.flatten().filter(|border| *border > start).min().cloned(),
     };
     let holders = nodes.iter().filter(|(_, held)| held.contains(start.as_ref()));
-    (keys, holders.map(|(node, _)| node.clone()).collect())
+    let mut holders: Vec<NodeName> = holders.map(|(node, _)| node.clone()).collect();
+    // During a split a node has two replicas of a key, and answers from one of them.
+    holders.dedup();
+    (keys, holders)
 }
 
 pub(super) struct Compared {
@@ -156,7 +159,11 @@ mod tests {
         let (middle, end) = (KeyRange::new("g".into(), "p".into()), |key: &str| {
             Some(Key::from(key))
         });
-        let nodes: [(NodeName, KeyRange); 2] = [("x".into(), KeyRange::all()), ("y".into(), middle)];
+        let nodes: [(NodeName, KeyRange); 3] = [
+            ("x".into(), KeyRange::all()),
+            ("x".into(), middle.clone()),
+            ("y".into(), middle),
+        ];
         let from = |key: &str| {
             let (keys, holders) = shard(&nodes, &key.into());
             (keys.end, holders.len())

@@ -1,0 +1,275 @@
+//! Sends one read to the nodes that hold its keys, until one answers.
+//!
+//! ```text
+//! first node ──────── slow ──┬──────────── fails ──> next node ──> … ──> other regions ──> pause
+//! second node                └─ hedge ──> the first answer counts
+//! ```
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use meridian_rpc::KvError;
+use meridian_rpc::error::KvResult;
+use meridian_rpc::internal::storage_read::Read;
+use meridian_rpc::internal::storage_read_reply::Result as Answer;
+use meridian_rpc::internal::{StorageRead, StorageReadReply};
+use meridian_rpc::shorten::ShortKey;
+use meridian_types::mutation::PATHS;
+use meridian_types::{Key, Timestamp};
+use tokio::time::{Instant, timeout};
+
+use super::hedging::Kind;
+use super::routes::{Holders, Node, Routes};
+use super::{StorageNodes, unexpected};
+use crate::mux::CallError;
+use crate::retry::remaining_ms;
+use crate::trace::{Span, storage_hops};
+
+/// What all parts of a read have in common.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub at: Timestamp,
+    pub deadline: Instant,
+    /// The traced operation that the read belongs to.
+    pub span: &'a Span,
+    /// Whether other reads of that operation run at the same time.
+    pub beside: bool,
+}
+
+/// A read of keys that lie in one part.
+#[derive(Clone, Copy)]
+struct Request<'a> {
+    read: &'a Read,
+    context: &'a Context<'a>,
+    /// The end of this attempt.
+    until: Instant,
+}
+
+/// The holders of a part in the order of one read.
+#[derive(Clone, Copy)]
+struct Order<'a> {
+    holders: &'a Holders,
+    /// The place of the first node that is not avoided.
+    first: usize,
+}
+
+impl<'a> Order<'a> {
+    fn new(holders: &'a Holders) -> Self {
+        let first = holders.near.iter().position(|node| !node.is_avoided());
+        let first = first.unwrap_or_default();
+        Self { holders, first }
+    }
+
+    fn count(self) -> usize {
+        self.holders.near.len() + self.holders.far.len()
+    }
+
+    fn nth(self, place: usize) -> &'a Arc<Node> {
+        let Holders { near, far } = self.holders;
+        match place.checked_sub(near.len()) {
+            None => &near[(self.first + place) % near.len()],
+            Some(place) => &far[place],
+        }
+    }
+
+    /// The node for a hedge. Another region is too far.
+    fn second(self) -> Option<&'a Arc<Node>> {
+        let mut others = (1..self.holders.near.len()).map(|place| self.nth(place));
+        others.find(|node| !node.is_avoided())
+    }
+}
+
+impl StorageNodes {
+    /// Reads from a node that holds `key`. All requested keys must lie in the same part. Returns
+    /// `None` if an attempt has failed and there are newer routes, whose parts may differ.
+    pub(super) async fn read(
+        &self,
+        routes: &Arc<Routes>,
+        key: &[u8],
+        read: &Read,
+        context: &Context<'_>,
+    ) -> KvResult<Option<Answer>> {
+        let order = Order::new(routes.holders(key).ok_or_else(|| no_holder(key))?);
+        let (deadline, near) = (context.deadline, &order.holders.near);
+        for skipped in near.iter().take(order.first) {
+            self.probe(skipped, read, context);
+        }
+        let mut backoff = self.retry.backoff();
+        let mut attempt = 0;
+        loop {
+            let (round, place) = (attempt / order.count(), attempt % order.count());
+            let until = self.end_of_attempt(routes, order, round, deadline);
+            let request = Request { read, context, until };
+            let second = order.second().filter(|_| attempt == 0);
+            attempt += 1;
+            let last = match self.ask_hedged(order.nth(place), second, request).await {
+                Ok(answer) => {
+                    (0..place.min(near.len())).for_each(|failed| order.nth(failed).avoid());
+                    return Ok(Some(answer));
+                }
+                // This node may have missed a pin that another one keeps.
+                Err(KvError::SnapshotTooOld { .. }) if attempt < order.count() => continue,
+                Err(error) if may_work_elsewhere(&error) && Instant::now() < deadline => error,
+                Err(error) => return Err(error),
+            };
+            // Repeated requests would only prolong the overload.
+            let is_shed = matches!(last, KvError::Overloaded { .. }) && place + 1 >= near.len();
+            if is_shed || (place + 1 == order.count() && !backoff.pause(Duration::ZERO, deadline).await) {
+                return Err(last);
+            }
+            if !Arc::ptr_eq(routes, &self.routes()) {
+                tracing::trace!(target: PATHS, path = "read-rerouted");
+                return Ok(None);
+            }
+        }
+    }
+
+    /// A node without an alternative has until the deadline, unless its shard may move meanwhile.
+    /// The attempts at such shards grow, so that a long read ends too.
+    fn end_of_attempt(&self, routes: &Routes, order: Order<'_>, round: usize, deadline: Instant) -> Instant {
+        let length = match (routes.is_placed, order.count()) {
+            (false, 1) => return deadline,
+            (false, _) => self.attempt,
+            (true, _) => self.attempt.saturating_mul(1 << round.min(2)),
+        };
+        deadline.min(Instant::now() + length)
+    }
+
+    async fn ask_hedged(
+        &self,
+        node: &Node,
+        second: Option<&Arc<Node>>,
+        request: Request<'_>,
+    ) -> KvResult<Answer> {
+        let mut first = pin!(ask(node, request));
+        let kind = match request.read {
+            Read::Get(_) | Read::Closed(_) => Some(Kind::Keys),
+            Read::Scan(scan) if scan.program.is_empty() => Some(Kind::Page),
+            // These take as long as their work, on any node.
+            Read::Scan(_) | Read::FirstChange(_) | Read::Pin(_) => None,
+        };
+        let hedge = kind.zip(second);
+        let Some((kind, second, threshold)) =
+            hedge.and_then(|(kind, second)| Some((kind, second, self.hedging.threshold(kind)?)))
+        else {
+            return first.await;
+        };
+        let timely = timeout(threshold, &mut first).await.ok();
+        self.hedging.note(kind, timely.is_none());
+        match timely {
+            Some(answer) => answer,
+            // Boxed because few reads need it.
+            None => Box::pin(self.race(first, (node, second), request, threshold)).await,
+        }
+    }
+
+    /// Asks the second node too, as soon as the budget allows it. Once the first node is avoided,
+    /// its reads leave it whatever the budget: new ones do too.
+    async fn race(
+        &self,
+        mut first: Pin<&mut impl Future<Output = KvResult<Answer>>>,
+        (node, second): (&Node, &Arc<Node>),
+        request: Request<'_>,
+        mut pause: Duration,
+    ) -> KvResult<Answer> {
+        while !node.is_avoided() && !self.hedging.spend() {
+            if let Ok(answer) = timeout(pause, &mut first).await {
+                return answer;
+            }
+            pause = pause.saturating_mul(2);
+        }
+        tracing::trace!(target: PATHS, path = "hedged-read");
+        let context = &Context {
+            beside: true,
+            ..*request.context
+        };
+        tokio::select! {
+            biased;
+            answer = first => {
+                self.hedging.lost.fetch_add(1, Relaxed);
+                answer
+            }
+            Ok(answer) = ask(second, Request { context, ..request }) => {
+                self.hedging.won.fetch_add(1, Relaxed);
+                node.note_loss();
+                Ok(answer)
+            }
+        }
+    }
+
+    /// Sends an avoided node a copy of a read now and then. No client waits for it.
+    fn probe(&self, node: &Arc<Node>, read: &Read, context: &Context<'_>) {
+        if !node.take_probe() {
+            return;
+        }
+        let (node, until) = (node.clone(), Instant::now() + self.attempt);
+        let request = message(read, context.at, until, false);
+        tokio::spawn(async move {
+            if answer_of(node.reads.call(request, until).await).is_ok() {
+                node.note_answer();
+            }
+        });
+    }
+}
+
+async fn ask(node: &Node, Request { read, context, until }: Request<'_>) -> KvResult<Answer> {
+    let asked = Instant::now();
+    let request = message(read, context.at, until, context.span.is_on());
+    let reply = node.reads.call(request, until).await;
+    context.span.add(|| {
+        let trace = reply.as_ref().ok().and_then(|reply| reply.trace);
+        storage_hops(&node.name.0, asked.elapsed(), context.beside, trace)
+    });
+    answer_of(reply).inspect(|_| node.note_answer())
+}
+
+fn message(read: &Read, at: Timestamp, until: Instant, trace: bool) -> StorageRead {
+    StorageRead {
+        id: 0,
+        at: at.0,
+        timeout_ms: remaining_ms(until),
+        read: Some(read.clone()),
+        trace,
+    }
+}
+
+pub(super) fn answer_of(reply: Result<StorageReadReply, CallError>) -> KvResult<Answer> {
+    match reply.map(|reply| reply.result) {
+        Ok(Some(Answer::Error(error))) => Err(KvError::from_proto(&error)),
+        Ok(Some(answer)) => Ok(answer),
+        Ok(None) => Err(unexpected()),
+        Err(error) => Err(KvError::unavailable(format!("storage node {}", error.what()))),
+    }
+}
+
+fn no_holder(key: &[u8]) -> KvError {
+    let key = Key::from(key);
+    KvError::unavailable(format!(
+        "no storage node of this region holds key {}",
+        ShortKey(&key)
+    ))
+}
+
+/// Whether a read that failed with this error may succeed on another node, or on the same one
+/// later.
+fn may_work_elsewhere(error: &KvError) -> bool {
+    match error {
+        KvError::Unavailable { .. }
+        | KvError::Overloaded { .. }
+        | KvError::DeadlineExceeded { .. }
+        | KvError::Internal { .. } => true,
+        KvError::Invalid { .. }
+        | KvError::LimitExceeded { .. }
+        | KvError::TransactionNotFound { .. }
+        | KvError::Aborted { .. }
+        | KvError::Conflict { .. }
+        | KvError::SnapshotTooOld { .. }
+        | KvError::PreconditionFailed { .. }
+        | KvError::ReadOnly
+        | KvError::OutcomeUnknown { .. }
+        | KvError::WrongCluster { .. }
+        | KvError::UnsupportedFormat { .. } => false,
+    }
+}

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::checkpoint::Reports;
 use crate::config::Config;
 use crate::pins::Pins;
 use crate::reads::Pace;
@@ -26,6 +27,7 @@ pub(crate) struct Common {
     /// Locked while retention raises a horizon, so that it cannot overtake a new pin.
     pub pins: Mutex<Pins>,
     pub pace: Pace,
+    pub reports: Reports,
     /// Reads that run or wait, and the bytes of their requests.
     pub reads_open: AtomicUsize,
     pub read_bytes_open: AtomicUsize,
@@ -44,6 +46,7 @@ impl Common {
         Self {
             pins: Mutex::new(Pins::new(config, Instant::now())),
             pace: Pace::default(),
+            reports: Reports::default(),
             reads_open: AtomicUsize::new(0),
             read_bytes_open: AtomicUsize::new(0),
             other_requests: AtomicU64::new(0),

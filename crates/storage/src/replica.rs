@@ -133,8 +133,7 @@ fn spawn_tasks(shared: &Arc<Shared>, env: &Env, journals: &[NodeName]) -> Result
     let mut workers = JoinSet::new();
     let writer = checkpoint::CheckpointScheduler::new(shared.clone(), env.clone(), journals.to_vec());
     checkpoint::spawn(&mut workers, writer);
-    let reports = checkpoint::report_to_journals(shared.clone(), env.network.clone(), journals.to_vec());
-    workers.spawn(reports.in_current_span());
+    shared.common.reports.add(shared);
     workers.spawn(readiness::run(shared.clone(), env.network.clone(), journals.to_vec()).in_current_span());
     workers.spawn(applier.run().in_current_span());
     let requester = ClosureRequester::new(shared.clone(), env.clone(), to_applier);

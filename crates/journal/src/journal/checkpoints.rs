@@ -1,169 +1,112 @@
-//! The positions that storage nodes have in their checkpoints. Kept in memory only: after a restart
-//! nothing is trimmed until all storage nodes have reported again.
+//! Handles the reports of storage nodes about their checkpoints (R30, R35).
 
-use std::collections::{BTreeMap, BTreeSet};
+mod counted;
+
+use std::collections::BTreeMap;
 
 use meridian_rpc::KvError;
 use meridian_rpc::convert::range_from_bytes;
-use meridian_rpc::internal::{CheckpointedRequest, CheckpointedResponse};
-use meridian_types::{Lsn, NodeName, Position, StreamId};
+use meridian_rpc::internal::{CheckpointedRequest, CheckpointedResponse, CommittedPosition};
+use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{NodeName, Position, ReplicaId, StreamId};
+use tokio::time::Instant;
 
-use super::Journal;
+pub use counted::Checkpoints;
+
+use super::{Journal, JournalState};
 use crate::stream::Stream;
 
-/// For each storage node, the last entry of each stream in its checkpoint, as far as this log
-/// confirms it.
-#[derive(Default)]
-pub struct Checkpoints {
-    by_node: BTreeMap<NodeName, BTreeMap<StreamId, Lsn>>,
-    /// The storage nodes that do not understand deletions of key ranges.
-    outdated: BTreeSet<NodeName>,
-    /// The last entry of each stream that a pass of the trimmer was allowed to remove. A pass under
-    /// way does not wait for a node that joins meanwhile.
-    released: BTreeMap<StreamId, Lsn>,
-}
-
-impl Checkpoints {
-    /// No storage node has reported yet.
-    pub fn new(storage: &[NodeName]) -> Self {
-        let none = |node: &NodeName| (node.clone(), BTreeMap::new());
-        Self {
-            by_node: storage.iter().map(none).collect(),
-            ..Self::default()
-        }
-    }
-
-    /// The storage nodes for which entries are kept.
-    pub fn nodes(&self) -> impl Iterator<Item = &NodeName> {
-        self.by_node.keys()
-    }
-
-    /// Whether entries are kept for this node.
-    pub fn counts(&self, node: &NodeName) -> bool {
-        self.by_node.contains_key(node)
-    }
-
-    /// Keeps entries for exactly these storage nodes from now on.
-    pub fn count_only(&mut self, storage: &[NodeName]) {
-        self.by_node.retain(|node, _| storage.contains(node));
-        self.outdated.retain(|node| storage.contains(node));
-        for node in storage {
-            self.by_node.entry(node.clone()).or_default();
-        }
-    }
-
-    /// Notes that the trimmer may remove a stream's entries up to this one.
-    pub fn release(&mut self, stream: StreamId, lsn: Lsn) {
-        let released = self.released.entry(stream).or_default();
-        *released = lsn.max(*released);
-    }
-
-    /// The last entry that may be trimmed without another report of this node.
-    fn unprotected(&self, node: &NodeName, stream: StreamId) -> Lsn {
-        let reported = self.by_node.get(node).and_then(|held| held.get(&stream));
-        reported
-            .max(self.released.get(&stream))
-            .copied()
-            .unwrap_or_default()
-    }
-
-    /// The last entry that all storage nodes have. `None` until all have reported, or if there are
-    /// none.
-    pub fn of_all(&self, stream: StreamId) -> Option<Lsn> {
-        let mut lowest = None;
-        for held in self.by_node.values() {
-            let held = *held.get(&stream)?;
-            lowest = Some(lowest.map_or(held, |lowest: Lsn| lowest.min(held)));
-        }
-        lowest
-    }
-
-    /// The last entry that any storage node has. It is committed, even if this node does not know
-    /// that yet.
-    pub fn highest(&self, stream: StreamId) -> Lsn {
-        let held = self.by_node.values().filter_map(|held| held.get(&stream));
-        held.max().copied().unwrap_or_default()
-    }
-
-    /// The storage nodes that do not understand deletions of key ranges.
-    pub fn outdated(&self) -> &BTreeSet<NodeName> {
-        &self.outdated
-    }
-
-    fn note(&mut self, node: &NodeName, stream: StreamId, lsn: Lsn) {
-        if let Some(held) = self.by_node.get_mut(node) {
-            let highest = held.entry(stream).or_default();
-            *highest = lsn.max(*highest);
-        }
-    }
-}
-
 impl Journal {
-    /// Handles a storage node's report of its checkpoint. Ignores positions that this log does not
+    /// Handles a storage node's report of its checkpoints. Ignores positions that this log does not
     /// confirm; the storage node reports them again.
     pub fn checkpointed(&self, request: CheckpointedRequest) -> Result<CheckpointedResponse, KvError> {
+        let placed = request.replicas.iter();
+        let reports: Vec<(ReplicaId, &[CommittedPosition])> = [(0, &request.positions)]
+            .into_iter()
+            .chain(placed.map(|report| (report.replica, &report.positions)))
+            .map(|(replica, positions)| (ReplicaId(replica), positions.as_slice()))
+            .collect();
         let limit = self.config.max_streams;
-        if request.positions.len() > limit {
+        if let Some((_, positions)) = reports.iter().find(|(_, positions)| positions.len() > limit) {
             return Err(KvError::LimitExceeded {
                 limit: "streams of a checkpoint".to_owned(),
                 allowed: limit as u64,
-                got: request.positions.len() as u64,
+                got: positions.len() as u64,
             });
         }
-        let node = NodeName(request.node);
+        let node = NodeName(request.node.clone());
         self.learn_members();
         let mut guard = self.lock();
         let state = &mut *guard;
         state.check_serving()?;
-        if !state.checkpoints.counts(&node) {
-            return Err(KvError::invalid(
-                "the node that reports its checkpoint is not one of the storage nodes that this journal node knows",
-            ));
-        }
-        let (keys, members) = (
-            range_from_bytes(request.start, request.end),
-            &state.members.members,
-        );
-        if members
-            .nodes
-            .get(&node)
-            .is_some_and(|member| !keys.includes(&member.keys))
-        {
-            return Err(KvError::invalid(format!(
-                "{node} holds fewer keys than it is a member with: undo the change of its `storage_keys`"
-            )));
-        }
-        let is_current = self.knows_members(state) && members.version >= request.members_version;
-        let mut positions = BTreeMap::new();
-        match request.deletes_ranges {
-            true => state.checkpoints.outdated.remove(&node),
-            false => state.checkpoints.outdated.insert(node.clone()),
+        check_sender(state, &node, &request)?;
+        state.checkpoints.heard(&node, request.deletes_ranges, Instant::now());
+        // R35: this checkpoint may be newer than that of a replica which this node does not count.
+        let is_informed =
+            state.members.members.version >= request.members_version || is_broken(Rule::ReportVersion);
+        let mut response = CheckpointedResponse {
+            map_version: state.members.map_version,
+            map_is_uncertain: !self.knows_members(state),
+            ..CheckpointedResponse::default()
         };
-        for reported in request.positions {
-            let id = StreamId(reported.stream);
-            let Some(position) = reported.position.map(Position::from) else {
-                continue;
-            };
-            positions.insert(id, position.lsn);
-            let is_held = state
-                .streams
-                .get(&id)
-                .is_some_and(|stream| is_held(stream, position));
-            if is_held {
-                state.checkpoints.note(&node, id, position.lsn);
+        for (replica, positions) in reports {
+            let positions: BTreeMap<StreamId, Position> = positions
+                .iter()
+                .filter_map(|reported| Some((StreamId(reported.stream), reported.position?.into())))
+                .collect();
+            if is_informed {
+                state.note_checkpoint(&self.identity.node, &node, replica, &positions);
+            }
+            if !state.continues_from(&node, replica, &positions) {
+                response.overtaken.push(replica.0);
+            } else if is_informed && !response.map_is_uncertain && state.checkpoints.counts_replica(&node, replica) {
+                response.continued.push(replica.0);
             }
         }
-        let mut streams = state.streams.iter().filter(|(id, _)| **id != StreamId::META);
-        let reaches = streams.all(|(id, stream)| {
-            let gone = state
-                .checkpoints
-                .unprotected(&node, *id)
-                .max(stream.index.base().position.lsn);
-            positions.get(id).copied().unwrap_or_default() >= gone
-        });
-        Ok(CheckpointedResponse {
-            continues: is_current && reaches,
-            ..CheckpointedResponse::default()
+        response.continues = response.continued.contains(&ReplicaId::CONFIGURED.0);
+        Ok(response)
+    }
+}
+
+fn check_sender(state: &JournalState, node: &NodeName, request: &CheckpointedRequest) -> Result<(), KvError> {
+    if !state.checkpoints.counts(node) {
+        return Err(KvError::invalid(
+            "the node that reports its checkpoint is not one of the storage nodes that this journal node knows",
+        ));
+    }
+    let keys = range_from_bytes(request.start.clone(), request.end.clone());
+    match state.members.members.nodes.get(node) {
+        Some(member) if !keys.includes(&member.keys) => Err(KvError::invalid(format!(
+            "{node} holds fewer keys than it is a member with: undo the change of its `storage_keys`"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+impl JournalState {
+    fn note_checkpoint(&mut self, own: &NodeName, node: &NodeName, replica: ReplicaId, positions: &BTreeMap<StreamId, Position>) {
+        for (id, position) in positions {
+            let Some(stream) = self.streams.get(id) else { continue };
+            let is_former_voter = || {
+                let holders = self.members.groups.holders(*id);
+                !holders.is_empty() && !holders.contains(own)
+            };
+            if is_held(stream, *position) {
+                self.checkpoints.note(node, replica, *id, position.lsn);
+            } else if position.lsn > stream.log.committed() && is_former_voter() {
+                // Its log will never reach the checkpoint.
+                self.checkpoints.note(node, replica, *id, stream.log.committed());
+            }
+        }
+    }
+
+    /// Whether nothing after these positions is trimmed, or may be without another report.
+    fn continues_from(&self, node: &NodeName, replica: ReplicaId, positions: &BTreeMap<StreamId, Position>) -> bool {
+        let mut streams = self.streams.iter().filter(|(id, _)| **id != StreamId::META);
+        streams.all(|(id, stream)| {
+            let unprotected = self.checkpoints.unprotected(node, replica, *id);
+            let held = positions.get(id).copied().unwrap_or_default().lsn;
+            held >= unprotected.max(stream.index.base().position.lsn)
         })
     }
 }
@@ -177,31 +120,4 @@ fn is_held(stream: &Stream, position: Position) -> bool {
     let slot = stream.index.get(position.lsn);
     let is_same = stream.log.epoch_at(position.lsn) == Some(position.epoch);
     is_same && slot.is_some_and(|slot| slot.location.is_placed())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_lowest_report_counts_and_reports_never_fall() {
-        let (first, second) = (NodeName::from("s1"), NodeName::from("s2"));
-        let mut checkpoints = Checkpoints::new(&[first.clone(), second.clone()]);
-        let stream = StreamId(1);
-        checkpoints.note(&first, stream, Lsn(5));
-        assert_eq!(
-            (checkpoints.of_all(stream), checkpoints.highest(stream)),
-            (None, Lsn(5))
-        );
-        checkpoints.note(&second, stream, Lsn(3));
-        checkpoints.note(&second, stream, Lsn(2));
-        checkpoints.note(&NodeName::from("s3"), stream, Lsn(1));
-        assert_eq!(checkpoints.of_all(stream), Some(Lsn(3)));
-        assert_eq!(checkpoints.of_all(StreamId(2)), None);
-        assert_eq!(
-            Checkpoints::new(&[]).of_all(stream),
-            None,
-            "without storage nodes nothing is trimmed"
-        );
-    }
 }

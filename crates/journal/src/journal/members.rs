@@ -6,7 +6,7 @@
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::meta;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Lsn, MemberState, Members, NodeName, Role, StreamId};
+use meridian_types::{JournalGroups, Lsn, MemberState, Members, NodeName, RangeMap, Role, StreamId};
 
 use super::{Fetched, Journal, JournalState};
 
@@ -15,7 +15,10 @@ use super::{Fetched, Journal, JournalState};
 pub(super) struct KnownMembers {
     /// The committed record that they are from.
     record: Option<Lsn>,
+    /// The version of its range map.
+    pub(super) map_version: u64,
     pub(super) members: Members,
+    pub(super) groups: JournalGroups,
 }
 
 impl Journal {
@@ -38,7 +41,7 @@ impl Journal {
             return;
         };
         match meta::decode(&entry.payload) {
-            Ok(map) => self.lock().set_members(Lsn(entry.lsn), map.members),
+            Ok(map) => self.lock().set_members(Lsn(entry.lsn), map),
             Err(error) => tracing::warn!(%error, "the members are not known, so the log is not trimmed"),
         }
     }
@@ -62,20 +65,21 @@ impl Journal {
 }
 
 impl JournalState {
-    fn set_members(&mut self, record: Lsn, members: Members) {
+    fn set_members(&mut self, record: Lsn, map: RangeMap) {
         if Some(record) <= self.members.record {
             return;
         }
-        if let Some(stored) = members.stored() {
+        if let Some(stored) = map.members.stored() {
             let mut counted = stored.with_role(Role::Storage);
             if is_broken(Rule::JoinedStorage) {
                 counted.retain(|node| self.checkpoints.counts(node));
             }
-            self.checkpoints.count_only(&counted);
+            let with_replicas = counted.into_iter().map(|node| (stored.replicas_of(&node), node));
+            self.checkpoints.count_only(with_replicas);
             self.holds
                 .forget(|node| stored.state(node) == Some(MemberState::Removed));
         }
-        let record = Some(record);
-        self.members = KnownMembers { record, members };
+        self.members = KnownMembers {
+ record: Some(record), map_version: map.version, members: map.members, groups: map.journal };
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use meridian_protocol::events;
+use meridian_rpc::internal::entry::Kind;
 use meridian_types::{LogBase, Lsn, Position, StreamId, Timestamp};
 
 use super::{Journal, JournalState};
@@ -137,23 +138,25 @@ fn trim_state(state: &JournalState, id: StreamId, stream: &Stream, horizon: Time
         .committed()
         .max(state.checkpoints.highest(id))
         .min(index.last());
-    let last_old_commit = Lsn(index.first_from(horizon).0 - 1);
+    let mut last_old_commit = Lsn(index.first_from(horizon).0 - 1);
+    // Uncommitted entries may be replaced by others with other timestamps.
+    if last_old_commit > committed {
+        let mut entries = index.from(index.base().position.lsn.next()).rev();
+        let found = entries.find(|(lsn, slot)| *lsn <= committed && slot.kind == Kind::Commit);
+        last_old_commit = found.map_or(Lsn(0), |(lsn, _)| lsn);
+    }
     // An archive keeps all ranges in use. It also implies that no adjudicator is left of the
     // versions that expect an old commit after the base.
     let last_old_lease = state
         .holds
         .archived()
+        .filter(|_| last_old_commit >= index.base().position.lsn)
         .and_then(|_| index.last_old_lease(last_old_commit, committed, horizon));
     TrimState {
         is_meta: id == StreamId::META,
         committed,
         checkpointed: state.checkpoints.of_all(id),
-        // Uncommitted entries may be replaced by others with other timestamps.
-        last_old: if last_old_commit <= committed {
-            last_old_lease.unwrap_or(last_old_commit)
-        } else {
-            Lsn(0)
-        },
+        last_old: last_old_lease.unwrap_or(last_old_commit),
         newest_lease: index.newest_lease(committed),
         newest_map: (id == StreamId::META)
             .then(|| index.newest_map(committed))

@@ -852,3 +852,30 @@ async fn the_members_in_the_log_replace_the_configured_storage_nodes() {
         "it has lost a checkpoint"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_old_members_believes_no_checkpoint_that_is_reported_with_newer_ones() {
+    let (world, files) = (World::default(), registered("j1", 1));
+    let (_node, mut link) = filled(&world, &files).await;
+    store_members(&mut link, 1, &["s1"], 1).await;
+    let report = async || {
+        let request = CheckpointedRequest {
+            node: "s1".to_owned(),
+            positions: vec![CommittedPosition {
+                stream: STREAM,
+                position: Some(position(1, 50)),
+            }],
+            deletes_ranges: true,
+            members_version: 2,
+            ..CheckpointedRequest::default()
+        };
+        world.client("j1").checkpointed(request).await.unwrap().into_inner()
+    };
+    // The second version may have a successor of s1 whose checkpoint is older.
+    assert!(!report().await.continues);
+    assert_untrimmed(&world).await;
+
+    store_members(&mut link, 2, &["s1"], 2).await;
+    assert!(report().await.continues);
+    trimmed(&world).await;
+}

@@ -60,7 +60,7 @@ pub use initial::InitialCheckpoint;
 pub(crate) use merged::Merged;
 pub(crate) use part::read_list;
 pub(crate) use reader::{Next, Reader};
-pub(crate) use report::report_to_journals;
+pub(crate) use report::Reports;
 pub(crate) use schedule::{CheckpointScheduler, spawn};
 pub(crate) use serve::{PartStream, serve};
 pub(crate) use throttle::Throttle;

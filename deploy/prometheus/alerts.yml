@@ -255,6 +255,14 @@ groups:
           remedy: 'Run `kv-cli doctor`. The log of the node names the database and the error. The task is retried by itself.'
   - name: meridian-storage
     rules:
+      - alert: MeridianUnderReplicated
+        expr: 'meridian_router_under_replicated_shards > 0'
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} shards have too few replicas'
+          cause: 'A storage node or a region is down, and no other node of that region can take the shards.'
+          remedy: 'Start the missing storage nodes, or add one with enough free space.'
       - alert: MeridianStorageBehind
         expr: 'max by (stream) (meridian_journal_stream_committed_lsn) - on (stream) group_right () meridian_storage_applied_lsn > 10000'
         for: 2m

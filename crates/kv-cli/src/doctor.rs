@@ -22,6 +22,7 @@ mod clocks;
 mod journal;
 pub(crate) mod members;
 mod probe;
+mod shards;
 mod sql;
 mod tls;
 mod verify;
@@ -97,6 +98,7 @@ pub fn examine(nodes: &[NodeStatus]) -> Vec<Finding> {
     disks(&mut found, nodes);
     tls::examine(&mut found, nodes);
     storage(&mut found, nodes);
+    shards::examine(&mut found, nodes);
     sql::examine(&mut found, nodes);
     archive::examine(&mut found, nodes);
     verify::examine(&mut found, nodes);

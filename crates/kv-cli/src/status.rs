@@ -1,5 +1,7 @@
 //! `status`: prints nodes, services, ranges and streams, and how far each node lags.
 
+mod shards;
+
 use std::io;
 
 use meridian_client::proto::{ClusterStatusResponse, NodeStatus, OwnedRangeStatus, ServiceStatus};
@@ -31,6 +33,7 @@ pub fn print_status(
             printer.columns(Some("\nranges"), &RANGE_COLUMNS, &range_rows(nodes, names))?;
             printer.columns(Some("\njournal"), &STREAM_COLUMNS, &stream_rows(nodes))?;
             printer.columns(Some("\nstorage"), &APPLIED_COLUMNS, &applied_rows(nodes))?;
+            shards::print(printer, nodes, names)?;
             let pins = pin_rows(nodes);
             if !pins.is_empty() {
                 printer.columns(Some("\noldest pinned snapshots"), &PIN_COLUMNS, &pins)?;
@@ -332,6 +335,9 @@ fn service_json(service: &ServiceStatus) -> Value {
         "applied": applied,
         "figures": figures,
     }));
+    if !service.replicas.is_empty() {
+        fields.insert("replicas".to_owned(), service.replicas.iter().map(shards::replica_json).collect());
+    }
     if let Some(pin) = &service.oldest_pin {
         let pin = json!({
             "at": pin.at.to_string(),

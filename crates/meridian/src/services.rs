@@ -197,6 +197,7 @@ async fn router(
     let config = meridian_router::Config {
         raises_version: node.file.cluster.has_supported_version(),
         changes_members: common.is_process,
+        placement: node.file.cluster.settings.placement,
         ..node.node.settings.router.clone()
     };
     let queries = in_region(node, Role::Query);

@@ -160,6 +160,10 @@ families! {
         "Open sessions.";
     ROUTER_READY: GAUGE "meridian_router_query_processors_ready" [] ROUTER ALWAYS,
         "Query processors that accept new sessions.";
+    ROUTER_UNDER_REPLICATED: GAUGE "meridian_router_under_replicated_shards" [] ROUTER ALWAYS,
+        "Shards with too few ready replicas in some region. 0 except at the router that places shards.";
+    ROUTER_REPLICAS_ADDED: COUNTER "meridian_router_replicas_added_total" [] ROUTER ALWAYS,
+        "Replicas that the router has added to split, move or repair shards.";
     VERIFY_CHECKED: COUNTER "meridian_verify_checked_total" ["check"] ROUTER ALWAYS,
         "What `kv-cli verify` has checked through this router: commits (journal), keys (storage), and rows and \
          index entries (sql).";

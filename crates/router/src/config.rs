@@ -3,6 +3,7 @@
 use serde::Deserialize;
 
 use crate::error::ConfigError;
+use crate::placement::PlacementSettings;
 
 /// The configuration of a router. The defaults fit a small machine.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -44,6 +45,9 @@ pub struct Config {
     /// the file.
     #[serde(skip)]
     pub changes_members: bool,
+    /// From `[cluster.settings.placement]`.
+    #[serde(skip)]
+    pub placement: PlacementSettings,
 }
 
 impl Default for Config {
@@ -62,6 +66,7 @@ impl Default for Config {
             replace_after_ms: 10 * 60 * 1_000,
             raises_version: false,
             changes_members: false,
+            placement: PlacementSettings::default(),
         }
     }
 }

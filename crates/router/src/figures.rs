@@ -17,6 +17,10 @@ pub(crate) struct Figures {
     pub(crate) refused_draining: AtomicU64,
     /// Answers that broke off or never arrived.
     pub(crate) answers_broken: Arc<AtomicU64>,
+    /// As of the last survey, if this router places the shards.
+    pub(crate) shards_under_replicated: AtomicU64,
+    /// Replicas that this router has added.
+    pub(crate) replicas_added: AtomicU64,
 }
 
 impl Figures {
@@ -28,6 +32,8 @@ impl Figures {
             ("refused_overloaded", &self.refused_overloaded),
             ("refused_draining", &self.refused_draining),
             ("answers_broken", &*self.answers_broken),
+            ("shards_under_replicated", &self.shards_under_replicated),
+            ("replicas_added", &self.replicas_added),
         ]
         .into_iter()
         .map(|(name, counter)| (name.to_owned(), counter.load(Ordering::Relaxed)))

@@ -14,6 +14,7 @@
 //! | `admin`, `ranges`, `figures` | the status of the cluster and the router, changes of ranges |
 //! | `members` | lets nodes join, and decommissions them |
 //! | `journal_groups` | forms groups of journal nodes, and spreads the streams over them |
+//! | `placement` | splits shards, and places their replicas on the storage nodes |
 //! | `version` | raises the cluster version |
 //!
 //! Invariant: the router does not know what a transaction means, and holds nothing that must
@@ -33,6 +34,7 @@ mod head;
 mod journal_groups;
 mod members;
 mod peek;
+mod placement;
 mod proxy;
 mod ranges;
 mod router;
@@ -56,6 +58,7 @@ use tonic::service::{Routes, RoutesBuilder};
 
 pub use config::Config;
 pub use error::ConfigError;
+pub use placement::PlacementSettings;
 
 use admin::AdminService;
 use error::ROLE;
@@ -105,6 +108,7 @@ async fn launch(
             () = router.run() => {}
             never = members::complete_changes(&router) => match never {},
             never = journal_groups::run(&router) => match never {},
+            never = placement::run(&router) => match never {},
             never = version::raise_when_possible(&router) => match never {},
         }
         Ok(())
@@ -175,6 +179,7 @@ impl Service for RouterService {
             "query_processors_ready".to_owned(),
             router.backends.ready() as u64,
         );
+        figures.insert("replicas_wanted".to_owned(), placement::replicas_wanted(router) as u64);
         figures.insert("region_drained".to_owned(), u64::from(router.is_drained()));
         let state = if router.shutdown.is_cancelled() {
             "shutting down"

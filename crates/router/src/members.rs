@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin::{ask, ask_all};
 use crate::router::Router;
-use crate::{ranges, version};
+use crate::{placement, ranges, version};
 
 /// How often the nodes of a change are asked for their status.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -63,7 +63,7 @@ pub(crate) async fn join(router: &Arc<Router>, node: Member) -> KvResult<Members
         ability::check_reachable(&members, &node).map_err(KvError::invalid)?;
         ability::check_configured(&ask_all(router).await, &members, &node.name).map_err(KvError::invalid)?;
     }
-    send(router, &MemberChange::Join(node)).await?;
+    send(router, &placement::join_change(router, &members, node)).await?;
     Ok(router.members())
 }
 
@@ -92,6 +92,7 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
         if members.stored().is_none() {
             ability::check_configured(&others, members, &node).map_err(KvError::invalid)?;
         }
+        placement::check_room(router, members, &others, &node).map_err(KvError::invalid)?;
         let is_late = Instant::now() >= end;
         let is_informed =
             |other: &NodeStatus| !other.unreachable.is_empty() || other.members_version >= members.version;

@@ -25,7 +25,7 @@ pub use meridian_types::Role;
 pub use regions::{RangeSection, RegionKind, RegionSection};
 pub(crate) use security::default_dir;
 pub use security::{AuditSection, TlsMode, TlsSection};
-pub use settings::{AgreedSettings, Balance, ClockSource, Lead, ServiceSettings};
+pub use settings::{AgreedSettings, Balance, ClockSource, Lead, PlacementSettings, ServiceSettings};
 
 use crate::error::Error;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 pub use meridian_adjudicator::{Balance, Lead};
 use meridian_clock::DEFAULT_ERROR;
+pub use meridian_router::PlacementSettings;
 use meridian_types::limits;
 use serde::Deserialize;
 
@@ -29,6 +30,8 @@ pub struct AgreedSettings {
     pub retention_s: u64,
     /// When ranges move, split and merge by themselves.
     pub balance: Balance,
+    /// How shards are split, and spread over the storage nodes.
+    pub placement: PlacementSettings,
 }
 
 impl Default for AgreedSettings {
@@ -41,6 +44,7 @@ impl Default for AgreedSettings {
             // clock errors.
             retention_s: limits::DEFAULT_RETENTION.as_secs() + 1,
             balance: Balance::default(),
+            placement: PlacementSettings::default(),
         }
     }
 }

@@ -60,7 +60,7 @@ pub(super) fn check(nodes: &[NodeStatus], member: &Member, role: Role) -> Result
         (_, None) => Err(format!("does not run the role {role}")),
         (_, Some(service)) if service.state != READY => Err(format!("is not ready ({})", service.state)),
         (Role::Storage, Some(service)) if service.figures.get("recoverable") != Some(&1) => Err(
-            "could not rebuild its store yet (it needs a recent checkpoint, which every journal node must confirm)"
+            "could not rebuild its store yet (it needs a recent checkpoint that the journal continues from)"
                 .to_owned(),
         ),
         _ => Ok(()),

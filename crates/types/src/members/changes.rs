@@ -145,7 +145,10 @@ impl Members {
         };
         let storage = self.present().filter(|node| node.has(Role::Storage));
         let near = storage.filter(|node| node.region == new.region).filter(counts);
-        let held = near.map(|node| &node.keys).collect();
-        !new.needs(Role::Storage) || KeyRange::all().first_outside(held).is_none()
+        let held = near.flat_map(|node| {
+            let is_listed = self.placement.nodes.contains_key(&node.name);
+            self.active_keys(node).chain((!is_listed).then_some(&node.keys))
+        });
+        !new.needs(Role::Storage) || KeyRange::all().first_outside(held.collect()).is_none()
     }
 }

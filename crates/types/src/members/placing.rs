@@ -87,6 +87,7 @@ impl Members {
             }
             PlacementStep::Add(node, keys) => self.add(node, keys)?,
             PlacementStep::Activate(node, id) => {
+                self.check_takes_shards(node)?;
                 let replica = self.replica_mut(node, *id)?;
                 replica.state = replica.state.max(MemberState::Active);
             }
@@ -108,10 +109,15 @@ impl Members {
         Ok(())
     }
 
-    fn add(&mut self, node: &NodeName, keys: &KeyRange) -> Result<(), ChangeRefused> {
-        if !self.nodes.get(node).is_some_and(Member::takes_shards) {
-            return refused(format!("{node} takes no shards"));
+    fn check_takes_shards(&self, node: &NodeName) -> Result<(), ChangeRefused> {
+        match self.nodes.get(node).is_some_and(Member::takes_shards) {
+            true => Ok(()),
+            false => refused(format!("{node} takes no shards")),
         }
+    }
+
+    fn add(&mut self, node: &NodeName, keys: &KeyRange) -> Result<(), ChangeRefused> {
+        self.check_takes_shards(node)?;
         if self.placement.shard_of(&keys.start) != *keys {
             return refused(format!("the keys from {:?} are no shard", keys.start));
         }

@@ -2,7 +2,7 @@
 
 use super::{Member, MemberState, Members};
 use crate::mutation::{Rule, is_broken};
-use crate::{ChangeRefused, NodeName, RangeMap, Role};
+use crate::{ChangeRefused, Key, NodeName, RangeMap, Role};
 
 /// The roles with which a region serves clients by itself.
 const OF_A_REGION: [Role; 4] = [Role::Adjudicator, Role::Storage, Role::Query, Role::Router];
@@ -17,6 +17,11 @@ struct Lack {
 impl RangeMap {
     /// Why a leaving node must keep running. No change gives it a duty again.
     pub fn duty_of(&self, node: &NodeName) -> Option<String> {
+        let replicas = self.members.placement.nodes.get(node).into_iter().flatten();
+        let shards = replicas.filter(|replica| replica.state == MemberState::Active).count();
+        if shards > 0 {
+            return Some(format!("it still serves {shards} of the shards"));
+        }
         let stream = self.journal_duty_of(node)?;
         Some(format!("it is still a voter of stream {stream}"))
     }
@@ -82,9 +87,7 @@ impl RangeMap {
         let lack = match role {
             Role::Journal => self.check_journal_successors(&able).err(),
             Role::Storage => {
-                let key = member
-                    .keys
-                    .first_outside(able.iter().map(|other| &other.keys).collect());
+                let key = self.members.first_without_heir(member, &able);
                 key.map(|key| match key.0.is_empty() {
                     true => format!("no other storage node{place} can take over its keys"),
                     false => format!("no other storage node{place} can take over key {key}"),
@@ -118,11 +121,23 @@ impl Members {
         OF_A_REGION.iter().all(has)
     }
 
+    /// The first of a storage node's keys that none of the others has, or will get. Listed replicas
+    /// stay until their shards have moved (R34).
+    fn first_without_heir(&self, leaving: &Member, others: &[&Member]) -> Option<Key> {
+        let is_listed = self.placement.nodes.contains_key(&leaving.name);
+        if is_listed && others.iter().any(|other| other.takes_shards()) {
+            return None;
+        }
+        let held = others.iter().flat_map(|other| self.active_keys(other));
+        leaving.keys.first_outside(held.collect())
+    }
+
     /// Refuses to take away the only store from which a joining node can copy.
     fn check_copies_continue(&self, leaving: &Member) -> Result<(), ChangeRefused> {
         let is_stranded = |new: &&Member| {
             new.state == MemberState::Joining
                 && new.has(Role::Storage)
+                && !self.placement.nodes.contains_key(&new.name)
                 && self.sources_of(new).all(|source| source.name == leaving.name)
         };
         match self.nodes.values().find(is_stranded) {

@@ -31,6 +31,9 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         );
         checker.cluster_problem(true, &["settings", "lead"], what);
     }
+    if let Err(what) = settings.placement.check() {
+        checker.cluster_problem(true, &["settings", "placement"], what);
+    }
     if settings.max_clock_error_ms == 0 {
         let what = "is 0, which no clock can meet: use 250";
         checker.cluster_problem(true, &["settings", "max_clock_error_ms"], what);

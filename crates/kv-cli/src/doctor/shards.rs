@@ -1,0 +1,77 @@
+//! Finds keys with too few replicas, once the cluster places shards.
+
+use std::collections::BTreeSet;
+
+use meridian_client::proto::{NodeStatus, ReplicaStatus};
+use meridian_types::NumberedKey;
+
+use super::{Findings, Severity};
+use crate::status::services;
+
+pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
+    let wanted = services(nodes).filter_map(|(_, service)| service.figures.get("replicas_wanted"));
+    let wanted = wanted.min().map_or(0, |wanted| *wanted as usize);
+    let replicas = services(nodes).flat_map(|(node, service)| service.replicas.iter().map(move |replica| (&node.node, replica)));
+    let replicas: Vec<(&String, &ReplicaStatus)> = replicas.collect();
+    // The number changes only where a replica begins or ends.
+    let bounds = replicas.iter().flat_map(|(_, replica)| [&replica.start[..], &replica.end[..]]);
+    let bounds: BTreeSet<&[u8]> = bounds.chain([&[][..]]).collect();
+    let ready_nodes = |key: &[u8]| {
+        let holds = |replica: &ReplicaStatus| replica.start[..] <= *key && (replica.end.is_empty() || *key < replica.end[..]);
+        let ready = replicas.iter().filter(|(_, replica)| replica.ready && holds(replica));
+        ready.map(|(node, _)| node).collect::<BTreeSet<_>>().len()
+    };
+    let counts = bounds.into_iter().map(|key| (ready_nodes(key), key));
+    let short: Vec<(usize, &[u8])> = counts.filter(|(count, _)| *count < wanted).collect();
+    let Some((fewest, key)) = short.iter().min() else {
+        return;
+    };
+    let which = match key.is_empty() {
+        true => "the first".to_owned(),
+        false => format!("the one from {}", NumberedKey(key)),
+    };
+    found.add(
+        if *fewest == 0 { Severity::Problem } else { Severity::Warning },
+        "under-replicated",
+        format!("{} of the shards lack replicas: {which} has {fewest} of {wanted} ready", short.len()),
+        "start the storage nodes that are missing. The others copy the shards of a dead node by themselves, if its region has enough nodes with free space",
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_client::proto::ServiceStatus;
+
+    use super::*;
+
+    /// Each node with the bounds of its replicas.
+    fn findings(nodes: &[(&str, &[(&'static str, &'static str)])]) -> Vec<(Severity, String)> {
+        let replica = |(start, end): &(&'static str, &'static str)| ReplicaStatus {
+            start: (*start).into(),
+            end: (*end).into(),
+            ready: true,
+            ..ReplicaStatus::default()
+        };
+        let nodes = nodes.iter().map(|(name, replicas)| NodeStatus {
+            node: (*name).to_owned(),
+            services: vec![ServiceStatus {
+                figures: [("replicas_wanted".to_owned(), 2)].into(),
+                replicas: replicas.iter().map(replica).collect(),
+                ..ServiceStatus::default()
+            }],
+            ..NodeStatus::default()
+        });
+        let mut found = Findings(Vec::new());
+        examine(&mut found, &nodes.collect::<Vec<_>>());
+        found.0.into_iter().map(|finding| (finding.severity, finding.what)).collect()
+    }
+
+    #[test]
+    fn replicas_on_one_node_count_once_and_keys_without_any_are_a_problem() {
+        let halves = &[("", "m"), ("m", "")][..];
+        assert_eq!(findings(&[("a", halves), ("b", &[("", "")])]), []);
+        let what = "1 of the shards lack replicas: the one from m has 1 of 2 ready".to_owned();
+        assert_eq!(findings(&[("a", &[("", ""), ("m", "")]), ("b", &halves[..1])]), [(Severity::Warning, what)]);
+        assert_eq!(findings(&[("a", &halves[1..])])[0].0, Severity::Problem);
+    }
+}

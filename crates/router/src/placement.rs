@@ -1,0 +1,154 @@
+//! Places the replicas of shards on the storage nodes.
+//!
+//! ```text
+//! status of all nodes ─▶ watch ─▶ policy ─▶ steps for this version of the members ─▶ owner of meta
+//! ```
+//! One router does this at a time. If two do, the owner refuses the slower one's steps.
+
+mod balance;
+mod layout;
+mod policy;
+mod region;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod watch;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use meridian_rpc::v1::NodeStatus;
+use meridian_types::{
+    ClusterVersion, Member, MemberChange, MemberState, Members, NodeName, PlacementChange, PlacementStep, RangeMap, Role,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+pub use settings::PlacementSettings;
+
+use crate::admin::ask_all;
+use crate::members;
+use crate::router::Router;
+use layout::{DISK_PER_BYTE, quotas};
+use watch::Watch;
+
+/// While shards move, the nodes are surveyed so many times in an interval.
+const BUSY_SURVEYS: u32 = 5;
+
+/// Surveys the nodes and changes the placement, for as long as the router runs.
+pub(crate) async fn run(router: &Arc<Router>) -> Infallible {
+    let settings = router.config.placement;
+    let new_watch = || Watch::new(settings, Duration::from_millis(router.config.replace_after_ms));
+    let is_needed = |map: &Arc<RangeMap>| {
+        map.cluster_version >= ClusterVersion::ELASTIC && (settings.enabled || is_changing(&map.members))
+    };
+    let (mut map, mut watch) = (router.map.clone(), new_watch());
+    while router.config.changes_members && map.wait_for(is_needed).await.is_ok() {
+        sleep(settings.interval() / BUSY_SURVEYS).await;
+        let version = map.borrow().members.version;
+        let under_replicated = if members::silence::acts(router).await {
+            round(router, &mut watch).await
+        } else {
+            watch = new_watch();
+            0
+        };
+        router.figures.shards_under_replicated.store(under_replicated as u64, Ordering::Relaxed);
+        let has_news = |map: &Arc<RangeMap>| map.members.version > version || is_changing(&map.members);
+        let rest = settings.interval() - settings.interval() / BUSY_SURVEYS;
+        // Either end of the wait begins a round.
+        let _ = timeout(rest, async { map.wait_for(has_news).await.is_ok() }).await;
+    }
+    std::future::pending().await
+}
+
+/// Whether a replica is on its way to a node, or off one.
+fn is_changing(members: &Members) -> bool {
+    let mut replicas = members.placement.nodes.values().flatten();
+    replicas.any(|replica| match members.state(&replica.node) {
+        Some(MemberState::Removed) => false,
+        state => state == Some(MemberState::Leaving) || replica.state != MemberState::Active,
+    })
+}
+
+/// Returns how many shards have too few replicas.
+async fn round(router: &Arc<Router>, watch: &mut Watch) -> usize {
+    // The members come first, so that no status is older than the version that the change names.
+    let members = router.members();
+    let statuses = ask_all(router).await;
+    let survey = watch.survey(&members, &statuses, Instant::now());
+    let decision = policy::decide(&members, &survey, &router.config.placement);
+    if decision.steps.is_empty() {
+        return decision.under_replicated;
+    }
+    if members.stored().is_none()
+        && let Err(why) = members::ability::check_configured(&statuses, &members, &NodeName::from(""))
+    {
+        tracing::warn!(why, "shards are not placed");
+        return decision.under_replicated;
+    }
+    let added = decision.steps.iter().filter(|step| matches!(step, PlacementStep::Add(..))).count();
+    let change = MemberChange::Place(PlacementChange {
+        version: members.version,
+        steps: decision.steps,
+    });
+    match members::send(router, &change).await {
+        Ok(()) => drop(router.figures.replicas_added.fetch_add(added as u64, Ordering::Relaxed)),
+        Err(error) => tracing::debug!(?change, %error, "the placement is not changed yet"),
+    }
+    decision.under_replicated
+}
+
+/// How a node joins. A storage node starts empty, unless it would get the only shard anyway.
+pub(crate) fn join_change(router: &Router, members: &Members, node: Member) -> MemberChange {
+    let settings = &router.config.placement;
+    let is_elastic = router.map.borrow().cluster_version >= ClusterVersion::ELASTIC;
+    let has_shards = members.serving(Role::Storage).any(Member::is_placed);
+    if !(settings.enabled && is_elastic && has_shards && node.is_placed()) {
+        return MemberChange::Join(node);
+    }
+    let mut joined = members.clone();
+    joined.nodes.insert(node.name.clone(), node.clone());
+    match members.placement.borders.is_empty() && all_hold_everything(&joined, &node.region, settings) {
+        true => MemberChange::Join(node),
+        false => MemberChange::JoinEmpty(node),
+    }
+}
+
+fn all_hold_everything(members: &Members, region: &str, settings: &PlacementSettings) -> bool {
+    let near = members.present().filter(|node| node.takes_shards() && node.region == region);
+    near.count() <= quotas(members, settings.replicas).get(region).copied().unwrap_or_default()
+}
+
+/// Refuses to decommission a node whose shards do not fit on the disks of the others.
+pub(crate) fn check_room(router: &Router, members: &Members, nodes: &[NodeStatus], leaving: &NodeName) -> Result<(), String> {
+    let is_listed = members.placement.nodes.contains_key(leaving);
+    let Some(member) = members.nodes.get(leaving).filter(|_| is_listed) else {
+        return Ok(());
+    };
+    if all_hold_everything(members, &member.region, &router.config.placement) {
+        return Ok(());
+    }
+    let status = |member: &Member| nodes.iter().find(|status| status.node == member.name.0);
+    let held = status(member).into_iter().flat_map(watch::replicas);
+    let needed = held.map(|replica| replica.bytes).sum::<u64>().saturating_mul(DISK_PER_BYTE);
+    let heirs = members.present().filter(|other| other.takes_shards() && other.region == member.region && other.name != *leaving);
+    let free = heirs.filter_map(status).map(watch::free_bytes).fold(0, u64::saturating_add);
+    match free >= needed {
+        true => Ok(()),
+        false => Err(format!(
+            "{leaving} cannot be decommissioned: its shards need {needed} bytes, and the other storage nodes of \
+             region {} have {free} free. Enlarge their disks, or let another one join",
+            member.region
+        )),
+    }
+}
+
+/// How many replicas each key is to have in all regions together; 0 until a shard is placed.
+pub(crate) fn replicas_wanted(router: &Router) -> usize {
+    let members = &router.map.borrow().clone().members;
+    match members.placement.nodes.is_empty() {
+        true => 0,
+        false => quotas(members, router.config.placement.replicas).values().sum(),
+    }
+}

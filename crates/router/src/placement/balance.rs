@@ -1,0 +1,109 @@
+//! Splits and moves shards while no replica is missing. No I/O.
+
+use std::collections::BTreeMap;
+
+use meridian_types::{Key, MemberState, PlacementStep};
+
+use super::layout::{DISK_PER_BYTE, Health};
+use super::policy::Planner;
+use super::region::Measure;
+
+/// No shard is split by load if there are so many for each node. Keys that are written in ascending
+/// order stay in the last part, however often it is split.
+const SHARDS_PER_NODE: usize = 8;
+
+impl Planner<'_> {
+    /// Splits shards that are too large. Otherwise moves replicas to lighter nodes, or else splits
+    /// the shards that are too heavy to move.
+    pub(super) fn balance(&mut self) {
+        let layout = &self.layout;
+        let mut placed = layout.holders.iter().filter(|holder| layout.member_of(holder).is_placed());
+        if placed.any(|holder| holder.is_wide()) {
+            return;
+        }
+        let limit = self.settings.max_shard_bytes;
+        let large = layout.shards.iter().enumerate().filter(|(_, shard)| shard.bytes > limit);
+        let large = large.map(|(place, shard)| (place, Measure::Bytes, (shard.bytes / limit + 1) as usize));
+        if self.split(large.collect()) {
+            return;
+        }
+        let layout = &self.layout;
+        let is_known = layout.shards.iter().all(|shard| shard.measured.is_some() && shard.load.is_some());
+        let mut nodes = self.regions.iter().flat_map(|region| &region.nodes);
+        if !is_known || nodes.any(|node| layout.nodes[*node].health != Health::Answers) {
+            return;
+        }
+        let is_moving = layout.holders.iter().any(|holder| holder.is_surplus);
+        let mut heavy = Vec::new();
+        for region in 0..self.regions.len() {
+            let movable = self.move_replicas(region);
+            let can_split = |shard, measure| !self.borders(shard, measure, 2).is_empty();
+            heavy.extend(self.regions[region].too_heavy(&movable, can_split));
+        }
+        if !is_moving && self.steps.is_empty() {
+            self.split(heavy);
+        }
+    }
+
+    /// Returns the replicas, as (node, shard), of the shards that neither moved nor begin to.
+    fn move_replicas(&mut self, region: usize) -> Vec<(usize, usize)> {
+        let (layout, name) = (&self.layout, self.regions[region].name);
+        let near = |shard| layout.holders_of(shard).filter(move |holder| layout.member_of(holder).region == name);
+        let placed = |shard| near(shard).filter(move |holder| layout.member_of(holder).is_placed());
+        let is_settled = |shard: &usize| placed(*shard).all(|holder| layout.is_reliable(holder));
+        let settled = (0..layout.shards.len()).filter(is_settled);
+        let mut movable: Vec<(usize, usize)> =
+            settled.flat_map(|shard| placed(shard).map(move |holder| (holder.node, shard))).collect();
+        for to in self.regions[region].by_weight() {
+            while self.layout.nodes[to].copies < self.settings.copies_per_node
+                && let Some((from, shard)) = self.regions[region].best_move(&self.layout, &movable, to)
+            {
+                self.copy(shard, to);
+                self.regions[region].add(to, shard, 1.0);
+                self.regions[region].add(from, shard, -1.0);
+                movable.retain(|(_, other)| *other != shard);
+            }
+        }
+        movable
+    }
+
+    /// Splits some of these shards into about so many parts. Returns whether it has found one.
+    fn split(&mut self, wanted: Vec<(usize, Measure, usize)>) -> bool {
+        let mut chosen: BTreeMap<usize, Vec<Key>> = BTreeMap::new();
+        // All replicas of a shard are copied, and the old ones stay until the end.
+        let most = self.layout.nodes.len().div_ceil(self.settings.replicas.max(1));
+        for (shard, measure, parts) in wanted {
+            let borders = self.borders(shard, measure, parts);
+            if chosen.len() < most && !borders.is_empty() {
+                chosen.entry(shard).or_insert(borders);
+            }
+        }
+        let is_found = !chosen.is_empty();
+        self.steps.extend(chosen.into_values().flatten().map(PlacementStep::Split));
+        is_found
+    }
+
+    /// The keys at which to split the shard; none if it cannot be split now.
+    fn borders(&self, place: usize, measure: Measure, parts: usize) -> Vec<Key> {
+        let (layout, shard) = (&self.layout, &self.layout.shards[place]);
+        let most = (shard.bytes / self.settings.min_shard_bytes.max(1)) as usize;
+        let has_room = self.regions.iter().all(|region| {
+            let room = region.nodes.iter().map(|node| layout.nodes[*node].room);
+            room.fold(0, u64::saturating_add) / DISK_PER_BYTE >= shard.bytes.saturating_mul(region.quota as u64)
+        });
+        let is_copied = layout.holders_of(place).any(|holder| holder.is(MemberState::Joining));
+        let Some(status) = shard.measured.filter(|_| most >= 2 && has_room && !is_copied) else {
+            return Vec::new();
+        };
+        let keys = match measure {
+            Measure::Bytes => status.split_by_size.as_slice(),
+            Measure::Load if layout.shards.len() >= SHARDS_PER_NODE * layout.nodes.len() => &[],
+            Measure::Load => std::slice::from_ref(&status.split_by_load),
+        };
+        // The keys divide the shard into equal parts, usually 16.
+        let parts = parts.max(2).next_power_of_two().min(most).min(keys.len() + 1);
+        let chosen = (1..parts).filter_map(|part| keys.get(part * (keys.len() + 1) / parts - 1));
+        let inside = |key: &Key| *key > shard.keys.start && shard.keys.contains(key.as_ref());
+        chosen.map(|key| Key(key.clone())).filter(inside).collect()
+    }
+}

@@ -1,0 +1,226 @@
+//! The shards, their replicas and the storage nodes, as one survey has found them. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use meridian_rpc::v1::ReplicaStatus;
+use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{KeyRange, Member, MemberState, Members, NodeName, Replica, ReplicaId, Role};
+
+/// A replica needs room for its store, its checkpoint, and old versions.
+pub(super) const DISK_PER_BYTE: u64 = 3;
+
+/// Whether a node or a replica works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Health {
+    Answers,
+    /// It may only be restarting, or cut off.
+    Silent,
+    /// It is to be replaced.
+    Dead,
+}
+
+/// What is known about one storage node.
+#[derive(Clone, Debug)]
+pub(super) struct SurveyedNode {
+    pub health: Health,
+    pub free_bytes: u64,
+    pub replicas: Vec<ReplicaStatus>,
+}
+
+/// What the policy knows beside the members.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Survey {
+    pub nodes: BTreeMap<NodeName, SurveyedNode>,
+    /// Operations per second at one replica of each shard, if it was watched for long enough.
+    pub loads: BTreeMap<KeyRange, u64>,
+    /// Leaving replicas to which no read is on its way any more.
+    pub unused: BTreeSet<(NodeName, ReplicaId)>,
+    /// Replicas that have failed for as long as a dead node is silent.
+    pub broken: BTreeSet<(NodeName, ReplicaId)>,
+}
+
+pub(super) struct Node<'a> {
+    pub member: &'a Member,
+    pub health: Health,
+    /// Free bytes, without those that its joining replicas will take.
+    pub room: u64,
+    /// Its joining replicas.
+    pub copies: usize,
+}
+
+/// A replica.
+pub(super) struct Holder<'a> {
+    pub replica: Replica,
+    pub node: usize,
+    /// The shards that it overlaps.
+    pub shards: Range<usize>,
+    pub health: Health,
+    pub status: Option<&'a ReplicaStatus>,
+    /// Its region has enough others.
+    pub is_surplus: bool,
+}
+
+pub(super) struct Shard<'a> {
+    pub keys: KeyRange,
+    /// The replicas that overlap it.
+    pub holders: Vec<usize>,
+    /// A guess while `measured` is `None`. At least 1, so that empty shards are spread by number.
+    pub bytes: u64,
+    /// A replica of exactly these keys.
+    pub measured: Option<&'a ReplicaStatus>,
+    pub load: Option<u64>,
+}
+
+/// Nodes, replicas and shards, which name each other by their places in these lists.
+pub(super) struct Layout<'a> {
+    pub nodes: Vec<Node<'a>>,
+    pub holders: Vec<Holder<'a>>,
+    pub shards: Vec<Shard<'a>>,
+}
+
+impl<'a> Layout<'a> {
+    pub fn new(members: &'a Members, survey: &'a Survey) -> Self {
+        let shards = members.placement.shards().into_iter().map(|keys| Shard {
+            load: survey.loads.get(&keys).copied(),
+            keys,
+            holders: Vec::new(),
+            bytes: 1,
+            measured: None,
+        });
+        let mut layout = Self {
+            nodes: Vec::new(),
+            holders: Vec::new(),
+            shards: shards.collect(),
+        };
+        for member in members.present().filter(|member| member.has(Role::Storage)) {
+            let surveyed = survey.nodes.get(&member.name);
+            let health = surveyed.map_or(Health::Silent, |node| node.health);
+            for replica in members.replicas_of(&member.name) {
+                let mut statuses = surveyed.iter().flat_map(|node| &node.replicas);
+                let status = statuses.find(|status| status.id == replica.id.0);
+                let is_broken = survey.broken.contains(&(member.name.clone(), replica.id));
+                layout.add_holder(replica, if is_broken { Health::Dead } else { health }, status);
+            }
+            layout.nodes.push(Node {
+                member,
+                health,
+                room: surveyed.map_or(0, |node| node.free_bytes),
+                copies: 0,
+            });
+        }
+        for holder in layout.holders.iter().filter(|holder| holder.is(MemberState::Joining)) {
+            let bytes = layout.shards[holder.shards.clone()].iter().map(|shard| shard.bytes);
+            layout.nodes[holder.node].reserve(bytes.sum());
+        }
+        layout
+    }
+
+    /// Adds a replica of the node that is added next.
+    fn add_holder(&mut self, replica: Replica, health: Health, status: Option<&'a ReplicaStatus>) {
+        let keys = &replica.keys;
+        let after_first = self.shards.partition_point(|shard| shard.keys.start <= keys.start);
+        let begins_within = |shard: &Shard<'_>| keys.end.as_ref().is_none_or(|end| shard.keys.start < *end);
+        let shards = after_first.saturating_sub(1)..self.shards.partition_point(begins_within);
+        let measured = status.filter(|status| status.measured);
+        for shard in &mut self.shards[shards.clone()] {
+            shard.holders.push(self.holders.len());
+            if let Some(status) = measured.filter(|_| shard.measured.is_none() && keys.includes(&shard.keys)) {
+                shard.bytes = (status.bytes / shards.len() as u64).max(1);
+                shard.measured = (shard.keys == *keys).then_some(status);
+            }
+        }
+        self.holders.push(Holder {
+            replica,
+            node: self.nodes.len(),
+            shards,
+            health,
+            status,
+            is_surplus: false,
+        });
+    }
+
+    pub fn holders_of(&self, shard: usize) -> impl Iterator<Item = &Holder<'a>> {
+        self.shards[shard].holders.iter().map(|holder| &self.holders[*holder])
+    }
+
+    pub fn member_of(&self, holder: &Holder<'_>) -> &'a Member {
+        self.nodes[holder.node].member
+    }
+
+    /// Whether the replica is, or will be, one of those that the region is to have.
+    pub fn counts(&self, holder: &Holder<'_>, region: &str) -> bool {
+        let member = self.member_of(holder);
+        holder.replica.state < MemberState::Leaving
+            && holder.health != Health::Dead
+            && !holder.is_surplus
+            && member.takes_shards()
+            && member.region == region
+    }
+
+    /// R35: whether the replica can replace others.
+    pub fn is_reliable(&self, holder: &Holder<'_>) -> bool {
+        let is_able = |status: &ReplicaStatus| status.ready && status.recoverable;
+        holder.is(MemberState::Active)
+            && !holder.is_surplus
+            && self.member_of(holder).state < MemberState::Leaving
+            && (holder.status.is_some_and(is_able) || (is_broken(Rule::ReplicaSuccessors) && holder.health != Health::Dead))
+    }
+
+    /// Whether other reliable replicas have all of its keys: in this region, or in any.
+    pub fn is_covered(&self, holder: usize, region: Option<&str>) -> bool {
+        let Holder { replica, shards, .. } = &self.holders[holder];
+        let overlapping = self.shards[shards.clone()].iter().flat_map(|shard| &shard.holders);
+        let others = overlapping.filter(|other| **other != holder).map(|other| &self.holders[*other]);
+        let near = others.filter(|other| region.is_none_or(|region| self.member_of(other).region == region));
+        let reliable = near.filter(|other| self.is_reliable(other));
+        replica.keys.first_outside(reliable.map(|other| &other.replica.keys).collect()).is_none()
+    }
+
+    /// Whether a new replica of the shard could copy it now.
+    pub fn has_source(&self, shard: usize) -> bool {
+        let keys = &self.shards[shard].keys;
+        self.holders_of(shard).any(|holder| holder.is_ready() && holder.replica.keys.includes(keys))
+    }
+}
+
+impl Node<'_> {
+    pub fn has_room(&self, bytes: u64) -> bool {
+        self.room >= bytes.saturating_mul(DISK_PER_BYTE)
+    }
+
+    /// Counts a copy that begins.
+    pub fn reserve(&mut self, bytes: u64) {
+        self.copies += 1;
+        self.room = self.room.saturating_sub(bytes.saturating_mul(DISK_PER_BYTE));
+    }
+}
+
+impl Holder<'_> {
+    pub fn is(&self, state: MemberState) -> bool {
+        self.replica.state == state
+    }
+
+    pub fn is_ready(&self) -> bool {
+        self.status.is_some_and(|status| status.ready)
+    }
+
+    /// Whether it is from before a split.
+    pub fn is_wide(&self) -> bool {
+        self.shards.len() > 1
+    }
+}
+
+/// How many replicas of each shard every region is to have. The shares are equal, so that the loss
+/// of a region leaves as many as possible: of three replicas, one region has three, two have two
+/// each, and more have one each. The others make up for a region with too few nodes.
+pub(super) fn quotas(members: &Members, replicas: usize) -> BTreeMap<&str, usize> {
+    let mut nodes: BTreeMap<&str, usize> = BTreeMap::new();
+    for member in members.present().filter(|member| member.takes_shards()) {
+        *nodes.entry(&member.region).or_default() += 1;
+    }
+    let wanted = replicas.min(nodes.values().sum());
+    let is_enough = |share: &usize| nodes.values().map(|count| *count.min(share)).sum::<usize>() >= wanted;
+    let share = (1..=wanted).find(is_enough).unwrap_or(1);
+    nodes.into_iter().map(|(region, count)| (region, count.min(share))).collect()
+}

@@ -1,0 +1,315 @@
+//! Runs the policy against a model of the storage nodes, with the checks of the owner of `meta`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meridian_rpc::v1::ReplicaStatus;
+use meridian_types::{
+    Key, KeyRange, Member, MemberChange, MemberState, Members, NodeName, PlacementChange, PlacementStep, Replica,
+    ReplicaId, Role,
+};
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
+use rand::{Rng, SeedableRng};
+
+use super::PlacementSettings;
+use super::layout::{Health, Survey, SurveyedNode, quotas};
+use super::policy::decide;
+
+/// The keys are the numbers below this, in four bytes. Each has one byte of data.
+const KEYS: u64 = 1 << 30;
+
+/// The first letter of the name is the region.
+pub(super) fn member(name: &str) -> Member {
+    Member {
+        name: name.into(),
+        region: name[..1].to_owned(),
+        address: name.to_owned(),
+        roles: [Role::Storage].into(),
+        keys: KeyRange::all(),
+        state: MemberState::Active,
+        disk: None,
+    }
+}
+
+fn key(number: u64) -> Key {
+    (&(number as u32).to_be_bytes()).into()
+}
+
+fn numbers(keys: &KeyRange) -> (u64, u64) {
+    let number = |key: &Key| key.0.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+    (number(&keys.start), keys.end.as_ref().map_or(KEYS, number))
+}
+
+struct World {
+    members: Members,
+    settings: PlacementSettings,
+    down: BTreeMap<NodeName, Health>,
+    full: BTreeSet<NodeName>,
+    /// So many keys at the start get this load, evenly.
+    hot: (u64, u64),
+    /// A placed replica is ready after one round, and recoverable after two.
+    ages: BTreeMap<ReplicaId, u32>,
+    copied_bytes: u64,
+}
+
+impl World {
+    fn new(names: &[&str]) -> Self {
+        Self {
+            members: Members::configured(names.iter().copied().map(member)),
+            settings: PlacementSettings::default(),
+            down: BTreeMap::new(),
+            full: BTreeSet::new(),
+            hot: (KEYS, 0),
+            ages: BTreeMap::new(),
+            copied_bytes: 0,
+        }
+    }
+
+    fn change(&mut self, change: MemberChange) {
+        self.members = self.members.changed(&change).unwrap_or_else(|why| panic!("{change:?}: {why}"));
+    }
+
+    fn join(&mut self, name: &str) {
+        self.change(MemberChange::JoinEmpty(member(name)));
+        self.change(MemberChange::Activate(name.into()));
+    }
+
+    fn leave(&mut self, name: &str) {
+        self.change(MemberChange::Leave(name.into(), self.members.version));
+    }
+
+    fn load(&self, keys: &KeyRange) -> u64 {
+        let ((start, end), (hot, load)) = (numbers(keys), self.hot);
+        (end.min(hot).saturating_sub(start)) * load / hot
+    }
+
+    fn status(&self, replica: &Replica) -> ReplicaStatus {
+        let age = match replica.id {
+            ReplicaId::CONFIGURED => u32::MAX,
+            id => self.ages.get(&id).copied().unwrap_or_default(),
+        };
+        let (start, end) = numbers(&replica.keys);
+        ReplicaStatus {
+            id: replica.id.0,
+            ready: age >= 1,
+            measured: age >= 1,
+            recoverable: age >= 2,
+            bytes: end - start,
+            split_by_size: (1..16).map(|part| key(start + (end - start) * part / 16).0).collect(),
+            split_by_load: key((start + end.min(self.hot.0)) / 2).0,
+            ..ReplicaStatus::default()
+        }
+    }
+
+    fn survey(&self) -> Survey {
+        let mut survey = Survey::default();
+        for name in self.members.nodes.keys() {
+            let health = self.down.get(name).copied().unwrap_or(Health::Answers);
+            let replicas = self.members.replicas_of(name);
+            survey.unused.extend(replicas.iter().map(|replica| (name.clone(), replica.id)));
+            let running = replicas.iter().filter(|_| health == Health::Answers);
+            let node = SurveyedNode {
+                health,
+                free_bytes: if self.full.contains(name) { 0 } else { u64::MAX },
+                replicas: running.map(|replica| self.status(replica)).collect(),
+            };
+            survey.nodes.insert(name.clone(), node);
+        }
+        let shards = self.members.placement.shards().into_iter();
+        survey.loads = shards.map(|keys| (keys.clone(), self.load(&keys))).collect();
+        survey
+    }
+
+    /// Whether each key has a replica that runs, and is recoverable.
+    fn is_safe(&self) -> bool {
+        let mut replicas = self.members.replicas();
+        replicas.retain(|replica| {
+            let is_old = replica.id == ReplicaId::CONFIGURED || self.ages.get(&replica.id) >= Some(&2);
+            is_old && !self.down.contains_key(&replica.node)
+        });
+        KeyRange::all().first_outside(replicas.iter().map(|replica| &replica.keys).collect()).is_none()
+    }
+
+    /// Returns whether the policy has made a step.
+    fn round(&mut self) -> bool {
+        let (was_safe, version) = (self.is_safe(), self.members.version);
+        let steps = decide(&self.members, &self.survey(), &self.settings).steps;
+        for replica in self.members.replicas().iter().filter(|replica| !self.down.contains_key(&replica.node)) {
+            *self.ages.entry(replica.id).or_default() += 1;
+        }
+        if steps.is_empty() {
+            return false;
+        }
+        for step in &steps {
+            if let PlacementStep::Add(_, keys) = step {
+                self.copied_bytes += numbers(keys).1 - numbers(keys).0;
+            }
+        }
+        self.change(MemberChange::Place(PlacementChange { version, steps }));
+        assert!(!was_safe || self.is_safe());
+        for replicas in self.members.placement.nodes.values() {
+            let copies = replicas.iter().filter(|replica| replica.state == MemberState::Joining);
+            assert!(copies.count() <= self.settings.copies_per_node);
+        }
+        true
+    }
+
+    fn settle(&mut self) {
+        let mut idle = 0;
+        for _ in 0..500 {
+            idle = if self.round() { 0 } else { idle + 1 };
+            if idle == 4 {
+                return;
+            }
+        }
+        panic!("the placement does not settle: {:?}", self.members.placement);
+    }
+
+    /// The largest part of the bytes, and of the load, that one node has.
+    fn largest_parts(&self) -> (f64, f64) {
+        let largest = |of: &dyn Fn(&KeyRange) -> u64| {
+            let sum = |node| self.members.replicas_of(node).iter().map(|replica| of(&replica.keys)).sum::<u64>();
+            self.members.nodes.keys().map(sum).max().unwrap() as f64 / of(&KeyRange::all()).max(1) as f64
+        };
+        (largest(&|keys| numbers(keys).1 - numbers(keys).0), largest(&|keys| self.load(keys)))
+    }
+
+    /// The regions of the replicas, which must be the same for all shards.
+    fn regions(&self) -> String {
+        let mut by_shard: BTreeMap<KeyRange, String> = BTreeMap::new();
+        for replica in self.members.replicas() {
+            assert_eq!(replica.state, MemberState::Active, "{replica:?}");
+            by_shard.entry(replica.keys).or_default().push_str(&replica.node.0[..1]);
+        }
+        assert!(by_shard.keys().eq(&self.members.placement.shards()));
+        let regions: BTreeSet<String> = by_shard.into_values().collect();
+        assert_eq!(regions.len(), 1, "{regions:?}");
+        regions.into_iter().collect()
+    }
+}
+
+#[test]
+fn the_loss_of_one_of_several_regions_leaves_two_replicas_if_there_are_enough_nodes() {
+    for (names, expected) in [
+        (&["a1"][..], "a"),
+        (&["a1", "a2", "a3", "a4"], "aaa"),
+        (&["a1", "a2", "a3", "b1"], "aab"),
+        (&["a1", "a2", "a3", "b1", "b2", "b3"], "aabb"),
+        (&["a1", "a2", "b1", "b2", "c1", "c2", "d1"], "abcd"),
+    ] {
+        let mut world = World::new(names);
+        world.settle();
+        assert_eq!(world.regions(), expected);
+    }
+}
+
+#[test]
+fn nothing_changes_in_a_cluster_with_few_nodes_or_hardly_any_data_or_without_placement() {
+    let six = ["a1", "a2", "a3", "a4", "a5", "a6"];
+    let (mut tiny, mut off) = (World::new(&six), World::new(&six));
+    tiny.settings.min_shard_bytes = KEYS;
+    off.settings.enabled = false;
+    for mut world in [World::new(&six[..3]), World::new(&["a1", "a2", "b1", "b2"]), tiny, off] {
+        world.settle();
+        assert_eq!(world.members.version, 0);
+    }
+}
+
+#[test]
+fn twice_the_nodes_have_half_the_bytes_and_load_each() {
+    for hot in [KEYS, KEYS / 50] {
+        let mut world = World::new(&["a1", "a2", "a3"]);
+        world.hot = (hot, 10_000);
+        ["a4", "a5", "a6"].into_iter().for_each(|name| world.join(name));
+        world.settle();
+        let (bytes, load) = world.largest_parts();
+        assert!(bytes <= 0.6 && load <= 0.6, "{bytes} {load}");
+        assert_eq!(world.regions(), "aaa");
+        ["a1", "a2", "a3"].into_iter().for_each(|name| world.leave(name));
+        world.settle();
+        assert_eq!((world.regions().as_str(), world.members.replicas_of(&"a2".into())), ("aaa", vec![]));
+    }
+}
+
+#[test]
+fn a_dead_node_is_replaced_and_gets_shards_again_when_it_returns() {
+    let mut world = World::new(&["a1", "a2", "a3", "a4"]);
+    world.settle();
+    let (before, node) = (world.members.clone(), NodeName::from("a1"));
+    world.down.insert(node.clone(), Health::Silent);
+    world.settle();
+    assert_eq!(world.members, before);
+    assert!(decide(&world.members, &world.survey(), &world.settings).under_replicated > 0);
+    world.down.insert(node.clone(), Health::Dead);
+    world.settle();
+    assert_eq!((world.regions().as_str(), world.members.replicas_of(&node)), ("aaa", vec![]));
+    world.down.clear();
+    world.settle();
+    assert!(world.largest_parts().0 < 0.9 && !world.members.replicas_of(&node).is_empty());
+}
+
+#[test]
+fn a_dead_node_is_given_up_without_a_replacement_but_never_the_last_one() {
+    let mut world = World::new(&["a1", "a2", "a3"]);
+    world.join("a4");
+    world.full.insert("a4".into());
+    world.settings.min_shard_bytes = KEYS;
+    for (dead, left) in [("a1", "aa"), ("a2", "a"), ("a3", "a")] {
+        world.down.insert(dead.into(), Health::Dead);
+        world.settle();
+        assert_eq!(world.regions(), left);
+    }
+}
+
+#[test]
+fn a_hundred_nodes_with_two_thousand_shards_take_a_new_one_and_lose_another_with_few_copies() {
+    let names: Vec<String> = (0..100).map(|number| format!("a{number}")).collect();
+    let mut world = World::new(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    world.settings.copies_per_node = 20;
+    let placement = &mut world.members.placement;
+    placement.borders = (1..2_000).map(|shard| key(shard * KEYS / 2_000)).collect();
+    let replicas = placement.shards().into_iter().flat_map(|keys| [keys.clone(), keys.clone(), keys]);
+    for (number, keys) in (1..).zip(replicas) {
+        let (node, id) = (NodeName(names[number as usize % 100].clone()), ReplicaId(number));
+        let (list, state) = (placement.nodes.entry(node.clone()).or_default(), MemberState::Active);
+        list.push(Replica { node, id, keys, state });
+        placement.last_id = id;
+        world.ages.insert(id, 2);
+    }
+    world.join("a100");
+    world.down.insert("a7".into(), Health::Dead);
+    world.settle();
+    assert_eq!(world.regions(), "aaa");
+    let share = 0.03;
+    assert!(world.largest_parts().0 < 1.15 * share);
+    assert!((world.copied_bytes as f64) < 2.0 * share * KEYS as f64);
+}
+
+#[test]
+fn after_any_events_the_placement_settles_with_full_quotas() {
+    for seed in 0..40 {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut world = World::new(&["a1", "a2", "b1"][..rng.random_range(1..=3)]);
+        world.settings.max_shard_bytes = KEYS / rng.random_range(1..6);
+        world.hot = (KEYS / rng.random_range(1..20), rng.random_range(0..2_000));
+        for number in 10..22 {
+            let staying = world.members.present().filter(|node| node.takes_shards());
+            let some = staying.choose(&mut rng).unwrap().name.clone();
+            match rng.random_range(0..7) {
+                0..3 => world.join(&format!("{}{number}", ["a", "a", "b", "c"][rng.random_range(0..4)])),
+                3 => drop(world.down.insert(some, Health::Dead)),
+                4 => drop(world.down.insert(some, Health::Silent)),
+                5 if some.0 != "a1" && !world.members.placement.nodes.is_empty() => world.leave(&some.0),
+                _ => world.down.clear(),
+            }
+            for _ in 0..rng.random_range(0..8) {
+                world.round();
+            }
+        }
+        world.down.clear();
+        world.settle();
+        let quotas = quotas(&world.members, 3).into_iter();
+        let expected: String = quotas.map(|(region, quota)| region.repeat(quota)).collect();
+        assert_eq!(world.regions(), expected, "seed {seed}");
+    }
+}

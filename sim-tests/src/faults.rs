@@ -16,6 +16,7 @@ use crate::cluster::{Cluster, Shared, distances};
 use crate::seams::derive;
 
 mod clocks;
+mod deaths;
 mod disks;
 mod links;
 mod locks;
@@ -86,6 +87,7 @@ pub struct Faults {
     next: BTreeMap<FaultKind, (Duration, Duration)>,
     repairs: Vec<(Duration, Repair)>,
     next_flush: Duration,
+    next_death: Option<Duration>,
     /// Nodes that are down, or going down, by index.
     down: Vec<bool>,
     active: bool,
@@ -114,6 +116,7 @@ impl Faults {
             next: BTreeMap::new(),
             repairs: Vec::new(),
             next_flush: Duration::ZERO,
+            next_death: None,
             active: false,
             has_lost_disk: false,
             has_lost_storage: false,
@@ -167,6 +170,13 @@ impl Faults {
             }
         }
         self.older_disks.begin(&self.shared.plan, now);
+        let deaths = self
+            .shared
+            .plan
+            .placing
+            .as_ref()
+            .and_then(|placing| placing.deaths.as_ref());
+        self.next_death = deaths.map(|(_, after)| now + *after);
     }
 
     /// Injects no further faults, and repairs the present ones at once.
@@ -176,6 +186,7 @@ impl Faults {
         self.shared.messages.set_active(false);
         self.shared.points.disarm();
         self.next.clear();
+        self.next_death = None;
         self.older_disks.end();
         for (_, repair) in std::mem::take(&mut self.repairs) {
             self.repair(sim, cluster, &repair);
@@ -198,6 +209,7 @@ impl Faults {
             self.repair(sim, cluster, &repair);
         }
         self.step_stores(cluster);
+        self.step_deaths(sim, cluster);
         let kinds: Vec<FaultKind> = self
             .next
             .iter()

@@ -32,6 +32,8 @@ const AUDIT_LIMIT: Duration = Duration::from_secs(30);
 const CALM: Duration = Duration::from_millis(1_500);
 /// Storage nodes must hold the same data within this time after the audit.
 const CONVERGE_LIMIT: Duration = Duration::from_secs(30);
+/// The journal must be trimmed again, and the shards must settle, within this time each.
+const PLACEMENT_LIMIT: Duration = Duration::from_secs(40);
 /// Then the archive must reach the present within this time.
 const ARCHIVE_LIMIT: Duration = Duration::from_secs(60);
 
@@ -210,6 +212,10 @@ impl Simulation {
                 map.members, map.journal
             )));
         }
+        self.wait_for_placement(
+            Shared::has_trimmed_past_the_dead,
+            "a dead storage node still blocks trimming",
+        )?;
         self.until(CALM, || false)?;
         tracing::info!("phase: finish");
         control.phase.set(Phase::Finish);
@@ -241,10 +247,25 @@ impl Simulation {
                 "the auditor cannot read everything within {AUDIT_LIMIT:?}"
             )));
         }
+        self.wait_for_placement(Shared::is_placed, "the placement has not settled")?;
         let nodes = self.cluster.nodes.clone();
         // If they still differ, the convergence check reports it.
         self.until(CONVERGE_LIMIT, || agree(&contents::of(&shared, &nodes)))?;
         self.wait_for_archive()
+    }
+
+    /// Looks only now and then, because the condition takes long to compute.
+    fn wait_for_placement(&mut self, holds: fn(&Shared) -> bool, otherwise: &str) -> Result<(), Violation> {
+        let end = self.shared.time.elapsed() + PLACEMENT_LIMIT;
+        while !holds(&self.shared) {
+            if self.shared.time.elapsed() >= end {
+                let placement = &self.shared.newest_map().members.placement;
+                let what = format!("after {PLACEMENT_LIMIT:?} without faults, {otherwise}: {placement:?}");
+                return Err(Violation::new("liveness", what, []));
+            }
+            self.until(Duration::from_millis(200), || false)?;
+        }
+        Ok(())
     }
 
     fn wait_for_archive(&mut self) -> Result<(), Violation> {

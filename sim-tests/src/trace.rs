@@ -126,6 +126,11 @@ impl Trace {
         (inner.hasher.finish(), inner.lines)
     }
 
+    /// Reads the protocol events so far. `read` must not log.
+    pub fn with_events<T>(&self, read: impl FnOnce(&[LoggedEvent]) -> T) -> T {
+        read(&self.lock().events)
+    }
+
     /// The protocol events so far, and errors of those that could not be read.
     pub fn take_events(&self) -> (Vec<LoggedEvent>, Vec<String>) {
         let mut inner = self.lock();

@@ -336,7 +336,10 @@ fn service_json(service: &ServiceStatus) -> Value {
         "figures": figures,
     }));
     if !service.replicas.is_empty() {
-        fields.insert("replicas".to_owned(), service.replicas.iter().map(shards::replica_json).collect());
+        fields.insert(
+            "replicas".to_owned(),
+            service.replicas.iter().map(shards::replica_json).collect(),
+        );
     }
     if let Some(pin) = &service.oldest_pin {
         let pin = json!({

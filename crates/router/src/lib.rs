@@ -179,7 +179,10 @@ impl Service for RouterService {
             "query_processors_ready".to_owned(),
             router.backends.ready() as u64,
         );
-        figures.insert("replicas_wanted".to_owned(), placement::replicas_wanted(router) as u64);
+        figures.insert(
+            "replicas_wanted".to_owned(),
+            placement::replicas_wanted(router) as u64,
+        );
         figures.insert("region_drained".to_owned(), u64::from(router.is_drained()));
         let state = if router.shutdown.is_cancelled() {
             "shutting down"

@@ -21,7 +21,8 @@ use std::time::Duration;
 
 use meridian_rpc::v1::NodeStatus;
 use meridian_types::{
-    ClusterVersion, Member, MemberChange, MemberState, Members, NodeName, PlacementChange, PlacementStep, RangeMap, Role,
+    ClusterVersion, Member, MemberChange, MemberState, Members, NodeName, PlacementChange, PlacementStep,
+    RangeMap, Role,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -53,7 +54,10 @@ pub(crate) async fn run(router: &Arc<Router>) -> Infallible {
             watch = new_watch();
             0
         };
-        router.figures.shards_under_replicated.store(under_replicated as u64, Ordering::Relaxed);
+        router
+            .figures
+            .shards_under_replicated
+            .store(under_replicated as u64, Ordering::Relaxed);
         let has_news = |map: &Arc<RangeMap>| map.members.version > version || is_changing(&map.members);
         let rest = settings.interval() - settings.interval() / BUSY_SURVEYS;
         // Either end of the wait begins a round.
@@ -87,13 +91,22 @@ async fn round(router: &Arc<Router>, watch: &mut Watch) -> usize {
         tracing::warn!(why, "shards are not placed");
         return decision.under_replicated;
     }
-    let added = decision.steps.iter().filter(|step| matches!(step, PlacementStep::Add(..))).count();
+    let added = decision
+        .steps
+        .iter()
+        .filter(|step| matches!(step, PlacementStep::Add(..)))
+        .count();
     let change = MemberChange::Place(PlacementChange {
         version: members.version,
         steps: decision.steps,
     });
     match members::send(router, &change).await {
-        Ok(()) => drop(router.figures.replicas_added.fetch_add(added as u64, Ordering::Relaxed)),
+        Ok(()) => drop(
+            router
+                .figures
+                .replicas_added
+                .fetch_add(added as u64, Ordering::Relaxed),
+        ),
         Err(error) => tracing::debug!(?change, %error, "the placement is not changed yet"),
     }
     decision.under_replicated
@@ -116,12 +129,23 @@ pub(crate) fn join_change(router: &Router, members: &Members, node: Member) -> M
 }
 
 fn all_hold_everything(members: &Members, region: &str, settings: &PlacementSettings) -> bool {
-    let near = members.present().filter(|node| node.takes_shards() && node.region == region);
-    near.count() <= quotas(members, settings.replicas).get(region).copied().unwrap_or_default()
+    let near = members
+        .present()
+        .filter(|node| node.takes_shards() && node.region == region);
+    near.count()
+        <= quotas(members, settings.replicas)
+            .get(region)
+            .copied()
+            .unwrap_or_default()
 }
 
 /// Refuses to decommission a node whose shards do not fit on the disks of the others.
-pub(crate) fn check_room(router: &Router, members: &Members, nodes: &[NodeStatus], leaving: &NodeName) -> Result<(), String> {
+pub(crate) fn check_room(
+    router: &Router,
+    members: &Members,
+    nodes: &[NodeStatus],
+    leaving: &NodeName,
+) -> Result<(), String> {
     let is_listed = members.placement.nodes.contains_key(leaving);
     let Some(member) = members.nodes.get(leaving).filter(|_| is_listed) else {
         return Ok(());
@@ -131,9 +155,17 @@ pub(crate) fn check_room(router: &Router, members: &Members, nodes: &[NodeStatus
     }
     let status = |member: &Member| nodes.iter().find(|status| status.node == member.name.0);
     let held = status(member).into_iter().flat_map(watch::replicas);
-    let needed = held.map(|replica| replica.bytes).sum::<u64>().saturating_mul(DISK_PER_BYTE);
-    let heirs = members.present().filter(|other| other.takes_shards() && other.region == member.region && other.name != *leaving);
-    let free = heirs.filter_map(status).map(watch::free_bytes).fold(0, u64::saturating_add);
+    let needed = held
+        .map(|replica| replica.bytes)
+        .sum::<u64>()
+        .saturating_mul(DISK_PER_BYTE);
+    let heirs = members
+        .present()
+        .filter(|other| other.takes_shards() && other.region == member.region && other.name != *leaving);
+    let free = heirs
+        .filter_map(status)
+        .map(watch::free_bytes)
+        .fold(0, u64::saturating_add);
     match free >= needed {
         true => Ok(()),
         false => Err(format!(

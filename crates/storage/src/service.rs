@@ -106,7 +106,12 @@ fn launch(
         disks,
     })?;
     let reports = node.common.reports.clone();
-    tokio::spawn(reports.run(env.network.clone(), owners.clone(), journals.to_vec(), node.shutdown.clone()));
+    tokio::spawn(reports.run(
+        env.network.clone(),
+        owners.clone(),
+        journals.to_vec(),
+        node.shutdown.clone(),
+    ));
     let stopped = tokio::spawn(async move { supervisor.run().await.map_or(Ok(()), |why| Err(failure(why))) });
     let clock = env.clock.clone();
     Ok(Started {

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use meridian::config::{AgreedSettings, File, KeysSection, Lead, ServiceSettings};
+use meridian::config::{AgreedSettings, File, KeysSection, Lead, PlacementSettings, ServiceSettings};
 use meridian_types::ClusterVersion;
 
 use super::sockets::PORT;
@@ -70,12 +70,17 @@ fn agreed(plan: &Plan) -> AgreedSettings {
         floor_ms: 0,
         ceiling_ms: 250,
     };
+    let off = PlacementSettings {
+        enabled: false,
+        ..PlacementSettings::default()
+    };
     AgreedSettings {
         max_clock_error_ms: millis(MAX_CLOCK_ERROR),
         lease_ms: plan.lease_ms,
         lead: plan.lead_ms.map_or(measured, |ms| Lead::Fixed { ms }),
         retention_s: plan.retention().as_secs(),
         balance: plan.balance,
+        placement: plan.placing.as_ref().map_or(off, |placing| placing.settings),
     }
 }
 
@@ -105,6 +110,9 @@ fn settings(plan: &Plan) -> ServiceSettings {
     storage.pin_lease_ms = millis(plan.pin_lease());
 
     settings.query.page_bytes = plan.page_bytes;
+    if let Some(placing) = &plan.placing {
+        settings.router.replace_after_ms = millis(placing.replace_after);
+    }
     if let Some(growth) = plan.growth {
         settings.router.replace_after_ms = millis(growth.replace_after);
     }

@@ -9,6 +9,7 @@ pub mod members;
 pub mod messages;
 pub mod node;
 pub mod object_store;
+mod placement;
 pub mod points;
 pub mod process;
 pub mod sockets;
@@ -152,6 +153,15 @@ impl Shared {
             for stream in newest.journal.moves.keys() {
                 if newest.journal.of(*stream).group != map.journal.of(*stream).group {
                     self.count_change("StreamMoved");
+                }
+            }
+            let (before, now) = (&newest.members.placement, &map.members.placement);
+            for (kind, is_new) in [
+                ("ShardSplit", now.borders != before.borders),
+                ("ReplicaAdded", now.last_id > before.last_id),
+            ] {
+                if is_new {
+                    self.count_change(kind);
                 }
             }
             newest.clone_from(map);

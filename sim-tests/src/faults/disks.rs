@@ -137,6 +137,9 @@ impl Faults {
         };
         let shards = &self.shared.plan.shards;
         let is_held_elsewhere = |index: usize, name: &str| {
+            if self.shared.plan.placing.is_some() {
+                return self.is_dispensable(name);
+            }
             let keys = shards.of(name);
             let mut others =
                 storage().filter(|(other, node)| *other != index && !self.shared.members.is_new(node.name()));

@@ -76,6 +76,9 @@ impl Faults {
         let Some(node) = cluster.nodes.get(index) else {
             return;
         };
+        if self.shared.members.dead.borrow().contains(node.name()) {
+            return;
+        }
         if node.is_running() {
             // It did not stop in time.
             node.crash(&mut self.rng);

@@ -1,7 +1,7 @@
 //! Trimming. When a journal node N trims a stream up to an entry b:
 //!
-//! - every storage node that the cluster began with, and that is not removed, has reported a
-//!   checkpoint that holds the stream up to b or further (except the stream `meta`, which storage
+//! - every storage node that the cluster began with, and that still has its first replica, has
+//!   a checkpoint that holds the stream up to b or further (except the stream `meta`, which storage
 //!   nodes do not apply);
 //! - b is committed, in exactly this form;
 //! - N holds an `Opened` or `Lease` record after b, which a new owner needs.
@@ -11,9 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_types::{Lsn, MemberState, Position, Role, StreamId};
+use meridian_types::{Lsn, Position, Replica, ReplicaId, Role, StreamId};
 
-use super::{Log, Violation};
+use super::{Log, Violation, replica_name};
 use crate::events::Event;
 
 const NAME: &str = "journal trimming";
@@ -29,7 +29,7 @@ struct NodeStates<'a> {
     leases: BTreeMap<NodeStream<'a>, BTreeSet<Lsn>>,
     /// The last entry of a stream at a journal node.
     last: BTreeMap<NodeStream<'a>, Lsn>,
-    /// The storage nodes that were decommissioned.
+    /// The storage nodes whose configured replicas were removed.
     removed: BTreeSet<String>,
 }
 
@@ -78,13 +78,16 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
             Event::Persisted { stream, at, .. } => states.on_persisted(log, (node, *stream), *at),
             Event::Recovered { stream, last, .. } => states.on_recovered(log, (node, *stream), last.lsn),
             Event::Mapped { .. } => {
-                let members = log
-                    .members_of(&logged.event)
-                    .into_iter()
-                    .flat_map(|members| members.nodes.values());
-                let removed = members
-                    .filter(|member| member.has(Role::Storage) && member.state == MemberState::Removed);
-                states.removed.extend(removed.map(super::r30_members::service));
+                let Some(members) = log.members_of(&logged.event) else {
+                    continue;
+                };
+                let is_configured = |replica: &Replica| replica.id == ReplicaId::CONFIGURED;
+                let storage = members.nodes.values().filter(|member| member.has(Role::Storage));
+                let removed =
+                    storage.filter(|member| !members.replicas_of(&member.name).iter().any(is_configured));
+                states
+                    .removed
+                    .extend(removed.map(|member| replica_name(&member.name, ReplicaId::CONFIGURED)));
             }
             Event::Trimmed { stream, at } => {
                 let faults = faults(log, &states, (node, *stream), *at);

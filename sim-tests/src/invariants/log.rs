@@ -30,6 +30,8 @@ pub struct Log<'a> {
     pub held: BTreeMap<String, KeyRange>,
     /// The names of all storage nodes.
     pub storage: Vec<String>,
+    /// Whether the loss of regions is the only fault.
+    pub loses_only_regions: bool,
     /// The writes that delete their key.
     pub tombstones: BTreeSet<(Key, Timestamp)>,
 }
@@ -70,6 +72,7 @@ impl<'a> Log<'a> {
             ranges: BTreeMap::new(),
             held: BTreeMap::new(),
             storage: Vec::new(),
+            loses_only_regions: false,
             tombstones: BTreeSet::new(),
         };
         log.maps.extend(log.changes().map(|map| (map.version, map)));

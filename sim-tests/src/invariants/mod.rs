@@ -179,6 +179,11 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
         // The others join later.
         log.storage.truncate(1);
     }
+    log.loses_only_regions = evidence
+        .plan
+        .placing
+        .as_ref()
+        .is_some_and(|placing| placing.loses_only_regions);
     let tombstones = evidence.values.iter().filter(|(_, value)| value.is_none());
     log.tombstones = tombstones.map(|(place, _)| place.clone()).collect();
     // These hold only while all clocks keep their bounds.

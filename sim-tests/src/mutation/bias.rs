@@ -44,6 +44,17 @@ impl Mutation {
                 ("trimming, in small segments", journal::trimming)
             }
             Self::Rule(Rule::JoinedStorage) => ("trimming, storage nodes that join", storage::joins),
+            Self::Rule(Rule::PlacedReplicas | Rule::DeadNodes) => {
+                ("shards move, and a storage node dies", storage::dying)
+            }
+            Self::Rule(Rule::ReplicaSuccessors) => {
+                ("trimming, shards move over a slow network", storage::moving)
+            }
+            Self::Rule(Rule::ReportVersion) => (
+                "shards move, and a journal node does not hear of it",
+                storage::unheard,
+            ),
+            Self::Rule(Rule::LostRegion) => ("regions are lost for long", storage::lost_regions),
             Self::Rule(Rule::Successors) => (
                 "trimming, storage nodes that join and lose their stores",
                 storage::successors,

@@ -11,6 +11,7 @@ mod joins;
 mod large;
 mod locks;
 mod node_counts;
+mod placing;
 mod ranges;
 mod recoveries;
 mod regions;
@@ -39,6 +40,7 @@ pub use growth::Growth;
 pub use joins::Joins;
 pub use large::Large;
 pub use node_counts::NodeCounts;
+pub use placing::Placing;
 pub use ranges::{MAY_CROSS, Ranges};
 pub use regions::{Distances, Region, Regions};
 pub use shards::Shards;
@@ -77,6 +79,8 @@ pub struct Plan {
     pub joins: Option<Joins>,
     /// Set if journal nodes join and leave too.
     pub growth: Option<Growth>,
+    /// Set if the cluster places its shards.
+    pub placing: Option<Placing>,
     /// Which keys each storage node holds.
     pub shards: Shards,
     /// The engine of the storage nodes; `None` to keep versions in memory.
@@ -187,6 +191,7 @@ impl Plan {
             changes: None,
             joins: None,
             growth: None,
+            placing: None,
             shards: Shards::default(),
             engine: engine(&mut part("engine")),
             archive: ArchivePlan::new(&mut part("archive")),
@@ -279,6 +284,9 @@ impl Plan {
             plan.choose_table_splits(&mut part("table splits"));
             plan.joins = Joins::new(&mut part("joins")).filter(|_| plan.has_locks && !plan.is_quiet);
             plan.growth = Growth::new(seed, &mut part("growth")).filter(|_| plan.has_locks);
+            if plan.may_place() {
+                plan.place(&mut part("shard placement"));
+            }
         }
         // R22 holds while the journal keeps the first commit, which is minutes outside simulations.
         plan.resends &= plan.trim_min_age_ms.is_none();

@@ -63,6 +63,11 @@ impl NodeCounts {
         }
     }
 
+    /// So many storage nodes, and two routers that place shards on them.
+    pub(super) fn for_placement(&mut self, storage: usize) {
+        (self.storage, self.routers) = (storage, 2);
+    }
+
     /// Gives nodes several roles.
     pub(super) fn share(&mut self, rng: &mut StdRng) {
         self.groups = *pick(rng, &LAYOUTS);

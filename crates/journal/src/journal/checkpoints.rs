@@ -40,7 +40,9 @@ impl Journal {
         let state = &mut *guard;
         state.check_serving()?;
         check_sender(state, &node, &request)?;
-        state.checkpoints.heard(&node, request.deletes_ranges, Instant::now());
+        state
+            .checkpoints
+            .heard(&node, request.deletes_ranges, Instant::now());
         // R35: this checkpoint may be newer than that of a replica which this node does not count.
         let is_informed =
             state.members.members.version >= request.members_version || is_broken(Rule::ReportVersion);
@@ -59,7 +61,10 @@ impl Journal {
             }
             if !state.continues_from(&node, replica, &positions) {
                 response.overtaken.push(replica.0);
-            } else if is_informed && !response.map_is_uncertain && state.checkpoints.counts_replica(&node, replica) {
+            } else if is_informed
+                && !response.map_is_uncertain
+                && state.checkpoints.counts_replica(&node, replica)
+            {
                 response.continued.push(replica.0);
             }
         }
@@ -84,9 +89,17 @@ fn check_sender(state: &JournalState, node: &NodeName, request: &CheckpointedReq
 }
 
 impl JournalState {
-    fn note_checkpoint(&mut self, own: &NodeName, node: &NodeName, replica: ReplicaId, positions: &BTreeMap<StreamId, Position>) {
+    fn note_checkpoint(
+        &mut self,
+        own: &NodeName,
+        node: &NodeName,
+        replica: ReplicaId,
+        positions: &BTreeMap<StreamId, Position>,
+    ) {
         for (id, position) in positions {
-            let Some(stream) = self.streams.get(id) else { continue };
+            let Some(stream) = self.streams.get(id) else {
+                continue;
+            };
             let is_former_voter = || {
                 let holders = self.members.groups.holders(*id);
                 !holders.is_empty() && !holders.contains(own)
@@ -101,7 +114,12 @@ impl JournalState {
     }
 
     /// Whether nothing after these positions is trimmed, or may be without another report.
-    fn continues_from(&self, node: &NodeName, replica: ReplicaId, positions: &BTreeMap<StreamId, Position>) -> bool {
+    fn continues_from(
+        &self,
+        node: &NodeName,
+        replica: ReplicaId,
+        positions: &BTreeMap<StreamId, Position>,
+    ) -> bool {
         let mut streams = self.streams.iter().filter(|(id, _)| **id != StreamId::META);
         streams.all(|(id, stream)| {
             let unprotected = self.checkpoints.unprotected(node, replica, *id);

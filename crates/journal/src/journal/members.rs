@@ -80,6 +80,10 @@ impl JournalState {
                 .forget(|node| stored.state(node) == Some(MemberState::Removed));
         }
         self.members = KnownMembers {
- record: Some(record), map_version: map.version, members: map.members, groups: map.journal };
+            record: Some(record),
+            map_version: map.version,
+            members: map.members,
+            groups: map.journal,
+        };
     }
 }

@@ -161,7 +161,8 @@ impl Journal {
             .nodes()
             .map(|node| (format!("keeps_for_{node}"), 1));
         let silences = state.checkpoints.silences(Instant::now());
-        let silences = silences.map(|(node, silence)| (format!("silent_ms_{node}"), silence.as_millis() as u64));
+        let silences =
+            silences.map(|(node, silence)| (format!("silent_ms_{node}"), silence.as_millis() as u64));
         let informed = state.holds.informed();
         let counted = counted.chain(informed.map(|node| (format!("archive_known_to_{node}"), 1)));
         ServiceStatus {

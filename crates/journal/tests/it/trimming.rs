@@ -869,7 +869,12 @@ async fn a_node_with_old_members_believes_no_checkpoint_that_is_reported_with_ne
             members_version: 2,
             ..CheckpointedRequest::default()
         };
-        world.client("j1").checkpointed(request).await.unwrap().into_inner()
+        world
+            .client("j1")
+            .checkpointed(request)
+            .await
+            .unwrap()
+            .into_inner()
     };
     // The second version may have a successor of s1 whose checkpoint is older.
     assert!(!report().await.continues);

@@ -11,14 +11,21 @@ use crate::status::services;
 pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
     let wanted = services(nodes).filter_map(|(_, service)| service.figures.get("replicas_wanted"));
     let wanted = wanted.min().map_or(0, |wanted| *wanted as usize);
-    let replicas = services(nodes).flat_map(|(node, service)| service.replicas.iter().map(move |replica| (&node.node, replica)));
+    let replicas = services(nodes)
+        .flat_map(|(node, service)| service.replicas.iter().map(move |replica| (&node.node, replica)));
     let replicas: Vec<(&String, &ReplicaStatus)> = replicas.collect();
     // The number changes only where a replica begins or ends.
-    let bounds = replicas.iter().flat_map(|(_, replica)| [&replica.start[..], &replica.end[..]]);
+    let bounds = replicas
+        .iter()
+        .flat_map(|(_, replica)| [&replica.start[..], &replica.end[..]]);
     let bounds: BTreeSet<&[u8]> = bounds.chain([&[][..]]).collect();
     let ready_nodes = |key: &[u8]| {
-        let holds = |replica: &ReplicaStatus| replica.start[..] <= *key && (replica.end.is_empty() || *key < replica.end[..]);
-        let ready = replicas.iter().filter(|(_, replica)| replica.ready && holds(replica));
+        let holds = |replica: &ReplicaStatus| {
+            replica.start[..] <= *key && (replica.end.is_empty() || *key < replica.end[..])
+        };
+        let ready = replicas
+            .iter()
+            .filter(|(_, replica)| replica.ready && holds(replica));
         ready.map(|(node, _)| node).collect::<BTreeSet<_>>().len()
     };
     let counts = bounds.into_iter().map(|key| (ready_nodes(key), key));
@@ -63,7 +70,11 @@ mod tests {
         });
         let mut found = Findings(Vec::new());
         examine(&mut found, &nodes.collect::<Vec<_>>());
-        found.0.into_iter().map(|finding| (finding.severity, finding.what)).collect()
+        found
+            .0
+            .into_iter()
+            .map(|finding| (finding.severity, finding.what))
+            .collect()
     }
 
     #[test]
@@ -71,7 +82,10 @@ mod tests {
         let halves = &[("", "m"), ("m", "")][..];
         assert_eq!(findings(&[("a", halves), ("b", &[("", "")])]), []);
         let what = "1 of the shards lack replicas: the one from m has 1 of 2 ready".to_owned();
-        assert_eq!(findings(&[("a", &[("", ""), ("m", "")]), ("b", &halves[..1])]), [(Severity::Warning, what)]);
+        assert_eq!(
+            findings(&[("a", &[("", ""), ("m", "")]), ("b", &halves[..1])]),
+            [(Severity::Warning, what)]
+        );
         assert_eq!(findings(&[("a", &halves[1..])])[0].0, Severity::Problem);
     }
 }

@@ -28,11 +28,18 @@ fn node_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
     let storage = services(nodes).filter(|(_, service)| service.role == "storage");
     let rows = storage.map(|(node, service)| {
         let sum = |of: fn(&ReplicaStatus) -> u64| grouped(service.replicas.iter().map(of).sum());
-        let is_measured = service.replicas.iter().all(|replica| replica.measured || !replica.ready);
+        let is_measured = service
+            .replicas
+            .iter()
+            .all(|replica| replica.measured || !replica.ready);
         vec![
             node.node.clone(),
             service.replicas.len().to_string(),
-            if is_measured { sum(|replica| replica.bytes) } else { "-".to_owned() },
+            if is_measured {
+                sum(|replica| replica.bytes)
+            } else {
+                "-".to_owned()
+            },
             sum(|replica| replica.disk_bytes),
             sum(|replica| replica.reads_per_s),
             sum(|replica| replica.writes_per_s),
@@ -42,18 +49,31 @@ fn node_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
 }
 
 fn copy_rows(nodes: &[NodeStatus], names: &KeyNames) -> Vec<Vec<String>> {
-    let replicas = services(nodes).flat_map(|(node, service)| service.replicas.iter().map(move |replica| (node, replica)));
-    let rows = replicas.filter(|(_, replica)| !replica.ready).map(|(node, replica)| {
-        let copied = match replica.copied_bytes.saturating_mul(100).checked_div(replica.copy_bytes) {
-            Some(percent) => format!("{percent} % of {}", grouped(replica.copy_bytes)),
-            None => "-".to_owned(),
-        };
-        let first = match replica.start.is_empty() {
-            true => "(first)".to_owned(),
-            false => names.show(&replica.start),
-        };
-        vec![node.node.clone(), replica.id.to_string(), first, copied, replica.state.clone()]
-    });
+    let replicas = services(nodes)
+        .flat_map(|(node, service)| service.replicas.iter().map(move |replica| (node, replica)));
+    let rows = replicas
+        .filter(|(_, replica)| !replica.ready)
+        .map(|(node, replica)| {
+            let copied = match replica
+                .copied_bytes
+                .saturating_mul(100)
+                .checked_div(replica.copy_bytes)
+            {
+                Some(percent) => format!("{percent} % of {}", grouped(replica.copy_bytes)),
+                None => "-".to_owned(),
+            };
+            let first = match replica.start.is_empty() {
+                true => "(first)".to_owned(),
+                false => names.show(&replica.start),
+            };
+            vec![
+                node.node.clone(),
+                replica.id.to_string(),
+                first,
+                copied,
+                replica.state.clone(),
+            ]
+        });
     rows.collect()
 }
 
@@ -107,6 +127,9 @@ mod tests {
             ..NodeStatus::default()
         }];
         assert_eq!(node_rows(&nodes), [["s", "3", "3,000", "0", "0", "0"]]);
-        assert_eq!(copy_rows(&nodes, &KeyNames::default()), [["s", "7", "m", "25 % of 2,000", "filling"]]);
+        assert_eq!(
+            copy_rows(&nodes, &KeyNames::default()),
+            [["s", "7", "m", "25 % of 2,000", "filling"]]
+        );
     }
 }

@@ -26,7 +26,12 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
         &["draining"],
     ),
     ("router", "answers_broken", &names::ROUTER_BROKEN, &[]),
-    ("router", "shards_under_replicated", &names::ROUTER_UNDER_REPLICATED, &[]),
+    (
+        "router",
+        "shards_under_replicated",
+        &names::ROUTER_UNDER_REPLICATED,
+        &[],
+    ),
     ("router", "replicas_added", &names::ROUTER_REPLICAS_ADDED, &[]),
     ("router", "requests", &names::ROUTER_OPEN_REQUESTS, &[]),
     ("router", "sessions", &names::ROUTER_OPEN_SESSIONS, &[]),

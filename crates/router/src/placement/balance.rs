@@ -17,18 +17,28 @@ impl Planner<'_> {
     /// the shards that are too heavy to move.
     pub(super) fn balance(&mut self) {
         let layout = &self.layout;
-        let mut placed = layout.holders.iter().filter(|holder| layout.member_of(holder).is_placed());
+        let mut placed = layout
+            .holders
+            .iter()
+            .filter(|holder| layout.member_of(holder).is_placed());
         if placed.any(|holder| holder.is_wide()) {
             return;
         }
         let limit = self.settings.max_shard_bytes;
-        let large = layout.shards.iter().enumerate().filter(|(_, shard)| shard.bytes > limit);
+        let large = layout
+            .shards
+            .iter()
+            .enumerate()
+            .filter(|(_, shard)| shard.bytes > limit);
         let large = large.map(|(place, shard)| (place, Measure::Bytes, (shard.bytes / limit + 1) as usize));
         if self.split(large.collect()) {
             return;
         }
         let layout = &self.layout;
-        let is_known = layout.shards.iter().all(|shard| shard.measured.is_some() && shard.load.is_some());
+        let is_known = layout
+            .shards
+            .iter()
+            .all(|shard| shard.measured.is_some() && shard.load.is_some());
         let mut nodes = self.regions.iter().flat_map(|region| &region.nodes);
         if !is_known || nodes.any(|node| layout.nodes[*node].health != Health::Answers) {
             return;
@@ -48,12 +58,17 @@ impl Planner<'_> {
     /// Returns the replicas, as (node, shard), of the shards that neither moved nor begin to.
     fn move_replicas(&mut self, region: usize) -> Vec<(usize, usize)> {
         let (layout, name) = (&self.layout, self.regions[region].name);
-        let near = |shard| layout.holders_of(shard).filter(move |holder| layout.member_of(holder).region == name);
+        let near = |shard| {
+            layout
+                .holders_of(shard)
+                .filter(move |holder| layout.member_of(holder).region == name)
+        };
         let placed = |shard| near(shard).filter(move |holder| layout.member_of(holder).is_placed());
         let is_settled = |shard: &usize| placed(*shard).all(|holder| layout.is_reliable(holder));
         let settled = (0..layout.shards.len()).filter(is_settled);
-        let mut movable: Vec<(usize, usize)> =
-            settled.flat_map(|shard| placed(shard).map(move |holder| (holder.node, shard))).collect();
+        let mut movable: Vec<(usize, usize)> = settled
+            .flat_map(|shard| placed(shard).map(move |holder| (holder.node, shard)))
+            .collect();
         for to in self.regions[region].by_weight() {
             while self.layout.nodes[to].copies < self.settings.copies_per_node
                 && let Some((from, shard)) = self.regions[region].best_move(&self.layout, &movable, to)
@@ -79,7 +94,8 @@ impl Planner<'_> {
             }
         }
         let is_found = !chosen.is_empty();
-        self.steps.extend(chosen.into_values().flatten().map(PlacementStep::Split));
+        self.steps
+            .extend(chosen.into_values().flatten().map(PlacementStep::Split));
         is_found
     }
 
@@ -89,9 +105,12 @@ impl Planner<'_> {
         let most = (shard.bytes / self.settings.min_shard_bytes.max(1)) as usize;
         let has_room = self.regions.iter().all(|region| {
             let room = region.nodes.iter().map(|node| layout.nodes[*node].room);
-            room.fold(0, u64::saturating_add) / DISK_PER_BYTE >= shard.bytes.saturating_mul(region.quota as u64)
+            room.fold(0, u64::saturating_add) / DISK_PER_BYTE
+                >= shard.bytes.saturating_mul(region.quota as u64)
         });
-        let is_copied = layout.holders_of(place).any(|holder| holder.is(MemberState::Joining));
+        let is_copied = layout
+            .holders_of(place)
+            .any(|holder| holder.is(MemberState::Joining));
         let Some(status) = shard.measured.filter(|_| most >= 2 && has_room && !is_copied) else {
             return Vec::new();
         };

@@ -109,8 +109,14 @@ impl<'a> Layout<'a> {
                 copies: 0,
             });
         }
-        for holder in layout.holders.iter().filter(|holder| holder.is(MemberState::Joining)) {
-            let bytes = layout.shards[holder.shards.clone()].iter().map(|shard| shard.bytes);
+        for holder in layout
+            .holders
+            .iter()
+            .filter(|holder| holder.is(MemberState::Joining))
+        {
+            let bytes = layout.shards[holder.shards.clone()]
+                .iter()
+                .map(|shard| shard.bytes);
             layout.nodes[holder.node].reserve(bytes.sum());
         }
         layout
@@ -119,13 +125,16 @@ impl<'a> Layout<'a> {
     /// Adds a replica of the node that is added next.
     fn add_holder(&mut self, replica: Replica, health: Health, status: Option<&'a ReplicaStatus>) {
         let keys = &replica.keys;
-        let after_first = self.shards.partition_point(|shard| shard.keys.start <= keys.start);
+        let after_first = self
+            .shards
+            .partition_point(|shard| shard.keys.start <= keys.start);
         let begins_within = |shard: &Shard<'_>| keys.end.as_ref().is_none_or(|end| shard.keys.start < *end);
         let shards = after_first.saturating_sub(1)..self.shards.partition_point(begins_within);
         let measured = status.filter(|status| status.measured);
         for shard in &mut self.shards[shards.clone()] {
             shard.holders.push(self.holders.len());
-            if let Some(status) = measured.filter(|_| shard.measured.is_none() && keys.includes(&shard.keys)) {
+            if let Some(status) = measured.filter(|_| shard.measured.is_none() && keys.includes(&shard.keys))
+            {
                 shard.bytes = (status.bytes / shards.len() as u64).max(1);
                 shard.measured = (shard.keys == *keys).then_some(status);
             }
@@ -141,7 +150,10 @@ impl<'a> Layout<'a> {
     }
 
     pub fn holders_of(&self, shard: usize) -> impl Iterator<Item = &Holder<'a>> {
-        self.shards[shard].holders.iter().map(|holder| &self.holders[*holder])
+        self.shards[shard]
+            .holders
+            .iter()
+            .map(|holder| &self.holders[*holder])
     }
 
     pub fn member_of(&self, holder: &Holder<'_>) -> &'a Member {
@@ -164,23 +176,32 @@ impl<'a> Layout<'a> {
         holder.is(MemberState::Active)
             && !holder.is_surplus
             && self.member_of(holder).state < MemberState::Leaving
-            && (holder.status.is_some_and(is_able) || (is_broken(Rule::ReplicaSuccessors) && holder.health != Health::Dead))
+            && (holder.status.is_some_and(is_able)
+                || (is_broken(Rule::ReplicaSuccessors) && holder.health != Health::Dead))
     }
 
     /// Whether other reliable replicas have all of its keys: in this region, or in any.
     pub fn is_covered(&self, holder: usize, region: Option<&str>) -> bool {
         let Holder { replica, shards, .. } = &self.holders[holder];
-        let overlapping = self.shards[shards.clone()].iter().flat_map(|shard| &shard.holders);
-        let others = overlapping.filter(|other| **other != holder).map(|other| &self.holders[*other]);
+        let overlapping = self.shards[shards.clone()]
+            .iter()
+            .flat_map(|shard| &shard.holders);
+        let others = overlapping
+            .filter(|other| **other != holder)
+            .map(|other| &self.holders[*other]);
         let near = others.filter(|other| region.is_none_or(|region| self.member_of(other).region == region));
         let reliable = near.filter(|other| self.is_reliable(other));
-        replica.keys.first_outside(reliable.map(|other| &other.replica.keys).collect()).is_none()
+        replica
+            .keys
+            .first_outside(reliable.map(|other| &other.replica.keys).collect())
+            .is_none()
     }
 
     /// Whether a new replica of the shard could copy it now.
     pub fn has_source(&self, shard: usize) -> bool {
         let keys = &self.shards[shard].keys;
-        self.holders_of(shard).any(|holder| holder.is_ready() && holder.replica.keys.includes(keys))
+        self.holders_of(shard)
+            .any(|holder| holder.is_ready() && holder.replica.keys.includes(keys))
     }
 }
 
@@ -222,5 +243,8 @@ pub(super) fn quotas(members: &Members, replicas: usize) -> BTreeMap<&str, usize
     let wanted = replicas.min(nodes.values().sum());
     let is_enough = |share: &usize| nodes.values().map(|count| *count.min(share)).sum::<usize>() >= wanted;
     let share = (1..=wanted).find(is_enough).unwrap_or(1);
-    nodes.into_iter().map(|(region, count)| (region, count.min(share))).collect()
+    nodes
+        .into_iter()
+        .map(|(region, count)| (region, count.min(share)))
+        .collect()
 }

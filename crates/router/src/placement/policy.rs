@@ -42,7 +42,9 @@ pub(super) fn decide(members: &Members, survey: &Survey, settings: &PlacementSet
     let layout = Layout::new(members, survey);
     let quotas = quotas(members, settings.replicas);
     let under_replicated = under_replicated(&layout, &quotas);
-    let regions = quotas.into_iter().map(|(name, quota)| Region::new(name, quota, &layout, settings));
+    let regions = quotas
+        .into_iter()
+        .map(|(name, quota)| Region::new(name, quota, &layout, settings));
     let mut planner = Planner {
         settings,
         regions: regions.collect(),
@@ -51,7 +53,11 @@ pub(super) fn decide(members: &Members, survey: &Survey, settings: &PlacementSet
     };
     // Until there is something to spread, every node may as well keep everything.
     let is_worth_placing = members.placement != Placement::default()
-        || planner.layout.shards.iter().any(|shard| shard.bytes / 2 >= settings.min_shard_bytes);
+        || planner
+            .layout
+            .shards
+            .iter()
+            .any(|shard| shard.bytes / 2 >= settings.min_shard_bytes);
     let balances = settings.enabled && is_worth_placing;
     for region in planner.regions.iter_mut().filter(|_| balances) {
         region.mark_surplus(&mut planner.layout);
@@ -76,7 +82,13 @@ fn under_replicated(layout: &Layout<'_>, quotas: &BTreeMap<&str, usize>) -> usiz
         near.map(|holder| holder.node).collect::<BTreeSet<_>>().len() < quota
     };
     let shards = 0..layout.shards.len();
-    shards.filter(|shard| quotas.iter().any(|(region, quota)| is_short(*shard, region, *quota))).count()
+    shards
+        .filter(|shard| {
+            quotas
+                .iter()
+                .any(|(region, quota)| is_short(*shard, region, *quota))
+        })
+        .count()
 }
 
 /// Shards, each with a region in which no node can take it.
@@ -88,7 +100,9 @@ impl<'a> Planner<'a> {
         let mut needs = Vec::new();
         for (place, region) in self.regions.iter().enumerate() {
             for shard in 0..self.layout.shards.len() {
-                let missing = region.quota.saturating_sub(region.replicas(&self.layout, shard).len());
+                let missing = region
+                    .quota
+                    .saturating_sub(region.replicas(&self.layout, shard).len());
                 needs.extend((missing > 0).then(|| (self.need(region, shard), shard, place, missing)));
             }
         }
@@ -114,16 +128,24 @@ impl<'a> Planner<'a> {
     /// Why the region lacks a replica of exactly this shard, and how many nodes have its keys.
     fn need(&self, region: &Region<'_>, shard: usize) -> (Need, usize) {
         let layout = &self.layout;
-        let staying = layout.holders_of(shard).filter(|holder| layout.counts(holder, region.name));
+        let staying = layout
+            .holders_of(shard)
+            .filter(|holder| layout.counts(holder, region.name));
         let staying = staying.map(|holder| holder.node).collect::<BTreeSet<_>>().len();
         let leaving = layout.holders_of(shard).filter(|holder| {
             let member = layout.member_of(holder);
-            holder.is(MemberState::Active) && member.state == MemberState::Leaving && member.region == region.name
+            holder.is(MemberState::Active)
+                && member.state == MemberState::Leaving
+                && member.region == region.name
         });
-        let leaving = leaving.filter(|holder| holder.health == Health::Answers || !self.settings.enabled).count();
+        let leaving = leaving
+            .filter(|holder| holder.health == Health::Answers || !self.settings.enabled)
+            .count();
         let need = match staying {
             _ if staying >= region.quota => Need::Split,
-            _ if staying + leaving >= region.quota || (leaving > 0 && !self.settings.enabled) => Need::Decommission,
+            _ if staying + leaving >= region.quota || (leaving > 0 && !self.settings.enabled) => {
+                Need::Decommission
+            }
             _ => Need::Repair,
         };
         (need, staying + leaving)
@@ -134,7 +156,8 @@ impl<'a> Planner<'a> {
         let (shard, node) = (&self.layout.shards[shard], &mut self.layout.nodes[node]);
         if node.copies < self.settings.copies_per_node {
             node.reserve(shard.bytes);
-            self.steps.push(PlacementStep::Add(node.member.name.clone(), shard.keys.clone()));
+            self.steps
+                .push(PlacementStep::Add(node.member.name.clone(), shard.keys.clone()));
         }
     }
 
@@ -157,10 +180,14 @@ impl<'a> Planner<'a> {
         let is_covered = || layout.is_covered(place, region.map(|region| region.name));
         let step = match (holder.replica.state, region) {
             (MemberState::Joining, _) if is_unwanted => PlacementStep::Abandon(node, id),
-            (MemberState::Joining, _) if is_listed && (holder.is_ready() || is_broken(Rule::ReplicaSuccessors)) => {
+            (MemberState::Joining, _)
+                if is_listed && (holder.is_ready() || is_broken(Rule::ReplicaSuccessors)) =>
+            {
                 return self.steps.push(PlacementStep::Activate(node, id));
             }
-            (MemberState::Active, Some(region)) if self.is_replaced(holder, region, is_unwanted, stuck) && is_covered() => {
+            (MemberState::Active, Some(region))
+                if self.is_replaced(holder, region, is_unwanted, stuck) && is_covered() =>
+            {
                 PlacementStep::Leave(node, id)
             }
             (MemberState::Active, None) if is_given_up && is_covered() => PlacementStep::Abandon(node, id),
@@ -174,11 +201,20 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether the replica is to go, and its region has enough reliable others.
-    fn is_replaced(&self, holder: &Holder<'_>, region: &Region<'_>, is_unwanted: bool, stuck: &Stuck<'_>) -> bool {
+    fn is_replaced(
+        &self,
+        holder: &Holder<'_>,
+        region: &Region<'_>,
+        is_unwanted: bool,
+        stuck: &Stuck<'_>,
+    ) -> bool {
         let layout = &self.layout;
         let has_quota = |shard: usize, counts_wide: bool| {
-            let others = layout.holders_of(shard).filter(|other| counts_wide || !other.is_wide());
-            let reliable = others.filter(|other| layout.counts(other, region.name) && layout.is_reliable(other));
+            let others = layout
+                .holders_of(shard)
+                .filter(|other| counts_wide || !other.is_wide());
+            let reliable =
+                others.filter(|other| layout.counts(other, region.name) && layout.is_reliable(other));
             reliable.map(|other| other.node).collect::<BTreeSet<_>>().len() >= region.quota
         };
         let mut shards = holder.shards.clone();
@@ -188,12 +224,16 @@ impl<'a> Planner<'a> {
             shards.all(|shard| has_quota(shard, true) || is_hopeless(shard))
         } else if holder.is_surplus {
             // The quota of a region falls when another one begins to copy.
-            let reliable = layout.holders_of(holder.shards.start).filter(|other| layout.is_reliable(other));
+            let reliable = layout
+                .holders_of(holder.shards.start)
+                .filter(|other| layout.is_reliable(other));
             let wanted: usize = self.regions.iter().map(|region| region.quota).sum();
             has_quota(holder.shards.start, false) && reliable.count() >= wanted.min(self.settings.replicas)
         } else {
             // No narrower replica could fill one that is still copying several shards.
-            let needs_source = |other: &Holder<'_>| other.is(MemberState::Joining) && other.is_wide() && other.health != Health::Dead;
+            let needs_source = |other: &Holder<'_>| {
+                other.is(MemberState::Joining) && other.is_wide() && other.health != Health::Dead
+            };
             self.settings.enabled
                 && holder.is_wide()
                 && shards.all(|shard| has_quota(shard, false) && !layout.holders_of(shard).any(needs_source))

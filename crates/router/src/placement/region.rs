@@ -55,7 +55,10 @@ impl<'a> Region<'a> {
         let is_busy = load >= settings.busy_operations_per_s.max(1) as f64;
         let of_shards = layout.shards.iter().map(|shard| {
             let busy = shard.load.filter(|_| is_busy);
-            [shard.bytes as f64 / bytes, busy.map_or(0.0, |busy| busy as f64 / load)]
+            [
+                shard.bytes as f64 / bytes,
+                busy.map_or(0.0, |busy| busy as f64 / load),
+            ]
         });
         let mut region = Self {
             name,
@@ -64,7 +67,11 @@ impl<'a> Region<'a> {
             of_nodes: vec![[0.0; 2]; layout.nodes.len()],
             nodes,
         };
-        for holder in layout.holders.iter().filter(|holder| layout.counts(holder, name) && !holder.is_wide()) {
+        for holder in layout
+            .holders
+            .iter()
+            .filter(|holder| layout.counts(holder, name) && !holder.is_wide())
+        {
             region.add(holder.node, holder.shards.start, 1.0);
         }
         region
@@ -117,7 +124,9 @@ impl<'a> Region<'a> {
         let taker = &layout.nodes[node];
         taker.health == Health::Answers
             && taker.has_room(layout.shards[shard].bytes)
-            && layout.holders_of(shard).all(|holder| holder.node != node || holder.is_wide())
+            && layout
+                .holders_of(shard)
+                .all(|holder| holder.node != node || holder.is_wide())
     }
 
     /// The node that suits a further replica best, apart from those that are chosen already.
@@ -136,7 +145,12 @@ impl<'a> Region<'a> {
     }
 
     /// Which of these replicas, as (node, shard), is most worth moving to the node.
-    pub fn best_move(&self, layout: &Layout<'_>, movable: &[(usize, usize)], to: usize) -> Option<(usize, usize)> {
+    pub fn best_move(
+        &self,
+        layout: &Layout<'_>,
+        movable: &[(usize, usize)],
+        to: usize,
+    ) -> Option<(usize, usize)> {
         // Moving the smallest shards would change nothing.
         let least = self.nodes.len() as f64 / (self.quota.max(1) * layout.shards.len() * 10) as f64;
         let gains = movable.iter().filter_map(|&(from, shard)| {
@@ -146,7 +160,9 @@ impl<'a> Region<'a> {
             let is_worth = size >= least && gain > MOVE_MARGIN * size;
             (is_worth && Self::can_take(layout, to, shard)).then_some((gain, (from, shard)))
         });
-        gains.max_by(|left, right| left.0.total_cmp(&right.0)).map(|(_, found)| found)
+        gains
+            .max_by(|left, right| left.0.total_cmp(&right.0))
+            .map(|(_, found)| found)
     }
 
     /// For each node that is too heavy, its heaviest shard that can be split, and into how many parts.
@@ -160,10 +176,15 @@ impl<'a> Region<'a> {
             let weight = |shard: &usize| self.of_shards[*shard][measure as usize];
             let nodes = self.nodes.iter();
             for node in nodes.filter(|node| self.of_nodes[**node][measure as usize] > 1.0 + SPLIT_EXCESS) {
-                let shards = replicas.iter().filter(|(of, _)| of == node).map(|(_, shard)| *shard);
+                let shards = replicas
+                    .iter()
+                    .filter(|(of, _)| of == node)
+                    .map(|(_, shard)| *shard);
                 let heavy = shards.filter(|shard| weight(shard) > SPLIT_EXCESS && can_split(*shard, measure));
                 let heaviest = heavy.max_by(|left, right| weight(left).total_cmp(&weight(right)));
-                found.extend(heaviest.map(|shard| (shard, measure, (weight(&shard) / PART_WEIGHT).round() as usize)));
+                found.extend(
+                    heaviest.map(|shard| (shard, measure, (weight(&shard) / PART_WEIGHT).round() as usize)),
+                );
             }
         }
         found

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_rpc::v1::ReplicaStatus;
 use meridian_types::{
-    Key, KeyRange, Member, MemberChange, MemberState, Members, NodeName, PlacementChange, PlacementStep, Replica,
-    ReplicaId, Role,
+    Key, KeyRange, Member, MemberChange, MemberState, Members, NodeName, PlacementChange, PlacementStep,
+    Replica, ReplicaId, Role,
 };
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
@@ -66,7 +66,10 @@ impl World {
     }
 
     fn change(&mut self, change: MemberChange) {
-        self.members = self.members.changed(&change).unwrap_or_else(|why| panic!("{change:?}: {why}"));
+        self.members = self
+            .members
+            .changed(&change)
+            .unwrap_or_else(|why| panic!("{change:?}: {why}"));
     }
 
     fn join(&mut self, name: &str) {
@@ -95,7 +98,9 @@ impl World {
             measured: age >= 1,
             recoverable: age >= 2,
             bytes: end - start,
-            split_by_size: (1..16).map(|part| key(start + (end - start) * part / 16).0).collect(),
+            split_by_size: (1..16)
+                .map(|part| key(start + (end - start) * part / 16).0)
+                .collect(),
             split_by_load: key((start + end.min(self.hot.0)) / 2).0,
             ..ReplicaStatus::default()
         }
@@ -106,7 +111,9 @@ impl World {
         for name in self.members.nodes.keys() {
             let health = self.down.get(name).copied().unwrap_or(Health::Answers);
             let replicas = self.members.replicas_of(name);
-            survey.unused.extend(replicas.iter().map(|replica| (name.clone(), replica.id)));
+            survey
+                .unused
+                .extend(replicas.iter().map(|replica| (name.clone(), replica.id)));
             let running = replicas.iter().filter(|_| health == Health::Answers);
             let node = SurveyedNode {
                 health,
@@ -127,14 +134,21 @@ impl World {
             let is_old = replica.id == ReplicaId::CONFIGURED || self.ages.get(&replica.id) >= Some(&2);
             is_old && !self.down.contains_key(&replica.node)
         });
-        KeyRange::all().first_outside(replicas.iter().map(|replica| &replica.keys).collect()).is_none()
+        KeyRange::all()
+            .first_outside(replicas.iter().map(|replica| &replica.keys).collect())
+            .is_none()
     }
 
     /// Returns whether the policy has made a step.
     fn round(&mut self) -> bool {
         let (was_safe, version) = (self.is_safe(), self.members.version);
         let steps = decide(&self.members, &self.survey(), &self.settings).steps;
-        for replica in self.members.replicas().iter().filter(|replica| !self.down.contains_key(&replica.node)) {
+        for replica in self
+            .members
+            .replicas()
+            .iter()
+            .filter(|replica| !self.down.contains_key(&replica.node))
+        {
             *self.ages.entry(replica.id).or_default() += 1;
         }
         if steps.is_empty() {
@@ -148,7 +162,9 @@ impl World {
         self.change(MemberChange::Place(PlacementChange { version, steps }));
         assert!(!was_safe || self.is_safe());
         for replicas in self.members.placement.nodes.values() {
-            let copies = replicas.iter().filter(|replica| replica.state == MemberState::Joining);
+            let copies = replicas
+                .iter()
+                .filter(|replica| replica.state == MemberState::Joining);
             assert!(copies.count() <= self.settings.copies_per_node);
         }
         true
@@ -168,10 +184,19 @@ impl World {
     /// The largest part of the bytes, and of the load, that one node has.
     fn largest_parts(&self) -> (f64, f64) {
         let largest = |of: &dyn Fn(&KeyRange) -> u64| {
-            let sum = |node| self.members.replicas_of(node).iter().map(|replica| of(&replica.keys)).sum::<u64>();
+            let sum = |node| {
+                self.members
+                    .replicas_of(node)
+                    .iter()
+                    .map(|replica| of(&replica.keys))
+                    .sum::<u64>()
+            };
             self.members.nodes.keys().map(sum).max().unwrap() as f64 / of(&KeyRange::all()).max(1) as f64
         };
-        (largest(&|keys| numbers(keys).1 - numbers(keys).0), largest(&|keys| self.load(keys)))
+        (
+            largest(&|keys| numbers(keys).1 - numbers(keys).0),
+            largest(&|keys| self.load(keys)),
+        )
     }
 
     /// The regions of the replicas, which must be the same for all shards.
@@ -179,7 +204,10 @@ impl World {
         let mut by_shard: BTreeMap<KeyRange, String> = BTreeMap::new();
         for replica in self.members.replicas() {
             assert_eq!(replica.state, MemberState::Active, "{replica:?}");
-            by_shard.entry(replica.keys).or_default().push_str(&replica.node.0[..1]);
+            by_shard
+                .entry(replica.keys)
+                .or_default()
+                .push_str(&replica.node.0[..1]);
         }
         assert!(by_shard.keys().eq(&self.members.placement.shards()));
         let regions: BTreeSet<String> = by_shard.into_values().collect();
@@ -209,7 +237,12 @@ fn nothing_changes_in_a_cluster_with_few_nodes_or_hardly_any_data_or_without_pla
     let (mut tiny, mut off) = (World::new(&six), World::new(&six));
     tiny.settings.min_shard_bytes = KEYS;
     off.settings.enabled = false;
-    for mut world in [World::new(&six[..3]), World::new(&["a1", "a2", "b1", "b2"]), tiny, off] {
+    for mut world in [
+        World::new(&six[..3]),
+        World::new(&["a1", "a2", "b1", "b2"]),
+        tiny,
+        off,
+    ] {
         world.settle();
         assert_eq!(world.members.version, 0);
     }
@@ -227,7 +260,10 @@ fn twice_the_nodes_have_half_the_bytes_and_load_each() {
         assert_eq!(world.regions(), "aaa");
         ["a1", "a2", "a3"].into_iter().for_each(|name| world.leave(name));
         world.settle();
-        assert_eq!((world.regions().as_str(), world.members.replicas_of(&"a2".into())), ("aaa", vec![]));
+        assert_eq!(
+            (world.regions().as_str(), world.members.replicas_of(&"a2".into())),
+            ("aaa", vec![])
+        );
     }
 }
 
@@ -242,7 +278,10 @@ fn a_dead_node_is_replaced_and_gets_shards_again_when_it_returns() {
     assert!(decide(&world.members, &world.survey(), &world.settings).under_replicated > 0);
     world.down.insert(node.clone(), Health::Dead);
     world.settle();
-    assert_eq!((world.regions().as_str(), world.members.replicas_of(&node)), ("aaa", vec![]));
+    assert_eq!(
+        (world.regions().as_str(), world.members.replicas_of(&node)),
+        ("aaa", vec![])
+    );
     world.down.clear();
     world.settle();
     assert!(world.largest_parts().0 < 0.9 && !world.members.replicas_of(&node).is_empty());
@@ -268,11 +307,22 @@ fn a_hundred_nodes_with_two_thousand_shards_take_a_new_one_and_lose_another_with
     world.settings.copies_per_node = 20;
     let placement = &mut world.members.placement;
     placement.borders = (1..2_000).map(|shard| key(shard * KEYS / 2_000)).collect();
-    let replicas = placement.shards().into_iter().flat_map(|keys| [keys.clone(), keys.clone(), keys]);
+    let replicas = placement
+        .shards()
+        .into_iter()
+        .flat_map(|keys| [keys.clone(), keys.clone(), keys]);
     for (number, keys) in (1..).zip(replicas) {
         let (node, id) = (NodeName(names[number as usize % 100].clone()), ReplicaId(number));
-        let (list, state) = (placement.nodes.entry(node.clone()).or_default(), MemberState::Active);
-        list.push(Replica { node, id, keys, state });
+        let (list, state) = (
+            placement.nodes.entry(node.clone()).or_default(),
+            MemberState::Active,
+        );
+        list.push(Replica {
+            node,
+            id,
+            keys,
+            state,
+        });
         placement.last_id = id;
         world.ages.insert(id, 2);
     }
@@ -296,7 +346,10 @@ fn after_any_events_the_placement_settles_with_full_quotas() {
             let staying = world.members.present().filter(|node| node.takes_shards());
             let some = staying.choose(&mut rng).unwrap().name.clone();
             match rng.random_range(0..7) {
-                0..3 => world.join(&format!("{}{number}", ["a", "a", "b", "c"][rng.random_range(0..4)])),
+                0..3 => world.join(&format!(
+                    "{}{number}",
+                    ["a", "a", "b", "c"][rng.random_range(0..4)]
+                )),
                 3 => drop(world.down.insert(some, Health::Dead)),
                 4 => drop(world.down.insert(some, Health::Silent)),
                 5 if some.0 != "a1" && !world.members.placement.nodes.is_empty() => world.leave(&some.0),

@@ -26,7 +26,10 @@ impl<K: Ord + Clone> Since<K> {
     fn lasting(&mut self, keys: impl Iterator<Item = K>, length: Duration, now: Instant) -> BTreeSet<K> {
         let since = keys.map(|key| (self.0.get(&key).copied().unwrap_or(now), key));
         self.0 = since.map(|(since, key)| (key, since)).collect();
-        let old = self.0.iter().filter(|(_, since)| now.saturating_duration_since(**since) >= length);
+        let old = self
+            .0
+            .iter()
+            .filter(|(_, since)| now.saturating_duration_since(**since) >= length);
         old.map(|(key, _)| key.clone()).collect()
     }
 }
@@ -105,7 +108,11 @@ impl Watch {
         Survey {
             nodes: nodes.collect(),
             loads: self.note_loads(statuses, now),
-            unused: self.leaving.lasting(leaving.map(|replica| (replica.node.clone(), replica.id)), LINGER, now),
+            unused: self.leaving.lasting(
+                leaving.map(|replica| (replica.node.clone(), replica.id)),
+                LINGER,
+                now,
+            ),
             broken: self.failed.lasting(failed, self.replace_after, now),
         }
     }
@@ -115,7 +122,9 @@ impl Watch {
     fn dead(&mut self, members: &Members, statuses: &[NodeStatus], now: Instant) -> BTreeSet<NodeName> {
         let answering = || statuses.iter().filter(|status| answers(status));
         let services = answering().flat_map(|status| &status.services);
-        let journals: Vec<_> = services.filter(|service| service.role == Role::Journal.name()).collect();
+        let journals: Vec<_> = services
+            .filter(|service| service.role == Role::Journal.name())
+            .collect();
         let judges = self.settings.enabled && journals.len() > members.serving(Role::Journal).count() / 2;
         let regions: BTreeSet<&String> = answering().map(|status| &status.region).collect();
         let silent = statuses.iter().filter(|status| {
@@ -140,10 +149,18 @@ impl Watch {
         let interval = self.settings.interval();
         let loads = by_shard.into_iter().map(|(keys, replicas)| {
             // A replica that has just caught up has written more than the others.
-            let writes = replicas.iter().map(|replica| replica.writes_per_s).min().unwrap_or_default();
+            let writes = replicas
+                .iter()
+                .map(|replica| replica.writes_per_s)
+                .min()
+                .unwrap_or_default();
             let reads: u64 = replicas.iter().map(|replica| replica.reads_per_s).sum();
             let per_s = writes as f64 + reads as f64 / replicas.len() as f64;
-            let mut load = self.loads.get(&keys).copied().unwrap_or(Load { per_s, first: now, last: now });
+            let mut load = self.loads.get(&keys).copied().unwrap_or(Load {
+                per_s,
+                first: now,
+                last: now,
+            });
             let window = (now - load.first).min(interval * LOAD_INTERVALS);
             if !window.is_zero() {
                 load.per_s += (per_s - load.per_s) * (now - load.last).div_duration_f64(window).min(1.0);
@@ -151,8 +168,13 @@ impl Watch {
             (keys, Load { last: now, ..load })
         });
         self.loads = loads.collect();
-        let known = self.loads.iter().filter(|(_, load)| now - load.first >= interval * FIRST_LOAD_INTERVALS);
-        known.map(|(keys, load)| (keys.clone(), load.per_s as u64)).collect()
+        let known = self
+            .loads
+            .iter()
+            .filter(|(_, load)| now - load.first >= interval * FIRST_LOAD_INTERVALS);
+        known
+            .map(|(keys, load)| (keys.clone(), load.per_s as u64))
+            .collect()
     }
 }
 
@@ -170,7 +192,12 @@ mod tests {
     fn health(surveys: &[(&[&str], bool)]) -> Health {
         let mut members = Members::configured(["a1", "a2", "b1", "b2", "w1"].map(member));
         for journal in ["a1", "a2", "w1"] {
-            members.nodes.get_mut(&journal.into()).unwrap().roles.insert(Role::Journal);
+            members
+                .nodes
+                .get_mut(&journal.into())
+                .unwrap()
+                .roles
+                .insert(Role::Journal);
         }
         let (mut watch, mut now) = (Watch::new(PlacementSettings::default(), LIMIT), Instant::now());
         let healths = surveys.iter().map(|(silent, is_heard)| {
@@ -185,7 +212,10 @@ mod tests {
                     node: node.name.0.clone(),
                     region: node.region.clone(),
                     unreachable: if is_silent { "refused" } else { "" }.to_owned(),
-                    services: (node.has(Role::Journal) && !is_silent).then_some(journal).into_iter().collect(),
+                    services: (node.has(Role::Journal) && !is_silent)
+                        .then_some(journal)
+                        .into_iter()
+                        .collect(),
                     ..NodeStatus::default()
                 }
             });
@@ -201,10 +231,22 @@ mod tests {
         assert_eq!(health(&[alone]), Health::Silent);
         assert_eq!(health(&[alone, alone]), Health::Dead);
         assert_eq!(health(&[alone, (&[], false), alone]), Health::Silent);
-        assert_eq!(health(&[alone, (&["b1"], true)]), Health::Silent, "only this router is cut off");
-        assert_eq!(health(&[alone, (&["b1", "a2", "w1"], false)]), Health::Silent, "it is in a minority");
+        assert_eq!(
+            health(&[alone, (&["b1"], true)]),
+            Health::Silent,
+            "only this router is cut off"
+        );
+        assert_eq!(
+            health(&[alone, (&["b1", "a2", "w1"], false)]),
+            Health::Silent,
+            "it is in a minority"
+        );
         let lost = (&["b1", "b2"][..], false);
         assert_eq!(health(&[lost, lost]), Health::Silent);
-        assert_eq!(health(&[lost, lost, alone]), Health::Silent, "the region is just coming back");
+        assert_eq!(
+            health(&[lost, lost, alone]),
+            Health::Silent,
+            "the region is just coming back"
+        );
     }
 }

@@ -19,7 +19,9 @@ use futures::future::join_all;
 use meridian_rpc::Network;
 use meridian_rpc::convert::range_to_bytes;
 use meridian_rpc::internal::journal_client::JournalClient;
-use meridian_rpc::internal::{CheckpointedRequest, CheckpointedResponse, CommittedPosition, ReplicaCheckpoint};
+use meridian_rpc::internal::{
+    CheckpointedRequest, CheckpointedResponse, CommittedPosition, ReplicaCheckpoint,
+};
 use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::owner::Owners;
 use meridian_types::{ClusterVersion, NodeName, RangeMap, ReplicaId, StreamId};
@@ -52,7 +54,13 @@ impl Reports {
     }
 
     /// Runs until shutdown. `founders` are the journal nodes until the range map lists them.
-    pub async fn run(self, network: Network, owners: Owners, founders: Vec<NodeName>, shutdown: CancellationToken) {
+    pub async fn run(
+        self,
+        network: Network,
+        owners: Owners,
+        founders: Vec<NodeName>,
+        shutdown: CancellationToken,
+    ) {
         let mut reporter = Reporter {
             journals: JournalNodes::new(&network, founders),
             network,
@@ -156,12 +164,18 @@ impl Reporter {
         };
         let turns = self.replicas.len().div_ceil(REPEATED);
         for (place, (id, replica)) in self.replicas.iter().enumerate() {
-            let positions = replica.standing.reported().iter().map(|(stream, at)| CommittedPosition {
-                stream: stream.0,
-                position: Some((*at).into()),
-            });
+            let positions = replica
+                .standing
+                .reported()
+                .iter()
+                .map(|(stream, at)| CommittedPosition {
+                    stream: stream.0,
+                    position: Some((*at).into()),
+                });
             if *id == ReplicaId::CONFIGURED {
-                let Some(shared) = replica.shared.upgrade() else { continue };
+                let Some(shared) = replica.shared.upgrade() else {
+                    continue;
+                };
                 (request.start, request.end) = range_to_bytes(shared.config.keys.clone());
                 request.positions = positions.collect();
             } else if replica.standing.awaits(journal) || place % turns == self.rounds % turns {
@@ -174,18 +188,24 @@ impl Reporter {
         request
     }
 
-    fn note_answer(&mut self, journal: &NodeName, request: &CheckpointedRequest, answer: &CheckpointedResponse) {
+    fn note_answer(
+        &mut self,
+        journal: &NodeName,
+        request: &CheckpointedRequest,
+        answer: &CheckpointedResponse,
+    ) {
         // Older programs answer only with `continues`.
         let is_elastic = self.owners.map().cluster_version >= ClusterVersion::ELASTIC;
         let placed = request.replicas.iter().map(|report| ReplicaId(report.replica));
         for id in placed.chain([ReplicaId::CONFIGURED]) {
-            let verdict = if answer.continued.contains(&id.0) || (answer.continues && id == ReplicaId::CONFIGURED) {
-                Verdict::Continued
-            } else if answer.overtaken.contains(&id.0) || !is_elastic {
-                Verdict::Overtaken
-            } else {
-                Verdict::Open
-            };
+            let verdict =
+                if answer.continued.contains(&id.0) || (answer.continues && id == ReplicaId::CONFIGURED) {
+                    Verdict::Continued
+                } else if answer.overtaken.contains(&id.0) || !is_elastic {
+                    Verdict::Overtaken
+                } else {
+                    Verdict::Open
+                };
             if let Some(replica) = self.replicas.get_mut(&id) {
                 replica.standing.note_verdict(journal, verdict);
             }
@@ -196,11 +216,17 @@ impl Reporter {
 impl Reported {
     /// Notes the state of the replica. Returns whether it still runs.
     fn look(&mut self) -> bool {
-        let Some(shared) = self.shared.upgrade().filter(|shared| !shared.shutdown.is_cancelled()) else {
+        let Some(shared) = self
+            .shared
+            .upgrade()
+            .filter(|shared| !shared.shutdown.is_cancelled())
+        else {
             return false;
         };
         let checkpoint = shared.checkpoints.verified();
-        let progress = checkpoint.iter().flat_map(|checkpoint| &checkpoint.header.progress);
+        let progress = checkpoint
+            .iter()
+            .flat_map(|checkpoint| &checkpoint.header.progress);
         let positions = progress.map(|(stream, progress)| (*stream, progress.position));
         self.standing.note_checkpoint(positions.collect());
         let flags = [&shared.figures.caught_up, &shared.figures.feed_connected];
@@ -211,11 +237,17 @@ impl Reported {
     }
 
     fn judge(&mut self, journals: &[NodeName], is_elastic: bool) {
-        let Some(shared) = self.shared.upgrade() else { return };
+        let Some(shared) = self.shared.upgrade() else {
+            return;
+        };
         // The journal lacks the data that a restored cluster began with.
-        let lacks_origin = matches!(shared.config.origin, Origin::Restored) && shared.checkpoints.verified().is_none();
+        let lacks_origin =
+            matches!(shared.config.origin, Origin::Restored) && shared.checkpoints.verified().is_none();
         let is_recoverable = self.standing.judge(journals, is_elastic) && !lacks_origin;
-        shared.figures.recoverable.store(u64::from(is_recoverable), Ordering::Relaxed);
+        shared
+            .figures
+            .recoverable
+            .store(u64::from(is_recoverable), Ordering::Relaxed);
         let is_placed = shared.config.replica != ReplicaId::CONFIGURED;
         if is_placed && !self.has_asked_for_checkpoint && self.standing.needs_checkpoint() {
             self.has_asked_for_checkpoint = true;
@@ -224,7 +256,11 @@ impl Reported {
     }
 }
 
-async fn send(network: &Network, journal: &NodeName, request: &CheckpointedRequest) -> Option<CheckpointedResponse> {
+async fn send(
+    network: &Network,
+    journal: &NodeName,
+    request: &CheckpointedRequest,
+) -> Option<CheckpointedResponse> {
     let mut client = JournalClient::new(network.transport(journal));
     let why = match timeout(PAUSE, client.checkpointed(request.clone())).await {
         Ok(Ok(answer)) => return Some(answer.into_inner()),

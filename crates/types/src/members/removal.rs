@@ -18,7 +18,9 @@ impl RangeMap {
     /// Why a leaving node must keep running. No change gives it a duty again.
     pub fn duty_of(&self, node: &NodeName) -> Option<String> {
         let replicas = self.members.placement.nodes.get(node).into_iter().flatten();
-        let shards = replicas.filter(|replica| replica.state == MemberState::Active).count();
+        let shards = replicas
+            .filter(|replica| replica.state == MemberState::Active)
+            .count();
         if shards > 0 {
             return Some(format!("it still serves {shards} of the shards"));
         }

@@ -7,6 +7,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::journal::trimming;
+use crate::cluster::Role;
 use crate::plan::{Clients, Faults, Joins, Plan, Shards};
 
 pub(super) fn joins(plan: &mut Plan) {
@@ -25,6 +26,58 @@ pub(super) fn successors(plan: &mut Plan) {
         storage_loss: Some(Duration::from_millis(500)),
         ..Faults::default()
     };
+}
+
+/// Few clients, and no faults yet.
+fn placing(plan: &mut Plan) {
+    trimming(plan);
+    (plan.sql, plan.clocks_beyond_bound, plan.changes) = (None, false, None);
+    plan.checkpoints.0 = Duration::from_millis(1_000);
+    plan.think = Duration::from_millis(120);
+    plan.chaos = Duration::from_secs(14);
+    plan.place(&mut StdRng::seed_from_u64(plan.seed));
+    plan.faults = Faults::default();
+    if let Some(placing) = &mut plan.placing {
+        (placing.deaths, placing.loses_only_regions) = (None, false);
+    }
+}
+
+pub(super) fn dying(plan: &mut Plan) {
+    placing(plan);
+    plan.kill_storage(&mut StdRng::seed_from_u64(plan.seed));
+    if let Some(placing) = &mut plan.placing {
+        placing.replace_after = Duration::from_secs(8);
+        placing
+            .deaths
+            .iter_mut()
+            .for_each(|(_, after)| *after = Duration::from_secs(10));
+    }
+}
+
+/// Nodes join and leave after the first trimming, and copies take long.
+pub(super) fn moving(plan: &mut Plan) {
+    placing(plan);
+    plan.joins = Some(Joins::of_storage(Duration::from_millis(2_500)));
+    plan.checkpoints.1 = 3;
+    plan.faults.checkpoint_disk = Some(Duration::from_millis(500));
+    plan.chaos = Duration::from_secs(18);
+    plan.placing
+        .iter_mut()
+        .for_each(|placing| placing.settings.replicas = 1);
+}
+
+pub(super) fn unheard(plan: &mut Plan) {
+    moving(plan);
+    plan.faults.partition = Some(Duration::from_secs(3));
+    plan.faults.partitioned_roles = &[Role::Journal, Role::Adjudicator];
+}
+
+pub(super) fn lost_regions(plan: &mut Plan) {
+    placing(plan);
+    plan.lose_only_regions();
+    plan.placing
+        .iter_mut()
+        .for_each(|placing| placing.replace_after = Duration::from_secs(1));
 }
 
 /// Few keys are overwritten often, and a lost store is restored from the checkpoint of another.

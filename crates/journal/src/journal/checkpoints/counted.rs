@@ -88,7 +88,8 @@ impl Checkpoints {
                     None => self.copyable.clone(),
                 };
                 let is_joining = replica.state == MemberState::Joining;
-                node.replicas.insert(replica.id, CountedReplica { is_joining, held });
+                node.replicas
+                    .insert(replica.id, CountedReplica { is_joining, held });
             }
             self.by_node.insert(name, node);
         }
@@ -107,7 +108,9 @@ impl Checkpoints {
 
     /// The last entry that may be trimmed without another report of this replica.
     pub(super) fn unprotected(&self, node: &NodeName, replica: ReplicaId, stream: StreamId) -> Lsn {
-        let held = self.replica(node, replica).and_then(|replica| replica.held.get(&stream));
+        let held = self
+            .replica(node, replica)
+            .and_then(|replica| replica.held.get(&stream));
         held.max(self.released.get(&stream)).copied().unwrap_or_default()
     }
 
@@ -180,13 +183,20 @@ mod tests {
         let (first, second) = (NodeName::from("s1"), NodeName::from("s2"));
         let mut checkpoints = Checkpoints::new(&[first.clone(), second.clone()]);
         checkpoints.note(&first, FIRST, STREAM, Lsn(5));
-        assert_eq!((checkpoints.of_all(STREAM), checkpoints.highest(STREAM)), (None, Lsn(5)));
+        assert_eq!(
+            (checkpoints.of_all(STREAM), checkpoints.highest(STREAM)),
+            (None, Lsn(5))
+        );
         checkpoints.note(&second, FIRST, STREAM, Lsn(3));
         checkpoints.note(&second, FIRST, STREAM, Lsn(2));
         checkpoints.note(&NodeName::from("s3"), FIRST, STREAM, Lsn(1));
         assert_eq!(checkpoints.of_all(STREAM), Some(Lsn(3)));
         assert_eq!(checkpoints.of_all(StreamId(2)), None);
-        assert_eq!(Checkpoints::new(&[]).of_all(STREAM), None, "without replicas nothing is trimmed");
+        assert_eq!(
+            Checkpoints::new(&[]).of_all(STREAM),
+            None,
+            "without replicas nothing is trimmed"
+        );
     }
 
     #[test]
@@ -202,7 +212,10 @@ mod tests {
         for round in 1..4 {
             checkpoints.note(&node, FIRST, STREAM, Lsn(round * 100));
             checkpoints.release(STREAM, Lsn(0));
-            let replicas = vec![replica(0, MemberState::Active), replica(round, MemberState::Joining)];
+            let replicas = vec![
+                replica(0, MemberState::Active),
+                replica(round, MemberState::Joining),
+            ];
             checkpoints.count_only([(replicas, node.clone())].into_iter());
             checkpoints.note(&node, FIRST, STREAM, Lsn(round * 100 + 50));
             assert_eq!(checkpoints.of_all(STREAM), Some(Lsn(round * 100)));

@@ -40,7 +40,10 @@ fn reaches(checkpoint: &Positions, mut wanted: impl Iterator<Item = (StreamId, L
 impl Standing {
     /// Notes the checkpoint before a round of reports.
     pub fn note_checkpoint(&mut self, written: Positions) {
-        if !reaches(&written, self.reported.iter().map(|(stream, at)| (*stream, at.lsn))) {
+        if !reaches(
+            &written,
+            self.reported.iter().map(|(stream, at)| (*stream, at.lsn)),
+        ) {
             self.report(Positions::new());
             self.is_recoverable = false;
         }
@@ -80,7 +83,8 @@ impl Standing {
         self.overtaken_by.retain(|journal| journals.contains(journal));
         let is_confirmed = journals.iter().all(|journal| !self.awaits(journal));
         let is_recent = is_elastic && self.holds_start(&self.reported) == Some(true);
-        self.is_recoverable = self.overtaken_by.is_empty() && (self.is_recoverable || is_confirmed || is_recent);
+        self.is_recoverable =
+            self.overtaken_by.is_empty() && (self.is_recoverable || is_confirmed || is_recent);
         self.is_recoverable
     }
 
@@ -91,7 +95,9 @@ impl Standing {
 
     /// Whether only a newer checkpoint can make the replica recoverable.
     pub fn needs_checkpoint(&self) -> bool {
-        !self.is_recoverable && self.reported == self.written && self.holds_start(&self.written) == Some(false)
+        !self.is_recoverable
+            && self.reported == self.written
+            && self.holds_start(&self.written) == Some(false)
     }
 
     /// The round has found the range map current. Returns whether there is news to report.

@@ -10,6 +10,7 @@ mod read;
 mod show;
 #[cfg(test)]
 mod tests;
+mod voters;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ pub use fields::Fields;
 pub use locks::{Claim, Cycle, LockEvent, Passed, ShortSession};
 pub use read::read;
 pub use show::{Seconds, Short};
+pub use voters::Voters;
 
 /// An event with its node and time. The list that holds a run's events has them in their real
 /// order.
@@ -156,6 +158,11 @@ pub enum Event {
     Told {
         txn: TxnId,
         outcome: Outcome,
+    },
+    Voters {
+        stream: StreamId,
+        at: Position,
+        voters: Voters,
     },
     Opening {
         stream: StreamId,
@@ -347,6 +354,7 @@ impl Event {
             Self::Lock { event, .. } => event.name(),
             Self::Ended { .. } => "ended",
             Self::Told { .. } => "told",
+            Self::Voters { .. } => "voters",
             Self::Opening { .. } => "opening",
             Self::Serving { .. } => "serving",
             Self::Leased { .. } => "leased",

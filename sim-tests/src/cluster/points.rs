@@ -9,13 +9,15 @@ use futures::future::BoxFuture;
 use meridian_rpc::FaultPoints;
 
 /// All places, by the names that services give them.
-pub const PLACES: [&str; 18] = [
+pub const PLACES: [&str; 20] = [
     "adjudicator: decided",
     "adjudicator: lease renewed",
     "adjudicator: voted",
     "adjudicator: home decided",
     "adjudicator: outcome known",
     "adjudicator: sealed",
+    "adjudicator: voters named",
+    "adjudicator: arrived",
     "adjudicator: fenced",
     OPENED,
     "journal: persisted",

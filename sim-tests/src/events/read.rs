@@ -3,7 +3,7 @@
 use meridian_protocol::closing::Closure;
 use meridian_types::{Epoch, KeyRange, Lsn, Position, RangeId, StreamId, Timestamp};
 
-use super::{Decided, Event, Fields, Outcome, Voted, locks};
+use super::{Decided, Event, Fields, Outcome, Voted, Voters, locks};
 
 /// Reads the event from its fields.
 pub fn read(fields: &Fields) -> Result<Event, String> {
@@ -32,6 +32,11 @@ pub fn read(fields: &Fields) -> Result<Event, String> {
         "told" => Ok(Event::Told {
             txn: fields.txn()?,
             outcome: outcome(fields)?,
+        }),
+        "voters" => Ok(Event::Voters {
+            stream: fields.stream()?,
+            at: fields.position()?,
+            voters: Voters::parse(fields.text("current")?, fields.text("next")?),
         }),
         "counted" => Ok(Event::Counted {
             stream: fields.stream()?,

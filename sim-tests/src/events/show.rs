@@ -252,6 +252,7 @@ fn show_record(f: &mut fmt::Formatter<'_>, event: &Event) -> fmt::Result {
             stream, after, at, ..
         } => write!(f, "{stream} after {after} up to {at}"),
         Event::Followed { stream, lsn } => write!(f, "{stream} after {lsn}"),
+        Event::Voters { stream, at, voters } => write!(f, "{at} of {stream}: {voters}"),
         Event::Named { stream, epoch, map } => write!(f, "{epoch} of {stream}: version {map}"),
         Event::Mapped { at, map, .. } => {
             let ranges = map.entries.len();

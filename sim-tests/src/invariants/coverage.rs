@@ -10,10 +10,11 @@ const NAME: &str = "the checkers see what happens";
 
 /// The events of every complete run: clients write and get answers, storage nodes apply everything,
 /// and the auditor scans it.
-const EXPECTED: [&str; 19] = [
+const EXPECTED: [&str; 20] = [
     "booted",
     "started",
     "ended",
+    "voters",
     "opening",
     "serving",
     "leased",

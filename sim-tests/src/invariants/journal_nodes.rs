@@ -3,10 +3,10 @@
 //! - durability: N finds everything that it synced, and so may have acknowledged, when it starts
 //!   again: entries and promises;
 //! - fencing: N accepts no append of an epoch below one that it has promised, and an owner opens
-//!   epoch e only after a majority of the journal nodes durably promised e;
-//! - commitment: a majority of the journal nodes hold every entry that an owner or a journal node
-//!   counts as committed. An owner counts entries of earlier epochs only together with one of its
-//!   own;
+//!   epoch e only after a quorum of the voters in the log that it adopts durably promised e;
+//! - commitment: every entry that an owner or a journal node counts as committed is held by a
+//!   quorum of voters that the owner has had since its log held the entry. An owner counts entries of
+//!   earlier epochs only together with one of its own;
 //! - matching: in N's log, an entry of epoch e follows the same entry as in the log of the owner of
 //!   e.
 //!
@@ -43,14 +43,14 @@ fn check_stream(log: &Log<'_>, stream: &StreamLog) -> Vec<Violation> {
     }
     for (index, promised) in &stream.unfenced {
         let what = format!(
-            "{} opens, but only {promised} journal nodes have promised",
+            "{} opens, but only {promised} journal nodes have promised: no quorum of its voters",
             node(*index)
         );
         violations.push(Violation::shown(FENCING, what, log.events, [*index]));
     }
     for (index, holding) in &stream.uncommitted {
         let what = format!(
-            "{} counts an entry as committed that only {holding} journal nodes hold",
+            "{} counts an entry as committed that only {holding} journal nodes hold: no quorum of its voters",
             node(*index)
         );
         violations.push(Violation::shown(COMMITMENT, what, log.events, [*index]));

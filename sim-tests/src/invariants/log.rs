@@ -14,7 +14,7 @@ use meridian_types::{Key, KeyRange, Lsn, Position, RangeId, RangeMap, StreamId, 
 
 use super::Violation;
 use super::stream_log::{DiskState, StreamLog};
-use crate::events::{Decided, Event, LoggedEvent};
+use crate::events::{Decided, Event, LoggedEvent, Voters};
 
 /// The journal of a run.
 pub struct Log<'a> {
@@ -40,14 +40,10 @@ impl<'a> Log<'a> {
     /// Reads the events of a cluster that began with this map.
     pub fn new(events: &'a [LoggedEvent], map: &'a RangeMap) -> Self {
         let mut streams: BTreeMap<StreamId, StreamLog> = BTreeMap::new();
-        let journals: BTreeSet<&str> = events
-            .iter()
-            .filter(|logged| is_mounted(&logged.event))
-            .map(|h| &*h.node)
-            .collect();
-        let quorum = match journals.len() {
-            0 => 0,
-            count => meridian_protocol::quorum::majority(count),
+        let mounted = events.iter().filter(|logged| is_mounted(&logged.event));
+        let all = Voters {
+            current: mounted.map(|logged| logged.node.to_string()).collect(),
+            ..Voters::default()
         };
         let mut disks: BTreeMap<&str, DiskState> = BTreeMap::new();
         for (index, logged) in events.iter().enumerate() {
@@ -59,7 +55,9 @@ impl<'a> Log<'a> {
                 event => {
                     if let Some(stream) = stream_of(event) {
                         let disk = disks.get(node).copied().unwrap_or_default();
-                        let log = streams.entry(stream).or_insert_with(|| StreamLog::new(quorum));
+                        let log = streams
+                            .entry(stream)
+                            .or_insert_with(|| StreamLog::new(all.clone()));
                         log.take(index, node, disk, event);
                     }
                 }
@@ -179,6 +177,7 @@ fn is_mounted(event: &Event) -> bool {
 fn stream_of(event: &Event) -> Option<StreamId> {
     match event {
         Event::Opening { stream, .. }
+        | Event::Voters { stream, .. }
         | Event::Decided(Decided { stream, .. })
         | Event::Barred { stream, .. }
         | Event::Released { stream, .. }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_types::{Epoch, Lsn, Position};
 
 use super::replica::Replica;
-use crate::events::{Decided, Event};
+use crate::events::{Decided, Event, Voters};
 
 /// An owner that opened the stream.
 #[derive(Clone, Copy, Debug)]
@@ -59,27 +59,31 @@ pub struct StreamLog {
     /// Journal nodes that accepted an append of an epoch below their promise: the event and the
     /// promise.
     pub stale: Vec<(usize, Epoch)>,
-    /// Owners that opened before a majority had promised: the event, and how many journal nodes
-    /// had.
+    /// Owners that opened before a quorum had promised: the event, and how many journal nodes had.
     pub unfenced: Vec<(usize, usize)>,
-    /// Entries that were counted as committed before a majority held them: the event, and how many
+    /// Entries that were counted as committed before a quorum held them: the event, and how many
     /// journal nodes did.
     pub uncommitted: Vec<(usize, usize)>,
     /// Owners that counted an entry of an earlier epoch on its own.
     pub premature: Vec<usize>,
     /// Journal nodes that lost what they had synced: the event, and what they lost.
     pub forgotten: Vec<(usize, String)>,
-    quorum: usize,
+    /// The voters that records name, with the events (R32).
+    pub voters: BTreeMap<Position, (Voters, usize)>,
+    /// Owners that changed the voters before they had committed the present ones.
+    pub hasty: Vec<usize>,
+    /// The voters if no record names any, as in the tests of checkers.
+    unnamed: Voters,
     replicas: BTreeMap<(String, DiskState), Replica>,
     /// How far owners have counted entries as committed, by epoch.
     counted: BTreeMap<Epoch, Lsn>,
 }
 
 impl StreamLog {
-    /// An empty stream. `quorum` journal nodes are a majority.
-    pub(super) fn new(quorum: usize) -> Self {
+    /// An empty stream. `unnamed` vote until a record names others.
+    pub(super) fn new(unnamed: Voters) -> Self {
         Self {
-            quorum,
+            unnamed,
             ..Self::default()
         }
     }
@@ -99,6 +103,20 @@ impl StreamLog {
         }
     }
 
+    /// The record that names the voters of a log that ends with this entry.
+    pub fn voters_at(&self, end: Position) -> Option<(&Position, &(Voters, usize))> {
+        let epoch_start = Position { lsn: Lsn(0), ..end };
+        self.voters.range(epoch_start..=end).next_back()
+    }
+
+    /// The voters that an owner inherits with a log. An empty one has those with which
+    /// the stream began.
+    pub fn inherited_voters(&self, adopted: Position) -> &Voters {
+        let first = || self.voters.values().min_by_key(|(_, index)| *index);
+        let named = self.voters_at(adopted).map(|(_, named)| named).or_else(first);
+        named.map_or(&self.unnamed, |(voters, _)| voters)
+    }
+
     /// Adds an event of this stream.
     pub(super) fn take(&mut self, index: usize, node: &str, disk: DiskState, event: &Event) {
         match event {
@@ -110,11 +128,12 @@ impl StreamLog {
                 };
                 self.openings.entry(at.epoch).or_insert(opening);
                 let promised = self.nodes(|replica| replica.promised() >= at.epoch);
-                if promised < self.quorum {
-                    self.unfenced.push((index, promised));
+                if !self.inherited_voters(*adopted).has_quorum_in(&promised) {
+                    self.unfenced.push((index, promised.len()));
                 }
                 self.records.entry(*at).or_default().push(index);
             }
+            Event::Voters { at, voters, .. } => self.name_voters(index, *at, voters),
             Event::Decided(Decided { at, .. })
             | Event::Barred { at, .. }
             | Event::Released { at, .. }
@@ -157,10 +176,30 @@ impl StreamLog {
         }
     }
 
-    /// How many journal nodes have a matching state, on the present disk or an earlier one.
-    fn nodes(&self, is_so: impl Fn(&Replica) -> bool) -> usize {
+    fn name_voters(&mut self, index: usize, at: Position, voters: &Voters) {
+        let counted = self.counted.get(&at.epoch).copied().unwrap_or_default();
+        let before = self.voters_at(at);
+        if before.is_some_and(|(named_at, (before, _))| before != voters && counted < named_at.lsn) {
+            self.hasty.push(index);
+        }
+        self.voters.insert(at, (voters.clone(), index));
+    }
+
+    /// Whether the nodes are a quorum of voters that the owner has had since its log held `lsn`.
+    fn is_quorum_since(&self, epoch: Epoch, lsn: Lsn, nodes: &BTreeSet<&String>) -> bool {
+        let at = Position { epoch, lsn };
+        let from = self.voters_at(at).map_or(at, |(from, _)| *from);
+        let mut since = self.voters.range(from..).take_while(|(at, _)| at.epoch == epoch);
+        match self.voters.is_empty() {
+            true => self.unnamed.has_quorum_in(nodes),
+            false => since.any(|(_, (voters, _))| voters.has_quorum_in(nodes)),
+        }
+    }
+
+    /// The journal nodes that have a matching state, on the present disk or an earlier one.
+    fn nodes(&self, is_so: impl Fn(&Replica) -> bool) -> BTreeSet<&String> {
         let so = self.replicas.iter().filter(|(_, replica)| is_so(replica));
-        so.map(|((node, _), _)| node).collect::<BTreeSet<_>>().len()
+        so.map(|((node, _), _)| node).collect()
     }
 
     fn replica(&mut self, node: &str, disk: DiskState) -> &mut Replica {
@@ -181,8 +220,8 @@ impl StreamLog {
             }
         };
         let holding = self.nodes(|replica| replica.may_hold(to));
-        if holding < self.quorum {
-            self.uncommitted.push((index, holding));
+        if !self.is_quorum_since(owner, to.lsn, &holding) {
+            self.uncommitted.push((index, holding.len()));
         }
         for at in news {
             self.claim(at, index, Some(owner));

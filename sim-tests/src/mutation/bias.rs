@@ -37,6 +37,10 @@ impl Mutation {
                 "owners cut off with one journal node each, while others take over repeatedly",
                 journal::left_behind,
             ),
+            Self::Rule(Rule::JointVoters | Rule::AdoptedVoters | Rule::LearnerVote) => (
+                "journal nodes that join and leave during takeovers",
+                journal::moves,
+            ),
             Self::Rule(Rule::ForgottenPromise) => {
                 ("journal disks replaced by older copies", journal::older_disks)
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::cluster::Role;
-use crate::plan::{Faults, Plan};
+use crate::plan::{Faults, Growth, Plan};
 
 pub(super) fn trimming(plan: &mut Plan) {
     plan.trim_min_age_ms = Some(1_000);
@@ -67,4 +67,11 @@ pub(super) fn left_behind(plan: &mut Plan) {
     plan.faults.crash = None;
     plan.faults.partition = Some(Duration::from_secs(4));
     plan.faults.one_of_each = true;
+}
+
+/// Owners crash while streams move.
+pub(super) fn moves(plan: &mut Plan) {
+    takeovers(plan);
+    plan.lease_ms = 300;
+    plan.growth = Some(Growth::restless());
 }

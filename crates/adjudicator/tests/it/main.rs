@@ -15,6 +15,7 @@ mod journal_faults;
 mod leases;
 mod locks;
 mod map;
+mod moves;
 mod outcomes;
 mod real_journal;
 mod takeovers;

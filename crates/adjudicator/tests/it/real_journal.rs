@@ -45,27 +45,34 @@ impl RealJournal {
             names: names.to_vec(),
             nodes: BTreeMap::new(),
         };
-        for (number, name) in names.iter().enumerate() {
-            let identity = DiskIdentity {
-                cluster: CLUSTER,
-                node: name.clone(),
-                disk_id: DiskId(Uuid::from_u128(number as u128 + 1)),
-                rejoining: false,
-            };
-            let files = MemoryFiles::new();
-            disk::initialise_in(&files, &identity).unwrap();
-            let running = None;
-            journal.nodes.insert(
-                name.clone(),
-                RealNode {
-                    identity,
-                    files,
-                    running,
-                },
-            );
-            journal.run(cluster, &name.0).await;
+        for name in names {
+            journal.add(cluster, &name.0).await;
         }
         journal
+    }
+
+    /// Starts another node on a new disk.
+    pub async fn add(&mut self, cluster: &Cluster, name: &str) -> DiskId {
+        let disk_id = DiskId(Uuid::from_u128(self.nodes.len() as u128 + 1));
+        let identity = DiskIdentity {
+            cluster: CLUSTER,
+            node: name.into(),
+            disk_id,
+            rejoining: false,
+        };
+        let files = MemoryFiles::new();
+        disk::initialise_in(&files, &identity).unwrap();
+        let running = None;
+        self.nodes.insert(
+            name.into(),
+            RealNode {
+                identity,
+                files,
+                running,
+            },
+        );
+        self.run(cluster, name).await;
+        disk_id
     }
 
     /// Replaces the node's disk with an empty one.

@@ -329,4 +329,14 @@ mod tests {
             [RangeId(1), RangeId(2)].into()
         );
     }
+
+    /// Cluster version 8 writes this field.
+    #[test]
+    fn the_streams_that_mirror_stay_readable() {
+        let plain = encode(&RangeMap::divided(["m".into()], |_| vec!["a".into()]));
+        let stored = [&plain[..], b"\xd2\x05\x01\x02"].concat();
+        let map = decode(&stored).unwrap();
+        assert_eq!(map.reshaping.mirroring, [StreamId(2)].into());
+        assert_eq!(encode(&map), stored);
+    }
 }

@@ -52,6 +52,7 @@ enum FaultKind {
     DiskLoss,
     StorageLoss,
     CheckpointDisk,
+    StoreDamage,
     Point,
     RegionLoss,
     RegionCut,
@@ -161,6 +162,7 @@ impl Faults {
             (FaultKind::RegionCut, faults.region_cut),
             (FaultKind::StorageLoss, faults.storage_loss),
             (FaultKind::CheckpointDisk, faults.checkpoint_disk),
+            (FaultKind::StoreDamage, faults.store_damage),
         ];
         let now = self.shared.time.elapsed();
         for (kind, mean) in kinds {
@@ -238,6 +240,7 @@ impl Faults {
             FaultKind::DiskLoss => self.lose_disk(sim, cluster),
             FaultKind::StorageLoss => self.lose_storage(sim, cluster),
             FaultKind::CheckpointDisk => self.break_checkpoint_disk(cluster),
+            FaultKind::StoreDamage => self.damage_stores(cluster),
             FaultKind::Point => self.arm_point(),
             FaultKind::PowerLoss => {
                 let all = self.down.len();

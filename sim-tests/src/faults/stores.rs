@@ -1,5 +1,5 @@
 //! Does the background work of the storage nodes' engines, at moments that follow from the seed,
-//! and breaks the disks of their checkpoints.
+//! damages their stores, and breaks the disks of their checkpoints.
 
 use std::time::Duration;
 
@@ -49,6 +49,26 @@ impl Faults {
             node.crash(&mut self.rng);
             self.restart_later(index);
         }
+    }
+
+    /// Kills a storage node and empties its stores, as its next start does with damaged ones. It
+    /// restores them from its own checkpoints.
+    pub(super) fn damage_stores(&mut self, cluster: &Cluster) {
+        let is_up = |index: usize| self.down.get(index) == Some(&false);
+        let nodes = cluster.nodes.iter().enumerate();
+        let storage =
+            nodes.filter(|(index, node)| is_up(*index) && node.has(Role::Storage) && node.is_running());
+        let storage: Vec<_> = storage.collect();
+        let Some((index, node)) = storage.into_iter().choose(&mut self.rng) else {
+            return;
+        };
+        tracing::info!(node = node.name(), "fault: {}", FaultKind::StoreDamage);
+        self.count(FaultKind::StoreDamage.to_string());
+        node.crash(&mut self.rng);
+        for versions in node.storage_disk.stores.all() {
+            versions.lose();
+        }
+        self.restart_later(index);
     }
 
     /// When it is due, flushes some stores, and lets some write out or compact their tables.

@@ -70,6 +70,12 @@ impl Mutation {
                 "thin checkpoints, trimming, a lost store",
                 storage::thin_checkpoints,
             ),
+            Self::Rule(
+                Rule::IncrementPosition | Rule::IncrementGap | Rule::PartialMerge | Rule::MergeClosed,
+            ) => (
+                "frequent increments, deletions, crashes, damaged stores",
+                storage::increments,
+            ),
             Self::Rule(Rule::HeldKeys) => ("storage nodes with different keys", storage::shared_keys),
             Self::Rule(Rule::FeedFilter) => {
                 ("storage nodes with different keys, deletions", storage::filtering)

@@ -48,6 +48,8 @@ pub struct Faults {
     /// The disk of a storage node's checkpoints is full, fails with EIO, or loses its power in the
     /// middle of a sync.
     pub checkpoint_disk: Option<Duration>,
+    /// A storage node loses its stores, and keeps its checkpoints.
+    pub store_damage: Option<Duration>,
     /// A journal node's disk is replaced by a copy that was made while the node ran. Only while all
     /// other journal disks are complete, and the other journal nodes know that the copy is
     /// outdated.

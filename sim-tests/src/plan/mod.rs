@@ -329,6 +329,11 @@ impl Plan {
             let disks = &mut part("checkpoint disks");
             let mean = Duration::from_millis(disks.random_range(500..=4_000));
             self.faults.checkpoint_disk = disks.random_bool(0.3).then_some(mean);
+            let damage = &mut part("store damage");
+            let mean = Duration::from_millis(damage.random_range(2_000..=6_000));
+            // With both faults, a node may have no copy of its keys left.
+            let is_damaged = damage.random_bool(0.5) && self.faults.checkpoint_disk.is_none();
+            self.faults.store_damage = is_damaged.then_some(mean);
             self.aim_at_recovery(&mut part("recovery"));
         }
     }

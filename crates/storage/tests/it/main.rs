@@ -6,6 +6,7 @@ mod broken_store;
 mod catching_up;
 mod checkpoints;
 mod groups;
+mod increments;
 mod journal;
 mod other_journals;
 mod owner;

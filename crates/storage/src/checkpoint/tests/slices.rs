@@ -122,7 +122,7 @@ async fn a_copy_continues_with_a_later_manifest_and_keeps_its_pace() {
         &files_of(&rest),
         Config {
             keys: keys.clone(),
-            ..super::model::config()
+            ..model::config()
         },
     )
     .await;

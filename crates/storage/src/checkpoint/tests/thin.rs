@@ -167,16 +167,15 @@ async fn no_thin_checkpoint_counts_while_an_older_snapshot_is_pinned() {
         ..Config::default()
     });
     busy.next_checkpoint().await;
-    let pin = Some(meridian_rpc::v1::PinRequest {
+    let pin = meridian_rpc::v1::PinRequest {
         at: busy.now().0,
         ..Default::default()
-    });
+    };
     busy.run_for(660).await;
     assert_eq!(busy.files.list().unwrap(), [CHECKPOINT, NEXT]);
-    let user = String::new();
-    busy.node
-        .shared
-        .pin(meridian_rpc::internal::UserPin { user, pin })
+    let pins = &busy.node.shared.common.pins;
+    crate::shared::lock(pins)
+        .set(String::new(), pin, tokio::time::Instant::now())
         .unwrap();
     busy.assert_next_is_full().await;
     busy.assert_next_is_full().await;

@@ -180,15 +180,15 @@ groups:
   - name: meridian-journal
     rules:
       - alert: MeridianQuorumLost
-        expr: '(count(meridian_service_ready{role="journal"} == 1) or vector(0)) <= count(max_over_time(meridian_service_ready{role="journal"}[1d])) / 2'
+        expr: 'max(meridian_router_journal_groups{state="lost"}) > 0 or (((count(meridian_service_ready{role="journal"} == 1) or vector(0)) <= count(max_over_time(meridian_service_ready{role="journal"}[1d])) / 2) unless on () sum(meridian_router_journal_groups) > 0)'
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: 'no majority of the journal nodes is ready: nothing can be committed'
+          summary: 'no majority of a journal group is ready: nothing can be committed'
           cause: 'Too many journal nodes are down or cut off.'
           remedy: 'Bring them back. Replace a lost disk with `meridian init --replace-lost-disk NODE`, one at a time.'
       - alert: MeridianQuorumAtRisk
-        expr: 'count(meridian_service_ready{role="journal"} == 1) == floor(count(max_over_time(meridian_service_ready{role="journal"}[1d])) / 2) + 1 and count(max_over_time(meridian_service_ready{role="journal"}[1d])) > 1'
+        expr: 'max(meridian_router_journal_groups{state="at_risk"}) > 0 or ((count(meridian_service_ready{role="journal"} == 1) == floor(count(max_over_time(meridian_service_ready{role="journal"}[1d])) / 2) + 1 and count(max_over_time(meridian_service_ready{role="journal"}[1d])) > 1) unless on () sum(meridian_router_journal_groups) > 0)'
         for: 1m
         labels: {severity: warning}
         annotations:

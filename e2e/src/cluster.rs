@@ -1,5 +1,6 @@
 //! Starts, kills, pauses and restarts the processes of one cluster.
 
+mod growth;
 mod members;
 
 use std::collections::BTreeMap;
@@ -355,7 +356,7 @@ impl Cluster {
     /// Removes the directory of a stopped journal node and gives it a new, empty disk.
     pub fn replace_lost_disk(&self, name: &str) {
         fs::remove_dir_all(self.directory().join(name)).expect("the directory is removed");
-        init(None, &self.config, &["--replace-lost-disk", name]);
+        init(None, self.config_of(name), &["--replace-lost-disk", name]);
     }
 
     /// Stops the process with SIGSTOP: it keeps its connections but does nothing.

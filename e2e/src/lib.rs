@@ -8,6 +8,7 @@ mod layout;
 pub mod ledger;
 pub mod load;
 mod owners;
+pub mod pgbench;
 pub mod region_loss;
 mod tap;
 

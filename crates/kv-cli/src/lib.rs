@@ -20,6 +20,7 @@ pub mod failure;
 pub mod faults;
 mod help;
 mod interrupt;
+mod journal_groups;
 pub mod key_names;
 pub mod login;
 mod manual;

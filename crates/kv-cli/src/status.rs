@@ -4,10 +4,13 @@ mod shards;
 
 use std::io;
 
-use meridian_client::proto::{ClusterStatusResponse, NodeStatus, OwnedRangeStatus, ServiceStatus};
+use meridian_client::proto::{
+    ClusterStatusResponse, NodeStatus, OwnedRangeStatus, ServiceStatus, StreamStatus,
+};
 use serde_json::{Map, Value, json};
 
 use crate::doctor::{self, Severity};
+use crate::journal_groups;
 use crate::key_names::KeyNames;
 use crate::output::{Format, Printer, put_bytes};
 use crate::text::{escape, grouped, utc};
@@ -31,6 +34,7 @@ pub fn print_status(
                 printer.columns(Some("\nmembers"), &MEMBER_COLUMNS, &member_rows(nodes))?;
             }
             printer.columns(Some("\nranges"), &RANGE_COLUMNS, &range_rows(nodes, names))?;
+            journal_groups::print(printer, nodes)?;
             printer.columns(Some("\njournal"), &STREAM_COLUMNS, &stream_rows(nodes))?;
             printer.columns(Some("\nstorage"), &APPLIED_COLUMNS, &applied_rows(nodes))?;
             shards::print(printer, nodes, names)?;
@@ -205,7 +209,8 @@ pub(crate) fn committed(nodes: &[NodeStatus], stream: u64) -> u64 {
 fn stream_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
     for (node, service) in services(nodes) {
-        for stream in &service.streams {
+        let is_voter = |held: &&StreamStatus| journal_groups::is_voter(nodes, node, held.stream);
+        for stream in service.streams.iter().filter(is_voter) {
             let behind = committed(nodes, stream.stream).saturating_sub(stream.last_lsn);
             rows.push(vec![
                 stream.stream.to_string(),
@@ -279,6 +284,9 @@ fn node_json(node: &NodeStatus) -> Map<String, Value> {
             "supported_version": node.supported_version,
             "voters": node.voters,
         })));
+    }
+    if !node.journal_groups.is_empty() {
+        fields.insert("journal_groups".to_owned(), journal_groups::to_json(node));
     }
     // Routers before cluster version 7 do not report these.
     if !node.member_state.is_empty() {

@@ -164,6 +164,9 @@ families! {
         "Shards with too few ready replicas in some region. 0 except at the router that places shards.";
     ROUTER_REPLICAS_ADDED: COUNTER "meridian_router_replicas_added_total" [] ROUTER ALWAYS,
         "Replicas that the router has added to split, move or repair shards.";
+    ROUTER_JOURNAL_GROUPS: GAUGE "meridian_router_journal_groups" ["state"] ROUTER ALWAYS,
+        "Journal groups that are sound, at_risk or lost (without a majority). Counted by the first router that \
+         answers, once a journal node has joined.";
     VERIFY_CHECKED: COUNTER "meridian_verify_checked_total" ["check"] ROUTER ALWAYS,
         "What `kv-cli verify` has checked through this router: commits (journal), keys (storage), and rows and \
          index entries (sql).";

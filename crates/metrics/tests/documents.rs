@@ -132,6 +132,7 @@ fn the_dashboard_is_json_and_shows_almost_all_metrics() {
         "meridian_router_requests_total",
         "meridian_router_sessions_total",
         "meridian_router_answers_broken_total",
+        "meridian_router_journal_groups",
         "meridian_query_transactions_begun_total",
         "meridian_query_sessions_total",
         "meridian_query_commits_told_by_journal_total",

@@ -21,6 +21,9 @@ pub(crate) struct Figures {
     pub(crate) shards_under_replicated: AtomicU64,
     /// Replicas that this router has added.
     pub(crate) replicas_added: AtomicU64,
+    /// The journal groups as this router last found them, if it manages them: those that can lose
+    /// another node or have only one, those that cannot, and those without a majority.
+    pub(crate) journal_groups: [AtomicU64; 3],
 }
 
 impl Figures {
@@ -34,6 +37,9 @@ impl Figures {
             ("answers_broken", &*self.answers_broken),
             ("shards_under_replicated", &self.shards_under_replicated),
             ("replicas_added", &self.replicas_added),
+            ("journal_groups_sound", &self.journal_groups[0]),
+            ("journal_groups_at_risk", &self.journal_groups[1]),
+            ("journal_groups_lost", &self.journal_groups[2]),
         ]
         .into_iter()
         .map(|(name, counter)| (name.to_owned(), counter.load(Ordering::Relaxed)))

@@ -10,16 +10,17 @@ mod policy;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_rpc::groups::changes_to_wire;
 use meridian_rpc::internal::change_request::Change;
 use meridian_rpc::v1::NodeStatus;
-use meridian_types::{NodeName, RangeMap, Role, StreamId};
+use meridian_types::{GroupId, NodeName, RangeMap, Role, StreamId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin::ask;
@@ -44,6 +45,7 @@ pub(crate) async fn run(router: &Arc<Router>) -> Infallible {
             round(router, &known, &mut silence, &mut loads).await;
         } else {
             silence.note(&[]);
+            publish(router, &RangeMap::default(), &[]);
         }
         sleep(SHORTEST_PAUSE).await;
         // Either way it is time to look again.
@@ -59,6 +61,7 @@ async fn round(router: &Arc<Router>, map: &RangeMap, silence: &mut Silence, load
     let asked: Vec<_> = asked.map(|node| ask(router.clone(), node.clone())).collect();
     let statuses = join_all(asked).await;
     silence.note(&statuses);
+    publish(router, map, &statuses);
     if measures {
         loads.add(map, &statuses);
     }
@@ -77,6 +80,32 @@ async fn round(router: &Arc<Router>, map: &RangeMap, silence: &mut Silence, load
     match ranges::send_for(router, map.version, change, |last| last).await {
         Ok(_) => tracing::info!(?changes, dead = ?survey.dead, "the journal groups are changed"),
         Err(error) => tracing::debug!(?changes, %error, "the journal groups are not changed yet"),
+    }
+}
+
+/// Counts the groups by how many of their journal nodes are ready.
+fn publish(router: &Router, map: &RangeMap, nodes: &[NodeStatus]) {
+    let is_ready = |name: &&NodeName| {
+        let own = nodes.iter().filter(|node| node.node == name.0);
+        let mut services = own.flat_map(|node| &node.services);
+        services.any(|service| service.role == Role::Journal.name() && service.state == "ready")
+    };
+    let [mut sound, mut at_risk, mut lost] = [0; 3];
+    let used: BTreeSet<GroupId> = map.journal.streams.values().map(|of| of.group).collect();
+    for voters in used.iter().filter_map(|group| map.journal.groups.get(group)) {
+        match voters
+            .iter()
+            .filter(is_ready)
+            .count()
+            .checked_sub(voters.len() / 2 + 1)
+        {
+            None => lost += 1,
+            Some(0) if voters.len() > 1 => at_risk += 1,
+            Some(_) => sound += 1,
+        }
+    }
+    for (figure, count) in router.figures.journal_groups.iter().zip([sound, at_risk, lost]) {
+        figure.store(count, Ordering::Relaxed);
     }
 }
 

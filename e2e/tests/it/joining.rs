@@ -87,7 +87,7 @@ async fn cold_start(cluster: &mut Cluster) {
 async fn unsafe_changes_are_refused_with_their_reasons() {
     let mut cluster = started(1, false).await;
     for (node, reason) in [
-        ("journal-1", "the journal nodes of a cluster are fixed"),
+        ("journal-1", "no other journal node"),
         ("storage-1", "no other storage node of region local"),
         ("adjudicator-1", "the role adjudicator"),
         ("nobody", "there is no node nobody"),
@@ -98,8 +98,6 @@ async fn unsafe_changes_are_refused_with_their_reasons() {
         !cluster.kv_cli("", &["status"]).contains("\nmembers"),
         "nothing is stored"
     );
-    cluster.prepare_to_join("journal-2", "journal", "router-1", "");
-    assert_does_not_start(&mut cluster, "journal-2", "Start those without --join").await;
     cluster.prepare_to_join("query-2", "query", "storage-1", "");
     assert_does_not_start(&mut cluster, "query-2", "is no router").await;
 

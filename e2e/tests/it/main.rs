@@ -10,6 +10,7 @@ mod copies;
 mod deleted_ranges;
 mod descriptors;
 mod failover;
+mod growing;
 mod import;
 mod joining;
 mod journal_loss;

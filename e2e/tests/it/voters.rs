@@ -1,4 +1,4 @@
-//! A cluster gets other journal nodes by a restore, as the refusal of a changed file advises.
+//! A cluster gets other journal nodes by a restore too, and never by a changed file.
 
 use std::fs;
 use std::process::Command;
@@ -18,7 +18,8 @@ async fn a_cluster_of_one_journal_node_grows_by_a_restore() {
     init.args(["init", "--node", "journal-2", "--config"])
         .arg(cluster.config());
     let refused = String::from_utf8(init.output().unwrap().stderr).unwrap();
-    assert!(refused.contains("`kv-cli archive restore --config`"), "{refused}");
+    assert!(refused.contains("`meridian serve --join`"), "{refused}");
+    assert!(!cluster.directory().join("journal-2/journal").exists());
 
     let grown = fs::read_to_string(cluster.config()).unwrap();
     let is_id = |line: &&str| line.starts_with("id ") || line.starts_with("disk_id ");

@@ -154,7 +154,7 @@ impl Faults {
             .is_some_and(|joins| joins.waits_for_loss);
         let may_lose = |name: &str| {
             let is_wanted = !only_new || self.shared.members.is_new(name);
-            is_wanted && self.shared.state_of(name) == Some(meridian_types::MemberState::Active)
+            is_wanted && self.shared.state_of(name) == Some(MemberState::Active)
         };
         held.filter(|(_, node)| may_lose(node.name()))
             .map(|(index, _)| index)

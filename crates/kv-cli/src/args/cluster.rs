@@ -111,10 +111,10 @@ pub enum RegionAction {
 /// `node`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum NodeAction {
-    /// Remove a node for good, whether it runs or not. It finishes its work and stops.
+    /// Remove a node for good, whether it runs or not. It hands over its work and data, and stops.
     ///
-    /// It is refused unless other nodes of its region are ready to take over. The name cannot be
-    /// used again.
+    /// It is refused unless other nodes are ready to take over. The command waits until the node is
+    /// removed. The name cannot be used again.
     Decommission {
         /// The node, as `status` shows it.
         name: String,

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_client::proto::{NodeStatus, StreamStatus};
+use meridian_client::proto::{JournalGroupStatus, NodeStatus, StreamStatus};
 
 use super::{Findings, Severity};
+use crate::journal_groups::{groups, is_voter};
 use crate::status::{committed, services};
 use crate::text::grouped;
 
@@ -12,33 +13,30 @@ use crate::text::grouped;
 const LAG: u64 = 1_000;
 
 pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
-    // A node that does not answer does not report its services either. So the number of journal
-    // nodes comes from the replicas that the owners report.
-    let ready: Vec<&NodeStatus> = services(nodes)
+    let ready: BTreeSet<&String> = services(nodes)
         .filter(|(_, service)| service.role == "journal" && service.state == "ready")
-        .map(|(node, _)| node)
+        .map(|(node, _)| &node.node)
         .collect();
-    let all = replicas(nodes).max(ready.len());
-    let majority = all / 2 + 1;
-    if all == 0 {
-        return;
+    let groups = groups(nodes);
+    if groups.is_empty() {
+        // A node that does not answer does not report its services either. So the number of journal
+        // nodes comes from the replicas that the owners report.
+        let all = replicas(nodes).max(ready.len());
+        if all == 0 {
+            return;
+        }
+        majority(found, ready.len(), all, "journal nodes");
     }
-    let answering = format!("{} of {all} journal nodes answer", ready.len());
-    if ready.len() < majority {
-        found.add(
-            Severity::Problem,
-            "no-quorum",
-            format!("{answering}: nothing can be committed"),
-            "start the missing ones; to replace a lost disk, run `meridian init --replace-lost-disk NODE`",
+    for group in groups.iter().filter(|group| !group.streams.is_empty()) {
+        let answering = group.nodes.iter().filter(|node| ready.contains(node)).count();
+        let what = format!(
+            "nodes of journal group {} ({})",
+            group.group,
+            group.nodes.join(", ")
         );
-    } else if ready.len() == majority && all > 1 {
-        found.add(
-            Severity::Warning,
-            "quorum-at-risk",
-            format!("{answering}: if one more fails, nothing can be committed"),
-            "start the missing one before you stop any other node",
-        );
+        majority(found, answering, group.nodes.len(), &what);
     }
+    growth(found, nodes, &groups);
     for (name, count) in lacking(nodes) {
         found.add(
             Severity::Warning,
@@ -68,13 +66,62 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
     }
 }
 
+/// Judges a group of which so many nodes answer. One without a majority stops the others too, since
+/// new owners ask every stream (R19).
+fn majority(found: &mut Findings, ready: usize, all: usize, what: &str) {
+    let (majority, answering) = (all / 2 + 1, format!("{ready} of {all} {what} answer"));
+    if ready < majority {
+        found.add(
+            Severity::Problem,
+            "no-quorum",
+            format!("{answering}: nothing can be committed"),
+            "start the missing ones; to replace a lost disk, run `meridian init --replace-lost-disk NODE`",
+        );
+    } else if ready == majority && all > 1 {
+        found.add(
+            Severity::Warning,
+            "quorum-at-risk",
+            format!("{answering}: if one more fails, nothing can be committed"),
+            "start the missing one before you stop any other node",
+        );
+    }
+}
+
+/// Reports moves, and journal nodes that are too few to make the cluster safer yet.
+fn growth(found: &mut Findings, nodes: &[NodeStatus], groups: &[&JournalGroupStatus]) {
+    let moving: usize = groups.iter().map(|group| group.arriving.len()).sum();
+    let journals = nodes
+        .iter()
+        .filter(|node| node.roles.iter().any(|role| role == "journal"));
+    let regions: Vec<&String> = journals.map(|node| &node.region).collect();
+    let lacks = match (regions.len(), BTreeSet::from_iter(&regions).len()) {
+        (2, 1) => Some(("of two journal nodes", "let a third one join")),
+        (_, 2) => Some((
+            "of two regions",
+            "let a journal node join in a third one, as a witness",
+        )),
+        _ => None,
+    };
+    if moving > 0 {
+        found.add(
+            Severity::Note,
+            "streams-moving",
+            format!("streams that are moving to another journal group: {moving}"),
+            "`status` shows what is left to copy; a move waits for its owner and for all of its new nodes",
+        );
+    } else if let Some((what, advice)) = lacks.filter(|_| !groups.is_empty()) {
+        let what = format!("the loss of one {what} can stop all commits");
+        found.add(Severity::Note, "third-vote-missing", what, advice);
+    }
+}
+
 /// The largest number of replicas that any owner reports.
 fn replicas(nodes: &[NodeStatus]) -> usize {
     let ranges = services(nodes).flat_map(|(_, service)| &service.ranges);
     ranges.map(|range| range.replicas.len()).max().unwrap_or_default()
 }
 
-/// For each journal node that is ready, how many non-empty streams it has no entry of. That happens
+/// For each journal node that is ready, how many of its non-empty streams it has no entry of. That happens
 /// after its disk was replaced.
 fn lacking(nodes: &[NodeStatus]) -> BTreeMap<&str, usize> {
     let journals = || services(nodes).filter(|(_, service)| service.role == "journal");
@@ -91,7 +138,10 @@ fn lacking(nodes: &[NodeStatus]) -> BTreeMap<&str, usize> {
             .filter(|status| status.last_lsn > 0)
             .map(|status| status.stream)
             .collect();
-        (node.node.as_str(), written.difference(&held).count())
+        let missing = written
+            .difference(&held)
+            .filter(|stream| is_voter(nodes, node, **stream));
+        (node.node.as_str(), missing.count())
     });
     lacks.filter(|(_, count)| *count > 0).collect()
 }
@@ -102,7 +152,7 @@ fn behind(nodes: &[NodeStatus]) -> BTreeMap<&str, u64> {
     for (node, service) in services(nodes) {
         for StreamStatus { stream, last_lsn, .. } in &service.streams {
             let lacks = committed(nodes, *stream).saturating_sub(*last_lsn);
-            if lacks > LAG {
+            if lacks > LAG && is_voter(nodes, node, *stream) {
                 *behind.entry(&node.node).or_default() += lacks;
             }
         }

@@ -61,8 +61,8 @@ fn voters(found: &mut Findings, nodes: &[NodeStatus]) {
         Severity::Problem,
         "voters-differ",
         format!("nodes count different journal nodes, and refuse each other: {}", sets.join("; ")),
-        "journal nodes cannot be added, removed or renamed: restart every node with those that the cluster was created with. \
-         For other journal nodes, restore the archive into a new cluster",
+        "restart every node with the line `voters` that `meridian init` wrote. Further journal nodes are added with \
+         `meridian serve --join`",
     );
 }
 

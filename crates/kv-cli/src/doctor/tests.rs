@@ -1,4 +1,6 @@
-use meridian_client::proto::{AppliedStatus, OwnedRangeStatus, ServiceStatus, StreamStatus};
+use meridian_client::proto::{
+    AppliedStatus, JournalGroupStatus, OwnedRangeStatus, ServiceStatus, StreamStatus,
+};
 
 use super::*;
 
@@ -86,6 +88,36 @@ fn found(change: impl FnOnce(&mut Vec<NodeStatus>)) -> Vec<(Severity, &'static s
 #[test]
 fn a_healthy_cluster_has_no_findings() {
     assert_eq!(found(|_| {}), []);
+}
+
+#[test]
+fn each_journal_group_needs_its_own_majority() {
+    use Severity::{Note, Problem, Warning};
+    let with = |silent: &[&str], arriving: &[u64]| {
+        let mut kinds = found(|nodes| {
+            nodes.extend(["x", "y", "z"].map(|name| node(name, "w", vec![service("journal")])));
+            let groups = [(["a", "b", "w"], 1, &[][..]), (["x", "y", "z"], 2, arriving)];
+            for (members, (names, stream, arriving)) in nodes.chunks_mut(3).zip(groups) {
+                for node in members {
+                    node.journal_groups.push(JournalGroupStatus {
+                        group: stream,
+                        nodes: names.map(str::to_owned).into(),
+                        streams: vec![stream],
+                        arriving: arriving.into(),
+                    });
+                    if silent.contains(&node.node.as_str()) {
+                        (node.unreachable, node.services) = ("refused".to_owned(), Vec::new());
+                    }
+                }
+            }
+        });
+        kinds.retain(|(_, kind)| *kind != "unreachable");
+        kinds
+    };
+    assert_eq!(with(&[], &[]), []);
+    assert_eq!(with(&[], &[1]), [(Note, "streams-moving")]);
+    assert_eq!(with(&["w", "x"], &[]), [(Warning, "quorum-at-risk"); 2]);
+    assert_eq!(with(&["x", "y"], &[]), [(Problem, "no-quorum")]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The voters of a cluster cannot be changed, and its version only rises.
+//! No file changes the voters of a cluster, and its version only rises.
 
 use std::fs;
 use std::net::TcpListener;
@@ -48,6 +48,13 @@ impl Machine {
         let nodes: String = names.iter().map(|name| node(name, ALL_ROLES)).collect();
         machine.write(&format!("[cluster]\n{nodes}"));
         machine.run(&["init"]).unwrap();
+        machine
+    }
+
+    /// With a file that has to list the whole cluster.
+    fn of_version_7(names: &[&str]) -> Self {
+        let machine = Self::created(names);
+        machine.write(&machine.text().replace("version = 8", "version = 7"));
         machine
     }
 
@@ -147,8 +154,8 @@ fn all_have(version: u32) -> impl Fn(&[NodeStatus]) -> bool {
 }
 
 #[test]
-fn a_cluster_of_one_journal_node_cannot_grow() {
-    for machine in [Machine::created(&["a"]), Machine::of_version_1(&["a"])] {
+fn a_cluster_of_one_journal_node_cannot_grow_by_its_file() {
+    for machine in [Machine::of_version_7(&["a"]), Machine::of_version_1(&["a"])] {
         let created = machine.text();
         let grown = created.clone() + &node("new", ALL_ROLES) + &node("other", ALL_ROLES);
         if created.contains("voters") {
@@ -174,8 +181,25 @@ fn a_cluster_of_one_journal_node_cannot_grow() {
 }
 
 #[test]
+fn a_journal_node_that_is_added_to_the_file_gets_no_disk_and_has_to_join() {
+    let machine = Machine::created(&["a"]);
+    let grown = machine.text() + &node("new", ALL_ROLES);
+    machine.write(&grown);
+    machine.run(&["config", "check"]).unwrap();
+    machine.run(&["init", "--node", "new"]).unwrap();
+    assert!(!machine.path("new/journal").exists());
+    let said = machine.run(&["serve", "--node", "new"]).unwrap_err();
+    assert!(said.contains("Start it with --join"), "{said}");
+
+    machine.write(&grown.replace(r#"["a"]"#, r#"["a", "new"]"#));
+    for args in [&["config", "check"][..], &["init"], &["serve", "--node", "a"]] {
+        assert!(machine.run(args).unwrap_err().contains(REFUSED), "{args:?}");
+    }
+}
+
+#[test]
 fn journal_nodes_cannot_be_removed_renamed_or_exchanged() {
-    let machine = Machine::created(&["a", "b", "c"]);
+    let machine = Machine::of_version_7(&["a", "b", "c"]);
     let recorded = fs::read_to_string(machine.path("a/journal/VOTERS")).unwrap();
     assert_eq!(recorded, include_str!("../../fixtures/1.VOTERS"));
     let created = machine.text();
@@ -261,14 +285,14 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
     status_when(&client, |nodes| nodes[1].voters == ["a"]).await;
     assert_eq!(machine.text(), older, "older programs can still read the file");
     for _ in 0..2 {
-        assert_eq!(client.raise_cluster_version().await.unwrap(), 7);
+        assert_eq!(client.raise_cluster_version().await.unwrap(), 8);
     }
-    status_when(&client, all_have(7)).await;
+    status_when(&client, all_have(8)).await;
     assert_eq!(client.get("key").await.unwrap(), None);
     drop((a, b));
     let raised = machine.text();
     assert!(
-        raised.contains("version = 7") && raised.contains(r#"voters = ["a"]"#),
+        raised.contains("version = 8") && raised.contains(r#"voters = ["a"]"#),
         "{raised}"
     );
 
@@ -277,17 +301,17 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
     fs::remove_file(machine.path("a/CLUSTER_ID")).unwrap();
     machine.write(&older);
     let a = machine.serve("cluster.toml", "a");
-    status_when(&client, |nodes| nodes[0].cluster_version == 7).await;
+    status_when(&client, |nodes| nodes[0].cluster_version == 8).await;
     drop(a);
 
     // This program is the older one for the next version.
-    machine.write(&raised.replace("version = 7", "version = 999"));
+    machine.write(&raised.replace("version = 8", "version = 999"));
     let said = machine.run(&["serve", "--node", "b"]).unwrap_err();
     assert!(said.contains("use a newer program"), "{said}");
     machine.write(&raised);
     fs::write(
         machine.path("a/CLUSTER_ID"),
-        mark.replace("version 7", "version 999"),
+        mark.replace("version 8", "version 999"),
     )
     .unwrap();
     let said = machine.run(&["serve", "--node", "a"]).unwrap_err();
@@ -297,7 +321,7 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
 #[tokio::test]
 async fn a_cluster_of_version_2_keeps_it_until_the_operator_raises_it() {
     let machine = Machine::created(&["a"]);
-    let older = machine.text().replace("version = 7", "version = 2");
+    let older = machine.text().replace("version = 8", "version = 2");
     machine.write(&older);
     let id = meridian::config::File::parse(&older).unwrap().cluster.id.unwrap();
     let (_, version) = include_str!("../../fixtures/2.CLUSTER_ID")
@@ -310,8 +334,8 @@ async fn a_cluster_of_version_2_keeps_it_until_the_operator_raises_it() {
     first_write(&client).await;
     assert_eq!(client.cluster_status().await.unwrap().nodes[0].cluster_version, 2);
     assert_eq!(machine.text(), older);
-    assert_eq!(client.raise_cluster_version().await.unwrap(), 7);
-    assert!(machine.text().contains("version = 7"));
+    assert_eq!(client.raise_cluster_version().await.unwrap(), 8);
+    assert!(machine.text().contains("version = 8"));
 }
 
 #[tokio::test]
@@ -320,14 +344,14 @@ async fn a_new_cluster_raises_its_version_without_the_nodes_that_have_not_starte
     let _running = ["a", "b"].map(|name| machine.serve("cluster.toml", name));
     let client = machine.client("a");
     first_write(&client).await;
-    status_when(&client, |nodes| all_have(7)(&nodes[..2])).await;
+    status_when(&client, |nodes| all_have(8)(&nodes[..2])).await;
 }
 
 #[tokio::test]
 async fn new_and_embedded_clusters_raise_their_version_by_themselves() {
     let machine = Machine::created(&["a"]);
     let _a = machine.serve("cluster.toml", "a");
-    status_when(&machine.client("a"), all_have(7)).await;
+    status_when(&machine.client("a"), all_have(8)).await;
 
     let stored = include_str!("../../fixtures/2.CLUSTER");
     for text in [stored.to_owned(), stored.replace("format = 2", "format = 1")] {
@@ -335,10 +359,10 @@ async fn new_and_embedded_clusters_raise_their_version_by_themselves() {
         let path = dir.path().join("CLUSTER");
         fs::write(&path, text).unwrap();
         let cluster = Cluster::start(Options::new(dir.path())).await.unwrap();
-        status_when(&cluster.client().unwrap(), all_have(7)).await;
+        status_when(&cluster.client().unwrap(), all_have(8)).await;
         cluster.shutdown().await;
         let raised = fs::read_to_string(&path).unwrap();
-        assert!(raised.contains("format = 7"), "{raised}");
+        assert!(raised.contains("format = 8"), "{raised}");
 
         fs::write(&path, raised + "\n[[regions]]\nname = \"a\"\n").unwrap();
         let refused = Cluster::start(Options::new(dir.path())).await.err().unwrap();

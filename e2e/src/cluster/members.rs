@@ -31,6 +31,15 @@ impl Cluster {
         Self::start_configured(configured, None, if is_secure { &["--secure"] } else { &[] }).await
     }
 
+    /// [`Self::start_growing`] for a cluster that spreads a small database, and repairs it, in seconds.
+    pub async fn start_placing(layout: Layout) -> Self {
+        let mut configured = one_region(layout);
+        let impatient = "settings = { router = { replace_after_ms = 2000 },";
+        configured.text = with_lines(&configured.text, "").replace("settings = {", impatient);
+        configured.text += "\n[cluster.settings.placement]\ninterval_ms = 500\nmin_shard_bytes = 40000\ncopies_per_node = 4\n";
+        Self::start_configured(configured, None, &[]).await
+    }
+
     /// Writes the configuration of a node that joins through `router` when it is started. `lines`
     /// are added to its section.
     pub fn prepare_to_join(&mut self, name: &str, role: &'static str, router: &str, lines: &str) {

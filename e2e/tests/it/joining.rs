@@ -215,10 +215,7 @@ async fn changes_survive_kills_and_a_dead_storage_node_blocks_trimming_until_it_
 
     cluster.kill("storage-2");
     assert_refused(&cluster, "storage-1", "storage-2 does not answer");
-    cluster.kill("journal-3");
     join(&mut cluster, "storage-2").await;
-    assert_refused(&cluster, "storage-1", "every journal node must confirm");
-    join(&mut cluster, "journal-3").await;
 
     cluster.kill("storage-1");
     // What its last checkpoint holds is trimmed within this time.

@@ -20,6 +20,7 @@ mod locks;
 mod membership;
 mod metrics;
 mod neighbours;
+mod placement;
 mod ranges;
 mod region_drain;
 mod region_loss;

@@ -26,7 +26,12 @@ fn keys_of(replicas: &[ReplicaStatus]) -> usize {
     let holds = |replica: &ReplicaStatus, key: &[u8]| {
         replica.start[..] <= *key && (replica.end.is_empty() || *key < replica.end[..])
     };
-    let held = (0..KEYS).map(|number| replicas.iter().filter(|replica| holds(replica, key(number).as_bytes())).count());
+    let held = (0..KEYS).map(|number| {
+        replicas
+            .iter()
+            .filter(|replica| holds(replica, key(number).as_bytes()))
+            .count()
+    });
     held.sum()
 }
 
@@ -36,11 +41,17 @@ async fn wait_until_placed(client: &Client, what: &str, is_wanted: impl Fn(&Repl
     loop {
         let nodes = client.cluster_status().await.unwrap().nodes.into_iter();
         let storage = nodes.filter_map(|node| {
-            let service = node.services.into_iter().find(|service| service.role == "storage")?;
+            let service = node
+                .services
+                .into_iter()
+                .find(|service| service.role == "storage")?;
             Some((node.node, service.replicas))
         });
         let replicas: Replicas = storage.collect();
-        let counts: BTreeMap<_, _> = replicas.iter().map(|(node, held)| (node, keys_of(held))).collect();
+        let counts: BTreeMap<_, _> = replicas
+            .iter()
+            .map(|(node, held)| (node, keys_of(held)))
+            .collect();
         let are_ready = replicas.values().flatten().all(|replica| replica.ready);
         if are_ready && counts.values().sum::<usize>() == 3 * KEYS && is_wanted(&replicas) {
             return println!("{what} after {:?}: keys by node {counts:?}", began.elapsed());
@@ -109,7 +120,11 @@ async fn trimming_resumes_without_a_storage_and_a_journal_node_and_the_cluster_s
     // What the dead node's last checkpoints hold is gone after the first.
     write_until_trimmed(&cluster, &client, 2).await;
     cluster.start_node("storage-1");
-    let has_share = |replicas: &Replicas| replicas.get("storage-1").is_some_and(|held| keys_of(held) > KEYS / 5);
+    let has_share = |replicas: &Replicas| {
+        replicas
+            .get("storage-1")
+            .is_some_and(|held| keys_of(held) > KEYS / 5)
+    };
     wait_until_placed(&client, "used again", has_share).await;
     for node in ["storage-2", "storage-3", "storage-4"] {
         let began = Instant::now();

@@ -6,7 +6,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::v1::{self, BeginRequest};
 use meridian_types::Timestamp;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, test_config};
 use crate::world::ReadScript;
 
 #[tokio::test]
@@ -27,6 +27,33 @@ async fn reads_move_to_another_node_and_stay_there() {
             assert_eq!(txn.get("a").await.unwrap().as_deref(), Some("1"));
         }
     }
+}
+
+#[tokio::test]
+async fn hedges_answer_for_a_stalled_node_which_is_then_avoided() {
+    let cluster = Cluster::with(meridian_query::Config {
+        read_attempt_ms: 60_000,
+        hedge_percent: 20,
+        ..test_config()
+    })
+    .await;
+    cluster.world.put("a", "1");
+    let mut txn = cluster.begin().await;
+    for _ in 0..60 {
+        txn.get("a").await.unwrap();
+    }
+    let answered = cluster.world.core().answered.clone();
+    let (preferred, _) = answered.into_iter().max_by_key(|(_, count)| *count).unwrap();
+    let stalls = [ReadScript::Slow(Duration::from_secs(600)); 100];
+    cluster.world.core().reads.insert(preferred, stalls.into());
+    for _ in 0..30 {
+        assert_eq!(txn.get("a").await.unwrap().as_deref(), Some("1"));
+    }
+    assert!(cluster.figure("hedges_won") > 0);
+    assert!(
+        cluster.world.core().reads[preferred].len() > 90,
+        "few reads went to it"
+    );
 }
 
 #[tokio::test]

@@ -1,9 +1,12 @@
 //! Tests storage nodes that each hold a part of the keys. The fakes fail a test that asks them for
 //! other keys.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use bytes::Bytes;
 use meridian_rpc::v1::{BatchGetRequest, ScanRequest};
-use meridian_types::{Key, KeyRange};
+use meridian_types::{Key, KeyRange, Member, MemberState, Members, Replica, ReplicaId, Role};
 
 use crate::cluster::{Cluster, Txn};
 use crate::world::ReadScript;
@@ -19,7 +22,11 @@ pub fn parts() -> Vec<KeyRange> {
 }
 
 async fn filled() -> Cluster {
-    let cluster = Cluster::with_storage(&parts()).await;
+    filled_with(&parts()).await
+}
+
+async fn filled_with(parts: &[KeyRange]) -> Cluster {
+    let cluster = Cluster::with_storage(parts).await;
     let mut txn = cluster.begin().await;
     for letter in 'a'..='z' {
         txn.put(&letter.to_string(), &format!("v{letter}")).await.unwrap();
@@ -124,4 +131,88 @@ async fn a_key_without_a_storage_node_is_named() {
         error.contains("no storage node of this region holds key q"),
         "{error}"
     );
+}
+
+/// Lets the map list these active replicas, each with its node and the region of that.
+async fn place(cluster: &Cluster, replicas: &[(&str, &str, &KeyRange)]) {
+    let mut members = Members::configured(replicas.iter().map(|(node, region, _)| Member {
+        name: (*node).into(),
+        region: (*region).to_owned(),
+        address: String::new(),
+        roles: [Role::Storage].into(),
+        keys: KeyRange::all(),
+        state: MemberState::Active,
+        disk: None,
+    }));
+    for (node, _, keys) in replicas {
+        let replica = Replica {
+            node: (*node).into(),
+            id: ReplicaId(1),
+            keys: (*keys).clone(),
+            state: MemberState::Active,
+        };
+        members.placement.nodes.insert((*node).into(), vec![replica]);
+    }
+    members.version = cluster.map.borrow().members.version + 1;
+    cluster
+        .map
+        .send_modify(|map| Arc::make_mut(map).members = members);
+    tokio::task::yield_now().await;
+}
+
+/// All keys, and their halves.
+fn halves() -> [KeyRange; 3] {
+    let upper = KeyRange {
+        start: "m".into(),
+        end: None,
+    };
+    [KeyRange::all(), KeyRange::new("".into(), "m".into()), upper]
+}
+
+#[tokio::test]
+async fn a_scan_goes_on_when_its_shard_splits_and_moves() {
+    let [all, lower, upper] = &halves();
+    let cluster = filled_with(&halves()).await;
+    place(&cluster, &[("st-1", "here", all)]).await;
+    let mut script = vec![ReadScript::Slow(Duration::ZERO); 2];
+    script.extend([ReadScript::Unavailable; 1_000]);
+    cluster.world.core().reads.insert("st-1", script.into());
+    let moves = async {
+        while cluster.world.core().reads["st-1"].len() >= 1_000 {
+            tokio::task::yield_now().await;
+        }
+        place(&cluster, &[("st-2", "here", lower), ("st-3", "here", upper)]).await;
+    };
+    let mut txn = cluster.begin().await;
+    let ((keys, _), ()) = tokio::join!(scanned(&mut txn, between("", "")), moves);
+    assert_eq!(keys, ('a'..='z').collect::<String>());
+    assert_eq!(cluster.world.core().answered["st-1"], 2);
+}
+
+#[tokio::test]
+async fn another_region_is_asked_only_if_this_one_lacks_the_keys_or_fails() {
+    let cluster = filled_with(&halves()).await;
+    let [all, lower, _] = &halves();
+    place(&cluster, &[("st-1", "there", all), ("st-2", "here", lower)]).await;
+    let far_reads = || {
+        cluster
+            .world
+            .core()
+            .answered
+            .get("st-1")
+            .copied()
+            .unwrap_or_default()
+    };
+    let mut txn = cluster.begin().await;
+    assert_eq!(txn.get("a").await.unwrap().as_deref(), Some("va"));
+    assert_eq!(far_reads(), 0);
+    assert_eq!(txn.get("z").await.unwrap().as_deref(), Some("vz"));
+    cluster
+        .world
+        .core()
+        .reads
+        .insert("st-2", [ReadScript::Unavailable].into());
+    assert_eq!(txn.get("b").await.unwrap().as_deref(), Some("vb"));
+    assert_eq!(txn.get("c").await.unwrap().as_deref(), Some("vc"));
+    assert_eq!(far_reads(), 2);
 }

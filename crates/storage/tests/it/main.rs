@@ -15,6 +15,7 @@ mod pins;
 mod programs;
 mod ranges;
 mod reads;
+mod replicas;
 mod retention;
 mod running;
 mod scans;

@@ -27,7 +27,7 @@ fn world() -> World {
     world
 }
 
-async fn pin(reader: &mut Reader, sequence: u64, at: u64) {
+pub async fn pin(reader: &mut Reader, sequence: u64, at: u64) {
     let pin = UserPin {
         user: "ann".to_owned(),
         pin: Some(PinRequest {
@@ -43,7 +43,7 @@ async fn pin(reader: &mut Reader, sequence: u64, at: u64) {
     reader.one(read).await.unwrap();
 }
 
-fn search(since: u64, at: u64) -> StorageRead {
+pub fn search(since: u64, at: u64) -> StorageRead {
     let request = FirstChangeRequest {
         since,
         keys: vec!["k".into()],

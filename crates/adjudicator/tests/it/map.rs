@@ -352,3 +352,15 @@ async fn the_map_stays_small_with_many_bars_and_many_changes() {
         assert_eq!(decider.refusal(&late).await.0, Reason::Barred);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_split_ends_although_the_map_does_not_name_its_own_owner() {
+    let (mut cluster, _journal) = cluster(&["a1"]).await;
+    cluster.start_adjudicator("joining").await;
+    cluster.decider("a1").await;
+    let split = Change::Split(SplitRange { key: "m".into() });
+    assert_eq!(cluster.change("joining", split).await.version, 2);
+    cluster
+        .until("split", |cluster| cluster.map().entries.len() == 2)
+        .await;
+}

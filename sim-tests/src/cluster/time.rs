@@ -15,7 +15,13 @@ pub const TICK: Duration = Duration::from_millis(1);
 /// True time. It stands still within a step, so a later event in the history never has an earlier
 /// time.
 #[derive(Clone)]
-pub struct SimTime(Arc<AtomicU64>);
+pub struct SimTime(Arc<Nanos>);
+
+#[derive(Default)]
+struct Nanos {
+    elapsed: AtomicU64,
+    skipped: AtomicU64,
+}
 
 impl SimTime {
     /// The start of the simulation.
@@ -28,13 +34,20 @@ impl SimTime {
     /// Sets the time, also for this thread's libc.
     pub fn set(&self, elapsed: Duration) {
         let elapsed_ns = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
-        self.0.store(elapsed_ns, Ordering::Relaxed);
+        self.0.elapsed.store(elapsed_ns, Ordering::Relaxed);
+        seams::set_now(self.epoch_ns());
+    }
+
+    /// Lets time pass for all clocks but for no timer, as if every machine had been suspended.
+    pub fn skip(&self, time: Duration) {
+        let skipped_ns = u64::try_from(time.as_nanos()).unwrap_or_default();
+        self.0.skipped.fetch_add(skipped_ns, Ordering::Relaxed);
         seams::set_now(self.epoch_ns());
     }
 
     /// Nanoseconds since the epoch.
     pub fn epoch_ns(&self) -> u64 {
-        EPOCH_S * 1_000_000_000 + self.0.load(Ordering::Relaxed)
+        Self::begin_ns() + self.0.skipped.load(Ordering::Relaxed) + self.0.elapsed.load(Ordering::Relaxed)
     }
 
     /// The start of every simulation, in nanoseconds since the epoch.
@@ -42,9 +55,9 @@ impl SimTime {
         EPOCH_S * 1_000_000_000
     }
 
-    /// Time since the start.
+    /// Time since the start, without what was skipped.
     pub fn elapsed(&self) -> Duration {
-        Duration::from_nanos(self.0.load(Ordering::Relaxed))
+        Duration::from_nanos(self.0.elapsed.load(Ordering::Relaxed))
     }
 }
 

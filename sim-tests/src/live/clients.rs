@@ -158,7 +158,7 @@ impl Live {
             match connector.client() {
                 Ok(client) => {
                     let recorder = Recorder::new(AUDITOR, client, history, control.clone());
-                    audit(recorder, &control, &plan).await;
+                    audit(recorder, &control, &plan, None).await;
                 }
                 Err(error) => eprintln!("{AUDITOR}: {error}"),
             }

@@ -152,6 +152,8 @@ pub struct Plan {
     pub keys: usize,
     /// The longest pause of a client between two transactions.
     pub think: Duration,
+    /// How much time is skipped between the first commit and the start of the clients.
+    pub age: Duration,
     /// How long faults are injected.
     pub chaos: Duration,
     /// The faults, and how often each occurs.
@@ -230,6 +232,7 @@ impl Plan {
             resends: part("resends").random_bool(0.5),
             keys: *pick(rng, &[3, 6, 20]),
             think: Duration::from_millis(*pick(rng, &[5, 30, 120])),
+            age: Duration::ZERO,
             chaos: Duration::from_secs(rng.random_range(8..=20)),
             faults: Faults::new(&mut part("faults")),
         };
@@ -334,7 +337,7 @@ impl Plan {
             // With both faults, a node may have no copy of its keys left.
             let is_damaged = damage.random_bool(0.5) && self.faults.checkpoint_disk.is_none();
             self.faults.store_damage = is_damaged.then_some(mean);
-            self.aim_at_recovery(&mut part("recovery"));
+            self.aim_at_recovery(&mut part("recoveries"));
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use meridian_types::limits::OUTCOME_RETENTION;
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -46,13 +47,14 @@ impl Plan {
         self.faults.power_loss = every(3_000);
     }
 
-    /// An owner that has read the log as a standby lacks its first positions, and must fetch them
-    /// for a new disk.
+    /// A standby does not read commits whose outcomes may be forgotten. As the next owner, it must
+    /// fetch their positions for a new disk.
     fn lose_disks_of_standbys(&mut self) {
+        self.age = OUTCOME_RETENTION + Duration::from_secs(60);
         (self.trim_min_age_ms, self.read_along_entries) = (None, 1);
         self.node_counts.share_none();
         self.faults.disk_loss = every(3_000);
-        self.faults.crash = every(2_000);
+        self.faults.crash = every(1_000);
         self.faults.stopped_roles = &[Role::Adjudicator];
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::recorded::Handle;
 use super::{ACCOUNT_START, Control, Phase, Recorder, accounts};
+use crate::cluster::time::SimTime;
 use crate::history::{Mode, Part};
 use crate::plan::Plan;
 
@@ -11,10 +12,14 @@ use crate::plan::Plan;
 pub const AUDITOR: &str = "auditor";
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Prepares the data, waits until all clients have finished, and reads everything.
-pub async fn run(mut recorder: Recorder, control: &Control, plan: &Plan) {
+/// Prepares the data, waits until all clients have finished, and reads everything. A real cluster has
+/// no `time` to skip.
+pub async fn run(mut recorder: Recorder, control: &Control, plan: &Plan, time: Option<&SimTime>) {
     while !prepare(&mut recorder, plan).await {
         tokio::time::sleep(PAUSE).await;
+    }
+    if let Some(time) = time {
+        time.skip(plan.age);
     }
     control.phase.set(Phase::Chaos);
     control.reached(Phase::Audit).await;

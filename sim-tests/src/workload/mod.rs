@@ -236,7 +236,7 @@ impl Workload {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             let recorder = Recorder::new(AUDITOR, connector.client()?, history, control.clone());
-            audit::run(recorder, &control, &plan).await;
+            audit::run(recorder, &control, &plan, Some(&shared.time)).await;
             Ok(())
         });
     }

@@ -337,7 +337,7 @@ impl Plan {
             // With both faults, a node may have no copy of its keys left.
             let is_damaged = damage.random_bool(0.5) && self.faults.checkpoint_disk.is_none();
             self.faults.store_damage = is_damaged.then_some(mean);
-            self.aim_at_recovery(&mut part("recoveries"));
+            self.aim_at_recovery();
         }
     }
 

@@ -4,8 +4,6 @@
 use std::time::Duration;
 
 use meridian_types::limits::OUTCOME_RETENTION;
-use rand::Rng;
-use rand::rngs::StdRng;
 
 use super::{Faults, Plan};
 use crate::cluster::Role;
@@ -15,13 +13,14 @@ const fn every(millis: u64) -> Option<Duration> {
 }
 
 impl Plan {
-    /// In one run of eight, replaces the faults by those that lead to a rare recovery.
-    pub(super) fn aim_at_recovery(&mut self, rng: &mut StdRng) {
-        let aim: fn(&mut Self) = match rng.random_range(0..32) {
-            0 => Self::lose_trimmed_disks,
-            1 => Self::lose_disks_of_standbys,
-            2 => Self::leave_owners_behind,
-            3 => Self::put_journal_behind_stores,
+    /// In one seed of eight, replaces the faults by those that lead to a rare recovery. Not drawn
+    /// at random, so that every series has the same share of them.
+    pub(super) fn aim_at_recovery(&mut self) {
+        let aim: fn(&mut Self) = match self.seed % 32 {
+            6 => Self::lose_trimmed_disks,
+            14 => Self::lose_disks_of_standbys,
+            22 => Self::leave_owners_behind,
+            30 => Self::put_journal_behind_stores,
             _ => return,
         };
         // Slow runs write too few entries.

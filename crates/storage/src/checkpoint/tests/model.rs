@@ -405,11 +405,11 @@ impl World {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_checkpoint_restores_every_snapshot_whatever_fails() {
-    let seeds = std::env::var("SEEDS").map_or(24, |seeds| seeds.parse().unwrap());
-    let (mut most_parts, mut reads) = (0, 0);
-    for seed in 0..seeds {
+/// Returns the most parts of a checked checkpoint, and the number of reads of the journal.
+fn run(seed: u64) -> (usize, usize) {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+    runtime.block_on(async {
         let mut world = World::new(seed).await;
         for step in 0..700 {
             world.node.clock.set(world.now().saturating_add(TICK));
@@ -433,11 +433,38 @@ async fn a_checkpoint_restores_every_snapshot_whatever_fails() {
             sleep(TICK).await;
         }
         world.check(seed).await;
-        most_parts = most_parts.max(world.most_parts);
-        reads += world.journal.reads();
-    }
+        (world.most_parts, world.journal.reads())
+    })
+}
+
+/// `SEEDS=500` tries more.
+#[test]
+fn a_checkpoint_restores_every_snapshot_whatever_fails() {
+    let seeds = std::env::var("SEEDS").map_or(24, |seeds| seeds.parse().unwrap());
+    let seen: Vec<_> = (0..seeds).map(run).collect();
     assert!(
-        most_parts > 4 && reads > 0,
-        "{most_parts} parts, {reads} reads of the journal"
+        seen.iter().any(|(parts, reads)| *parts > 4 && *reads > 0),
+        "{seen:?}"
     );
+}
+
+#[cfg(feature = "mutation")]
+#[test]
+#[ignore = "breaks rules in the whole process, so it must run alone"]
+fn broken_rules_are_noticed() {
+    use meridian_types::mutation::{Rule, break_rule};
+    for rule in [
+        Rule::IncrementPosition,
+        Rule::IncrementGap,
+        Rule::PartialMerge,
+        Rule::MergeClosed,
+    ] {
+        break_rule(rule);
+        let seed = (0..60).find(|seed| std::panic::catch_unwind(|| run(*seed)).is_err());
+        println!(
+            "{}: noticed by seed {}",
+            rule.name(),
+            seed.expect("no seed notices")
+        );
+    }
 }

@@ -20,7 +20,7 @@ use crate::registry::LinkEvent;
 use crate::stream::replica_link::ReplicaLink;
 
 /// Entries that are read at once; their bytes are bounded by one append.
-const MAX_ENTRIES: u64 = 1_024;
+const MAX_ENTRIES: u64 = 8_192;
 /// Positions that are read at once.
 const MAX_POSITIONS: u64 = 65_536;
 /// How long to wait when older entries could not be read.

@@ -78,3 +78,26 @@ pub(crate) fn entry_bytes(entry: &Entry) -> usize {
 pub(crate) fn position(entry: &Entry) -> Position {
     Position::new(entry.epoch, entry.lsn)
 }
+
+#[cfg(test)]
+mod tests {
+    use meridian_rpc::internal::Voters;
+
+    use super::*;
+
+    #[test]
+    fn stored_leases_keep_their_format() {
+        let record = LeaseRecord {
+            owner: "o".to_owned(),
+            lease_end: 5,
+            map_version: 2,
+            voters: Some(Voters {
+                current: vec!["a".to_owned()],
+                next: vec!["b".to_owned()],
+            }),
+            committed_lsn: 7,
+        };
+        let stored = b"\x0a\x01o\x10\x05\x18\x02\xf2\x01\x06\x0a\x01a\x12\x01b\xf8\x01\x07";
+        assert_eq!(lease(Position::new(1, 8), &record).payload, stored[..]);
+    }
+}

@@ -104,6 +104,13 @@ impl RealDisks {
 
     /// Leaves other replicas, stores that were moved aside, and whatever an operator has put there.
     fn delete_configured(&self) -> io::Result<()> {
+        for node in fs::read_dir(self.data_dir.join(REPLICAS))? {
+            let claims = node?.path();
+            if claims != self.claims && claims.join(ReplicaId::CONFIGURED.to_string()).exists() {
+                tracing::warn!(claims = %claims.display(), "the store stays: another node has used it");
+                return Ok(());
+            }
+        }
         for entry in fs::read_dir(&self.data_dir)? {
             let entry = entry?;
             let name = entry.file_name();
@@ -153,10 +160,11 @@ impl Disks for RealDisks {
     }
 
     fn delete(&self, replica: ReplicaId) -> io::Result<()> {
-        if replica == ReplicaId::CONFIGURED {
+        let claim = self.claims.join(replica.to_string());
+        if replica == ReplicaId::CONFIGURED && claim.exists() {
             self.delete_configured()?;
         }
-        match fs::remove_dir_all(self.claims.join(replica.to_string())) {
+        match fs::remove_dir_all(claim) {
             Err(error) if is_absent(&error) => Ok(()),
             removed => removed,
         }

@@ -221,6 +221,12 @@ impl Shared {
         self.config.replica != ReplicaId::CONFIGURED
     }
 
+    /// Whether the cluster places the replicas of its node.
+    pub fn is_node_placed(&self) -> bool {
+        let map = self.owners.map();
+        map.members.placement.nodes.contains_key(&self.node)
+    }
+
     /// Whether it can answer reads as of its start.
     pub fn is_ready(&self) -> bool {
         !self.shutdown.is_cancelled()

@@ -58,6 +58,10 @@ impl Mutation {
                 "shards move, and a journal node does not hear of it",
                 storage::unheard,
             ),
+            Self::Rule(Rule::ReplicaRemoval) => (
+                "shards move, and storage nodes restart without a map",
+                storage::forgetful,
+            ),
             Self::Rule(Rule::LostRegion) => ("regions are lost for long", storage::lost_regions),
             Self::Rule(Rule::Successors) => (
                 "trimming, storage nodes that join and lose their stores",

@@ -65,15 +65,7 @@ pub(super) async fn from_peers(
     let (mut copy, mut turn) = (Received::new(&shared.checkpoints), 0_usize);
     loop {
         let peers = sources::of(shared, env);
-        if peers.is_empty()
-            && shared
-                .owners
-                .map()
-                .members
-                .placement
-                .nodes
-                .contains_key(&shared.node)
-        {
+        if peers.is_empty() && shared.is_node_placed() {
             shared.set_restore_status(Some(
                 "waiting for another replica that holds all of its keys".to_owned(),
             ));

@@ -127,7 +127,7 @@ impl Keeper {
         let node = &self.node;
         self.publish(id, &running);
         removed.run_until_cancelled(running.interrupted()).await;
-        let is_placed = node.owners.map().members.placement.nodes.contains_key(&node.name);
+        let is_placed = running.shared.is_node_placed();
         let goes_on = |running: &Running| removed.is_cancelled() || (is_placed && running.may_restart());
         let escalate = |running: &Running| {
             if let Some(why) = running.shared.failure().filter(|_| !goes_on(running)) {

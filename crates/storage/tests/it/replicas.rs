@@ -180,10 +180,12 @@ async fn files_outlast_an_old_or_missing_list_and_go_after_a_removal_while_the_n
     assert!(placed.has(1) && placed.has(2));
 
     // The configured store of another node, on a disk that was mounted by mistake.
-    fs::create_dir(placed.path("checkpoint")).unwrap();
+    for dir in ["checkpoint", "replicas/st2/p0", "replicas/st1/p0"] {
+        fs::create_dir_all(placed.path(dir)).unwrap();
+    }
     placed.list(2, &[]);
     let node = placed.start().await;
-    eventually("deleted", || !placed.has(1) && !placed.has(2)).await;
+    eventually("deleted", || (0..=2).all(|id| !placed.has(id))).await;
     assert!(placed.path("checkpoint").exists());
     assert!(node.started.service.is_ready());
     let refused = node.reader().await.get("k", AGO).await.unwrap_err();

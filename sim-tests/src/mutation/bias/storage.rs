@@ -66,6 +66,18 @@ pub(super) fn moving(plan: &mut Plan) {
         .for_each(|placing| placing.settings.replicas = 1);
 }
 
+/// Storage nodes restart with the members of their configuration.
+pub(super) fn forgetful(plan: &mut Plan) {
+    moving(plan);
+    plan.joins.iter_mut().for_each(|joins| joins.are_recorded = false);
+    plan.faults = Faults {
+        crash: Some(Duration::from_millis(1_500)),
+        max_down: 1,
+        stopped_roles: &[Role::Storage],
+        ..Faults::default()
+    };
+}
+
 pub(super) fn unheard(plan: &mut Plan) {
     moving(plan);
     plan.faults.partition = Some(Duration::from_secs(3));

@@ -107,7 +107,8 @@ impl JournalNodes {
         voters.all().min_by_key(distance).unwrap_or_default()
     }
 
-    /// The voters of a log that ends at `last`, from a journal node's answer. `None` if it is empty.
+    /// The voters of a log that ends at `last`, from a journal node's answer. `None` if it is
+    /// empty.
     pub(crate) fn voters_of_log(&self, last: Position, named: Option<&internal::Voters>) -> Option<Voters> {
         let numbers =
             |names: &[String]| -> Vec<usize> { names.iter().map(|name| self.number(name)).collect() };

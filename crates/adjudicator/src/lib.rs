@@ -78,8 +78,8 @@ impl From<ConfigError> for ServiceFailure {
 }
 
 /// Starts an adjudicator: a candidate for every stream of the range map. `journals` are the journal
-/// nodes that the cluster was created with, the nearest first; the map names all others. `committed`
-/// follows what the nearest ones know to be committed.
+/// nodes that the cluster was created with, the nearest first; the map names all others.
+/// `committed` follows what the nearest ones know to be committed.
 ///
 /// After `shutdown` it stops deciding, hands its ranges over with a `Released` record (within
 /// [`Config::release_timeout_ms`]) and ends.

@@ -159,8 +159,8 @@ fn is_one_behind(answers: &Answers) -> bool {
     committed.clone().min() < committed.max()
 }
 
-/// The replicas that wait to be rebuilt, each with its stream. A replaced disk never gets the streams
-/// of other groups.
+/// The replicas that wait to be rebuilt, each with its stream. A replaced disk never gets the
+/// streams of other groups.
 fn rejoining(ctx: &Context, answers: &Answers) -> Vec<(usize, StreamId)> {
     let mut rejoining = Vec::new();
     for (replica, answer) in answers {

@@ -17,11 +17,12 @@
 //! | `trim_policy`, `trimmer` | decide which part of the log is no longer needed, and remove it |
 //! | `service` | the RPCs |
 //!
-//! Invariant: the journal never reads the payload of a commit, and knows only the ids of transactions.
+//! Invariant: the journal never reads the payload of a commit, and knows only the ids of
+//! transactions.
 //!
 //! Limitations: the index takes 32 bytes of memory for each entry that is not trimmed. The
-//! committed lsn is not persisted: after a restart, the node learns it from the owner's next append,
-//! from the newest lease or from a storage node's checkpoint.
+//! committed lsn is not persisted: after a restart, the node learns it from the owner's next
+//! append, from the newest lease or from a storage node's checkpoint.
 #![forbid(unsafe_code)]
 
 mod config;

@@ -4,8 +4,8 @@
 //! old ── the new replicas hold a fresh record ──> old and new jointly ── committed ──> new ── committed ──> arrived
 //! ```
 //! Voters count from the moment at which the owner appends the record that names them. The quorums
-//! of two successive configurations overlap, and a step begins only when a record of this owner with
-//! the present voters is committed. So two owners never find disjoint quorums.
+//! of two successive configurations overlap, and a step begins only when a record of this owner
+//! with the present voters is committed. So two owners never find disjoint quorums.
 
 use std::time::Duration;
 
@@ -82,7 +82,8 @@ impl Move {
         Step::Record
     }
 
-    /// Whether a majority of the target holds the record, and every replica that is to begin voting.
+    /// Whether a majority of the target holds the record, and every replica that is to begin
+    /// voting.
     fn has_reached_target(&self, replication: &Replication, record: Lsn) -> bool {
         let holds = |replica: usize| replication.matched(replica) >= record;
         let mut added = self

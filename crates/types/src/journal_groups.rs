@@ -9,8 +9,8 @@ use crate::{GroupId, NodeName, StreamId};
 pub struct StreamGroup {
     /// The group whose nodes are its voters.
     pub group: GroupId,
-    /// The group to which its owner is to move it. The same as `group` if a move was cancelled, until
-    /// the owner confirms that.
+    /// The group to which its owner is to move it. The same as `group` if a move was cancelled,
+    /// until the owner confirms that.
     pub moving_to: Option<GroupId>,
 }
 
@@ -42,7 +42,8 @@ pub struct JournalGroups {
     /// several groups. Empty until the first change: all streams are then on the journal nodes that
     /// the cluster was created with, which become group 0.
     pub groups: BTreeMap<GroupId, BTreeSet<NodeName>>,
-    /// The group of each stream, including `meta` and retired ones. One that is absent is in group 0.
+    /// The group of each stream, including `meta` and retired ones. One that is absent is in group
+    /// 0.
     pub streams: BTreeMap<StreamId, StreamGroup>,
     /// Exactly the streams that have a `moving_to`.
     pub moves: BTreeMap<StreamId, StreamMove>,

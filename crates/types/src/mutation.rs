@@ -33,8 +33,8 @@ pub enum Rule {
     /// R6: query processors ask a storage node only for keys that it holds, and it answers only for
     /// these (broken: any node is asked for any key).
     HeldKeys,
-    /// A storage node deletes a replica only when the map shows that it was removed (broken: also one
-    /// that an older list of members lacks).
+    /// A storage node deletes a replica only when the map shows that it was removed (broken: also
+    /// one that an older list of members lacks).
     ReplicaRemoval,
     /// R7: a transaction reads its own writes.
     OwnWrites,

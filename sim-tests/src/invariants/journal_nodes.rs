@@ -5,8 +5,8 @@
 //! - fencing: N accepts no append of an epoch below one that it has promised, and an owner opens
 //!   epoch e only after a quorum of the voters in the log that it adopts durably promised e;
 //! - commitment: every entry that an owner or a journal node counts as committed is held by a
-//!   quorum of voters that the owner has had since its log held the entry. An owner counts entries of
-//!   earlier epochs only together with one of its own;
+//!   quorum of voters that the owner has had since its log held the entry. An owner counts entries
+//!   of earlier epochs only together with one of its own;
 //! - matching: in N's log, an entry of epoch e follows the same entry as in the log of the owner of
 //!   e.
 //!

@@ -2,8 +2,8 @@
 //!
 //! - R32: an owner opens with the voters of the log that it adopts. It changes them only to or from
 //!   a joint configuration that includes them, and only after it has committed them.
-//! - R33: every committed record names voters of the groups that the range map has for the stream at
-//!   that time. The map ends a move only when the last of these records names the target alone.
+//! - R33: every committed record names voters of the groups that the range map has for the stream
+//!   at that time. The map ends a move only when the last of these records names the target alone.
 //!
 //! [`super::journal_nodes`] checks that fences and commits have quorums of these voters.
 

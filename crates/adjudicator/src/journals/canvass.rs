@@ -1,5 +1,5 @@
-//! Asks the replicas of a stream until a quorum has answered. The range map says where to begin, and
-//! the logs in the answers say who votes (R32).
+//! Asks the replicas of a stream until a quorum has answered. The range map says where to begin,
+//! and the logs in the answers say who votes (R32).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

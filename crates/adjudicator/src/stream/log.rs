@@ -37,6 +37,8 @@ pub(super) struct OwnerLog {
     replication: Replication,
     /// The names of the replicas, by their numbers.
     names: BTreeMap<usize, NodeName>,
+    /// Whether the range map has journal groups.
+    has_groups: bool,
     /// The replica whose log this owner adopted, and the end of that log.
     adopted: (usize, Position),
     /// The journal nodes have trimmed everything up to here, as far as this owner knows: no node
@@ -65,6 +67,7 @@ impl OwnerLog {
             stream,
             replication: Replication::new(fence.epoch, entries, fence.fenced.voters.clone(), &fence.lasts),
             names: BTreeMap::new(),
+            has_groups: false,
             adopted: (fence.fenced.adopt, fence.fenced.last),
             base,
             trimmed_epochs: EpochRuns::default(),
@@ -93,6 +96,13 @@ impl OwnerLog {
             .map(|replica| (replica, journals.name(replica)))
             .collect();
         journals.connect(self.replication.replicas());
+        self.has_groups = !self.ctx.map.borrow().journal.groups.is_empty();
+    }
+
+    /// Whether records and appends leave the voters out, as those of older programs do. With groups
+    /// they never do, so that no node relies on its configuration for them.
+    pub(super) fn implies_voters(&self) -> bool {
+        !self.has_groups && self.voters() == self.ctx.journals.founders()
     }
 
     pub(super) fn voters(&self) -> &Voters {

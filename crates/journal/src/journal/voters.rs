@@ -1,5 +1,5 @@
-//! What the newest `Opened` or `Lease` record of a log says: who votes (R32), and what is committed.
-//! Trimming always keeps one.
+//! What the newest `Opened` or `Lease` record of a log says: who votes (R32), and what is
+//! committed. Trimming always keeps one.
 
 use meridian_rpc::internal::{LeaseRecord, Voters};
 use meridian_types::{Lsn, Position, StreamId};

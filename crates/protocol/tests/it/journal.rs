@@ -1,6 +1,7 @@
 //! A random journal: three nodes that crash and lose disks, candidates that replace one another,
 //! and a network that loses, repeats and reorders messages. It drives the real `ReplicaLog`,
-//! `FenceRound` and `Replication`, and checks I7 and I8. [`moves`] adds nodes and changes the voters.
+//! `FenceRound` and `Replication`, and checks I7 and I8. [`moves`] adds nodes and changes the
+//! voters.
 
 mod moves;
 mod node;

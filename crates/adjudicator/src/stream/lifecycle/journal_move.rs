@@ -37,7 +37,8 @@ impl JournalMove {
         }
     }
 
-    /// Follows a map. Returns the replicas to send the log to now, of which `present` get it so far.
+    /// Follows a map. Returns the replicas to send the log to now, of which `present` get it so
+    /// far.
     pub(in crate::stream) fn on_map(
         &mut self,
         map: &RangeMap,

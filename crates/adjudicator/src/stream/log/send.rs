@@ -129,7 +129,7 @@ impl OwnerLog {
         let voters = self.replication.voters();
         // A learner needs its own position to notice that its disk is an older copy.
         let learner = (!voters.contains(to)).then_some(to);
-        let is_implied = learner.is_none() && voters == self.ctx.journals.founders();
+        let is_implied = learner.is_none() && self.implies_voters();
         let mask = |set: &[usize]| {
             let places = voters.all().enumerate().filter(|(_, voter)| set.contains(voter));
             places.fold(0_u64, |mask, (place, _)| mask | (1 << place))

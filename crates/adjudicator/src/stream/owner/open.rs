@@ -133,7 +133,8 @@ impl Owner {
                 ..known_map.as_ref().clone()
             },
         });
-        // For other streams, the takeover has checked that this node knows the map of their last lease.
+        // For other streams, the takeover has checked that this node knows the map of their last
+        // lease.
         let moving = JournalMove::new(map.as_ref().map_or(0, |map| map.version));
         let logs_events = tracing::event_enabled!(target: events::TARGET, tracing::Level::TRACE);
         let has_lost_locks = knowledge == Knowledge::Recovered && (origin.is_some() || opened > Lsn(1));

@@ -49,13 +49,13 @@ impl Owner {
 
     /// The payload of an `Opened` or `Lease` record. Up to `committed`, the log is known to be so.
     pub(super) fn lease_record(&self, lease_end: Timestamp, map: &RangeMap, committed: Lsn) -> LeaseRecord {
-        let (journals, voters) = (&self.ctx.journals, self.log.voters());
+        let named = || self.ctx.journals.named(self.log.voters());
         let is_elastic = map.cluster_version >= ClusterVersion::ELASTIC;
         LeaseRecord {
             owner: self.ctx.env.node.0.clone(),
             lease_end: lease_end.0,
             map_version: map.version,
-            voters: (voters != journals.founders()).then(|| journals.named(voters)),
+            voters: (!self.log.implies_voters()).then(named),
             committed_lsn: if is_elastic { committed.0 } else { 0 },
         }
     }

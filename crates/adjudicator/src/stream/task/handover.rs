@@ -50,8 +50,8 @@ impl Task {
         }
     }
 
-    /// Whether the stream is to move to another journal group, and this node is the first to see to it
-    /// that it has an owner.
+    /// Whether the stream is to move to another journal group, and this node is the first to see to
+    /// it that it has an owner.
     fn starts_journal_move(&self) -> bool {
         let is_moving = self.ctx.map.borrow().journal.moves.contains_key(&self.stream);
         let must_wait =

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use meridian_protocol::deletions::{RangeDeletion, newest_of};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{KeyRange, RangeId, RangeMap, Timestamp};
+use meridian_types::{KeyRange, RangeId, RangeMap, RangeMapEntry, Timestamp};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -142,7 +142,7 @@ impl Retention {
         for range in ranges {
             // Versions of one key can arrive out of order, from several streams. So a tombstone may
             // only go when no older version that it hides can still arrive.
-            let below = removable.min(self.shared.closed(range.id));
+            let below = removable.min(self.complete_through(range));
             swept_below = swept_below.min(below);
             let applied = self.applied();
             if below == Timestamp::ZERO || self.clean.get(&range.id) == Some(&applied) {
@@ -160,11 +160,20 @@ impl Retention {
         Ok(())
     }
 
+    /// No version of the range arrives at or below this any more. A range without keys of this
+    /// replica gets neither versions nor closures (R37).
+    fn complete_through(&self, range: &RangeMapEntry) -> Timestamp {
+        match self.shared.config.keys.overlaps(&range.keys) {
+            true => self.shared.closed(range.id),
+            false => Timestamp::MAX,
+        }
+    }
+
     /// Removes what expired deletions of key ranges hide, and then these deletions.
     async fn purge_deleted(&mut self, map: &RangeMap) -> Result<(), StoreError> {
         let is_expired = |deletion: &RangeDeletion| {
             let closed = map.overlapping(&deletion.keys);
-            let closed = closed.map(|range| self.shared.closed(range.id)).min();
+            let closed = closed.map(|range| self.complete_through(range)).min();
             deletion.is_expired(self.removable, closed.unwrap_or_default())
         };
         let mut expired = self.shared.store.deletions()?;

@@ -97,7 +97,7 @@ fn applied(table: &Table, map: &RangeMap) -> Vec<AppliedStatus> {
         let closed = map.by_stream(stream).and_then(|range| {
             let all = replicas.iter().map(|(shared, _)| shared);
             let holders =
-                all.filter(|shared| !shared.is_placed() || shared.config.keys.overlaps(&range.keys));
+                all.filter(|shared| shared.config.keys.overlaps(&range.keys));
             holders.map(|shared| shared.closed(range.id).0).min()
         });
         AppliedStatus {

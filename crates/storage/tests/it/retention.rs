@@ -8,7 +8,7 @@ use meridian_files::MemoryFiles;
 use meridian_rpc::KvError;
 use meridian_storage::Config;
 use meridian_storage::store::{FjallStore, MemoryStore, VersionStore};
-use meridian_types::Timestamp;
+use meridian_types::{KeyRange, RangeMap, Timestamp};
 
 use crate::broken_store::Fragile;
 use crate::world::{BOUND, NOW, World, eventually};
@@ -153,4 +153,24 @@ async fn the_horizon_moves_while_sweeps_wait_for_a_checkpoint() {
         eventually("the horizon has moved", || node.figure("horizon") > before).await;
     }
     assert_eq!(node.figure("checkpoints_written"), 0);
+}
+
+#[tokio::test]
+async fn keys_that_a_node_has_given_up_are_swept_without_closures() {
+    let (world, store) = (World::new(), Arc::new(MemoryStore::new()));
+    let map = RangeMap::divided(["m".into()], |_| vec!["a1".into()]);
+    world.map.send_replace(Arc::new(map));
+    world.commit(NOW - 300, &[("z", Some("x"))]);
+    world.commit(NOW - 200, &[("z", None)]);
+    let node = world.start_on("st1", world.config(), store.clone());
+    eventually("applied", || node.applied_lsn() == 2).await;
+    node.stop().await;
+    world.clock.advance(Duration::from_secs(2));
+    let config = Config {
+        keys: KeyRange::new("a".into(), "m".into()),
+        retention_ms: 1_000,
+        ..world.config()
+    };
+    let node = world.start_on("st1", config, store);
+    eventually("dropped", || node.figure("versions_dropped") == 2).await;
 }

@@ -52,6 +52,11 @@ impl Shards {
         }
     }
 
+    /// Divides the keys here instead, if they are divided.
+    pub(crate) fn move_borders(&mut self, to: Key) {
+        self.borders = self.borders.take().map(|_| (to.clone(), to));
+    }
+
     /// Whether a storage node lacks some keys.
     pub fn are_divided(&self) -> bool {
         self.borders.is_some()

@@ -158,5 +158,6 @@ pub(super) fn shared_keys(plan: &mut Plan) {
 pub(super) fn filtering(plan: &mut Plan) {
     sweeping(plan);
     shared_keys(plan);
-    plan.has_locks = true;
+    plan.shards.move_borders("page/15".into());
+    (plan.has_locks, plan.changes, plan.placing) = (true, None, None);
 }

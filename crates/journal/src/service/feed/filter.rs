@@ -25,7 +25,7 @@ use super::entry_event;
 use crate::service::push::Wait;
 
 /// The longest time for which a run stays open.
-const RUN_DELAY: Duration = Duration::from_millis(200);
+const RUN_DELAY: Duration = Duration::from_millis(100);
 /// How long a feed without urgent streams gathers entries. So a replica that is not read costs at
 /// most a hundred batches a second, however many the node commits.
 const GATHER: Duration = Duration::from_millis(10);

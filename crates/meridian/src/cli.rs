@@ -187,8 +187,8 @@ pub struct ServeArgs {
     #[arg(long, env = "MERIDIAN_NODE")]
     pub node: Option<String>,
     /// Add the node to a running cluster, through the router at this address. The configuration
-    /// needs only the cluster's section `[cluster]`, and one for this node. Once the node has joined, it
-    /// does not wait for that router.
+    /// needs only the cluster's section `[cluster]`, and one for this node. Once the node has
+    /// joined, it does not wait for that router.
     #[arg(long, env = "MERIDIAN_JOIN", value_name = "HOST:PORT")]
     pub join: Option<String>,
     /// Run only some of the node's roles, for example `journal,storage`.

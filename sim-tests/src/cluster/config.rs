@@ -29,13 +29,13 @@ const TIGHT: [fn(&mut ServiceSettings); 13] = [
 
 /// The file that the first nodes of the plan start with; or that of one node that joins.
 pub fn file(plan: &Plan, joining: Option<(String, Vec<Role>)>) -> Result<File, String> {
-    let mut text = "[cluster]\n".to_owned();
+    let mut text = format!("[cluster]\nid = '{}'\n", uuid::Uuid::nil());
     let mut first = plan.first_nodes();
     if plan.growth.is_some() && joining.is_some() {
         // It names no other node, and no range.
         first.retain(|(_, roles)| roles.contains(&Role::Journal));
         let voters: Vec<String> = first.drain(..).map(|(name, _)| name).collect();
-        let _ = writeln!(text, "id = '{}'\nvoters = {voters:?}", uuid::Uuid::nil());
+        let _ = writeln!(text, "voters = {voters:?}");
     }
     let is_whole = !first.is_empty();
     for (name, roles) in first.into_iter().chain(joining) {

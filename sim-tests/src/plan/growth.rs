@@ -25,12 +25,12 @@ pub struct Growth {
 impl Growth {
     /// Not drawn at random, so that every short series of seeds has both kinds.
     pub(super) fn new(seed: u64, rng: &mut StdRng) -> Option<Self> {
-        let from_one = seed % 8 == 6;
+        let from_one = seed % 8 == 7;
         let further: &[usize] = if from_one { &[0, 0, 1] } else { &[1, 2, 3, 3] };
-        (seed % 4 == 2).then(|| Self {
+        (from_one || seed % 8 == 2).then(|| Self {
             from_one,
             further: *pick(rng, further),
-            replace_after: Duration::from_millis(*pick(rng, &[500, 2_000, 600_000])),
+            replace_after: Duration::from_millis(*pick(rng, &[200, 500, 2_000, 600_000])),
             abandons: rng.random_bool(0.3),
         })
     }
@@ -62,9 +62,11 @@ impl Plan {
         }
         let further = (4..).take(growth.further);
         nodes.extend(further.map(|number| (format!("journal-{number}"), vec![Role::Journal])));
+        let nodes_count = u32::try_from(nodes.len()).unwrap_or(1).max(2);
         self.joins = Some(Joins {
             nodes,
-            every: Duration::from_millis(*pick(rng, &[200, 500, 1_000])),
+            // The changes last about as long as the faults.
+            every: self.chaos / (nodes_count * *pick(rng, &[2, 3, 5])),
             // No file names a journal node that has joined.
             are_recorded: true,
             waits_for_loss: false,

@@ -121,8 +121,8 @@ fn replicas(nodes: &[NodeStatus]) -> usize {
     ranges.map(|range| range.replicas.len()).max().unwrap_or_default()
 }
 
-/// For each journal node that is ready, how many of its non-empty streams it has no entry of. That happens
-/// after its disk was replaced.
+/// For each journal node that is ready, how many of its non-empty streams it has no entry of. That
+/// happens after its disk was replaced.
 fn lacking(nodes: &[NodeStatus]) -> BTreeMap<&str, usize> {
     let journals = || services(nodes).filter(|(_, service)| service.role == "journal");
     let streams = journals().flat_map(|(_, service)| &service.streams);

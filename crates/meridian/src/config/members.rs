@@ -38,7 +38,7 @@ impl File {
         self.founders().iter().all(|founder| journals.contains(founder))
     }
 
-    /// Whether the cluster exists, in a version in which a node can learn all of it from the others.
+    /// Whether the cluster exists, in a version in which a node can learn it from the others.
     pub(crate) fn may_be_partial(&self) -> bool {
         self.cluster.id.is_some() && self.cluster.version >= Some(ClusterVersion::ELASTIC.0)
     }
@@ -59,6 +59,8 @@ impl File {
             }
             return file;
         };
+        // A file without this line names the founders by their sections.
+        file.cluster.voters = Some(self.founders().into_iter().map(|name| name.0).collect());
         file.nodes.retain(|node| node.name == own);
         for member in members.present().filter(|member| member.name.0 != own) {
             let mut section = section_of(member);
@@ -137,6 +139,9 @@ mod tests {
         let filled = file(&["d", "a", "b"]).with_members(&members, "d");
         assert_eq!(addresses(&filled), ["d:1", "b:1", "c:2"]);
         assert_eq!(filled.nodes[2].member(), members.nodes[&"c".into()]);
+        let mut older = file(&["a"]);
+        older.cluster.voters = None;
+        assert_eq!(older.with_members(&members, "q").founders(), ["a".into()]);
         assert_eq!(filled.nearest_founders(&filled.nodes[0]), ["a".into()]);
     }
 }

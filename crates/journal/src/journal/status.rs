@@ -142,10 +142,13 @@ impl Journal {
                 .map(|acked| (acked.node, acked.lsn))
                 .collect(),
         });
-        let is_rejoining = state
-            .streams
-            .values()
-            .any(|stream| stream.log.is_rejoining().is_some());
+        // No owner rebuilds a stream that has moved to another group.
+        let is_held = |id: StreamId| {
+            let holders = state.members.groups.holders(id);
+            id == StreamId::META || holders.is_empty() || holders.contains(&self.identity.node)
+        };
+        let mut held = state.streams.iter();
+        let is_rejoining = held.any(|(id, stream)| stream.log.is_rejoining().is_some() && is_held(*id));
         let tail_bytes: usize = state.streams.values().map(|stream| stream.tail.bytes()).sum();
         let figures = BTreeMap::from([
             ("tail_bytes".to_owned(), tail_bytes as u64),

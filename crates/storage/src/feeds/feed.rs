@@ -107,8 +107,8 @@ impl Feed {
         self.subscription.journals.get(self.place())
     }
 
-    /// The next message, or `None` after a change of the state. Without `may_read`, an open feed
-    /// rests.
+    /// The next message, or `None` after a change of the state. Without `may_read`, the feed only
+    /// checks its node.
     pub fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -117,6 +117,7 @@ impl Feed {
         may_read: bool,
     ) -> Poll<Result<Option<FeedBatch>, Restore>> {
         let end = match &mut self.state {
+            State::Due if !may_read && !self.must_check => return Poll::Pending,
             State::Due => return self.open(parts, intake).map(|()| Ok(None)),
             State::Pausing(pause) => {
                 ready!(pause.poll_unpin(cx));
@@ -138,7 +139,11 @@ impl Feed {
                 (Err(FeedEnd::Restore(_)), true) => FeedEnd::SwitchTo(self.place()),
                 (Err(end), _) => end,
             },
-            State::Open(_) if !may_read => return Poll::Pending,
+            State::Open(_) if !may_read => {
+                // Unread messages would fill the window of the connection, which other calls share.
+                self.state = State::Due;
+                return Poll::Pending;
+            }
             State::Open(open) => match ready!(open.poll(cx, parts, intake, &self.subscription)) {
                 Ok(batch) => return Poll::Ready(Ok(Some(batch))),
                 Err(end) => end,

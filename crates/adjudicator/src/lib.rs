@@ -160,8 +160,8 @@ async fn supervise(ctx: Arc<Context>, registry: Arc<Registry>) -> Result<(), Ser
     // The links end last: the streams need them to hand their ranges over.
     let stop = CancellationToken::new();
     let mut links = JoinSet::new();
-    let mut journal_links = link::Links::new(stop.clone());
-    let mut needed = ctx.journals.needed();
+    let mut journal_links = link::Links::new(ctx.clone(), registry.clone(), stop.clone());
+    journal_links.update(&mut links);
     links.spawn(timeout_check::check(ctx.clone(), stop.clone()));
     let mut streams = JoinSet::new();
     streams.spawn(meta::open_if_unknown(ctx.clone(), registry.clone()));
@@ -181,22 +181,14 @@ async fn supervise(ctx: Arc<Context>, registry: Arc<Registry>) -> Result<(), Ser
                 links.spawn(carry::carried(link));
             }
         }
-        let wanted = needed.borrow_and_update().clone();
-        for (replica, stop) in journal_links.update(&ctx, &known, wanted) {
-            links.spawn(carry::carried(link::run(
-                ctx.clone(),
-                registry.clone(),
-                replica,
-                stop,
-            )));
-        }
+        journal_links.update(&mut links);
         tokio::select! {
             biased;
             () = ctx.shutdown.cancelled() => break,
             Some(ended) = streams.join_next() => failed = failure_of(ended, "the task of a stream"),
             Some(ended) = links.join_next() => failed = failure_of(ended, "the link to a journal node or another adjudicator"),
             () = changed(&mut map) => {}
-            _ = needed.changed() => {}
+            () = journal_links.are_more_needed() => {}
         }
     }
     if failed.is_none() {

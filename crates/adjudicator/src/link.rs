@@ -8,6 +8,7 @@
 //! whatever was in flight. Invariant: a stream's task never waits for a link; a link may wait for a
 //! stream's task.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +16,13 @@ use std::time::Duration;
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_rpc::Backoff;
 use meridian_rpc::batch::Batches;
+use meridian_rpc::carry;
 use meridian_rpc::direct::{self, Messages};
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::{AppendBatch, AppendReply, AppendReplyBatch};
-use meridian_types::{MemberState, RangeMap, StreamId};
-use tokio::sync::mpsc;
+use meridian_types::{MemberState, StreamId};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -36,47 +39,62 @@ const BATCH_MESSAGES: usize = 256;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// The links that this process has started.
+/// The links of this process. With journal groups, it connects only to the nodes that its streams
+/// have needed.
 pub(crate) struct Links {
+    ctx: Arc<Context>,
+    registry: Arc<Registry>,
+    needed: watch::Receiver<BTreeSet<usize>>,
     stop: CancellationToken,
     started: BTreeMap<usize, CancellationToken>,
 }
 
 impl Links {
     /// All links end when `stop` is cancelled.
-    pub(crate) fn new(stop: CancellationToken) -> Self {
-        let started = BTreeMap::new();
-        Self { stop, started }
+    pub(crate) fn new(ctx: Arc<Context>, registry: Arc<Registry>, stop: CancellationToken) -> Self {
+        Self {
+            needed: ctx.journals.needed(),
+            ctx,
+            registry,
+            stop,
+            started: BTreeMap::new(),
+        }
     }
 
-    /// Ends the links to removed nodes, and returns those to [`run`] now. With journal groups, a
-    /// process connects only to the nodes that its streams have `needed`.
-    pub(crate) fn update(
-        &mut self,
-        ctx: &Context,
-        map: &RangeMap,
-        mut needed: BTreeSet<usize>,
-    ) -> Vec<(usize, CancellationToken)> {
+    /// Starts the links that are missing, and ends those to removed nodes.
+    pub(crate) fn update(&mut self, tasks: &mut JoinSet<()>) {
+        let map = self.ctx.map.borrow().clone();
+        let mut needed = self.needed.borrow_and_update().clone();
         if map.journal.groups.is_empty() {
-            needed.extend(ctx.journals.founders().all());
+            needed.extend(self.ctx.journals.founders().all());
         }
-        needed.retain(|replica| !self.started.contains_key(replica));
-        let new = needed
-            .into_iter()
-            .map(|replica| (replica, self.stop.child_token()));
-        let new: Vec<_> = new.collect();
-        self.started.extend(new.iter().cloned());
+        for replica in needed {
+            if let Entry::Vacant(slot) = self.started.entry(replica) {
+                let stop = slot.insert(self.stop.child_token()).clone();
+                tasks.spawn(carry::carried(run(
+                    self.ctx.clone(),
+                    self.registry.clone(),
+                    replica,
+                    stop,
+                )));
+            }
+        }
         for (replica, stop) in &self.started {
-            if map.members.state(&ctx.journals.name(*replica)) == Some(MemberState::Removed) {
+            if map.members.state(&self.ctx.journals.name(*replica)) == Some(MemberState::Removed) {
                 stop.cancel();
             }
         }
-        new
+    }
+
+    /// Ends when a stream needs another link.
+    pub(crate) async fn are_more_needed(&mut self) {
+        // The context holds the sender.
+        let _ = self.needed.changed().await;
     }
 }
 
 /// Keeps the connection to one replica open until `stop` is cancelled.
-pub(crate) async fn run(ctx: Arc<Context>, registry: Arc<Registry>, replica: usize, stop: CancellationToken) {
+async fn run(ctx: Arc<Context>, registry: Arc<Registry>, replica: usize, stop: CancellationToken) {
     let mut rng = ctx.env.rng();
     let first_pauses = Backoff::half_jitter(FIRST_PAUSE, LONGEST_PAUSE);
     let mut pauses = first_pauses.clone();

@@ -16,8 +16,8 @@ pub const PLACES: [&str; 20] = [
     "adjudicator: home decided",
     "adjudicator: outcome known",
     "adjudicator: sealed",
-    "adjudicator: voters named",
-    "adjudicator: arrived",
+    MOVING[0],
+    MOVING[1],
     "adjudicator: fenced",
     OPENED,
     "journal: persisted",
@@ -31,6 +31,9 @@ pub const PLACES: [&str; 20] = [
     "archive: transactions read",
     "archive: partly copied",
 ];
+
+/// An owner moves its stream to another journal group.
+pub const MOVING: [&str; 2] = ["adjudicator: voters named", "adjudicator: arrived"];
 
 /// A new owner has sent its `Opened` record, which is not committed yet.
 pub const OPENED: &str = "adjudicator: opened";

@@ -8,12 +8,15 @@ use turmoil::Sim;
 
 use super::{FaultKind, Faults, Repair, spread};
 use crate::cluster::Cluster;
-use crate::cluster::points::{Action, OPENED, PLACES};
+use crate::cluster::points::{Action, MOVING, OPENED, PLACES};
 
 impl Faults {
     /// Arms a random place: the next process that reaches it crashes, loses power, pauses or waits.
     pub(super) fn arm_point(&mut self) {
-        let Some(place) = PLACES.choose(&mut self.rng).copied() else {
+        // A move takes a few round trips, so other faults seldom meet one.
+        let aims_at_move = self.shared.plan.growth.is_some() && self.rng.random_bool(0.4);
+        let places: &[&'static str] = if aims_at_move { &MOVING } else { &PLACES };
+        let Some(place) = places.choose(&mut self.rng).copied() else {
             return;
         };
         let longest = *[50, 500, 5_000].choose(&mut self.rng).unwrap_or(&500);

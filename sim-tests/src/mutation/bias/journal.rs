@@ -73,5 +73,8 @@ pub(super) fn left_behind(plan: &mut Plan) {
 pub(super) fn moves(plan: &mut Plan) {
     takeovers(plan);
     plan.lease_ms = 300;
+    plan.faults.points = Some(Duration::from_millis(300));
+    plan.faults.crash = Some(Duration::from_secs(3));
+    plan.faults.partition = Some(Duration::from_secs(3));
     plan.growth = Some(Growth::restless());
 }

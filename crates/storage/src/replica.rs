@@ -77,7 +77,7 @@ impl Running {
             false => Span::none(),
         };
         Ok(Self {
-            workers: span.in_scope(|| spawn_tasks(&shared, env, journals))?,
+            workers: span.in_scope(|| spawn_tasks(&shared, env, journals, &span))?,
             shared,
             store,
             is_wrecked: false,
@@ -127,20 +127,20 @@ impl Running {
     }
 }
 
-fn spawn_tasks(shared: &Arc<Shared>, env: &Env, journals: &[NodeName]) -> Result<JoinSet<()>, OpenError> {
+fn spawn_tasks(shared: &Arc<Shared>, env: &Env, journals: &[NodeName], span: &Span) -> Result<JoinSet<()>, OpenError> {
     let (to_applier, answers) = mpsc::channel(CLOSURES);
     let applier = Applier::new(shared.clone(), env.clone(), journals.to_vec(), answers)?;
     let mut workers = JoinSet::new();
     let writer = checkpoint::CheckpointScheduler::new(shared.clone(), env.clone(), journals.to_vec());
-    checkpoint::spawn(&mut workers, writer);
+    checkpoint::spawn(&mut workers, writer, span.clone());
     shared.common.reports.add(shared);
-    workers.spawn(readiness::run(shared.clone(), env.network.clone(), journals.to_vec()).in_current_span());
-    workers.spawn(applier.run().in_current_span());
+    workers.spawn(readiness::run(shared.clone(), env.network.clone(), journals.to_vec()).instrument(span.clone()));
+    workers.spawn(applier.run().instrument(span.clone()));
     let requester = ClosureRequester::new(shared.clone(), env.clone(), to_applier);
-    workers.spawn(carry::carried(requester.run().in_current_span()));
-    workers.spawn(ended_streams::run(shared.clone()).in_current_span());
-    workers.spawn(Retention::new(shared.clone()).run().in_current_span());
-    workers.spawn(usage::run(shared.clone()).in_current_span());
+    workers.spawn(carry::carried(requester.run().instrument(span.clone())));
+    workers.spawn(ended_streams::run(shared.clone()).instrument(span.clone()));
+    workers.spawn(Retention::new(shared.clone()).run().instrument(span.clone()));
+    workers.spawn(usage::run(shared.clone()).instrument(span.clone()));
     Ok(workers)
 }
 

@@ -73,14 +73,14 @@ enum Cause {
 }
 
 /// Starts the scheduler on a thread or in a task, as configured.
-pub(crate) fn spawn(workers: &mut JoinSet<()>, worker: CheckpointScheduler) {
+pub(crate) fn spawn(workers: &mut JoinSet<()>, worker: CheckpointScheduler, span: tracing::Span) {
     if worker.shared.config.checkpoint_writer == Writer::Task {
-        workers.spawn(tracing::Instrument::in_current_span(worker.run()));
+        workers.spawn(tracing::Instrument::instrument(worker.run(), span));
         return;
     }
     let shared = worker.shared.clone();
     workers.spawn(async move {
-        let ended = run_on_thread("storage-checkpoint", Box::pin(worker.run())).await;
+        let ended = run_on_thread("storage-checkpoint", Box::pin(tracing::Instrument::instrument(worker.run(), span))).await;
         if let Err(why) = ended {
             shared.fail(format!("the thread that writes checkpoints: {why}"));
         }

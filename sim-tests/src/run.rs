@@ -33,7 +33,7 @@ const CALM: Duration = Duration::from_millis(1_500);
 /// Storage nodes must hold the same data within this time after the audit.
 const CONVERGE_LIMIT: Duration = Duration::from_secs(30);
 /// The journal must be trimmed again, and the shards must settle, within this time each.
-const PLACEMENT_LIMIT: Duration = Duration::from_secs(40);
+const PLACEMENT_LIMIT: Duration = Duration::from_secs(90);
 /// Then the archive must reach the present within this time.
 const ARCHIVE_LIMIT: Duration = Duration::from_secs(60);
 

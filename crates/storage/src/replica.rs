@@ -127,14 +127,21 @@ impl Running {
     }
 }
 
-fn spawn_tasks(shared: &Arc<Shared>, env: &Env, journals: &[NodeName], span: &Span) -> Result<JoinSet<()>, OpenError> {
+fn spawn_tasks(
+    shared: &Arc<Shared>,
+    env: &Env,
+    journals: &[NodeName],
+    span: &Span,
+) -> Result<JoinSet<()>, OpenError> {
     let (to_applier, answers) = mpsc::channel(CLOSURES);
     let applier = Applier::new(shared.clone(), env.clone(), journals.to_vec(), answers)?;
     let mut workers = JoinSet::new();
     let writer = checkpoint::CheckpointScheduler::new(shared.clone(), env.clone(), journals.to_vec());
     checkpoint::spawn(&mut workers, writer, span.clone());
     shared.common.reports.add(shared);
-    workers.spawn(readiness::run(shared.clone(), env.network.clone(), journals.to_vec()).instrument(span.clone()));
+    workers.spawn(
+        readiness::run(shared.clone(), env.network.clone(), journals.to_vec()).instrument(span.clone()),
+    );
     workers.spawn(applier.run().instrument(span.clone()));
     let requester = ClosureRequester::new(shared.clone(), env.clone(), to_applier);
     workers.spawn(carry::carried(requester.run().instrument(span.clone())));

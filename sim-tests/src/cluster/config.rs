@@ -112,6 +112,8 @@ fn settings(plan: &Plan) -> ServiceSettings {
     settings.query.page_bytes = plan.page_bytes;
     if let Some(placing) = &plan.placing {
         settings.router.replace_after_ms = millis(placing.replace_after);
+        // Each survey waits this long for a dead node.
+        settings.router.status_timeout_ms = 700;
     }
     if let Some(growth) = plan.growth {
         settings.router.replace_after_ms = millis(growth.replace_after);

@@ -1,5 +1,6 @@
 //! Nodes that die for good.
 
+use meridian_types::MemberState;
 use turmoil::Sim;
 
 use super::Faults;
@@ -7,7 +8,8 @@ use crate::cluster::Cluster;
 use crate::invariants::r30_members;
 
 impl Faults {
-    /// When it is due, and other nodes can rebuild the keys, switches the plan's nodes off.
+    /// When it is due, and the storage node has replicas that others can rebuild, switches the plan's
+    /// nodes off.
     pub(super) fn step_deaths(&mut self, sim: &mut Sim<'_>, cluster: &Cluster) {
         let (shared, now) = (self.shared.clone(), self.shared.time.elapsed());
         let deaths = shared
@@ -18,7 +20,16 @@ impl Faults {
         let Some((dying, _)) = deaths.filter(|_| self.next_death.is_some_and(|at| at <= now)) else {
             return;
         };
-        if !dying.first().is_some_and(|storage| self.is_dispensable(storage)) {
+        let is_used = |storage: &str| {
+            let replicas = shared.members_now().replicas_of(&storage.into());
+            replicas
+                .iter()
+                .any(|replica| replica.state <= MemberState::Active)
+        };
+        if !dying
+            .first()
+            .is_some_and(|storage| is_used(storage) && self.is_dispensable(storage))
+        {
             self.next_death = Some(now + std::time::Duration::from_millis(500));
             return;
         }

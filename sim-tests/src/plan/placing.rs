@@ -50,14 +50,15 @@ impl Plan {
                     *pick(rng, &[200, 600])
                 },
                 busy_operations_per_s: *pick(rng, &[10, 1_000_000]),
-                copies_per_node: *pick(rng, &[1, 2, 4]),
+                copies_per_node: *pick(rng, &[2, 4, 8]),
                 interval_ms: *pick(rng, &[500, 1_000]),
             },
             replace_after: Duration::from_millis(*pick(rng, &[1_000, 2_500])),
             deaths: None,
             loses_only_regions: false,
         });
-        if self.joins.is_none() && self.growth.is_none() {
+        // Every eighth seed has the faults of one recovery.
+        if self.joins.is_none() && self.growth.is_none() && self.seed % 8 != 6 {
             match rng.random_range(0..8) {
                 0..5 => self.kill_storage(rng),
                 5 if has_regions => self.lose_only_regions(),

@@ -45,7 +45,7 @@ pub(super) struct Node<'a> {
     pub health: Health,
     /// Free bytes, without those that its joining replicas will take.
     pub room: u64,
-    /// Its joining replicas.
+    /// Its joining replicas that are not ready yet.
     pub copies: usize,
 }
 
@@ -112,7 +112,7 @@ impl<'a> Layout<'a> {
         for holder in layout
             .holders
             .iter()
-            .filter(|holder| holder.is(MemberState::Joining))
+            .filter(|holder| holder.is(MemberState::Joining) && !holder.is_ready())
         {
             let bytes = layout.shards[holder.shards.clone()]
                 .iter()

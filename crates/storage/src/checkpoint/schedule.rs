@@ -80,7 +80,11 @@ pub(crate) fn spawn(workers: &mut JoinSet<()>, worker: CheckpointScheduler, span
     }
     let shared = worker.shared.clone();
     workers.spawn(async move {
-        let ended = run_on_thread("storage-checkpoint", Box::pin(tracing::Instrument::instrument(worker.run(), span))).await;
+        let ended = run_on_thread(
+            "storage-checkpoint",
+            Box::pin(tracing::Instrument::instrument(worker.run(), span)),
+        )
+        .await;
         if let Err(why) = ended {
             shared.fail(format!("the thread that writes checkpoints: {why}"));
         }

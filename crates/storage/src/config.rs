@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::{Base, Engine};
 
+/// With less, a peer could give up waiting for the next part of a checkpoint.
+const LEAST_COPY_BYTES_PER_S: u64 = 1 << 20;
+
 /// The configuration of a storage node. Nodes of one cluster may differ.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -108,14 +111,14 @@ pub struct Config {
     pub flush_interval_ms: u64,
     /// How often the node writes a checkpoint, in milliseconds, if anything was applied since the
     /// last one. The journal is kept for at least this interval. A copy of the whole store takes a
-    /// twelfth of a processor for three quarters of it, and then a fifth. Such copies take at most a
-    /// twentieth of the time.
+    /// twelfth of a processor for three quarters of it, and then a fifth. Such copies take at most
+    /// a twentieth of the time.
     pub checkpoint_interval_ms: u64,
     /// The versions that are copied to or from a checkpoint in one step. A writer with a thread of
     /// its own takes eight times as many. An increment is written early if the changes take 8 KiB
     /// for each of them.
     pub checkpoint_chunk: usize,
-    /// The most bytes of a checkpoint that are sent to other nodes in a second.
+    /// The most bytes of its checkpoint that a replica sends to others in a second.
     pub checkpoint_copy_bytes_per_s: u64,
     /// What runs the writer of checkpoints.
     #[serde(skip)]
@@ -228,10 +231,14 @@ impl Config {
             ("flush_interval_ms", self.flush_interval_ms),
             ("checkpoint_interval_ms", self.checkpoint_interval_ms),
             ("checkpoint_chunk", self.checkpoint_chunk as u64),
-            ("checkpoint_copy_bytes_per_s", self.checkpoint_copy_bytes_per_s),
         ];
         if let Some((name, _)) = positive.iter().find(|(_, value)| *value == 0) {
             return Err(format!("storage.{name} must be greater than zero"));
+        }
+        if self.checkpoint_copy_bytes_per_s < LEAST_COPY_BYTES_PER_S {
+            return Err(format!(
+                "storage.checkpoint_copy_bytes_per_s must be at least {LEAST_COPY_BYTES_PER_S}"
+            ));
         }
         if self.pin_min_free_percent > 100 {
             return Err("storage.pin_min_free_percent must not exceed 100".to_owned());

@@ -93,8 +93,8 @@ impl Increment {
         self.versions.bytes() + size_of_val(self.starts.as_slice()) + self.deletion_bytes
     }
 
-    /// Its versions in the order of a file. Of two writes of one version the later one counts, as in
-    /// the store.
+    /// Its versions in the order of a file. Of two writes of one version the later one counts, as
+    /// in the store.
     pub fn sorted(&self) -> Vec<VersionRef<'_>> {
         let latest_first = self.starts.iter().rev();
         let mut sorted: Vec<_> = latest_first.filter_map(|at| self.versions.get(*at)).collect();
@@ -184,8 +184,8 @@ impl Changes {
         self.applied_bytes.load(Ordering::Relaxed)
     }
 
-    /// Takes the changes if they continue a checkpoint with these positions. `None` while nothing is
-    /// recorded.
+    /// Takes the changes if they continue a checkpoint with these positions. `None` while nothing
+    /// is recorded.
     pub(super) fn take(&self, held: &Positions) -> Option<Taken> {
         let mut recording = lock(&self.recording);
         let recording = recording.as_mut()?;

@@ -29,7 +29,8 @@ pub(super) const NEXT: &str = "next";
 pub(crate) const COPY: &str = "copy";
 /// The names of the files that merges write. So many run at once.
 pub(super) const MERGES: [&str; 3] = ["merge-1", "merge-2", "merge-3"];
-const MANIFEST: &str = "manifest";
+/// The name of the next manifest.
+pub(super) const MANIFEST: &str = "manifest";
 const PART: &str = "part-";
 
 /// The name of a part that counts.
@@ -42,7 +43,7 @@ pub(crate) fn copy_name(id: CheckpointId) -> String {
     format!("{COPY}-{:032x}", u128::from_be_bytes(id))
 }
 
-/// Completes or undoes what the last process left unfinished. Returns whether there is a checkpoint.
+/// Completes or undoes what the last process left. Returns whether there is a checkpoint.
 pub(super) fn recover(files: &dyn Files) -> io::Result<bool> {
     let names = files.list()?;
     let has = |name: &str| names.iter().any(|found| found == name);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use meridian_files::{File, Files, RealFiles};
 use meridian_types::{ClusterId, Key, KeyRange, Timestamp};
 
-use super::directory::CHECKPOINT;
+use super::directory::{CHECKPOINT, MANIFEST};
 use super::format::{self, Checksums, Content, Versions};
 use super::output::FrameWriter;
 use super::{DIRECTORY, Header, Next, PART_BYTES, Reader};
@@ -40,8 +40,9 @@ impl InitialCheckpoint {
         let files = RealFiles::new(data_dir.join(DIRECTORY))?;
         let names = files.list()?;
         let exists = |name| names.iter().any(|found| found == name);
-        if exists(CHECKPOINT) {
-            let (found, _) = Reader::open(files.open(CHECKPOINT)?.into()).map_err(io::Error::other)?;
+        // The node may have stopped while its first manifest replaced its checkpoint.
+        if let Some(name) = [CHECKPOINT, MANIFEST].into_iter().find(|name| exists(*name)) {
+            let (found, _) = Reader::open(files.open(name)?.into()).map_err(io::Error::other)?;
             super::check_header(&found, cluster, &keys).map_err(io::Error::other)?;
             return Ok(None);
         }

@@ -19,7 +19,7 @@ use super::Part;
 use super::thinning::Thinning;
 use crate::store::VersionRef;
 
-/// A checkpoint with so many parts gets no increment. Bounds open files and the memory of a restore.
+/// A checkpoint with so many parts gets no increment. Bounds open files, and a restore's memory.
 pub(super) const MOST_PARTS: usize = 128;
 /// So many parts of one size are merged.
 const FAN_IN: u64 = 4;

@@ -3,8 +3,8 @@
 //! ```text
 //! store ───── writer ─────> a whole checkpoint ──┐
 //! applier ─── changes ──┬─> increment ───────────┤ sync,
-//! journal ─── replay ───┘                        ├─ read back, ──> checkpoint ── reported to the journal
-//! parts ───── merge ──────> fewer parts ─────────┤ rename                        nodes, sent to peers
+//! journal ─── replay ───┘                        ├─ read back, ──> checkpoint ── reports, copies
+//! parts ───── merge ──────> fewer parts ─────────┤ rename
 //! peer ────── serve ──────> a copy ──────────────┘
 //! ```
 //! Only the file `checkpoint` counts, and only after this process has verified it. It holds the

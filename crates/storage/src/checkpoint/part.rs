@@ -63,7 +63,7 @@ impl Part {
     }
 }
 
-/// The header of a checkpoint, and the other files that belong to it: none, unless it is a manifest.
+/// The header of a checkpoint, and its other files: none, unless it is a manifest.
 pub(crate) fn read_list(file: Arc<dyn File>) -> Result<(Header, Vec<Listed>), CheckpointFault> {
     let corrupt = |what| CheckpointFault::Corrupt { at: 0, what };
     let (header, mut reader) = Reader::open(file)?;

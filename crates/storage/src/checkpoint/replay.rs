@@ -67,6 +67,8 @@ impl Logs for Journals {
 enum Stopped {
     /// Another journal node may have the rest.
     Journal(String),
+    /// The journal node does not answer in time.
+    Silent,
     /// The entries are not those that the checkpoint and the store were filled with.
     OtherHistory,
 }
@@ -93,16 +95,25 @@ impl<'a> Replay<'a> {
     /// `None` if the journal has other entries.
     pub async fn read(mut self, wanted: &Positions) -> Option<Increment> {
         let map = self.shared.owners.map();
+        // Otherwise each stream would wait for them.
+        let mut silent = Vec::new();
         for (stream, to) in wanted {
             for journal in self.logs.holders(&map, *stream) {
                 if self.is_over() || !lacks(self.increment.progress.get(stream), to) {
                     break;
+                }
+                if silent.contains(&journal) {
+                    continue;
                 }
                 let node = &self.shared.node;
                 match self.read_stream(&journal, *stream, *to).await {
                     Ok(()) => {}
                     Err(Stopped::Journal(why)) => {
                         tracing::info!(%node, %journal, %stream, why, "cannot read the entries after the checkpoint");
+                    }
+                    Err(Stopped::Silent) => {
+                        tracing::info!(%node, %journal, "no answer for the entries after the checkpoint");
+                        silent.push(journal);
                     }
                     Err(Stopped::OtherHistory) => return None,
                 }
@@ -137,7 +148,7 @@ impl<'a> Replay<'a> {
             to: Some(to.position.into()),
             ..ReadRequest::default()
         };
-        let late = |_| Stopped::Journal(format!("no answer in {ANSWER_TIMEOUT:?}"));
+        let late = |_| Stopped::Silent;
         let refused = |status: Status| Stopped::Journal(status.to_string());
         let opened = timeout(ANSWER_TIMEOUT, self.logs.read(journal, request)).await;
         let mut answers = opened.map_err(late)?.map_err(refused)?;

@@ -279,8 +279,8 @@ impl CheckpointScheduler {
     }
 
     /// After a start or a failed attempt the checkpoint is full, so that it counts at once. A node
-    /// that restarts often would never publish a thin one. A thin one lacks pinned versions. It must
-    /// not be larger than the increments in whose place it is written.
+    /// that restarts often would never publish a thin one. A thin one lacks pinned versions. It
+    /// must not be larger than the increments in whose place it is written.
     fn extent(&self, applied: Amount) -> Extent {
         let shared = &self.shared;
         let Some(last) = self.last.filter(|_| shared.checkpoints.verified().is_some()) else {

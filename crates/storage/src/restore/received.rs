@@ -1,7 +1,7 @@
 //! The files that have arrived of a peer's checkpoint.
 //!
-//! The first file is the checkpoint itself, or a manifest whose parts follow. Parts never change, so
-//! a copy that continues with a later manifest keeps those that are still listed.
+//! The first file is the checkpoint itself, or a manifest whose parts follow. Parts never change,
+//! so a copy that continues with a later manifest keeps those that are still listed.
 
 use std::collections::BTreeMap;
 use std::io;

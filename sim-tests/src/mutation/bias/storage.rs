@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 
 use super::journal::trimming;
 use crate::cluster::Role;
-use crate::plan::{Clients, Faults, Joins, Plan, Ranges, Shards};
+use crate::plan::{Clients, Faults, Joins, Plan, Ranges, Shards, WorkloadKind};
 
 pub(super) fn joins(plan: &mut Plan) {
     trimming(plan);
@@ -102,18 +102,23 @@ pub(super) fn thin_checkpoints(plan: &mut Plan) {
     plan.chaos = Duration::from_secs(16);
 }
 
-/// Keys are written through several streams and rest long enough to be read after a restore.
+/// Keys are written through several streams. Those of a ledger are never written again, so the loss
+/// of any version shows.
 pub(super) fn increments(plan: &mut Plan) {
     sweeping(plan);
     (plan.has_locks, plan.keys, plan.engine) = (true, 20, None);
     plan.ranges = Ranges::crossing(&plan.clients, plan.keys);
+    for (number, host) in (1..).zip(&mut plan.clients.hosts) {
+        let kind = WorkloadKind::Ledger;
+        host.workers.push((kind, format!("{kind}-{number}")));
+    }
     plan.latency = (Duration::ZERO, Duration::from_millis(20));
     // Long steps leave more to partial merges.
     plan.checkpoints = (
         Duration::from_millis(100),
         [20, 1_000][usize::from(plan.seed % 2 == 1)],
     );
-    plan.chaos = Duration::from_secs(12);
+    plan.chaos = Duration::from_secs(8);
     plan.faults = Faults {
         store_damage: Some(Duration::from_millis(1_500)),
         crash: Some(Duration::from_millis(3_000)),

@@ -209,7 +209,8 @@ async fn a_load_is_published_only_while_its_lease_holds() {
         }
         collector.commit().await.unwrap();
         assert_eq!(txn.commit().await.is_ok(), is_renewed);
-        assert!(!store.keys().contains(&keys::garbage(storage)));
+        // The commit has sent the last rows, which need a mark again.
+        assert_eq!(store.keys().contains(&keys::garbage(storage)), !is_renewed);
     }
 }
 

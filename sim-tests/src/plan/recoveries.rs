@@ -52,7 +52,9 @@ impl Plan {
         self.age = OUTCOME_RETENTION + Duration::from_secs(60);
         (self.trim_min_age_ms, self.read_along_entries) = (None, 1);
         self.node_counts.share_none();
-        self.faults.disk_loss = every(3_000);
+        // Late, so that the owner has restarted and read along since the time was skipped.
+        self.faults.disk_loss = every(6_000);
+        self.chaos = self.chaos.max(Duration::from_secs(13));
         self.faults.crash = every(1_000);
         self.faults.stopped_roles = &[Role::Adjudicator];
     }

@@ -1,10 +1,13 @@
 //! Queries give the same answers whether storage nodes or the executor do their work.
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
 use meridian::embedded::{Cluster, Options};
 use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
+use meridian_types::TableKey;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
 
@@ -64,6 +67,23 @@ async fn start() -> (tempfile::TempDir, Cluster, SocketAddr) {
     let cluster = Cluster::start(options).await.unwrap();
     let (_, address) = cluster.postgres_addresses().remove(0);
     (dir, cluster, address)
+}
+
+async fn start_fake() -> (FakeCluster, SocketAddr, CancellationToken) {
+    let socket = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+        .await
+        .unwrap();
+    let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
+    let cluster = FakeCluster::new();
+    let store = cluster.client_with(Builder::default().changes_tables());
+    tokio::spawn(meridian_sql_gateway::serve(
+        socket,
+        store,
+        None,
+        None,
+        stop.clone(),
+    ));
+    (cluster, address, stop)
 }
 
 /// A line for each row, or the code of the error.
@@ -229,19 +249,7 @@ async fn a_serializable_transaction_can_look_up_any_number_of_keys() {
 /// Like an older query processor, the fake knows neither programs nor further ranges.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_executor_does_the_work_that_a_cluster_ignores() {
-    let socket = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
-        .await
-        .unwrap();
-    let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
-    let cluster = FakeCluster::new();
-    let store = cluster.client_with(Builder::default().changes_tables());
-    tokio::spawn(meridian_sql_gateway::serve(
-        socket,
-        store,
-        None,
-        None,
-        stop.clone(),
-    ));
+    let (_cluster, address, stop) = start_fake().await;
     let client = connect(address, "meridian").await;
     client.batch_execute(SCHEMA).await.unwrap();
     let declined = explained(
@@ -254,4 +262,53 @@ async fn the_executor_does_the_work_that_a_cluster_ignores() {
     client.batch_execute("BEGIN").await.unwrap();
     compare(&client).await;
     stop.cancel();
+}
+
+/// Waits until shards begin among the rows and among the chunks of large values.
+async fn until_shards_divide_the_table(cluster: &Cluster) {
+    let (client, mut indexes) = (cluster.client().unwrap(), BTreeSet::new());
+    for _ in 0..600 {
+        let nodes = client.cluster_status().await.unwrap().nodes;
+        let services = nodes.iter().flat_map(|node| &node.services);
+        let replicas: Vec<_> = services.flat_map(|service| &service.replicas).collect();
+        let index = |start: &[u8]| Some(TableKey::parse(start)?.index()?.0);
+        indexes = replicas.iter().filter_map(|shard| index(&shard.start)).collect();
+        let is_divided = indexes.contains(&1) && indexes.contains(&(u32::MAX - 1));
+        if is_divided && replicas.iter().all(|shard| shard.ready) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    panic!("shards begin in the indexes {indexes:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn answers_are_the_same_across_the_borders_of_shards() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = Options::new(dir.path()).postgres((Ipv4Addr::LOCALHOST, 0).into());
+    let placement = &mut options.settings.placement;
+    (placement.max_shard_bytes, placement.min_shard_bytes) = (300 << 10, 32 << 10);
+    placement.interval_ms = 100;
+    let cluster = Cluster::start(options).await.unwrap();
+    let (_fake, address, stop) = start_fake().await;
+    let whole = connect(address, "meridian").await;
+    let divided = connect(cluster.postgres_addresses()[0].1, "meridian").await;
+    let large = "UPDATE parcel SET note = (SELECT string_agg(md5(i::text), '')
+        FROM generate_series(1, 17000) i) WHERE id = 7";
+    for client in [&whole, &divided] {
+        client.batch_execute(SCHEMA).await.unwrap();
+        client.batch_execute(large).await.unwrap();
+    }
+    until_shards_divide_the_table(&cluster).await;
+    let further = [
+        "SELECT id, md5(note) FROM parcel ORDER BY id DESC LIMIT 1195",
+        "SELECT id FROM parcel WHERE id % 300 = 1 ORDER BY id DESC LIMIT 3",
+        "SELECT pg_relation_size('parcel'), pg_table_size('parcel'), pg_indexes_size('parcel')",
+    ];
+    for query in QUERIES.iter().chain(&further) {
+        let expected = answer(&whole, query).await;
+        assert_eq!(answer(&divided, query).await, expected, "{query}");
+    }
+    stop.cancel();
+    cluster.shutdown().await;
 }

@@ -1,8 +1,8 @@
 //! Reads and writes in every range, to find unavailable ones even if all nodes report to be ready.
 //!
 //! A probe is a transaction that reads an unused key and deletes it. That takes all steps of a
-//! commit and leaves nothing that a reader could see. If the key has a value after all, the probe
-//! only reads it.
+//! commit and leaves nothing that a reader could see. If the key has a value after all, or
+//! belongs to SQL, the probe only reads it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use futures::StreamExt;
 use futures::stream;
 use meridian_client::proto::{NodeStatus, OwnedRangeStatus};
 use meridian_client::{Client, Key, KeyRange, TxnOptions};
+use meridian_types::is_table_key;
 use meridian_types::limits::MAX_KEY_BYTES;
 use tokio::time::Instant;
 
@@ -81,8 +82,8 @@ async fn probe_one(client: &Client, range: String, key: Key, end: Instant) -> Pr
         let found = txn.get_checked(key.clone()).await?;
         has_read.store(true, Ordering::Relaxed);
         match found {
-            None => txn.delete(key.clone()).await,
-            Some(_) => Ok(()),
+            None if !is_table_key(key.as_ref()) => txn.delete(key.clone()).await,
+            _ => Ok(()),
         }
     });
     match tried.await {

@@ -1,6 +1,7 @@
 //! Checkpoints in several files, between running nodes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_files::{Files, MemoryFiles};
 use meridian_storage::store::MemoryStore;
@@ -22,6 +23,12 @@ fn config(world: &World) -> Config {
     }
 }
 
+/// Every start has the same random numbers, so only the clock gives its files new ids.
+fn start(world: &World, config: Config, store: &MemoryStore, files: &MemoryFiles) -> Node {
+    world.clock.advance(Duration::from_millis(1));
+    world.start_with("st1", config, Arc::new(store.clone()), files.clone())
+}
+
 /// Waits until a checkpoint holds all entries.
 async fn checkpointed(world: &World, node: &Node) {
     eventually("applied", || node.applied_lsn() == world.log.last_lsn()).await;
@@ -35,7 +42,7 @@ async fn with_base(world: &World, config: Config, store: &MemoryStore, files: &M
     for number in 1..=KEYS {
         world.commit(AGO + number, &[(&format!("k{number:03}"), Some(&value))]);
     }
-    let node = world.start_with("st1", config, Arc::new(store.clone()), files.clone());
+    let node = start(world, config, store, files);
     checkpointed(world, &node).await;
     node
 }
@@ -57,17 +64,17 @@ async fn a_restart_does_not_copy_the_store_again() {
         checkpoint_interval_ms: 600_000,
         ..config(&world)
     };
-    let node = world.start_with("st1", rarely, Arc::new(store.clone()), files.clone());
+    let node = start(&world, rarely, &store, &files);
     world.commit(AGO + world.log.last_lsn() + 1, &[("k001", Some("unrecorded"))]);
     eventually("applied", || node.applied_lsn() == world.log.last_lsn()).await;
     node.stop().await;
-    let node = world.start_with("st1", config(&world), Arc::new(store), files.clone());
+    let node = start(&world, config(&world), &store, &files);
     checkpointed(&world, &node).await;
     assert!(node.figure("checkpoint_written_bytes") < 2_000);
     node.stop().await;
 
     trim_all(&world, 1);
-    let node = world.start_with("st1", config(&world), Arc::new(MemoryStore::new()), files);
+    let node = start(&world, config(&world), &MemoryStore::new(), &files);
     let found = node.reader().await.get("k001", AGO + 1_000).await.unwrap();
     assert_eq!((found.as_deref(), node.figure("fills")), (Some("unrecorded"), 1));
     node.stop().await;
@@ -102,7 +109,7 @@ async fn a_copy_of_some_keys_continues_after_its_source_has_restarted() {
     source.stop().await;
     assert!((1_000_000..1_010_000).contains(&progress().1), "{:?}", progress());
     let reached = progress().0;
-    let source = world.start_with("st1", slow, Arc::new(store), files);
+    let source = start(&world, slow, &store, &files);
     checkpointed(&world, &source).await;
     eventually("restored", || {
         let (done, size) = progress();

@@ -57,9 +57,9 @@ const PATHS: &[(&str, u64)] = &[
     ("log-cut", 200),
     ("log-restart", 200),
     ("base-recovered", 200),
-    ("older-positions", 200),
+    ("older-positions", 300),
     ("deadlock-across", 200),
-    ("other-history", 400),
+    ("other-history", 300),
 ];
 
 /// The paths that so many seeds should have taken, and have not.

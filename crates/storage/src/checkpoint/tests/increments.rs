@@ -51,6 +51,7 @@ impl Node {
         spawn(
             &mut tasks,
             CheckpointScheduler::with_logs(node.shared.clone(), node.env.clone(), logs),
+            tracing::Span::none(),
         );
         Self {
             node,

@@ -260,6 +260,7 @@ impl World {
         spawn(
             &mut self.tasks,
             CheckpointScheduler::with_logs(shared.clone(), env.clone(), logs),
+            tracing::Span::none(),
         );
         self.tasks.spawn(Retention::new(shared.clone()).run());
         self.node.restore().await;

@@ -36,6 +36,7 @@ impl Busy {
         spawn(
             &mut tasks,
             CheckpointScheduler::new(node.shared.clone(), node.env.clone(), Vec::new()),
+            tracing::Span::none(),
         );
         Self {
             node,

@@ -23,6 +23,7 @@ use tower::{Layer, Service};
 
 use crate::FORMAT_VERSION;
 use crate::error::KvError;
+use membership::check_callee;
 
 pub use copy_detector::CopyDetector;
 pub use membership::Membership;
@@ -36,6 +37,10 @@ const FORMAT: &str = "meridian-format";
 pub(crate) const ADDRESS: &str = "meridian-address";
 /// The journal nodes in the caller's configuration.
 pub(crate) const VOTERS: &str = "meridian-voters";
+/// The node that a call to [`JOURNAL_PATH`] is meant for.
+pub(crate) const CALLEE: &str = "meridian-callee";
+/// The service whose answers count as those of a voter.
+pub(crate) const JOURNAL_PATH: &str = "/meridian.internal.v1.Journal/";
 /// The highest cluster version that the caller supports.
 const SUPPORTED: &str = "meridian-supported";
 /// Calls to these packages must name a cluster. Clients need not, but a name that they send must
@@ -202,6 +207,7 @@ where
             // The status stays open to all nodes, so that `doctor` can show who differs.
             Some(membership) if path.starts_with(INTERNAL_PATH) => {
                 membership.check(&self.identity.node, headers)?;
+                check_callee(&self.identity.node, path, headers)?;
                 membership.check_not_removed(path, headers)
             }
             _ => Ok(()),

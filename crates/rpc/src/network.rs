@@ -23,7 +23,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::Service;
 
 use crate::error::KvError;
-use crate::guard::{ADDRESS, Identity, VOTERS, listed};
+use crate::guard::{ADDRESS, CALLEE, Identity, JOURNAL_PATH, VOTERS, listed};
 use crate::listen::Connection;
 use crate::members;
 
@@ -383,6 +383,11 @@ impl Service<Request<Body>> for Transport {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         for (name, value) in &self.network.headers {
             request.headers_mut().insert(name, value.clone());
+        }
+        if request.uri().path().starts_with(JOURNAL_PATH)
+            && let Ok(callee) = HeaderValue::from_str(&self.target.0)
+        {
+            request.headers_mut().insert(CALLEE, callee);
         }
         let local = self.network.local.get(&self.target);
         if local.is_some() {

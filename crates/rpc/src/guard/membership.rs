@@ -11,7 +11,7 @@ use http::HeaderMap;
 use meridian_types::{ClusterVersion, MemberState, NodeName, RangeMap};
 use tokio::sync::watch;
 
-use super::{NODE, SUPPORTED, VOTERS};
+use super::{CALLEE, NODE, SUPPORTED, VOTERS};
 use crate::error::KvError;
 
 /// A removed node may still read the range map, from which it learns that it has to stop.
@@ -34,6 +34,19 @@ pub struct Membership {
 pub(crate) fn listed(nodes: &[NodeName]) -> String {
     let names: Vec<&str> = nodes.iter().map(|node| node.0.as_str()).collect();
     names.join(",")
+}
+
+/// Refuses a call that is meant for another journal node. A new node may have the address of a
+/// removed one, and a caller with an old map would count its empty log as that voter's. Such a
+/// caller may still read the newer map. Older programs name no callee.
+pub(super) fn check_callee(node: &NodeName, path: &str, headers: &HeaderMap) -> Result<(), KvError> {
+    match headers.get(CALLEE).and_then(|name| name.to_str().ok()) {
+        Some(callee) if callee != node.0 && !READ_MAP.contains(&path) => Err(KvError::unavailable(format!(
+            "the call is meant for {callee}, but {node} has this address: if {callee} is still a member, correct \
+             its `address` in the caller's file"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 impl Membership {
@@ -132,6 +145,17 @@ mod tests {
         for other in ["a", "a,b,c", "a,c"] {
             assert!(check(&membership, &[(VOTERS, other)]).is_err(), "{other}");
         }
+    }
+
+    #[test]
+    fn a_node_does_not_vote_for_the_one_whose_address_it_has() {
+        let fence = "/meridian.internal.v1.Journal/Fence";
+        let mut headers = HeaderMap::new();
+        assert_eq!(check_callee(&"a.2".into(), fence, &headers), Ok(()));
+        headers.insert(CALLEE, HeaderValue::from_static("a"));
+        assert_eq!(check_callee(&"a".into(), fence, &headers), Ok(()));
+        assert!(check_callee(&"a.2".into(), fence, &headers).is_err());
+        assert_eq!(check_callee(&"a.2".into(), READ_MAP[0], &headers), Ok(()));
     }
 
     #[test]

@@ -150,9 +150,9 @@ impl Reporter {
         let is_majority = |voters: Vec<NodeName>| {
             voters.iter().filter(|voter| nodes.contains(voter)).count() > voters.len() / 2
         };
-        let mut moving_to = map.journal.next_voters(StreamId::META).into_iter();
-        is_majority(self.journals.voters(map, StreamId::META))
-            && moving_to.all(|voters| is_majority(voters.iter().cloned().collect()))
+        // During a move, the voters may also be those of an abandoned target (R33).
+        let mut groups = map.journal.groups_of(StreamId::META);
+        groups.all(|group| is_majority(self.journals.of_group(map, group)))
     }
 
     fn request(&self, journal: &NodeName, map: &RangeMap) -> CheckpointedRequest {

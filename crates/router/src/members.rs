@@ -59,8 +59,10 @@ pub(crate) async fn join(router: &Arc<Router>, node: Member) -> KvResult<Members
             node.region
         )));
     }
+    if members.stored().is_none() || members.nodes.len() == 1 {
+        ability::check_reachable(&Members::configured(router.nodes()), &node).map_err(KvError::invalid)?;
+    }
     if members.stored().is_none() {
-        ability::check_reachable(&members, &node).map_err(KvError::invalid)?;
         ability::check_configured(&ask_all(router).await, &members, &node.name).map_err(KvError::invalid)?;
     }
     send(router, &placement::join_change(router, &members, node)).await?;

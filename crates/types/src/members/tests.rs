@@ -208,6 +208,26 @@ fn a_journal_node_joins_again_only_with_its_own_disk() {
 }
 
 #[test]
+fn only_a_node_that_is_alone_gets_the_address_in_its_file() {
+    let at = |address: &str| {
+        let address = address.to_owned();
+        Members::configured([Member {
+            address,
+            ..node("a1", &NEEDED)
+        }])
+    };
+    let mut map = map_of(&Members {
+        version: 1,
+        ..at("loopback")
+    });
+    for (new, address) in [("a2", "reachable"), ("a3", "another")] {
+        let join = MemberChange::Join(node(new, &NEEDED));
+        map = map.with_members(&at(address), &join).unwrap();
+        assert_eq!(map.members.nodes[&"a1".into()].address, "reachable");
+    }
+}
+
+#[test]
 fn the_shape_of_groups_follows_the_nodes_and_their_regions() {
     for (founders, joined, expected) in [
         ("a1", "a2", "1 of a1"),

@@ -60,7 +60,7 @@ impl RangeMap {
                 ClusterVersion::ELASTIC
             ));
         }
-        let before = self.members.stored().unwrap_or(configured);
+        let before = &self.members_before(configured);
         let mut members = before.changed(change)?;
         members.version = members.version.max(1);
         if members == self.members {
@@ -87,6 +87,19 @@ impl RangeMap {
             version: next.version,
             ..next.with_adjudicators(&next.members.adjudicators())?
         })
+    }
+
+    /// The members to change. A cluster's only node is the sender, and nobody else knows its
+    /// address, so it may have got one that other machines can reach.
+    fn members_before(&self, configured: &Members) -> Members {
+        let mut members = self.members.stored().unwrap_or(configured).clone();
+        let is_alone = members.nodes.len() == 1;
+        for member in members.nodes.values_mut().filter(|_| is_alone) {
+            if let Some(configured) = configured.nodes.get(&member.name) {
+                member.address.clone_from(&configured.address);
+            }
+        }
+        members
     }
 
     /// Refuses a new journal node, or a new region, that older programs would not know.

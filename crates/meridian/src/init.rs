@@ -87,6 +87,16 @@ pub fn init(options: &InitOptions, mut new_id: impl FnMut() -> Uuid) -> Result<R
         Some(name) => vec![loaded.file.node(name)?],
         None => loaded.file.nodes.iter().collect(),
     };
+    if let [node] = nodes[..]
+        && loaded.file.is_later_journal(node)
+        && !options.if_needed
+    {
+        return Err(Error::Usage(format!(
+            "{} is not one of the journal nodes that the cluster was created with, so it needs no `init`: start it \
+             with `meridian serve --join`",
+            node.name
+        )));
+    }
     refuse_lost_disks(&nodes)?;
     let is_new = voters::is_new(&loaded.file);
     if is_new {

@@ -292,8 +292,8 @@ pub(crate) fn verifier(node: &NodeStart<'_>, common: &SharedParts, shutdown: Can
     Verifier::new(common.env.clone(), common.owners.clone(), configured, shutdown)
 }
 
-/// The nodes with the role, the nearest first. Of the journal nodes only the founders: services find
-/// the others in the range map.
+/// The nodes with the role, the nearest first. Of the journal nodes only the founders: services
+/// find the others in the range map.
 fn nearest(node: &NodeStart<'_>, role: Role) -> Vec<NodeName> {
     match role {
         Role::Journal => node.file.nearest_founders(node.node),

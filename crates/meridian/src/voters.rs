@@ -84,7 +84,7 @@ fn refuse_missing_disk(found: Option<(usize, &NodeSection)>) -> Result<(), Error
 }
 
 /// Refuses a file whose first voters are not the recorded ones.
-pub(crate) fn compare(recorded: &[String], file: &File) -> Result<(), String> {
+fn compare(recorded: &[String], file: &File) -> Result<(), String> {
     let mut recorded: Vec<NodeName> = recorded.iter().cloned().map(NodeName).collect();
     recorded.sort();
     differing(&recorded, &file.founders()).map_or(Ok(()), Err)
@@ -119,7 +119,7 @@ pub(crate) fn check_file_suffices(loaded: &Loaded, own: &NodeSection) -> Result<
     } else if !has_later {
         return loaded.refuse(check::check_as(file, &loaded.text, true));
     } else {
-        // If founders are missing, it lists a grown cluster, whose members the node is about to learn.
+        // If founders are missing, it lists a grown cluster, whose members the node will learn.
         let joined = file.with_members(&Members::default(), name);
         return loaded.refuse(check::check_as(&joined, "", file.has_all_founders()));
     };

@@ -126,11 +126,9 @@ pub(super) fn open(
         }
     };
     let file = configuration(options, &state);
-    let recorded: Vec<String> = state.disks.keys().cloned().collect();
-    voters::compare(&recorded, &file).map_err(|what| Error::Config {
-        path: path.clone(),
-        what,
-    })?;
+    if let Some(what) = voters::difference(&file) {
+        return Err(Error::Config { path, what });
+    }
     voters::check_directories(&file)?;
     if !state.is_complete {
         register_disks(&file, &state)?;

@@ -186,7 +186,13 @@ fn a_journal_node_that_is_added_to_the_file_gets_no_disk_and_has_to_join() {
     let grown = machine.text() + &node("new", ALL_ROLES);
     machine.write(&grown);
     machine.run(&["config", "check"]).unwrap();
-    machine.run(&["init", "--node", "new"]).unwrap();
+    assert!(
+        machine
+            .run(&["init", "--node", "new"])
+            .unwrap_err()
+            .contains("--join")
+    );
+    machine.run(&["init", "--if-needed"]).unwrap();
     assert!(!machine.path("new/journal").exists());
     let said = machine.run(&["serve", "--node", "new"]).unwrap_err();
     assert!(said.contains("Start it with --join"), "{said}");

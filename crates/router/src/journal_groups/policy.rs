@@ -152,8 +152,8 @@ fn seated<'a>(shape: &JournalShape, nodes: impl Iterator<Item = &'a Member>) -> 
 }
 
 impl Plan<'_> {
-    /// Gives the targets their ranges. Returns the streams that are in no target: `meta`, the ranges
-    /// from the heaviest on, and retired streams.
+    /// Gives the targets their ranges. Returns the streams that are in no target: `meta`, the
+    /// ranges from the heaviest on, and retired streams.
     fn assign(&mut self) -> Vec<StreamId> {
         let mut misplaced = Vec::new();
         for stream in self.map.journal_streams() {

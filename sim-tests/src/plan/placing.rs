@@ -35,6 +35,8 @@ impl Plan {
         self.node_counts.for_placement(*pick(rng, &[replicas + 1, 4]));
         self.shards = Shards::default();
         self.has_locks = true;
+        // Each replica costs as much as a storage node.
+        self.think = self.think.max(Duration::from_millis(60));
         self.placing = Some(Placing {
             settings: PlacementSettings {
                 enabled: true,
@@ -82,6 +84,8 @@ impl Plan {
             (self.faults.disk_loss, self.faults.older_journal_disk) = (None, None);
         }
         (self.faults.storage_loss, self.faults.older_storage_disk) = (None, None);
+        // The clients go on until the journal is trimmed again.
+        self.think = self.think.max(Duration::from_millis(120));
         self.trim_min_age_ms.get_or_insert(1_000);
         self.segment_bytes = self.segment_bytes.min(8 << 10);
         self.checkpoints.0 = self.checkpoints.0.min(Duration::from_secs(1));

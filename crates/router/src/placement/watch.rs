@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::layout::{Health, Survey, SurveyedNode};
 use super::settings::PlacementSettings;
 
-/// How long a leaving replica serves the query processors that have not heard of it.
+/// How long a leaving replica serves the query processors that have not heard of it, at most.
 const LINGER: Duration = Duration::from_secs(2);
 /// A load is known after so many intervals, and averaged over about so many.
 const FIRST_LOAD_INTERVALS: u32 = 2;
@@ -110,7 +110,7 @@ impl Watch {
             loads: self.note_loads(statuses, now),
             unused: self.leaving.lasting(
                 leaving.map(|replica| (replica.node.clone(), replica.id)),
-                LINGER,
+                LINGER.min(self.settings.interval()),
                 now,
             ),
             broken: self.failed.lasting(failed, self.replace_after, now),

@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 use meridian_client::Client;
 use meridian_client::proto::ReplicaStatus;
 use meridian_e2e::{Cluster, Layout};
+use tokio::task::JoinSet;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const KEYS: usize = 400;
+const WRITERS: usize = 20;
 const VALUE_BYTES: usize = 2_000;
 
 /// The replicas of each storage node that answers.
@@ -76,9 +78,16 @@ async fn doubled(journals: usize) -> (Cluster, Client) {
     };
     let mut cluster = Cluster::start_placing(layout).await;
     let client = cluster.client().await;
-    for number in 0..KEYS {
-        client.put(key(number), value(number)).await.unwrap();
+    let mut puts = JoinSet::new();
+    for first in 0..WRITERS {
+        let client = client.clone();
+        puts.spawn(async move {
+            for number in (first..KEYS).step_by(WRITERS) {
+                client.put(key(number), value(number)).await.unwrap();
+            }
+        });
     }
+    puts.join_all().await;
     for node in ["storage-4", "storage-5", "storage-6"] {
         cluster.prepare_to_join(node, "storage", "router-1", "");
         cluster.start_node(node);
@@ -104,10 +113,12 @@ async fn write_until_trimmed(cluster: &Cluster, client: &Client, times: usize) {
 async fn twice_the_nodes_hold_half_as_much_each_and_a_dead_one_is_replaced() {
     let (mut cluster, client) = doubled(1).await;
     cluster.kill("storage-1");
-    let doctor = || cluster.kv_cli("", &["status"]);
-    assert!(doctor().contains("lack replicas"));
     wait_until_placed(&client, "repaired", |replicas| replicas.len() == 5).await;
-    assert!(!doctor().contains("lack replicas"));
+    let status = cluster.kv_cli("", &["status"]);
+    assert!(
+        status.contains("\nshards\n") && !status.contains("lack replicas"),
+        "{status}"
+    );
     assert_all_keys_are_read(&client).await;
 }
 

@@ -33,7 +33,15 @@ impl Faults {
         let has_power = self.rng.random_bool(0.3);
         let now = self.shared.time.elapsed();
         let mean = Duration::from_millis(*[300, 2_000, 5_000].choose(&mut self.rng).unwrap_or(&2_000));
-        let away = spread(&mut self.rng, mean);
+        // Long enough for the placement to take its nodes for dead.
+        let placing = self
+            .shared
+            .plan
+            .placing
+            .as_ref()
+            .filter(|placing| placing.loses_only_regions);
+        let away =
+            spread(&mut self.rng, mean) + placing.map_or(Duration::ZERO, |placing| placing.replace_after * 3);
         tracing::info!(%region, has_power, ?away, "fault: {}", FaultKind::RegionLoss);
         self.count(format!("{} {region}", FaultKind::RegionLoss));
         for (index, node) in cluster.nodes.iter().enumerate() {

@@ -98,7 +98,7 @@ impl Plan {
     /// Replaces all faults by losses of regions.
     pub fn lose_only_regions(&mut self) {
         self.faults = Faults {
-            region_loss: Some(Duration::from_secs(3)),
+            region_loss: Some(Duration::from_secs(4)),
             ..Faults::default()
         };
         if let Some(placing) = &mut self.placing {

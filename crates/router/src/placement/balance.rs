@@ -63,7 +63,11 @@ impl Planner<'_> {
                 .holders_of(shard)
                 .filter(move |holder| layout.member_of(holder).region == name)
         };
-        let placed = |shard| near(shard).filter(move |holder| layout.member_of(holder).is_placed() && !holder.is(MemberState::Leaving));
+        let placed = |shard| {
+            near(shard).filter(move |holder| {
+                layout.member_of(holder).is_placed() && !holder.is(MemberState::Leaving)
+            })
+        };
         let is_settled = |shard: &usize| placed(*shard).all(|holder| layout.is_reliable(holder));
         let settled = (0..layout.shards.len()).filter(is_settled);
         let mut movable: Vec<(usize, usize)> = settled

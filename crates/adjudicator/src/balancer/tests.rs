@@ -2,7 +2,7 @@
 
 use meridian_rpc::internal::{LoadResponse, LoadSample, StreamLoad};
 use meridian_types::{
-    ClusterVersion, Key, KeyRange, Member, MemberState, Members, NodeName, RangeId, RangeMap, Role,
+    ClusterVersion, GroupId, Key, KeyRange, Member, MemberState, Members, NodeName, RangeId, RangeMap, Role,
     StreamEnd, TableKey, Timestamp,
 };
 use rand::rngs::StdRng;
@@ -299,7 +299,9 @@ fn a_busy_cluster_gets_a_range_for_each_journal_group() {
             disk: None,
             state: MemberState::Active,
         }));
-        world.run(10 * MINUTE, rate, |rng| put("a", any_key(rng)));
+        let founders = ["j0", "j1", "j2"].map(NodeName::from);
+        world.map.journal.groups.insert(GroupId(0), founders.into());
+        world.run(3 * MINUTE, rate, |rng| put("a", any_key(rng)));
         let found = world.owners().len();
         assert!(
             (ranges..=ranges + ranges / 4).contains(&found),

@@ -11,6 +11,8 @@ use meridian_types::TableKey;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
 
+use crate::sql_node::sql_node;
+
 const SCHEMA: &str = "
     CREATE TYPE size AS ENUM ('small', 'medium', 'large');
     CREATE TABLE parcel (id int PRIMARY KEY, depot int, size size, fee numeric(8, 2), weight float8,
@@ -265,8 +267,9 @@ async fn the_executor_does_the_work_that_a_cluster_ignores() {
 }
 
 /// Waits until shards begin among the rows and among the chunks of large values.
-async fn until_shards_divide_the_table(cluster: &Cluster) {
-    let (client, mut indexes) = (cluster.client().unwrap(), BTreeSet::new());
+async fn until_shards_divide_the_table(router: &str) {
+    let client = meridian_client::Client::connect([router]).await.unwrap();
+    let mut indexes = BTreeSet::new();
     for _ in 0..600 {
         let nodes = client.cluster_status().await.unwrap().nodes;
         let services = nodes.iter().flat_map(|node| &node.services);
@@ -284,22 +287,26 @@ async fn until_shards_divide_the_table(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn answers_are_the_same_across_the_borders_of_shards() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut options = Options::new(dir.path()).postgres((Ipv4Addr::LOCALHOST, 0).into());
-    let placement = &mut options.settings.placement;
-    (placement.max_shard_bytes, placement.min_shard_bytes) = (300 << 10, 32 << 10);
-    placement.interval_ms = 100;
-    let cluster = Cluster::start(options).await.unwrap();
+    // An embedded cluster places no shards.
+    let (mut process, port) = sql_node();
+    let path = process.dir.path().join("cluster.toml");
+    let placement = "[cluster.settings.placement]
+        max_shard_bytes = 300000
+        min_shard_bytes = 30000
+        interval_ms = 100";
+    let config = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(path, format!("{config}\n{placement}")).unwrap();
+    process.start().await;
     let (_fake, address, stop) = start_fake().await;
     let whole = connect(address, "meridian").await;
-    let divided = connect(cluster.postgres_addresses()[0].1, "meridian").await;
+    let divided = connect((Ipv4Addr::LOCALHOST, port).into(), "meridian").await;
     let large = "UPDATE parcel SET note = (SELECT string_agg(md5(i::text), '')
         FROM generate_series(1, 17000) i) WHERE id = 7";
     for client in [&whole, &divided] {
         client.batch_execute(SCHEMA).await.unwrap();
         client.batch_execute(large).await.unwrap();
     }
-    until_shards_divide_the_table(&cluster).await;
+    until_shards_divide_the_table(&process.address).await;
     let further = [
         "SELECT id, md5(note) FROM parcel ORDER BY id DESC LIMIT 1195",
         "SELECT id FROM parcel WHERE id % 300 = 1 ORDER BY id DESC LIMIT 3",
@@ -310,5 +317,4 @@ async fn answers_are_the_same_across_the_borders_of_shards() {
         assert_eq!(answer(&divided, query).await, expected, "{query}");
     }
     stop.cancel();
-    cluster.shutdown().await;
 }

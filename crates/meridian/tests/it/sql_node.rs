@@ -16,7 +16,7 @@ use tokio_postgres::{Client, Error, NoTls};
 use crate::process::{PATIENCE, Process};
 
 /// A node that is not started yet, and its port for PostgreSQL clients.
-fn sql_node() -> (Process, u16) {
+pub(crate) fn sql_node() -> (Process, u16) {
     let process = Process::create();
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let path = process.dir.path().join("cluster.toml");

@@ -35,6 +35,7 @@ pub mod r25_earlier_snapshots;
 pub mod r26_additions;
 pub mod r27_pins;
 pub mod r30_members;
+pub mod r31_groups;
 pub mod r32_voters;
 pub mod r3_r4_waits;
 pub mod r6_newest_version;
@@ -219,6 +220,7 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
         journal_nodes::check,
         journal_trimming::check,
         r30_members::check,
+        r31_groups::check,
         r32_voters::check,
         replica_removal::check,
         range_changes::check,

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use meridian_protocol::fencing::ReplicaLog;
 use meridian_protocol::takeover::RecoveredLog;
-use meridian_rpc::internal::Entry;
+use meridian_rpc::internal::{Entry, LeaseRecord};
 use meridian_types::{Epoch, LogBase, Lsn, NodeName, Position, Timestamp};
 use tokio::time::Instant;
 
@@ -45,6 +45,9 @@ pub struct Stream {
     pub persisted: (Epoch, Position),
     /// What the last accepted append said about the replicas.
     pub acked: Option<Acked>,
+    /// The `Opened` or `Lease` record that was read last. That of an idle stream is asked for
+    /// often, and is not in the tail.
+    pub lease: Option<(Position, LeaseRecord)>,
     /// The owner that appends, or that got the promise.
     pub owner: OwnerInfo,
     /// Entries on the disk that are no longer in the log.
@@ -121,6 +124,7 @@ impl Stream {
             summary: RecoveredLog::default(),
             persisted: (Epoch(0), Position::START),
             acked: None,
+            lease: None,
             owner: OwnerInfo::default(),
             replaced: ReplacedEntries::default(),
             durable: DurableState::default(),

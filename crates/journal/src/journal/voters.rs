@@ -40,17 +40,26 @@ impl Journal {
         if last == Position::START {
             return Some(LeaseRecord::default());
         }
-        let lsn = {
+        let at = {
             let state = self.lock();
             let stream = state.streams.get(&id)?;
-            match stream.index.newest_lease(last.lsn) {
-                Some(lsn) => lsn,
-                None => return stream.base().is_none().then(LeaseRecord::default),
+            // The log may have changed since `last` was its end.
+            if stream.log.position_at(last.lsn) != Some(last) {
+                return None;
             }
+            let Some(lsn) = stream.index.newest_lease(last.lsn) else {
+                return stream.base().is_none().then(LeaseRecord::default);
+            };
+            let at = stream.log.position_at(lsn)?;
+            if let Some((_, lease)) = stream.lease.as_ref().filter(|(known, _)| *known == at) {
+                return Some(lease.clone());
+            }
+            at
         };
-        // The log may have changed since `last` was its end. Then the read fails.
-        let entries = self.read_log(id, lsn, last, Detail::Whole, 1).ok()?;
-        let entry = entries.into_iter().next().filter(|entry| entry.lsn == lsn.0)?;
-        LeaseRecord::decode(entry.payload).ok()
+        let entries = self.read_log(id, at.lsn, at, Detail::Whole, 1).ok()?;
+        let entry = entries.into_iter().next()?;
+        let lease = LeaseRecord::decode(entry.payload).ok()?;
+        self.lock().streams.get_mut(&id)?.lease = Some((at, lease.clone()));
+        Some(lease)
     }
 }

@@ -7,9 +7,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use meridian_types::StreamId;
+use meridian_types::{Lsn, StreamId};
 use tokio::time::sleep;
 
 use crate::shared::Shared;
@@ -30,9 +31,9 @@ async fn ask(shared: &Shared) {
     loop {
         sleep(pause).await;
         let missing = missing(shared);
-        // Act only on streams that were already missing in the last round: others may have ended
-        // just now.
-        for stream in missing.intersection(&missed) {
+        // Act only on streams that stood at the same entry in the last round: others may have ended
+        // just now, or are being caught up with.
+        for (stream, _) in missing.intersection(&missed) {
             tracing::info!(node = %shared.node, %stream, "the end of a stream is not known to be committed");
             // A process that answers owns the stream, and reports to the journal nodes what is
             // committed.
@@ -45,11 +46,14 @@ async fn ask(shared: &Shared) {
     }
 }
 
-/// Ended streams whose last entry is not applied here.
-fn missing(shared: &Shared) -> BTreeSet<StreamId> {
+/// Ended streams that a feed has not delivered to their end, each with its last applied entry.
+fn missing(shared: &Shared) -> BTreeSet<(StreamId, Option<Lsn>)> {
     let (map, applied) = (shared.owners.map(), shared.applied());
     let retired = map.reshaping.retired.iter();
     let missing =
         retired.filter(|(stream, retired)| applied.get(stream).is_none_or(|lsn| *lsn < retired.last));
-    missing.map(|(stream, _)| *stream).collect()
+    // An owner is of no use without a feed, as while the store is restored.
+    let fed = missing.filter(|_| shared.figures.feed_connected.load(Ordering::Relaxed));
+    fed.map(|(stream, _)| (*stream, applied.get(stream).copied()))
+        .collect()
 }

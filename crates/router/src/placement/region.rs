@@ -120,13 +120,14 @@ impl<'a> Region<'a> {
         }
     }
 
+    /// A leaving replica is no obstacle: if its successor has died, it stays until there is another.
     fn can_take(layout: &Layout<'_>, node: usize, shard: usize) -> bool {
         let taker = &layout.nodes[node];
         taker.health == Health::Answers
             && taker.has_room(layout.shards[shard].bytes)
             && layout
                 .holders_of(shard)
-                .all(|holder| holder.node != node || holder.is_wide())
+                .all(|holder| holder.node != node || holder.is_wide() || holder.is(MemberState::Leaving))
     }
 
     /// The node that suits a further replica best, apart from those that are chosen already.
@@ -158,7 +159,8 @@ impl<'a> Region<'a> {
             let size = product(weight, [1.0; 2]);
             let gain = self.burden(from, shard) - self.burden(to, shard) - product(weight, weight);
             let is_worth = size >= least && gain > MOVE_MARGIN * size;
-            (is_worth && Self::can_take(layout, to, shard)).then_some((gain, (from, shard)))
+            let is_new = || layout.holders_of(shard).all(|holder| holder.node != to);
+            (is_worth && is_new() && Self::can_take(layout, to, shard)).then_some((gain, (from, shard)))
         });
         gains
             .max_by(|left, right| left.0.total_cmp(&right.0))

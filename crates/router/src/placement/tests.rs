@@ -301,6 +301,25 @@ fn a_dead_node_is_given_up_without_a_replacement_but_never_the_last_one() {
 }
 
 #[test]
+fn a_shard_returns_to_the_node_that_it_is_leaving_if_its_only_successor_dies() {
+    let mut world = World::new(&["a1", "a2", "b1", "c1"]);
+    world.settings.min_shard_bytes = KEYS / 2;
+    world.round();
+    let state = |node: &str| world.members.replicas_of(&node.into())[0].state;
+    let (old, new) = match state("a1") {
+        MemberState::Leaving => ("a1", "a2"),
+        _ => ("a2", "a1"),
+    };
+    assert_eq!(state(old), MemberState::Leaving);
+    world.down.insert(new.into(), Health::Dead);
+    world.settle();
+    assert_eq!(
+        (world.regions().as_str(), world.members.replicas_of(&new.into())),
+        ("abc", vec![])
+    );
+}
+
+#[test]
 fn a_hundred_nodes_with_two_thousand_shards_take_a_new_one_and_lose_another_with_few_copies() {
     let names: Vec<String> = (0..100).map(|number| format!("a{number}")).collect();
     let mut world = World::new(&names.iter().map(String::as_str).collect::<Vec<_>>());

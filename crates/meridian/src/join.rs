@@ -6,12 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_router::RESTORED_HEADER;
 use meridian_rpc::internal::joining_client::JoiningClient;
 use meridian_rpc::internal::{MapMember, MapRequest};
 use meridian_rpc::{Identity, KvError, LocalNodes, Network, TcpDialer, meta};
 use meridian_types::{Member, Members, NodeName, RangeMap, limits};
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status};
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Request, Status};
 
 use crate::config::{File, NodeSection, Role};
 use crate::error::Error;
@@ -95,7 +97,10 @@ pub async fn register(
 
 async fn ask(network: &Network, router: &NodeName, file: &File, member: &Member) -> Result<RangeMap, Status> {
     let mut client = JoiningClient::new(network.transport(router));
-    let members = Members::try_from(client.join(MapMember::from(member)).await?.into_inner())?;
+    let mut request = Request::new(MapMember::from(member));
+    let is_restored = if file.cluster.restored.is_some() { "true" } else { "false" };
+    request.metadata_mut().insert(RESTORED_HEADER, MetadataValue::from_static(is_restored));
+    let members = Members::try_from(client.join(request).await?.into_inner())?;
     match newer_map(network, router, 0).await {
         Ok(Some(map)) if map.members.version >= members.version => Ok(map),
         // A router of cluster version 7 has only the members to give.

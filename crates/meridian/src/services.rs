@@ -197,6 +197,7 @@ async fn router(
     let config = meridian_router::Config {
         raises_version: node.file.cluster.has_supported_version(),
         changes_members: common.is_process,
+        is_restored: node.file.cluster.restored.is_some(),
         placement: node.file.cluster.settings.placement,
         ..node.node.settings.router.clone()
     };

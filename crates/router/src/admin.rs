@@ -78,6 +78,7 @@ impl Admin for AdminService {
 #[tonic::async_trait]
 impl Joining for AdminService {
     async fn join(&self, request: Request<MapMember>) -> Result<Response<MapMembers>, Status> {
+        members::check_restored(self.0.config.is_restored, request.metadata())?;
         let members = members::join(&self.0, request.into_inner().try_into()?).await?;
         Ok(Response::new((&members).into()))
     }

@@ -45,6 +45,9 @@ pub struct Config {
     /// the file.
     #[serde(skip)]
     pub changes_members: bool,
+    /// Whether the cluster began with the data of an archive. Not read from the file.
+    #[serde(skip)]
+    pub is_restored: bool,
     /// From `[cluster.settings.placement]`.
     #[serde(skip)]
     pub placement: PlacementSettings,
@@ -66,6 +69,7 @@ impl Default for Config {
             replace_after_ms: 10 * 60 * 1_000,
             raises_version: false,
             changes_members: false,
+            is_restored: false,
             placement: PlacementSettings::default(),
         }
     }

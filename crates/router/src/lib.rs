@@ -58,6 +58,7 @@ use tonic::service::{Routes, RoutesBuilder};
 
 pub use config::Config;
 pub use error::ConfigError;
+pub use members::RESTORED_HEADER;
 pub use placement::PlacementSettings;
 
 use admin::AdminService;

@@ -21,6 +21,7 @@ use meridian_types::{
     ChangeRefused, ClusterVersion, Member, MemberChange, MemberState, Members, NodeName, RangeMap,
 };
 use tokio::time::{Instant, sleep, timeout};
+use tonic::metadata::MetadataMap;
 
 use crate::admin::{ask, ask_all};
 use crate::router::Router;
@@ -45,6 +46,21 @@ fn refusal(refused: ChangeRefused) -> KvError {
 pub(crate) async fn follow(router: &Router) -> Infallible {
     let apply = |members: &Members| router.backends.set_members(members, &router.env.region);
     meridian_rpc::members::follow(router.map.clone(), apply).await
+}
+
+/// The metadata in which a joining node says whether its file has `[cluster.restored]`: `true` or
+/// `false`. Older programs send none.
+pub const RESTORED_HEADER: &str = "meridian-restored";
+
+/// Refuses a node that would take the journal for the whole history. Its replicas would lack the
+/// restored keys, and replace those that have them.
+pub(crate) fn check_restored(is_restored: bool, call: &MetadataMap) -> KvResult<()> {
+    match is_restored && call.get(RESTORED_HEADER).is_some_and(|said| said == "false") {
+        true => Err(KvError::invalid(
+            "this cluster was restored from an archive: copy `[cluster.restored]` from the file of a member into that of the new node",
+        )),
+        false => Ok(()),
+    }
 }
 
 /// Registers a node, and returns members that include it.
@@ -211,5 +227,23 @@ async fn step(router: Arc<Router>, node: Member, is_overdue: bool) {
     };
     if let Err(error) = send(&router, &change).await {
         tracing::debug!(?change, %error, "the members are not changed yet");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_cluster_refuses_a_node_whose_file_does_not_say_so() {
+        let joins = |is_restored, said: Option<&str>| {
+            let mut call = MetadataMap::new();
+            if let Some(said) = said {
+                call.insert(RESTORED_HEADER, said.parse().unwrap());
+            }
+            check_restored(is_restored, &call).is_ok()
+        };
+        assert!(!joins(true, Some("false")));
+        assert!(joins(true, Some("true")) && joins(true, None) && joins(false, Some("false")));
     }
 }

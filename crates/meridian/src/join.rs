@@ -98,8 +98,14 @@ pub async fn register(
 async fn ask(network: &Network, router: &NodeName, file: &File, member: &Member) -> Result<RangeMap, Status> {
     let mut client = JoiningClient::new(network.transport(router));
     let mut request = Request::new(MapMember::from(member));
-    let is_restored = if file.cluster.restored.is_some() { "true" } else { "false" };
-    request.metadata_mut().insert(RESTORED_HEADER, MetadataValue::from_static(is_restored));
+    let is_restored = if file.cluster.restored.is_some() {
+        "true"
+    } else {
+        "false"
+    };
+    request
+        .metadata_mut()
+        .insert(RESTORED_HEADER, MetadataValue::from_static(is_restored));
     let members = Members::try_from(client.join(request).await?.into_inner())?;
     match newer_map(network, router, 0).await {
         Ok(Some(map)) if map.members.version >= members.version => Ok(map),

@@ -120,7 +120,7 @@ impl<'a> Region<'a> {
         }
     }
 
-    /// A leaving replica is no obstacle: if its successor has died, it stays until there is another.
+    /// A leaving replica is no obstacle: if its successor has died, it waits for another one.
     fn can_take(layout: &Layout<'_>, node: usize, shard: usize) -> bool {
         let taker = &layout.nodes[node];
         taker.health == Health::Answers

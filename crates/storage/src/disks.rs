@@ -4,6 +4,7 @@
 //! data_dir   fjall/ checkpoint/ …                 the configured replica
 //!            replicas/NODE/p0/                    empty: the files above are this node's
 //!            replicas/NODE/p7/fjall/ checkpoint/  a replica that the cluster has placed
+//!            replicas/NODE/p3.deleted/            its deletion has begun: a start completes that
 //! ```
 //! A replica is *claimed* while its directory in `replicas` exists. Only claimed replicas are ever
 //! deleted. The name of the node in the path protects the disk of another node, if that is mounted
@@ -23,6 +24,8 @@ use crate::store::budget::Budget;
 use crate::store::{VersionStore, aside, engine};
 
 const REPLICAS: &str = "replicas";
+/// Ends the name of a claim once its deletion has begun, so that half a store is never opened.
+const DELETED: &str = ".deleted";
 
 /// The store and the checkpoints of one replica.
 #[derive(Clone)]
@@ -64,10 +67,10 @@ pub trait Disks: Send + Sync + 'static {
     /// Records durably that this node has the replica.
     fn claim(&self, replica: ReplicaId) -> io::Result<()>;
 
-    /// The replicas that were claimed, and not deleted completely.
+    /// The replicas that are claimed. Completes the deletions that a crash has interrupted.
     fn claimed(&self) -> io::Result<Vec<ReplicaId>>;
 
-    /// Deletes a replica that is closed. Its claim goes last, so a crash leaves nothing for good.
+    /// Deletes a replica that is closed. A crash leaves all of it, or nothing that is opened again.
     fn delete(&self, replica: ReplicaId) -> io::Result<()>;
 
     /// Says how many stores divide the memory from now on.
@@ -100,6 +103,21 @@ impl RealDisks {
             claims: claims(&config.data_dir, node),
             budget: Budget::new(config.cache_bytes),
         }
+    }
+
+    /// Deletes a replica whose claim was renamed, if there is one.
+    fn complete_deletion(&self, replica: ReplicaId) -> io::Result<()> {
+        let renamed = self.claims.join(format!("{replica}{DELETED}"));
+        if !renamed.try_exists()? {
+            return Ok(());
+        }
+        fs::File::open(&self.claims)?.sync_all()?;
+        if replica == ReplicaId::CONFIGURED {
+            self.delete_configured()?;
+        }
+        fs::remove_dir_all(renamed)?;
+        // Otherwise the name could return, and condemn a store that was created later.
+        fs::File::open(&self.claims)?.sync_all()
     }
 
     /// Leaves other replicas, stores that were moved aside, and whatever an operator has put there.
@@ -148,25 +166,24 @@ impl Disks for RealDisks {
             Err(error) if is_absent(&error) => return Ok(Vec::new()),
             entries => entries?,
         };
+        let id = |name: &str| name.strip_prefix('p')?.parse().ok().map(ReplicaId);
         let mut claimed = Vec::new();
-        for entry in entries {
-            let name = entry?.file_name();
-            let number = name
-                .to_str()
-                .and_then(|name| name.strip_prefix('p')?.parse().ok());
-            claimed.extend(number.map(ReplicaId));
+        for entry in entries.collect::<io::Result<Vec<_>>>()? {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            match name.strip_suffix(DELETED).and_then(id) {
+                Some(replica) => self.complete_deletion(replica)?,
+                None => claimed.extend(id(&name)),
+            }
         }
         Ok(claimed)
     }
 
     fn delete(&self, replica: ReplicaId) -> io::Result<()> {
-        let claim = self.claims.join(replica.to_string());
-        if replica == ReplicaId::CONFIGURED && claim.exists() {
-            self.delete_configured()?;
-        }
-        match fs::remove_dir_all(claim) {
+        self.complete_deletion(replica)?;
+        let renamed = self.claims.join(format!("{replica}{DELETED}"));
+        match fs::rename(self.claims.join(replica.to_string()), renamed) {
             Err(error) if is_absent(&error) => Ok(()),
-            removed => removed,
+            renamed => renamed.and_then(|()| self.complete_deletion(replica)),
         }
     }
 
@@ -201,5 +218,35 @@ impl Disks for ReplicaDisk {
 
     fn delete(&self, _: ReplicaId) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_completes_interrupted_deletions() {
+        let dir = tempfile::tempdir().unwrap();
+        let going = [
+            "fjall",
+            "checkpoint",
+            "replicas/s/p0.deleted",
+            "replicas/s/p3.deleted",
+        ];
+        let staying = ["aside-1", "replicas/s/p4/fjall"];
+        for name in going.iter().chain(&staying) {
+            fs::create_dir_all(dir.path().join(name)).unwrap();
+        }
+        let config = Config {
+            data_dir: dir.path().to_owned(),
+            ..Config::default()
+        };
+        assert_eq!(
+            RealDisks::new(&config, &"s".into()).claimed().unwrap(),
+            [ReplicaId(4)]
+        );
+        let exists = |name: &&str| dir.path().join(name).exists();
+        assert!(!going.iter().any(exists) && staying.iter().all(exists));
     }
 }

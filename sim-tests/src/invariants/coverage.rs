@@ -50,6 +50,8 @@ const PATHS: &[(&str, u64)] = &[
     ("complete-merge", 24),
     ("restore-of-parts", 24),
     ("restore", 24),
+    ("hedged-read", 24),
+    ("read-rerouted", 200),
     ("filtered-feed", 200),
     ("partial-feed", 200),
     ("notification", 200),

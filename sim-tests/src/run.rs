@@ -205,7 +205,13 @@ impl Simulation {
             );
             return Err(liveness(what));
         }
-        if !self.until(CALM_LIMIT, || shared.are_members_settled())? {
+        // A leaving storage node waits for its shards to move.
+        let limit = if shared.plan.placing.is_some() {
+            PLACEMENT_LIMIT
+        } else {
+            CALM_LIMIT
+        };
+        if !self.until(limit, || shared.are_members_settled())? {
             let map = shared.newest_map();
             return Err(liveness(format!(
                 "the members still change long after the last fault: {:?} {:?}",

@@ -119,10 +119,14 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
             // Otherwise a node might know none of the successors yet.
             Ok(()) if is_late || others.iter().all(is_informed) => match send(router, &change).await {
                 Ok(()) => return Ok(false),
-                Err(error)
-                    if is_late || !learns(router, |map| map.members.version != members.version).await =>
-                {
+                Err(error) if !learns(router, |map| map.members.version != members.version).await => {
                     return Err(error);
+                }
+                // Not `Invalid`: they change all the time while shards move.
+                Err(_) if is_late => {
+                    return Err(KvError::unavailable(
+                        "the members have changed meanwhile: try again",
+                    ));
                 }
                 Err(_) => {}
             },

@@ -60,10 +60,10 @@ impl Plan {
             loses_only_regions: false,
         });
         // Every eighth seed has the faults of one recovery.
-        if self.joins.is_none() && self.growth.is_none() && self.seed % 8 != 6 {
+        if self.growth.is_none() && self.seed % 8 != 6 {
             match rng.random_range(0..8) {
-                0..5 => self.kill_storage(rng),
-                5 if has_regions => self.lose_only_regions(),
+                0..4 => self.kill_storage(rng),
+                4 if has_regions => self.lose_only_regions(),
                 _ => {}
             }
         }
@@ -78,6 +78,8 @@ impl Plan {
         if !is_alone("storage-4", Role::Storage) {
             return;
         }
+        // A node that is decommissioned might have no other heir.
+        self.joins = None;
         let mut dying = vec!["storage-4".to_owned()];
         if is_alone("journal-3", Role::Journal) && rng.random_bool(0.6) {
             dying.push("journal-3".to_owned());
@@ -97,6 +99,7 @@ impl Plan {
 
     /// Replaces all faults by losses of regions.
     pub fn lose_only_regions(&mut self) {
+        self.joins = None;
         self.faults = Faults {
             region_loss: Some(Duration::from_secs(4)),
             ..Faults::default()

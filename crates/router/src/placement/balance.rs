@@ -127,6 +127,20 @@ impl Planner<'_> {
         let parts = parts.max(2).next_power_of_two().min(most).min(keys.len() + 1);
         let chosen = (1..parts).filter_map(|part| keys.get(part * (keys.len() + 1) / parts - 1));
         let inside = |key: &Key| *key > shard.keys.start && shard.keys.contains(key.as_ref());
-        chosen.map(|key| Key(key.clone())).filter(inside).collect()
+        let chosen = chosen.map(|key| Key(key.clone())).filter(inside);
+        chosen.filter(|key| !self.strands_a_node(key)).collect()
+    }
+
+    /// Whether a border here would leave a node whose keys were set by hand without a replica from
+    /// which it could restore all of them.
+    fn strands_a_node(&self, border: &Key) -> bool {
+        let members = self.layout.nodes.iter().map(|node| node.member);
+        let by_hand = members.filter(|member| !member.is_placed() && member.state < MemberState::Leaving);
+        by_hand.clone().any(|member| {
+            let mut others = by_hand.clone().filter(|other| other.name != member.name);
+            *border > member.keys.start
+                && member.keys.contains(border.as_ref())
+                && !others.any(|other| other.keys.includes(&member.keys))
+        })
     }
 }

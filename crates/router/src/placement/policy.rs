@@ -185,10 +185,13 @@ impl<'a> Planner<'a> {
             {
                 return self.steps.push(PlacementStep::Activate(node, id));
             }
-            (MemberState::Active, Some(region))
-                if self.is_replaced(holder, region, is_unwanted, stuck) && is_covered() =>
-            {
-                PlacementStep::Leave(node, id)
+            (MemberState::Active, Some(region)) if self.is_replaced(holder, region, is_unwanted, stuck) => {
+                match is_covered() {
+                    true => PlacementStep::Leave(node, id),
+                    // Its region can get a new one only when it is gone.
+                    false if is_dead && layout.is_covered(place, None) => PlacementStep::Abandon(node, id),
+                    false => return,
+                }
             }
             (MemberState::Active, None) if is_given_up && is_covered() => PlacementStep::Abandon(node, id),
             (MemberState::Leaving, _) if survey.unused.contains(&(node.clone(), id)) && is_covered() => {

@@ -320,6 +320,38 @@ fn a_shard_returns_to_the_node_that_it_is_leaving_if_its_only_successor_dies() {
 }
 
 #[test]
+fn the_only_replica_of_a_region_is_copied_again_if_it_keeps_failing() {
+    let world = World::new(&["a1", "b1"]);
+    let mut survey = world.survey();
+    survey.broken.insert(("a1".into(), ReplicaId::CONFIGURED));
+    survey.nodes.get_mut(&"a1".into()).unwrap().replicas[0].ready = false;
+    let steps = decide(&world.members, &survey, &world.settings).steps;
+    assert_eq!(
+        steps,
+        [PlacementStep::Abandon("a1".into(), ReplicaId::CONFIGURED)]
+    );
+    survey.nodes.get_mut(&"b1".into()).unwrap().replicas[0].recoverable = false;
+    assert_eq!(decide(&world.members, &survey, &world.settings).steps, []);
+}
+
+#[test]
+fn a_node_whose_keys_were_set_by_hand_keeps_a_source() {
+    let mut world = World::new(&["a1", "a2", "a3", "a4", "a5"]);
+    let keys = KeyRange::new(Key::default(), key(KEYS / 2));
+    world.members.nodes.get_mut(&"a5".into()).unwrap().keys = keys.clone();
+    world.settle();
+    assert!(!world.members.placement.borders.is_empty());
+    let replicas = world.members.replicas();
+    assert_eq!(
+        replicas
+            .iter()
+            .filter(|replica| replica.keys.includes(&keys))
+            .count(),
+        4
+    );
+}
+
+#[test]
 fn a_hundred_nodes_with_two_thousand_shards_take_a_new_one_and_lose_another_with_few_copies() {
     let names: Vec<String> = (0..100).map(|number| format!("a{number}")).collect();
     let mut world = World::new(&names.iter().map(String::as_str).collect::<Vec<_>>());

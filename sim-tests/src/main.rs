@@ -6,6 +6,7 @@
 //! sim-tests --minutes 30            as many as fit
 //! sim-tests --regressions           the seeds of regressions.txt
 //! sim-tests --mutations             breaks one rule after the other: every one must be caught
+//! sim-tests --scenario large        60 nodes: what commits, idling and takeovers cost
 //! ```
 #![deny(unsafe_code)]
 
@@ -22,7 +23,7 @@ use clap::Parser;
 use sim_tests::driver::{self, Job};
 use sim_tests::invariants::coverage;
 use sim_tests::mutation::Mutation;
-use sim_tests::plan::Plan;
+use sim_tests::plan::{Plan, Scenario};
 use sim_tests::regressions::Regression;
 use sim_tests::run::{self, Report};
 use sim_tests::{regressions, table, trace};
@@ -35,6 +36,9 @@ struct Args {
     /// Run one seed, in this process.
     #[arg(long, conflicts_with_all = ["seeds", "minutes", "mutations", "regressions"])]
     seed: Option<u64>,
+    /// Run a cluster with many nodes and ranges, and print how many messages it sends.
+    #[arg(long, conflicts_with_all = ["seeds", "minutes", "mutation", "mutations", "regressions", "plans"])]
+    scenario: Option<Scenario>,
     /// Run the seeds FIRST..END.
     #[arg(long, value_parser = parse_range, default_value = "0..20")]
     seeds: Range<u64>,
@@ -102,7 +106,7 @@ fn main() -> ExitCode {
             .for_each(|seed| println!("{:?}", Plan::new(seed, args.mutation)));
         return ExitCode::SUCCESS;
     }
-    let passed = match args.seed {
+    let passed = match args.seed.or(args.scenario.map(|_| 0)) {
         Some(seed) => one(&args, seed),
         None if args.mutations => all_mutations(&args),
         None if args.regressions => all_regressions(&args),
@@ -124,19 +128,19 @@ fn one(args: &Args, seed: u64) -> Result<bool, String> {
         print: args.trace.then_some(level),
         file: args.trace_file.clone(),
     };
-    let report = run::run(seed, args.mutation, &options)?;
+    let report = run::run(seed, args.mutation, args.scenario, &options)?;
     if args.history {
         for txn in &report.txns {
             println!("{txn}");
         }
     }
-    print_violations(&report, args.mutation);
+    print_violations(&report, args);
     println!("{}", driver::summary(&report));
     Ok(report.violations.is_empty())
 }
 
 /// Prints each kind of violation once, with the transactions that show it.
-fn print_violations(report: &Report, mutation: Option<Mutation>) {
+fn print_violations(report: &Report, args: &Args) {
     let mut named: Vec<&str> = Vec::new();
     for violation in &report.violations {
         if named.contains(&violation.invariant) {
@@ -161,9 +165,13 @@ fn print_violations(report: &Report, mutation: Option<Mutation>) {
         }
     }
     if !named.is_empty() {
-        let mutation = mutation.map_or(String::new(), |mutation| format!(" --mutation {mutation}"));
+        let mutation = args.mutation.map(|mutation| format!(" --mutation {mutation}"));
+        let scenario = args
+            .scenario
+            .map(|scenario| format!(" --scenario {scenario:?}").to_lowercase());
+        let option = mutation.or(scenario).unwrap_or_default();
         println!(
-            "run it again: cargo run --release -p sim-tests -- --seed {}{mutation} --trace",
+            "run it again: cargo run --release -p sim-tests -- --seed {}{option} --trace",
             report.seed
         );
     }

@@ -1,5 +1,8 @@
 //! Runs one simulation, from the first start of the cluster to the verdict.
 
+mod costs;
+mod scenario;
+
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -15,7 +18,7 @@ use crate::history::{Outcome, Txn};
 use crate::invariants::clients::convergence::agree;
 use crate::invariants::{self, Evidence, Log, Violation, i10_archive};
 use crate::mutation::Mutation;
-use crate::plan::Plan;
+use crate::plan::{Plan, Scenario};
 use crate::seams;
 use crate::trace::{self, Trace};
 use crate::workload::{AUDITOR, Phase, Workload};
@@ -82,7 +85,12 @@ impl Report {
 }
 
 /// Runs a seed on a new thread, so that no earlier state of the process affects it.
-pub fn run(seed: u64, mutation: Option<Mutation>, options: &trace::Options) -> Result<Report, String> {
+pub fn run(
+    seed: u64,
+    mutation: Option<Mutation>,
+    scenario: Option<Scenario>,
+    options: &trace::Options,
+) -> Result<Report, String> {
     if let Some(mutation) = mutation {
         mutation.arm()?;
     }
@@ -90,7 +98,8 @@ pub fn run(seed: u64, mutation: Option<Mutation>, options: &trace::Options) -> R
     let options = options.clone();
     let body = move || {
         seams::set_random(seams::derive(seed, "libc"));
-        let simulation = AssertUnwindSafe(|| simulate(Plan::new(seed, mutation), &options));
+        let plan = || scenario.map_or_else(|| Plan::new(seed, mutation), |scenario| scenario.plan(seed));
+        let simulation = AssertUnwindSafe(|| simulate(plan(), &options));
         match catch_unwind(simulation) {
             Ok(ended) => ended.map_err(|error| error.to_string()),
             Err(_) => Err(format!("the simulation panicked: {}", trace::panics().join("; "))),
@@ -173,6 +182,9 @@ impl Simulation {
         }
         tracing::info!("phase: chaos");
         self.faults.begin();
+        if self.shared.plan.scenario.is_some() {
+            self.run_scenario()?;
+        }
         self.until(self.shared.plan.chaos, || false)?;
         self.archive_in_chaos
             .files()
@@ -284,7 +296,7 @@ impl Simulation {
             .map(|(_, commit)| *commit)
             .max();
         let end = self.shared.time.elapsed() + ARCHIVE_LIMIT;
-        while i10_archive::restorable_to(&self.shared.archived) < newest {
+        while self.shared.plan.has_archive() && i10_archive::restorable_to(&self.shared.archived) < newest {
             if self.shared.time.elapsed() >= end {
                 let what = format!("the archive does not reach the last commit within {ARCHIVE_LIMIT:?}");
                 return Err(Violation::new("liveness", what, []));
@@ -360,7 +372,7 @@ impl Simulation {
         self.violations.extend(invariants::check(&evidence));
         let additions = self.workload.additions.check(&stores);
         self.violations.extend(additions);
-        if is_done {
+        if is_done && self.shared.plan.has_archive() {
             let log = Log::new(&events, &map);
             for files in [&self.archive_in_chaos, &self.shared.archived] {
                 self.violations

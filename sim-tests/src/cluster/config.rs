@@ -50,7 +50,7 @@ pub fn file(plan: &Plan, joining: Option<(String, Vec<Role>)>) -> Result<File, S
     if is_whole {
         file.cluster.ranges = plan.ranges.sections(&plan.regions);
     }
-    file.cluster.archive = Some(plan.archive.settings.clone());
+    file.cluster.archive = plan.has_archive().then(|| plan.archive.settings.clone());
     file.cluster.settings = agreed(plan);
     for node in &mut file.nodes {
         node.settings = settings(plan);

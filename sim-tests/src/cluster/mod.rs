@@ -15,6 +15,7 @@ pub mod process;
 pub mod sockets;
 pub mod stores;
 pub mod time;
+pub mod traffic;
 pub mod versions;
 pub mod watched;
 pub mod wire;
@@ -48,6 +49,7 @@ use node::Node;
 use points::Points;
 use sockets::Sockets;
 use time::SimTime;
+use traffic::Traffic;
 use versions::Versions;
 use watched::Record;
 use wire::{Cuts, SimDialer};
@@ -84,6 +86,8 @@ pub struct Shared {
     pub archived: MemoryObjects,
     /// Faults of single messages.
     pub messages: Messages,
+    /// The messages of a scenario.
+    pub traffic: Traffic,
     /// Violations that were noticed while the run went on.
     alarms: Mutex<Vec<String>>,
     /// The newest range map that any node has learnt.
@@ -116,6 +120,7 @@ impl Shared {
             plan,
             time,
             trace,
+            traffic: Traffic::default(),
             points: Points::default(),
             archived: MemoryObjects::default(),
             alarms: Mutex::default(),

@@ -368,7 +368,10 @@ impl Node {
         let _registered = Registered(local, identity);
         // Only messages from other processes are disturbed.
         let messages = &self.shared.messages;
-        let routes = messages.before(node.routes.clone(), self.name(), self.starts.get());
+        let routes = match plan.scenario {
+            Some(_) => self.shared.traffic.before(node.routes.clone(), self.name()),
+            None => messages.before(node.routes.clone(), self.name(), self.starts.get()),
+        };
         let incoming = wire::accept(self.name().into(), &self.sockets, self.shared.trace.clone());
         let served = CancellationToken::new();
         let listener = Listener::Incoming(incoming);

@@ -53,6 +53,17 @@ impl Faults {
         }
     }
 
+    /// Crashes this node. It starts again when the faults end.
+    pub fn crash_until_the_end(&mut self, cluster: &Cluster, name: &str) {
+        let nodes = cluster.nodes.iter().zip(&mut self.down).enumerate();
+        for (index, (node, down)) in nodes.filter(|(_, (node, _))| node.name() == name) {
+            tracing::info!(node = name, "fault: {}", FaultKind::Crash);
+            node.crash(&mut self.rng);
+            *down = true;
+            self.repairs.push((Duration::MAX, Repair::Start(index)));
+        }
+    }
+
     /// Switches the whole machine off. Unlike after a crash of the process, its system sends
     /// nothing more.
     pub(super) fn power_off(&mut self, sim: &mut Sim<'_>, cluster: &Cluster, index: usize) {

@@ -16,6 +16,7 @@ mod ranges;
 mod recoveries;
 mod regions;
 mod retention;
+mod scenario;
 mod shards;
 mod sql;
 
@@ -43,6 +44,7 @@ pub use node_counts::NodeCounts;
 pub use placing::Placing;
 pub use ranges::{MAY_CROSS, Ranges};
 pub use regions::{Distances, Region, Regions};
+pub use scenario::Scenario;
 pub use shards::Shards;
 pub use sql::{SqlClients, TableSplits};
 
@@ -67,6 +69,8 @@ pub struct Plan {
     pub seed: u64,
     /// The rule that is broken on purpose.
     pub mutation: Option<Mutation>,
+    /// Set if the plan is not drawn from the seed.
+    pub scenario: Option<Scenario>,
     /// The regions, and the distances between them.
     pub regions: Regions,
     /// How many nodes of each role there are.
@@ -187,6 +191,7 @@ impl Plan {
         let mut plan = Self {
             seed,
             mutation,
+            scenario: None,
             regions,
             node_counts: NodeCounts::new(&mut part("shape"), &regions),
             ranges: Ranges::default(),
@@ -373,6 +378,16 @@ impl Plan {
             host.move_to(*pick(rng, &Region::ACTIVE), rng);
         }
         self.faults.add_regions(rng);
+    }
+
+    /// Whether the cluster archives.
+    pub fn has_archive(&self) -> bool {
+        self.node_counts.count(crate::cluster::Role::Archive) > 0
+    }
+
+    /// The changes of the members that an operator makes at random.
+    pub fn random_joins(&self) -> Option<&Joins> {
+        self.joins.as_ref().filter(|_| self.scenario.is_none())
     }
 
     /// The nodes that may join, with their roles.

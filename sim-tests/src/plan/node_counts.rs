@@ -22,12 +22,14 @@ const LAYOUTS: [Groups; 4] = [
     &[&[Role::Journal, Role::Adjudicator], &[Role::Storage, Role::Query]],
 ];
 
-/// The number of services by role. There are always three journal nodes.
+/// The number of services by role. Seeds have three journal nodes.
 ///
 /// A service is named after its role and number, such as `query-2`. A node has the name of its
 /// first service.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeCounts {
+    journals: usize,
+    archivers: usize,
     adjudicators: usize,
     storage: usize,
     queries: usize,
@@ -45,6 +47,8 @@ impl NodeCounts {
         if regions.distances.is_some() {
             // Both active regions need nodes of each role.
             return Self {
+                journals: 3,
+                archivers: 2,
                 adjudicators: *pick(rng, &[2, 2, 3, 4]),
                 storage: *pick(rng, &[2, 2, 3]),
                 queries: *pick(rng, &[2, 2, 3, 4]),
@@ -54,12 +58,28 @@ impl NodeCounts {
             };
         }
         Self {
+            journals: 3,
+            archivers: 2,
             adjudicators: *pick(rng, &[2, 2, 3]),
             storage: *pick(rng, &[1, 2, 2, 2]),
             queries: *pick(rng, &[1, 2, 2, 3]),
             routers: *pick(rng, &[1, 1, 2]),
             groups: &[],
             has_witness: false,
+        }
+    }
+
+    /// So many nodes with one role each, two routers, and no archiver.
+    pub(super) fn apart(journals: usize, adjudicators: usize, storage: usize, queries: usize) -> Self {
+        Self {
+            journals,
+            archivers: 0,
+            adjudicators,
+            storage,
+            queries,
+            routers: 2,
+            groups: &[],
+            has_witness: true,
         }
     }
 
@@ -122,14 +142,14 @@ impl NodeCounts {
     /// The number of services with this role.
     pub fn count(&self, role: Role) -> usize {
         match role {
-            Role::Journal => 3,
+            Role::Journal => self.journals,
             Role::Adjudicator => self.adjudicators,
             Role::Storage => self.storage,
             Role::Query => self.queries,
             Role::Router => self.routers,
             // The simulated clients run the SQL engine themselves.
             Role::Sql => 0,
-            Role::Archive => 2,
+            Role::Archive => self.archivers,
         }
     }
 
@@ -153,6 +173,8 @@ mod tests {
     #[test]
     fn nodes_are_known_by_name() {
         let mut node_counts = NodeCounts {
+            journals: 3,
+            archivers: 2,
             adjudicators: 2,
             storage: 1,
             queries: 3,

@@ -59,6 +59,16 @@ impl Ranges {
         }
     }
 
+    /// Ranges that begin at these ascending keys, owned in both active regions by turns.
+    pub(super) fn at(splits: impl Iterator<Item = String>) -> Self {
+        let splits: Vec<Key> = splits.map(Key::from).collect();
+        let regions = Region::ACTIVE.into_iter().cycle().map(Some);
+        Self {
+            preferred: regions.take(splits.len() + 1).collect(),
+            splits,
+        }
+    }
+
     /// Keys at which ranges may begin for these clients: within the keys of a workload, and between
     /// workloads.
     pub(super) fn borders_of(clients: &Clients, keys: usize) -> Vec<Key> {

@@ -94,6 +94,16 @@ impl Regions {
     /// A single region.
     pub const ONE: Self = Self { distances: None };
 
+    /// Two regions and a witness, each 5 ms from the others.
+    pub const NEAR: Self = Self {
+        distances: Some(Distances {
+            a_b: Duration::from_millis(5),
+            a_witness: Duration::from_millis(5),
+            b_witness: Duration::from_millis(5),
+            spread: Duration::ZERO,
+        }),
+    };
+
     /// Chooses the regions of a seed.
     pub(super) fn new(rng: &mut StdRng) -> Self {
         let are_several = rng.random_bool(0.4);

@@ -34,8 +34,10 @@ async fn prepare(recorder: &mut Recorder, plan: &Plan) -> bool {
     let Some(txn) = recorder.begin(Mode::default()).await else {
         return false;
     };
+    // As long as later values, so that the shards of a scenario keep their size.
+    let writer = plan.scenario.map_or("", |_| " auditor.00");
     for account in accounts(plan) {
-        if let Err(error) = txn.put(&account, ACCOUNT_START.to_string()).await {
+        if let Err(error) = txn.put(&account, format!("{ACCOUNT_START}{writer}")).await {
             txn.give_up(&error);
             return false;
         }

@@ -3,6 +3,7 @@
 use rand::Rng;
 use rand::rngs::StdRng;
 
+use super::Pace;
 use super::recorded::Handle;
 use super::recorder::Recorder;
 use crate::history::Mode;
@@ -15,9 +16,11 @@ pub const ACCOUNT_START: i64 = 100;
 
 /// The keys of all accounts.
 pub fn accounts(plan: &Plan) -> Vec<String> {
-    (0..plan.keys.max(2))
-        .map(|number| format!("{PREFIX}{number:02}"))
-        .collect()
+    (0..plan.keys.max(2)).map(account).collect()
+}
+
+fn account(number: usize) -> String {
+    format!("{PREFIX}{number:02}")
 }
 
 /// One transfer or one sum.
@@ -36,6 +39,19 @@ pub async fn step(recorder: &mut Recorder, rng: &mut StdRng, plan: &Plan, number
         false => transfer(&txn, rng, plan, &who).await,
     };
     txn.finish(done).await;
+}
+
+/// One transfer, or one write that keeps a balance. Returns whether it has committed.
+pub async fn paced(recorder: &mut Recorder, rng: &mut StdRng, plan: &Plan, number: u64, pace: Pace) -> bool {
+    let who = format!("{}.{number}", recorder.name);
+    let Some(txn) = recorder.begin(Mode::default()).await else {
+        return false;
+    };
+    let done = match pace {
+        Pace::Transfers => transfer(&txn, rng, plan, &who).await,
+        _ => add(&txn, &account(rng.random_range(0..plan.keys)), 0, &who).await,
+    };
+    txn.finish(done).await
 }
 
 /// The balance in an account's value. The name of its writer follows, which makes every version
@@ -58,9 +74,13 @@ async fn transfer(
         let Some(account) = accounts.get(account) else {
             continue;
         };
-        let value = txn.get(account).await?;
-        let balance = value.and_then(|value| balance(&value)).unwrap_or_default();
-        txn.put(account, format!("{} {who}", balance + change)).await?;
+        add(txn, account, change, who).await?;
     }
     Ok(())
+}
+
+async fn add(txn: &Handle, account: &str, change: i64, who: &str) -> Result<(), meridian_client::Error> {
+    let value = txn.get(account).await?;
+    let balance = value.and_then(|value| balance(&value)).unwrap_or_default();
+    txn.put(account, format!("{} {who}", balance + change)).await
 }

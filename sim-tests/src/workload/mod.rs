@@ -87,8 +87,25 @@ pub enum Phase {
     Done,
 }
 
+/// What the clients do. Only a scenario changes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    /// Each runs its workload.
+    Usual,
+    /// Nothing.
+    Idle,
+    /// They read one account and write it.
+    Updates,
+    /// They do so with two accounts.
+    Transfers,
+}
+
 /// The phase of the run, and how far the clients are.
 pub struct Control {
+    /// What the clients do.
+    pub pace: Cell<Pace>,
+    /// How many updates and transfers have committed at another pace than the usual one.
+    pub paced_commits: Cell<u64>,
     /// The present phase.
     pub phase: Cell<Phase>,
     /// How many clients have not finished.
@@ -103,6 +120,8 @@ impl Control {
     /// The state at the start, for clients with these names.
     pub fn new(workers: &[&String], is_operating: bool) -> Self {
         Self {
+            pace: Cell::new(Pace::Usual),
+            paced_commits: Cell::new(0),
             phase: Cell::new(Phase::Setup),
             working: Cell::new(workers.len()),
             is_operating: Cell::new(is_operating),
@@ -155,6 +174,9 @@ impl Workload {
             .chain(&adders)
             .collect();
         let control = Control::new(&workers, shared.plan.changes.is_some());
+        if shared.plan.scenario.is_some() {
+            control.pace.set(Pace::Idle);
+        }
         let mut names: Vec<String> = (1..=hosts.len())
             .map(|number| format!("{CLIENT_HOST}{number}"))
             .collect();
@@ -164,7 +186,7 @@ impl Workload {
         names.extend(sql_hosts.map(|number| format!("{SQL_HOST}{number}")));
         names.extend(resender);
         names.extend(adders);
-        names.extend(shared.plan.joins.as_ref().map(|_| members::NAME.to_owned()));
+        names.extend(shared.plan.random_joins().map(|_| members::NAME.to_owned()));
         Self {
             control: Rc::new(control),
             history: History::new({
@@ -213,7 +235,7 @@ impl Workload {
                 Ok(())
             });
         }
-        if let Some(joins) = shared.plan.joins.clone() {
+        if let Some(joins) = shared.plan.random_joins().cloned() {
             sim.client(
                 members::NAME,
                 members::run(shared.clone(), self.control.clone(), joins),
@@ -289,7 +311,16 @@ impl Worker {
         let mut number = 0;
         while control.phase.get() < Phase::Finish {
             number += 1;
-            self.step(kind, number).await;
+            match control.pace.get() {
+                Pace::Usual => self.step(kind, number).await,
+                Pace::Idle => {}
+                pace => {
+                    let done = bank::paced(&mut self.recorder, &mut self.rng, &self.plan, number, pace).await;
+                    control
+                        .paced_commits
+                        .set(control.paced_commits.get() + u64::from(done));
+                }
+            }
             let think = self.rng.random_range(Duration::ZERO..=self.plan.think);
             tokio::time::sleep(think).await;
         }

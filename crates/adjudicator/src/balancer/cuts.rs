@@ -49,8 +49,8 @@ impl Sample {
         })
     }
 
-    /// The key that halves the load, as well as a third to two thirds allows. It lies inside a table
-    /// only if no other key does that.
+    /// The key that halves the load, as well as a third to two thirds allows. It lies inside a
+    /// table only if no other key does that.
     pub(super) fn median(&self) -> Option<Key> {
         let all = Some(self.0.len()).filter(|all| *all >= LEAST_EVIDENCE)?;
         let places = (0..all / 6).flat_map(|away| [all / 2 - away, all / 2 + away]);
@@ -81,8 +81,9 @@ impl Sample {
         (best.0 >= LEAST_EVIDENCE).then_some((best.1, best.2))
     }
 
-    /// The shortest key between two neighbours, or for SQL the key of a table or row. `None` if more
-    /// than a tenth of the requests would then need both ranges, which costs more than a split gains.
+    /// The shortest key between two neighbours, or for SQL the key of a table or row. `None` if
+    /// more than a tenth of the requests would then need both ranges, which costs more than a split
+    /// gains.
     fn cut_before(&self, place: usize) -> Option<Key> {
         let (before, after) = self.0.split_at_checked(place)?;
         let right = Key(after.first()?.first.clone());
@@ -101,8 +102,8 @@ impl Sample {
         }
     }
 
-    /// Whether a cut is worth it for the requests of one table alone. So a table that is little used,
-    /// or written together with its indexes, stays whole beside busier ones.
+    /// Whether a cut is worth it for the requests of one table alone. So a table that is little
+    /// used, or written together with its indexes, stays whole beside busier ones.
     fn gains_from_cut(&self, table: &[u8], cut: &Key) -> bool {
         let own = self.0.iter().filter(|sample| sample.first.starts_with(table));
         let (before, after): (Vec<_>, Vec<_>) = own.partition(|sample| sample.first < cut.0);

@@ -45,7 +45,7 @@
 //! PREFIX 't' storage 0xffffffff 's'       statistics: the size of the table then, and the changes since
 //! ```
 //! Numbers are four bytes, most significant first. The store knows the keys of tables too, as
-//! [`TableKey`](meridian_types::TableKey): ranges mirror the version, the fence and the markers of rows.
+//! [`TableKey`](meridian_types::TableKey): ranges mirror their control keys (R36).
 
 use bytes::{BufMut, Bytes};
 

@@ -2,6 +2,7 @@
 
 mod growth;
 mod members;
+mod spreading;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,6 +15,8 @@ use std::time::{Duration, Instant};
 use meridian_client::{Builder, Client};
 use tempfile::TempDir;
 use tokio::sync::{Mutex, OwnedMutexGuard};
+
+pub use spreading::Replicas;
 
 use crate::Tap;
 use crate::layout::{Configured, Layout, Node, RegionLayout, one_region, readdressed, regions, section};
@@ -398,7 +401,8 @@ impl Cluster {
         }
     }
 
-    fn process_id(&self, name: &str) -> u32 {
+    /// The id of a running node's process.
+    pub fn process_id(&self, name: &str) -> u32 {
         let child = self.processes.get(name).and_then(Option::as_ref);
         child.expect("the process runs").id()
     }

@@ -13,7 +13,7 @@ pub mod region_loss;
 mod tap;
 
 pub use binaries::{kv_cli, meridian};
-pub use cluster::{Cluster, alone};
+pub use cluster::{Cluster, Replicas, alone};
 pub use layout::{Layout, RegionLayout, preferred};
 pub use owners::{key_in, owners, owning_nodes, until_owned};
 pub use tap::Tap;

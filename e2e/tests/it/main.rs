@@ -26,6 +26,7 @@ mod region_drain;
 mod region_loss;
 mod released;
 mod rolling;
+mod scaling;
 mod security;
 mod takeover;
 mod verify;

@@ -1,0 +1,224 @@
+//! What each journal and storage node receives, stores and computes under the same load, with three
+//! of each and with six. Prints a table: run it with `--nocapture`. It needs Linux and `ss`.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use meridian_client::{Client, Txn};
+use meridian_e2e::{Cluster, Layout, Replicas, key_in};
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngCore, SeedableRng};
+use tokio::task::JoinSet;
+use tokio::time::{interval, sleep};
+
+const RANGES: usize = 8;
+const KEYS: usize = 8_000;
+const VALUE_BYTES: usize = 1_000;
+const PUTS_PER_S: u32 = 400;
+/// Longer than a range stays awake after its last use.
+const REST: Duration = Duration::from_secs(5);
+const IDLE: Duration = Duration::from_secs(10);
+/// The unit of processor times in `/proc`.
+const TICK_MS: f64 = 10.0;
+
+/// A figure of each node.
+type ByNode = BTreeMap<String, f64>;
+
+fn key(number: usize) -> String {
+    format!("{}{number:05}", key_in(number % RANGES))
+}
+
+/// It cannot be compressed.
+fn value(number: usize) -> Vec<u8> {
+    let mut value = vec![0; VALUE_BYTES];
+    StdRng::seed_from_u64(number as u64).fill_bytes(&mut value);
+    value
+}
+
+fn processor_ms(cluster: &Cluster) -> ByNode {
+    let of_node = |node: String| {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", cluster.process_id(&node))).unwrap();
+        let times = stat.split(' ').skip(13).take(2);
+        (
+            node,
+            times.map(|ticks| ticks.parse::<f64>().unwrap()).sum::<f64>() * TICK_MS,
+        )
+    };
+    cluster.nodes().into_iter().map(of_node).collect()
+}
+
+/// What the open TCP connections have received. Nodes keep theirs.
+fn received_kb(cluster: &Cluster) -> ByNode {
+    let sockets = Command::new("ss")
+        .arg("-tinpHO")
+        .output()
+        .expect("ss runs")
+        .stdout;
+    let sockets = String::from_utf8(sockets).unwrap();
+    let of_node = |node: String| {
+        let owner = format!("pid={},", cluster.process_id(&node));
+        let own = sockets.lines().filter(|line| line.contains(&owner));
+        let counts = own
+            .flat_map(str::split_whitespace)
+            .filter_map(|word| word.strip_prefix("bytes_received:"));
+        (
+            node,
+            counts.map(|bytes| bytes.parse::<f64>().unwrap()).sum::<f64>() / 1e3,
+        )
+    };
+    cluster.nodes().into_iter().map(of_node).collect()
+}
+
+/// The records in the log of a journal node; the keys and newest values of a storage node.
+async fn stored_kb(client: &Client) -> ByNode {
+    let nodes = client.cluster_status().await.unwrap().nodes.into_iter();
+    let of_nodes = nodes.map(|node| {
+        let streams = node.services.iter().flat_map(|service| &service.streams);
+        let replicas = node.services.iter().flat_map(|service| &service.replicas);
+        let bytes = streams
+            .map(|stream| stream.bytes)
+            .chain(replicas.map(|replica| replica.bytes));
+        (node.node.clone(), bytes.sum::<u64>() as f64 / 1e3)
+    });
+    of_nodes.collect()
+}
+
+/// The kilobytes received and the milliseconds computed during `work`, per second.
+async fn rates(cluster: &Cluster, work: impl Future<Output = ()>) -> [ByNode; 2] {
+    let (before, began) = ([received_kb(cluster), processor_ms(cluster)], Instant::now());
+    work.await;
+    let seconds = began.elapsed().as_secs_f64();
+    let mut after = [received_kb(cluster), processor_ms(cluster)];
+    for (after, before) in after.iter_mut().zip(before) {
+        for (node, figure) in after {
+            *figure = (*figure - before[node]) / seconds;
+        }
+    }
+    after
+}
+
+async fn fill(client: &Client) {
+    for first in (0..KEYS).step_by(200) {
+        let put = |txn: Txn| async move {
+            for number in first..first + 200 {
+                txn.put(key(number), value(number)).await?;
+            }
+            Ok(())
+        };
+        client.transact(put).await.unwrap();
+    }
+}
+
+/// Overwrites every key once, at a fixed rate that does not wait for answers.
+async fn overwrite(client: &Client) {
+    let mut numbers: Vec<usize> = (0..KEYS).collect();
+    numbers.shuffle(&mut StdRng::seed_from_u64(0));
+    let (mut ticks, mut puts) = (interval(Duration::from_secs(1) / PUTS_PER_S), JoinSet::new());
+    for number in numbers {
+        ticks.tick().await;
+        let client = client.clone();
+        puts.spawn(async move { client.put(key(number), value(KEYS + number)).await.unwrap() });
+    }
+    puts.join_all().await;
+}
+
+/// Whether all keys have three replicas, and no node has much more than half of the keys.
+fn is_halved(replicas: &Replicas) -> bool {
+    let keys: Vec<Vec<u8>> = (0..KEYS)
+        .step_by(7)
+        .map(|number| key(number).into_bytes())
+        .collect();
+    let held = replicas.values().map(|replicas| {
+        let counts = replicas.iter().map(|replica| {
+            let holds = |key: &&Vec<u8>| {
+                replica.start[..] <= key[..] && (replica.end.is_empty() || key[..] < replica.end[..])
+            };
+            keys.iter().filter(holds).count()
+        });
+        counts.sum::<usize>()
+    });
+    let held: Vec<usize> = held.collect();
+    held.iter().sum::<usize>() == 3 * keys.len() && held.iter().all(|held| held * 10 <= keys.len() * 6)
+}
+
+async fn measure(is_doubled: bool) -> [(&'static str, ByNode); 5] {
+    let layout = Layout {
+        journals: 3,
+        storages: 3,
+        ranges: RANGES,
+        ..Layout::one_of_each()
+    };
+    let mut cluster = Cluster::start(layout).await;
+    let client = cluster.client().await;
+    if is_doubled {
+        let journals = ["journal-4", "journal-5", "journal-6"];
+        cluster
+            .join_all(&journals.map(|name| (name, "", "journal")))
+            .await;
+        cluster.wait_until_grouped(2).await;
+    }
+    fill(&client).await;
+    if is_doubled {
+        let storage = ["storage-4", "storage-5", "storage-6"];
+        cluster.join_all(&storage.map(|name| (name, "", "storage"))).await;
+        cluster.wait_until_placed(is_halved).await;
+    }
+    sleep(REST).await;
+    let [_, idle] = rates(&cluster, sleep(IDLE)).await;
+    let began = Instant::now();
+    let [received, busy] = rates(&cluster, overwrite(&client)).await;
+    let replicas: usize = cluster.replicas().await.values().map(Vec::len).sum();
+    println!("{KEYS} puts in {:.1?}; {replicas} replicas", began.elapsed());
+    for number in (0..KEYS).step_by(97) {
+        assert_eq!(
+            client.get(key(number)).await.unwrap().unwrap(),
+            value(KEYS + number)
+        );
+    }
+    let above_idle = busy
+        .iter()
+        .map(|(node, busy)| (node.clone(), busy - idle[node]))
+        .collect();
+    [
+        ("kB/s received", received),
+        ("kB stored", stored_kb(&client).await),
+        ("processor ms/s", busy),
+        ("  when idle", idle),
+        ("  above idle", above_idle),
+    ]
+}
+
+/// The mean and the highest figure of the nodes with this role.
+fn summary(figures: &ByNode, role: &str) -> (f64, f64) {
+    let own = figures.iter().filter(|(node, _)| node.starts_with(role));
+    let own: Vec<f64> = own.map(|(_, figure)| *figure).collect();
+    (
+        own.iter().sum::<f64>() / own.len() as f64,
+        own.into_iter().fold(0.0, f64::max),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+async fn twice_the_nodes_receive_and_store_about_half_as_much_each() {
+    let (three, six) = (measure(false).await, measure(true).await);
+    println!(
+        "{:<28}{:>10}{:>10}{:>8}{:>10}",
+        "mean per node", "3 + 3", "6 + 6", "ratio", "busiest"
+    );
+    let mut missed = Vec::new();
+    for role in ["journal", "storage", "adjudicator"] {
+        for ((what, three), (_, six)) in three.iter().zip(&six) {
+            let ((three, _), (six, most)) = (summary(three, role), summary(six, role));
+            let (ratio, busiest) = (six / three, most / three);
+            println!("{role:<12}{what:<16}{three:>10.1}{six:>10.1}{ratio:>8.2}{busiest:>10.2}");
+            // Processor times depend on the machine.
+            if role != "adjudicator" && what.starts_with("kB") && !(0.4..=0.6).contains(&ratio) {
+                missed.push((role, what));
+            }
+        }
+    }
+    assert!(missed.is_empty(), "{missed:?}");
+}

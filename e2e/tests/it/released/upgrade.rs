@@ -1,10 +1,11 @@
-//! Upgrades clusters of released versions to this one, node by node: under load, and (`data`) with
-//! SQL data and an archive.
+//! Upgrades clusters of released versions to this one, node by node: under load, after which they
+//! grow (`growth`), and with SQL data and an archive (`data`).
 //!
 //! `cargo test -p meridian-e2e --test end_to_end released::upgrade -- --ignored`. The first run
 //! builds the older programs from the history of this repository, which takes some minutes each.
 
 mod data;
+mod growth;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,12 +16,16 @@ use std::time::Duration;
 use meridian_client::{KeyRange, Txn};
 use meridian_e2e::load::Load;
 use meridian_e2e::{Cluster, RegionLayout};
+use meridian_types::ClusterVersion;
 
 /// The oldest version whose nodes work together with this one: be86747, plus two commits that
 /// change only how it is built.
 const OLDEST: &str = "52514a6dff796f4bfcb9b646c847dd3583f286b5";
 /// The last version without a cluster version.
 const UNVERSIONED: &str = "892bf714a8a4525e76702629c29220073676edf8";
+/// Release 0.1.12, the last one with cluster version 7.
+const UNGROUPED: &str = "0936a62ab9cddabb4d6c36ad4652b48037521c52";
+const SUPPORTED: u32 = ClusterVersion::SUPPORTED.0;
 const RANGES: usize = 4;
 const STEADY: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,8 +34,11 @@ const POLL: Duration = Duration::from_millis(50);
 /// The server of a released version. All are built before any test starts a cluster, because a
 /// build moves this version's program aside.
 fn released(commit: &str) -> PathBuf {
-    static BUILT: LazyLock<BTreeMap<&str, PathBuf>> =
-        LazyLock::new(|| [OLDEST, UNVERSIONED].map(|commit| (commit, build(commit))).into());
+    static BUILT: LazyLock<BTreeMap<&str, PathBuf>> = LazyLock::new(|| {
+        [OLDEST, UNVERSIONED, UNGROUPED]
+            .map(|commit| (commit, build(commit)))
+            .into()
+    });
     BUILT[commit].clone()
 }
 
@@ -103,7 +111,7 @@ async fn assert_directories_refused(cluster: &mut Cluster, program: &Path, confi
     cluster.kill_all();
     let older = cluster.directory().join("older.toml");
     std::fs::write(&older, config_before).unwrap();
-    for node in ["journal-a1", "journal-w1", "storage-b1"] {
+    for node in ["journal-b1", "journal-w1", "storage-b1"] {
         let said = refusal(program, &older, node).await;
         assert!(said.contains("CLUSTER_ID"), "{node}: {said}");
     }
@@ -112,18 +120,25 @@ async fn assert_directories_refused(cluster: &mut Cluster, program: &Path, confi
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "builds the released versions first: some minutes"]
 async fn a_cluster_of_the_oldest_version_is_upgraded_under_load() {
-    upgrade_under_load(OLDEST).await;
+    upgrade_under_load(OLDEST, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "builds the released versions first: some minutes"]
 async fn a_cluster_without_a_cluster_version_is_upgraded_under_load() {
-    let (mut cluster, config_before) = upgrade_under_load(UNVERSIONED).await;
+    let (mut cluster, config_before) = upgrade_under_load(UNVERSIONED, 1).await;
     assert_directories_refused(&mut cluster, &released(UNVERSIONED), &config_before).await;
 }
 
-/// Returns the upgraded cluster, and the configuration that the older program has written.
-async fn upgrade_under_load(commit: &str) -> (Cluster, String) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds the released versions first: some minutes"]
+async fn a_cluster_without_journal_groups_is_upgraded_under_load() {
+    upgrade_under_load(UNGROUPED, 7).await;
+}
+
+/// Upgrades a cluster of this commit and cluster version, and lets it grow. Returns it, and the
+/// configuration that the older program has written.
+async fn upgrade_under_load(commit: &str, version: u32) -> (Cluster, String) {
     let layout = RegionLayout {
         ranges: RANGES,
         ..RegionLayout::default()
@@ -135,9 +150,14 @@ async fn upgrade_under_load(commit: &str) -> (Cluster, String) {
     tokio::time::sleep(STEADY).await;
     let mut is_cleared = false;
     for node in nodes_in_order(&cluster) {
-        let refused = cluster.client_in("a").raise_cluster_version().await;
-        let refused = refused.expect_err("an older program still runs").to_string();
-        assert!(refused.contains("an older program"), "before {node}: {refused}");
+        match cluster.client_in("a").raise_cluster_version().await {
+            // An older router knows no higher one.
+            Ok(raised) => assert!(raised == version && version > 1, "{raised} before {node}"),
+            Err(refused) => assert!(
+                refused.to_string().contains("an older program"),
+                "before {node}: {refused}"
+            ),
+        }
         cluster.set_program(&node, None);
         cluster.restart(&node).await;
         println!("{node}: upgraded");
@@ -156,19 +176,35 @@ async fn upgrade_under_load(commit: &str) -> (Cluster, String) {
         is_cleared = clears_a_range(&cluster).await;
     }
     assert!(is_cleared, "a cluster of new nodes deletes ranges");
-    assert!(
-        cluster
-            .kv_cli("a", &["status"])
-            .contains("cluster version 1 (can be raised to 7)")
+    let status = cluster.kv_cli("a", &["status"]);
+    let offer = format!("cluster version {version} (can be raised to {SUPPORTED})");
+    assert!(status.contains(&offer), "{status}");
+    assert_eq!(
+        cluster.kv_cli("a", &["raise-version"]).trim(),
+        SUPPORTED.to_string()
     );
-    assert_eq!(cluster.kv_cli("a", &["raise-version"]).trim(), "7");
-    assert!(cluster.kv_cli("b", &["status"]).contains("cluster version 7"));
+    let status = cluster.kv_cli("b", &["status"]);
+    assert!(
+        status.contains(&format!("cluster version {SUPPORTED}")),
+        "{status}"
+    );
+    let reason = if version == 1 {
+        "unknown field `version`"
+    } else {
+        "version 8"
+    };
     for node in nodes_in_order(&cluster) {
         let said = refusal(&released(commit), cluster.config(), &node).await;
-        assert!(said.contains("unknown field `version`"), "{node}: {said}");
+        assert!(said.contains(reason), "{node}: {said}");
     }
     assert!(clears_a_range(&cluster).await, "commits go on after the raise");
-    // `stop` also checks the ledger.
+    growth::grow(&mut cluster).await;
+    assert_understood(load).await;
+    (cluster, config_before)
+}
+
+/// Stops the load, which checks the ledger, and looks at its errors.
+async fn assert_understood(load: Load) {
     let results = load.stop().await;
     // On a busy machine calls may time out and ranges may change owners. Errors that indicate a
     // misunderstanding between versions must not occur.
@@ -183,5 +219,4 @@ async fn upgrade_under_load(commit: &str) -> (Cluster, String) {
         .iter()
         .filter(|error| signs.iter().any(|sign| error.contains(sign)));
     assert_eq!(misunderstood.collect::<Vec<_>>(), Vec::<&String>::new());
-    (cluster, config_before)
 }

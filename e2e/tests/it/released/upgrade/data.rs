@@ -202,7 +202,7 @@ async fn tables_privileges_and_the_archive_of_a_released_version_survive_an_upgr
     );
 
     upgrade(&mut cluster, &["sql-1"]).await;
-    assert_eq!(cluster.kv_cli("", &["raise-version"]).trim(), "7");
+    assert_eq!(cluster.kv_cli("", &["raise-version"]).trim(), "8");
     server.run("admin", TABLE);
     server.run("admin", UPDATE);
     assert_eq!(server.run("admin", SUMMARY), summary(1));

@@ -76,9 +76,9 @@ struct WatchState {
 }
 
 impl CommittedWatch {
-    /// Follows one node of each journal group until `stop` is cancelled: the nearest, unless it does
-    /// not answer or is behind. The groups are those in the map of the network; until it has any,
-    /// `founders` hold every stream, the nearest first.
+    /// Follows one node of each journal group until `stop` is cancelled: the nearest, unless it
+    /// does not answer or is behind. The groups are those in the map of the network; until it has
+    /// any, `founders` hold every stream, the nearest first.
     pub fn start(env: &Env, founders: Vec<NodeName>, stop: CancellationToken) -> Self {
         let watch = Self::default();
         let nodes = JournalNodes::new(&env.network, founders);

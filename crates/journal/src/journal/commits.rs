@@ -1,5 +1,5 @@
-//! Records which streams' committed positions rose, so that watchers and feeds can fetch the changes
-//! at their own pace.
+//! Records which streams' committed positions rose, so that watchers and feeds can fetch the
+//! changes at their own pace.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

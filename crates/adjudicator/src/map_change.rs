@@ -71,6 +71,11 @@ impl Change {
             Self::Members(change, configured) => map.with_members(&configured.0, change),
             Self::RaiseVersion(version) => map.with_cluster_version(*version),
             Self::Groups(version, changes) => map.with_groups(*version, changes),
+            // The new streams would begin in a group that may have got the last entry only later.
+            // Replaced disks there could not tell that they are older than these streams.
+            Self::Arrived(stream, _) if map.pending_of(*stream).is_some() => Err(ChangeRefused(format!(
+                "the split or merge of stream {stream} has to finish first"
+            ))),
             Self::Arrived(stream, version) => Ok(map.arrived(*stream, *version)),
             Self::Balance(version, change, note) => {
                 map.rebalanced(*version, change, Timestamp(note.at), &note.reason)
@@ -130,5 +135,19 @@ impl Change {
             }
             Some(Wanted::Balance(_)) | None => Err(KvError::invalid("no change of the range map is named")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_ends_only_after_the_split_of_its_stream() {
+        let map = RangeMap::single(vec!["a".into()]).split(&"m".into()).unwrap();
+        let arrived = Change::Arrived(StreamId(1), map.version);
+        assert!(arrived.apply(&map).is_err());
+        let map = map.sealed(StreamId(1), StreamEnd::default()).unwrap();
+        assert!(arrived.apply(&map).is_ok());
     }
 }

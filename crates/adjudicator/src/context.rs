@@ -9,6 +9,7 @@ use meridian_protocol::quorum::Voters;
 use meridian_rpc::Env;
 use meridian_rpc::committed::CommittedWatch;
 use meridian_rpc::internal::StreamLsn;
+use meridian_rpc::meta::Logged;
 use meridian_rpc::owner::Owners;
 use meridian_types::{Key, KeyRange, Lsn, NodeName, RangeId, RangeMap, RangeMapEntry, StreamId};
 use tokio::sync::{Semaphore, watch};
@@ -26,6 +27,7 @@ pub(crate) struct Context {
     pub(crate) config: Config,
     pub(crate) env: Env,
     pub(crate) map: watch::Receiver<Arc<RangeMap>>,
+    pub(crate) logged: watch::Receiver<Logged>,
     pub(crate) journals: JournalNodes,
     /// The owners of the other streams, as far as this process knows.
     pub(crate) owners: Owners,
@@ -59,6 +61,13 @@ impl Context {
         let passed = now.duration_since(self.started).as_nanos() % nanos;
         let left = u64::try_from(nanos - passed).unwrap_or(u64::MAX);
         now + Duration::from_nanos(left)
+    }
+
+    /// Whether the journal is known to hold this node's map. If it has lost that map, the streams
+    /// of a later split would open beside their source.
+    pub(crate) fn is_map_logged(&self) -> bool {
+        let version = self.map.borrow().version;
+        self.logged.borrow().reaches(version)
     }
 
     /// The stream's voters by the range map.

@@ -44,6 +44,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use meridian_rpc::carry;
 use meridian_rpc::committed::CommittedWatch;
+use meridian_rpc::meta::Logged;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{Env, Listener, ServiceFailure, Started, serve};
 use meridian_types::{NodeName, RangeMap};
@@ -91,13 +92,29 @@ pub fn start(
     committed: CommittedWatch,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
-    Box::pin(launch(config, env, map, journals, committed, shutdown))
+    let (_, logged) = watch::channel(Logged::ALL);
+    start_checked(config, env, map, logged, journals, committed, shutdown)
+}
+
+/// [`start`] with a map that may be from elsewhere than the journal. The adjudicator takes over no
+/// range, and changes no map, until `logged` reaches it.
+pub fn start_checked(
+    config: Config,
+    env: Env,
+    map: watch::Receiver<Arc<RangeMap>>,
+    logged: watch::Receiver<Logged>,
+    journals: Vec<NodeName>,
+    committed: CommittedWatch,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
+    Box::pin(launch(config, env, map, logged, journals, committed, shutdown))
 }
 
 async fn launch(
     config: Config,
     env: Env,
     map: watch::Receiver<Arc<RangeMap>>,
+    logged: watch::Receiver<Logged>,
     journals: Vec<NodeName>,
     committed: CommittedWatch,
     shutdown: CancellationToken,
@@ -119,6 +136,7 @@ async fn launch(
         config,
         env,
         map,
+        logged,
         journals: JournalNodes::new(journals),
         started: Instant::now(),
         shutdown,

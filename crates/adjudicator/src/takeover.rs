@@ -90,6 +90,10 @@ pub(crate) async fn locate_or_take_over(
         }
         return Verdict::OwnedBy(owner);
     }
+    // After a restart of all journal nodes, they feed the map only once the meta stream is opened.
+    if stream != StreamId::META && !ctx.is_map_logged() {
+        return Verdict::Failed("the journal has not confirmed this node's range map yet".to_owned());
+    }
     tokio::time::sleep(Duration::from_micros(
         rng.random_range(0..=ctx.config.takeover_delay_ms * 1_000),
     ))

@@ -45,6 +45,7 @@ pub mod init;
 pub mod join;
 mod lock;
 pub mod logging;
+mod lost_map;
 mod map_refresh;
 mod mark;
 pub mod members;

@@ -26,6 +26,7 @@ use crate::config::{File, NodeSection, Role};
 use crate::error::Error;
 use crate::front;
 use crate::health::NodeHealth;
+use crate::lost_map::MapCheck;
 use crate::map_refresh;
 use crate::members::{self, Dismissal};
 use crate::services::{self, SharedParts};
@@ -84,6 +85,7 @@ pub struct Node {
     services: Vec<RunningService>,
     /// Must live as long as the node: the services watch it.
     map: watch::Sender<Arc<RangeMap>>,
+    map_check: MapCheck,
     /// Follows the journal's commits until it is dropped.
     _following: DropGuard,
 }
@@ -167,18 +169,24 @@ impl Node {
         }
         let following = CancellationToken::new();
         let stops_following = following.clone().drop_guard();
-        if start.roles.iter().any(|role| *role != Role::Journal) {
+        let logged = if start.roles.iter().any(|role| *role != Role::Journal) {
             let named = journals.iter().cloned().chain(written.with_role(Role::Journal));
             meta::follow(
                 &env,
                 &Vec::from_iter(BTreeSet::from_iter(named)),
                 &map,
                 &following,
-            );
+            )
         } else {
             // It needs only the cluster version and the members, and has the stream itself.
-            meta::follow(&env, std::slice::from_ref(&env.node), &map, &following);
-        }
+            meta::follow(&env, std::slice::from_ref(&env.node), &map, &following)
+        };
+        let map_check = MapCheck {
+            network: network.clone(),
+            founders: journals.iter().cloned().collect(),
+            map: map.subscribe(),
+            logged: logged.clone(),
+        };
         let named = ClusterVersion::from_wire(start.file.cluster.version.unwrap_or_default());
         if is_process {
             let routers = written
@@ -194,6 +202,7 @@ impl Node {
             known_version: named.max(membership.version()),
             owners: Owners::new(network, map_receiver.clone()),
             map: map_receiver,
+            logged,
             committed: services::follow_committed(&start, &env, following.clone()),
             env,
             is_process,
@@ -285,6 +294,7 @@ impl Node {
             draining,
             services,
             map,
+            map_check,
             _following: stops_following,
         })
     }
@@ -320,6 +330,11 @@ impl Node {
                 }
             }
         }
+    }
+
+    /// Returns what to do when the journal has lost the range map that this node knows.
+    pub(crate) fn map_lost(&self) -> impl Future<Output = String> + Send + use<> {
+        self.map_check.clone().lost()
     }
 
     /// Returns when a service fails. The returned future does not keep the node alive.

@@ -185,6 +185,7 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
             }
             Dismissal::Differs(_) => Err(Error::Usage(format!("{} stops: {dismissal}", section.name))),
         },
+        why = node.map_lost() => Err(Error::Usage(format!("{} stops: {why}", section.name))),
         failure = node.failed() => Err(Error::Usage(failure.to_string())),
         end = &mut served => Err(listening_ended(&address, end)),
         never = announce(&node, &section.name, &address) => match never {},

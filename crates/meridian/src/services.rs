@@ -24,6 +24,7 @@ pub(crate) struct SharedParts {
     pub(crate) env: Env,
     pub(crate) owners: Owners,
     pub(crate) map: watch::Receiver<Arc<RangeMap>>,
+    pub(crate) logged: watch::Receiver<meridian_rpc::meta::Logged>,
     /// The committed positions of the streams, as reported by the nearest journal node.
     pub(crate) committed: CommittedWatch,
     /// Whether the node has a process of its own, which ends when it is decommissioned.
@@ -101,7 +102,8 @@ async fn adjudicator(
     let config = node.node.settings.adjudicator(&node.file.cluster.settings);
     let journals = nearest(node, Role::Journal);
     let (env, map, committed) = (common.env.clone(), common.map.clone(), common.committed.clone());
-    Ok(meridian_adjudicator::start(config, env, map, journals, committed, shutdown).await?)
+    let logged = common.logged.clone();
+    Ok(meridian_adjudicator::start_checked(config, env, map, logged, journals, committed, shutdown).await?)
 }
 
 async fn storage(

@@ -1,6 +1,7 @@
 //! Encodes the range map, and keeps every node's copy of it current.
 
 mod follower;
+mod logged;
 
 use std::collections::BTreeSet;
 
@@ -19,6 +20,7 @@ use crate::internal::{
 use crate::v1::BalancerNote;
 
 pub use follower::follow;
+pub use logged::Logged;
 
 /// Precedes a map with a raised cluster version. No protobuf message begins with it.
 const VERSIONED: &[u8] = &[0];

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::decode;
+use super::{Logged, decode};
 use crate::backoff::Backoff;
 use crate::env::Env;
 use crate::internal::entry::Kind;
@@ -46,13 +46,13 @@ enum Source {
 }
 
 /// Keeps `map` at the newest version that a journal node sends, until `stop` is cancelled.
-/// `founders` are followed while the map has no journal groups.
+/// `founders` are followed while the map has no journal groups. Returns how far the log is read.
 pub fn follow(
     env: &Env,
     founders: &[NodeName],
     map: &watch::Sender<Arc<RangeMap>>,
     stop: &CancellationToken,
-) {
+) -> watch::Receiver<Logged> {
     let (nodes, own) = (
         JournalNodes::new(&env.network, founders.to_vec()),
         env.node.clone(),
@@ -60,6 +60,7 @@ pub fn follow(
     let wanted = move |map: &RangeMap| sources(&nodes, &own, map);
     let (env, changes, map) = (env.clone(), map.subscribe(), map.clone());
     let open_voters = watch::Sender::new(0);
+    let (logged, read) = watch::channel(Logged::default());
     let start = move |(journal, source): &(NodeName, Source), stop: CancellationToken| {
         let follower = Follower {
             subscriber: env.node.clone(),
@@ -68,6 +69,7 @@ pub fn follow(
             source: *source,
             open_voters: open_voters.clone(),
             map: map.clone(),
+            logged: logged.clone(),
             after: Lsn(0),
             rng: env.rng(),
         };
@@ -80,6 +82,7 @@ pub fn follow(
         });
     };
     keep_running(changes, stop.clone(), wanted, start);
+    read
 }
 
 fn sources(nodes: &JournalNodes, own: &NodeName, map: &RangeMap) -> BTreeSet<(NodeName, Source)> {
@@ -100,6 +103,7 @@ struct Follower {
     /// How many feeds of voters are open.
     open_voters: watch::Sender<usize>,
     map: watch::Sender<Arc<RangeMap>>,
+    logged: watch::Sender<Logged>,
     /// The last entry of the meta stream received from this journal node.
     after: Lsn,
     rng: StdRng,
@@ -183,12 +187,17 @@ impl Follower {
                     self.learn(&decode(&entry.payload)?);
                 }
                 self.after = self.after.max(Lsn(entry.lsn));
+                self.logged
+                    .send_modify(|logged| logged.lsn = logged.lsn.max(self.after));
             }
         }
         Ok(())
     }
 
     fn learn(&self, map: &RangeMap) {
+        // First, so that nobody sees this map as one that the log may lack.
+        self.logged
+            .send_modify(|logged| logged.version = logged.version.max(map.version));
         self.map.send_if_modified(|current| {
             let Some(map) = current.updated(map) else {
                 return false;

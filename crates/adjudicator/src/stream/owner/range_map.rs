@@ -39,7 +39,7 @@ impl Owner {
         let Some(map) = &self.map else {
             return drop(reply.send(refused("this stream does not hold the range map".to_owned())));
         };
-        if !self.has_room() || map.version < request.known_version {
+        if !self.has_room() || map.version < request.known_version || !self.ctx.is_map_logged() {
             return drop(reply.send(ChangeResponse::default()));
         }
         if map.cluster_version > ClusterVersion::SUPPORTED {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::Network;
-use meridian_types::{ClusterVersion, NodeName, RangeMap, Role};
+use meridian_types::{ClusterVersion, MemberState, NodeName, RangeMap, Role, StreamId};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -33,8 +33,17 @@ pub(crate) async fn run(
             continue;
         }
         let asked = newer_map(&network, routers[turn % routers.len()], own.version);
-        if let Ok(Ok(Some(newer))) = timeout(TIMEOUT, asked).await {
+        if let Ok(Ok(Some(newer))) = timeout(TIMEOUT, asked).await
+            && is_needed(&own, &newer, network.node())
+        {
             map.send_if_modified(|map| map.updated(&newer).map(|next| *map = Arc::new(next)).is_some());
         }
     }
+}
+
+/// Whether the journal may never tell this node the newer map. Otherwise the node waits for that:
+/// after a restore of older journal directories, a router may have recorded a map that they lack.
+fn is_needed(own: &RangeMap, newer: &RangeMap, node: &NodeName) -> bool {
+    own.journal.voters(StreamId::META) != newer.journal.voters(StreamId::META)
+        || newer.members.state(node) == Some(MemberState::Removed)
 }

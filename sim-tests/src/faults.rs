@@ -89,6 +89,8 @@ pub struct Faults {
     repairs: Vec<(Duration, Repair)>,
     next_flush: Duration,
     next_death: Option<Duration>,
+    /// The plan's lasting cut, until it is made.
+    lasting_cut: Option<[&'static str; 2]>,
     /// Nodes that are down, or going down, by index.
     down: Vec<bool>,
     active: bool,
@@ -118,6 +120,7 @@ impl Faults {
             repairs: Vec::new(),
             next_flush: Duration::ZERO,
             next_death: None,
+            lasting_cut: None,
             active: false,
             has_lost_disk: false,
             has_lost_storage: false,
@@ -178,6 +181,7 @@ impl Faults {
             .placing
             .as_ref()
             .and_then(|placing| placing.deaths.as_ref());
+        self.lasting_cut = faults.lasting_cut;
         self.next_death = deaths.map(|(_, after)| now + *after);
     }
 
@@ -212,6 +216,12 @@ impl Faults {
         }
         self.step_stores(cluster);
         self.step_deaths(sim, cluster);
+        if let Some(names) = self.lasting_cut.take() {
+            let place = |name| self.links.hosts().iter().position(|host| host == name);
+            let [from, to] = names.map(|name| Vec::from_iter(place(name)));
+            let id = self.links.cut(sim, Cut::Both, from, to);
+            self.repairs.push((Duration::MAX, Repair::Uncut(id)));
+        }
         let kinds: Vec<FaultKind> = self
             .next
             .iter()

@@ -31,7 +31,8 @@ impl Cluster {
         Self::start_configured(configured, None, if is_secure { &["--secure"] } else { &[] }).await
     }
 
-    /// [`Self::start_growing`] for a cluster that spreads a small database, and repairs it, in seconds.
+    /// [`Self::start_growing`] for a cluster that spreads a small database, and repairs it, in
+    /// seconds.
     pub async fn start_placing(layout: Layout) -> Self {
         let mut configured = one_region(layout);
         let impatient = "settings = { router = { replace_after_ms = 2000 },";

@@ -2,7 +2,7 @@
 //!
 //! - A journal node that knew a storage node as a member when it began a trimming, trims only what
 //!   the node's configured replica has in a checkpoint.
-//! - No journal node, whatever it knows, trims past both the checkpoint of a placed replica and all
+//! - No journal node, whatever it knows, trims past both the checkpoint of a new replica and all
 //!   checkpoints that existed when that replica was added.
 //! - The active replicas whose checkpoints reach everything that any journal node has trimmed hold
 //!   all keys together. So do those of each region, from when they first do until one of its replicas
@@ -17,7 +17,7 @@ use super::{Log, Violation, replica_name};
 use crate::events::{Event, LoggedEvent};
 
 const KEPT: &str = "R30: the journal keeps entries for nodes that join";
-const PLACED: &str = "R35: the journal keeps entries for placed replicas";
+const PLACED: &str = "R35: the journal keeps entries for new replicas";
 const HELD: &str = "R31: the members can rebuild every key";
 const SPARED: &str = "R34: a lost region keeps its replicas";
 
@@ -99,8 +99,8 @@ struct Checker<'a> {
     /// a stream, which is before its next trimming began.
     known: BTreeMap<&'a str, Lsn>,
     known_before: BTreeMap<(&'a str, StreamId), Lsn>,
-    /// The highest checkpoints when each placed replica was first known to be added.
-    added_at: BTreeMap<ReplicaId, Lsns>,
+    /// The highest checkpoints when each joining replica was first known to be added.
+    added_at: BTreeMap<String, Lsns>,
     /// The regions that must be able to rebuild every key.
     complete: BTreeSet<&'a str>,
     faults: Vec<(&'static str, String)>,
@@ -140,15 +140,10 @@ impl<'a> Checker<'a> {
     fn on_counted(&mut self, node: &'a str, lsn: Lsn) {
         self.known.insert(node, lsn);
         let committed = self.stored.range(..=lsn).next_back();
-        let lists = committed
-            .into_iter()
-            .flat_map(|(_, map)| map.members.placement.nodes.values());
-        for replica in lists
-            .flatten()
-            .filter(|replica| replica.id != ReplicaId::CONFIGURED)
-        {
+        let replicas = committed.into_iter().flat_map(|(_, map)| map.members.replicas());
+        for replica in replicas.filter(|replica| replica.state == MemberState::Joining) {
             self.added_at
-                .entry(replica.id)
+                .entry(name(&replica))
                 .or_insert_with(|| self.progress.highest.clone());
         }
     }
@@ -196,12 +191,12 @@ impl<'a> Checker<'a> {
             .iter()
             .filter(|replica| !self.progress.reaches(replica, stream, lsn))
         {
-            let broken = match self.added_at.get(&replica.id) {
-                Some(highest) => (lsn > highest.get(&stream).copied().unwrap_or_default()).then_some(PLACED),
-                None if replica.id != ReplicaId::CONFIGURED => None,
-                None => counted
-                    .and_then(|members| members.state(&replica.node))
-                    .map(|_| KEPT),
+            let highest = self.added_at.get(&name(replica));
+            let is_counted = counted.is_some_and(|members| members.state(&replica.node).is_some());
+            let broken = match highest.map(|highest| highest.get(&stream).copied().unwrap_or_default()) {
+                _ if is_counted && replica.id == ReplicaId::CONFIGURED => Some(KEPT),
+                Some(highest) if lsn > highest => Some(PLACED),
+                _ => None,
             };
             let what = || {
                 format!(

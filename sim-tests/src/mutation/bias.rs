@@ -55,7 +55,7 @@ impl Mutation {
                 ("trimming, shards move over a slow network", storage::moving)
             }
             Self::Rule(Rule::ReportVersion) => (
-                "shards move, and a journal node does not hear of it",
+                "a storage node joins and fails, and a journal node does not hear of it",
                 storage::unheard,
             ),
             Self::Rule(Rule::ReplicaRemoval) => (

@@ -69,6 +69,8 @@ pub struct Faults {
     pub cut: Option<Duration>,
     /// Single messages are lost, delayed or repeated.
     pub messages: Option<MessageFaults>,
+    /// These two nodes cannot reach each other for as long as there are faults.
+    pub lasting_cut: Option<[&'static str; 2]>,
     /// How many processes may be down at once.
     pub max_down: usize,
     /// Only nodes with these roles crash or stop; all nodes if empty.

@@ -1,9 +1,9 @@
 //! Decides the next steps of the placement (R34, R35). No I/O, and no memory: any router can
 //! continue what another has begun.
 //!
-//! Each region is to have its quota of replicas of every shard. A move adds one, which makes another
-//! one surplus. A split adds borders, which leaves the new shards without replicas of their own.
-//! So all changes end in the same way: a replica leaves when reliable others fill the quota.
+//! Each region is to have its quota of replicas of every shard. A move adds one, which makes
+//! another one surplus. A split adds borders, which leaves the new shards without replicas of their
+//! own. So all changes end in the same way: a replica leaves when reliable others fill the quota.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,7 +11,8 @@ use super::settings::PlacementSettings;
 
 /// A shard moves only if its new node stays lighter than the old one is now, by this much.
 const MOVE_MARGIN: f64 = 0.1;
-/// A shard is split if its node is so much heavier than the average, and the shard at least so heavy.
+/// A shard is split if its node is so much heavier than the average, and the shard at least so
+/// heavy.
 const SPLIT_EXCESS: f64 = 0.15;
 /// The weight of the parts of such a shard.
 const PART_WEIGHT: f64 = 0.25;
@@ -99,7 +100,8 @@ impl<'a> Region<'a> {
         holders.filter(counts).collect()
     }
 
-    /// Marks the replicas beyond the quota: first those that do not work, then those of heavy nodes.
+    /// Marks the replicas beyond the quota: first those that do not work, then those of heavy
+    /// nodes.
     pub fn mark_surplus(&mut self, layout: &mut Layout<'_>) {
         for shard in 0..layout.shards.len() {
             let mut replicas = self.replicas(layout, shard);
@@ -167,7 +169,8 @@ impl<'a> Region<'a> {
             .map(|(_, found)| found)
     }
 
-    /// For each node that is too heavy, its heaviest shard that can be split, and into how many parts.
+    /// For each node that is too heavy, its heaviest shard that can be split, and into how many
+    /// parts.
     pub fn too_heavy(
         &self,
         replicas: &[(usize, usize)],

@@ -11,7 +11,8 @@ pub struct PlacementSettings {
     /// Whether shards split, move and are repaired. Without it they move only off a node that is
     /// decommissioned.
     pub enabled: bool,
-    /// The replicas of each shard. They are divided among the regions, and each share is rounded up.
+    /// The replicas of each shard. They are divided among the regions, and each share is rounded
+    /// up.
     pub replicas: usize,
     /// A shard whose keys and values take more bytes is split.
     pub max_shard_bytes: u64,

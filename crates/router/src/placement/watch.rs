@@ -187,8 +187,8 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(600);
 
-    /// The health of `b1` after these surveys, which are `LIMIT` apart. Each names the silent nodes,
-    /// and says whether the journal hears `b1`.
+    /// The health of `b1` after these surveys, which are `LIMIT` apart. Each names the silent
+    /// nodes, and says whether the journal hears `b1`.
     fn health(surveys: &[(&[&str], bool)]) -> Health {
         let mut members = Members::configured(["a1", "a2", "b1", "b2", "w1"].map(member));
         for journal in ["a1", "a2", "w1"] {

@@ -78,10 +78,12 @@ pub(super) fn forgetful(plan: &mut Plan) {
     };
 }
 
+/// The first adjudicator owns the range map, and the second one some ranges.
 pub(super) fn unheard(plan: &mut Plan) {
-    moving(plan);
-    plan.faults.partition = Some(Duration::from_secs(3));
-    plan.faults.partitioned_roles = &[Role::Journal, Role::Adjudicator];
+    successors(plan);
+    (plan.sql, plan.changes, plan.balance.enabled) = (None, None, false);
+    plan.ranges = Ranges::crossing(&plan.clients, plan.keys);
+    plan.faults.lasting_cut = Some(["journal-3", "adjudicator-1"]);
 }
 
 pub(super) fn lost_regions(plan: &mut Plan) {

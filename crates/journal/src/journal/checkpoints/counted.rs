@@ -32,8 +32,8 @@ pub struct Checkpoints {
     /// The last entry of each stream that a pass of the trimmer was allowed to remove. A pass under
     /// way does not wait for a replica that joins meanwhile.
     released: Lsns,
-    /// What all but the joining replicas held at the last pass. A newly placed replica can copy that
-    /// much, so it counts as holding it. Otherwise nothing would be trimmed while shards move.
+    /// What all but the joining replicas held at the last pass. A newly placed replica can copy
+    /// that much, so it counts as holding it. Otherwise nothing would be trimmed while shards move.
     copyable: Lsns,
 }
 

@@ -27,8 +27,8 @@ pub(super) struct Standing {
     reported: Positions,
     continued_by: BTreeSet<NodeName>,
     overtaken_by: BTreeSet<NodeName>,
-    /// What the store had applied when it had caught up. That is more than any journal node can trim
-    /// without counting this replica.
+    /// What the store had applied when it had caught up. That is more than any journal node can
+    /// trim without counting this replica.
     caught_up_at: Option<BTreeMap<StreamId, Lsn>>,
     is_recoverable: bool,
 }

@@ -32,7 +32,7 @@ const SCRUB_INTERVALS: u32 = 144;
 const LEAST_WASTE_PER_CHUNK_VERSION: u64 = 1 << 10;
 
 /// One merge.
-pub(super) struct Job {
+struct Job {
     inputs: Vec<Arc<Part>>,
     /// Whether these were all parts when it began.
     is_complete: bool,
@@ -96,7 +96,7 @@ impl Merger {
     }
 
     /// Chooses the next merge. A complete one ends all others.
-    pub fn claim(&self, name: &'static str) -> Option<Arc<Job>> {
+    fn claim(&self, name: &'static str) -> Option<Arc<Job>> {
         let (shared, config) = (&self.shared, &self.shared.config);
         let checkpoint = shared.checkpoints.verified().filter(|_| is_incremental(shared))?;
         let mut expiry = Expiry::new(shared.horizon(), checkpoint.closed);
@@ -126,12 +126,12 @@ impl Merger {
         Some(job)
     }
 
-    pub fn release(&self, name: &'static str) {
+    fn release(&self, name: &'static str) {
         lock(&self.running).remove(name);
     }
 
     /// Replaces the parts of a claimed job by one, unless it becomes obsolete.
-    pub async fn merge(&self, name: &'static str, job: &Job, rng: &mut StdRng) -> Result<(), WriteError> {
+    async fn merge(&self, name: &'static str, job: &Job, rng: &mut StdRng) -> Result<(), WriteError> {
         let checkpoints = &self.shared.checkpoints;
         let Err(stopped) = self.write_and_publish(name, job, rng).await else {
             return Ok(());

@@ -114,7 +114,6 @@ fn entry(stream: StreamId, batch: &AppliedBatch) -> Entry {
             .iter()
             .map(|deletion| deletion.keys.clone().into())
             .collect(),
-        ..WriteSet::default()
     };
     let commit = timestamp_of(batch);
     Entry {

@@ -267,8 +267,11 @@ impl Simulation {
         }
         self.wait_for_placement(Shared::is_placed, "the placement has not settled")?;
         let nodes = self.cluster.nodes.clone();
-        // If they still differ, the convergence check reports it.
-        self.until(CONVERGE_LIMIT, || agree(&contents::of(&shared, &nodes)))?;
+        // If they still differ, the convergence check reports it. A comparison reads all stores.
+        let end = shared.time.elapsed() + CONVERGE_LIMIT;
+        while !agree(&contents::of(&shared, &nodes)) && shared.time.elapsed() < end {
+            self.until(Duration::from_millis(50), || false)?;
+        }
         self.wait_for_archive()
     }
 

@@ -80,7 +80,7 @@ impl Mutation {
                 "frequent increments, deletions, crashes, damaged stores",
                 storage::increments,
             ),
-            Self::Rule(Rule::HeldKeys) => ("storage nodes with different keys", storage::shared_keys),
+            Self::Rule(Rule::HeldKeys) => ("storage nodes with different keys", storage::different_keys),
             Self::Rule(Rule::FeedFilter) => {
                 ("storage nodes with different keys, deletions", storage::filtering)
             }

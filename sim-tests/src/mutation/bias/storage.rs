@@ -156,6 +156,14 @@ pub(super) fn together(plan: &mut Plan) {
     plan.chaos = Duration::from_secs(8);
 }
 
+/// Odd seeds place shards; the others divide the keys by hand.
+pub(super) fn different_keys(plan: &mut Plan) {
+    match plan.seed % 2 {
+        0 => shared_keys(plan),
+        _ => moving(plan),
+    }
+}
+
 pub(super) fn shared_keys(plan: &mut Plan) {
     let rng = &mut StdRng::seed_from_u64(plan.seed);
     plan.shards = Shards::divided(rng, &plan.node_counts, &plan.regions, &plan.clients, plan.keys);

@@ -10,8 +10,8 @@
 //! A stream that moves changes from one feed to another at its last accepted entry. That takes one
 //! round trip to the nearest node, because a stream that was just being fed needs no new check.
 //!
-//! Invariant: no range is closed before every group has been checked. Until then the store can still
-//! be restored without a restart.
+//! Invariant: no range is closed before every group has been checked. Until then the store can
+//! still be restored without a restart.
 
 mod feed;
 mod opening;

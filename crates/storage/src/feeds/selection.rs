@@ -3,7 +3,7 @@
 //! The node returns to a nearer journal node when that one holds everything that is applied here.
 //! It leaves the current one when reads wait for entries that another journal node has and the
 //! current one lacks, for example because it is cut off from an owner or its replaced disk is being
-//! rebuilt.
+//! rebuilt. The same holds for the end of a retired stream, which every later read needs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,12 +104,20 @@ impl FeedSelector {
             .collect()
     }
 
-    /// Whether reads still wait for one of these ranges and its closed timestamp has not risen.
+    /// Whether reads still wait for one of these ranges and its closed timestamp has not risen, or
+    /// the end of a retired stream is missing.
     fn is_stuck(&self, before: &BTreeMap<RangeId, Timestamp>) -> bool {
         let now = self.waiting();
-        before
-            .iter()
-            .any(|(range, closed)| now.get(range) == Some(closed))
+        let is_stuck = |(range, closed): (&RangeId, &Timestamp)| now.get(range) == Some(closed);
+        before.iter().any(is_stuck) || self.lacks_an_end()
+    }
+
+    fn lacks_an_end(&self) -> bool {
+        let map = self.shared.owners.map();
+        let mut retired = map.reshaping.retired.iter();
+        retired.any(|(stream, retired)| {
+            self.subscription.has(*stream) && self.shared.applied_of(*stream) < retired.last
+        })
     }
 
     /// The journal node's committed entries. `None` if it does not answer or is being rebuilt.

@@ -49,6 +49,8 @@ start_network() {
     ip link add pods type bridge
     ip address add "$node_ip/24" dev pods
     ip link set pods up
+    # So that the test itself reaches Services.
+    ip route add 10.96.0.0/24 dev pods
     mkdir -p "$dir/cni"
     cat >"$dir/cni/pods.conflist" <<END
 {"cniVersion": "0.4.0", "name": "pods", "plugins": [{

@@ -110,8 +110,12 @@ fn growth(found: &mut Findings, nodes: &[NodeStatus], groups: &[&JournalGroupSta
             "`status` shows what is left to copy; a move waits for its owner and for all of its new nodes",
         );
     } else if let Some((what, advice)) = lacks.filter(|_| !groups.is_empty()) {
-        let what = format!("the loss of one {what} can stop all commits");
-        found.add(Severity::Note, "third-vote-missing", what, advice);
+        found.add(
+            Severity::Note,
+            "third-vote-missing",
+            format!("the loss of one {what} can stop all commits"),
+            advice,
+        );
     }
 }
 

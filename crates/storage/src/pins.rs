@@ -61,7 +61,7 @@ impl Pins {
         }
     }
 
-    /// Takes, moves, renews or ends a pin. Returns `false` if a later request has overtaken this one.
+    /// Takes, moves, renews or ends a pin. Returns `false` if a later request has overtaken it.
     pub fn set(&mut self, user: String, request: PinRequest, now: Instant) -> KvResult<bool> {
         self.pins.retain(|_, pin| pin.expires > now);
         let name = (user, request.id);

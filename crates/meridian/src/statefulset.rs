@@ -1,4 +1,5 @@
-//! `meridian statefulset`: what the Helm chart runs before a pod starts, and before pods are deleted.
+//! `meridian statefulset`: what the Helm chart runs before a pod starts, and before pods are
+//! deleted.
 //!
 //! Kubernetes uses the name of a pod again, with or without its volume. A member's name is never
 //! used again, and an empty disk must not inherit a vote. So the volume decides who the pod is:
@@ -40,7 +41,8 @@ pub struct Release {
     pub domain: String,
     /// The address of the Service of its routers.
     pub router: String,
-    /// A directory with `ca.crt`, and `tls.crt` and `tls.key` of an administrator. `None` without TLS.
+    /// A directory with `ca.crt`, and `tls.crt` and `tls.key` of an administrator. `None` without
+    /// TLS.
     pub admin_secret: Option<PathBuf>,
 }
 

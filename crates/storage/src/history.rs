@@ -6,8 +6,8 @@
 //! ```
 //! If the store continued here, it would treat 51' and 52' as applied and miss them for ever,
 //! unnoticed. But applied entries were committed, so they are on a majority of the stream's
-//! group for good (I7). If a majority has something else or nothing at the position of the store's last
-//! entry, the store followed another history.
+//! group for good (I7). If a majority has something else or nothing at the position of the store's
+//! last entry, the store followed another history.
 //!
 //! Entries are compared by epoch, lsn and the last commit timestamp up to them. Epoch and lsn alone
 //! do not suffice, because restored logs reuse epochs. Commit timestamps rise (I3), so equal ones
@@ -205,8 +205,9 @@ impl JournalHistory {
         Some(held)
     }
 
-    /// Whether the stream is in the group that was asked and in no other, as far as the map and this
-    /// node's log say. Otherwise its newest entries may be on a majority of another group only.
+    /// Whether the stream is in the group that was asked and in no other, as far as the map and
+    /// this node's log say. Otherwise its newest entries may be on a majority of another group
+    /// only.
     fn is_settled(&self, state: &StreamState, map: &RangeMap) -> bool {
         let stream = StreamId(state.stream);
         let is_of_group = match &state.voters {

@@ -198,8 +198,8 @@ impl Intake {
         Ok(())
     }
 
-    /// R37: passes entries that write no key of this node. Each commit is still compared with the one
-    /// before it (I3), by the nodes that hold its keys.
+    /// R37: passes entries that write no key of this node. Each commit is still compared with the
+    /// one before it (I3), by the nodes that hold its keys.
     fn take_skipped(&mut self, run: SkippedEntries) -> Result<(), FeedFault> {
         let stream = StreamId(run.stream);
         let before = self.progress.get(&stream).copied().unwrap_or_default();

@@ -18,8 +18,8 @@ const POLL: Duration = Duration::from_millis(500);
 pub type Replicas = BTreeMap<String, Vec<ReplicaStatus>>;
 
 impl Cluster {
-    /// Starts nodes, given by name, region and role, whose files name no other node. Waits until they
-    /// are active.
+    /// Starts nodes, given by name, region and role, whose files name no other node. Waits until
+    /// they are active.
     pub async fn join_all(&mut self, nodes: &[(&str, &str, &'static str)]) {
         let first = fs::read_to_string(&self.config).expect("the configuration");
         let (shared, _) = first.split_once("[[node]]").expect("a node");
@@ -47,7 +47,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until no stream moves, and so many groups have about equally many. Returns their nodes.
+    /// Waits until no stream moves, and so many groups have about equally many. Returns their
+    /// nodes.
     pub async fn wait_until_grouped(&self, count: usize) -> Vec<Vec<String>> {
         let (client, began) = (self.client().await, Instant::now());
         loop {

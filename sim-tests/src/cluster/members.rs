@@ -28,7 +28,8 @@ pub struct MemberChanges {
     /// Whether the operator has asked to decommission a storage node. No store may be lost after
     /// that: the request may have counted on it.
     pub removes_storage: Cell<bool>,
-    /// The nodes that the plan of the placement has killed for good, and the number of events before.
+    /// The nodes that the plan of the placement has killed for good, and the number of events
+    /// before.
     pub dead: RefCell<BTreeSet<String>>,
     pub(crate) events_before_death: Cell<usize>,
     /// Whether a storage node has lost its disk.

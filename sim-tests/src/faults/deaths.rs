@@ -8,8 +8,8 @@ use crate::cluster::Cluster;
 use crate::invariants::r30_members;
 
 impl Faults {
-    /// When it is due, and the storage node has replicas that others can rebuild, switches the plan's
-    /// nodes off.
+    /// When it is due, and the storage node has replicas that others can rebuild, switches the
+    /// plan's nodes off.
     pub(super) fn step_deaths(&mut self, sim: &mut Sim<'_>, cluster: &Cluster) {
         let (shared, now) = (self.shared.clone(), self.shared.time.elapsed());
         let deaths = shared

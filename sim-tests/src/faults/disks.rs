@@ -65,7 +65,8 @@ impl Faults {
         }
     }
 
-    /// Whether all journal nodes vote in all of their streams, so that every replaced disk is rebuilt.
+    /// Whether all journal nodes vote in all of their streams, so that every replaced disk is
+    /// rebuilt.
     fn is_rebuilt(&self, cluster: &Cluster) -> bool {
         let map = self.shared.newest_map();
         let journals = self.journals(cluster).into_iter();

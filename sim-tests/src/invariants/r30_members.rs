@@ -5,8 +5,8 @@
 //! - No journal node, whatever it knows, trims past both the checkpoint of a new replica and all
 //!   checkpoints that existed when that replica was added.
 //! - The active replicas whose checkpoints reach everything that any journal node has trimmed hold
-//!   all keys together. So do those of each region, from when they first do until one of its replicas
-//!   is abandoned or the region is closed. Hence any other region may be lost.
+//!   all keys together. So do those of each region, from when they first do until one of its
+//!   replicas is abandoned or the region is closed. Hence any other region may be lost.
 //! - The loss of a region is no reason to abandon a replica.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,8 +95,8 @@ struct Checker<'a> {
     stored: BTreeMap<Lsn, &'a RangeMap>,
     /// Those of the newest one.
     replicas: Vec<Replica>,
-    /// How far each journal node knows the meta stream to be committed: now, and when it last trimmed
-    /// a stream, which is before its next trimming began.
+    /// How far each journal node knows the meta stream to be committed: now, and when it last
+    /// trimmed a stream, which is before its next trimming began.
     known: BTreeMap<&'a str, Lsn>,
     known_before: BTreeMap<(&'a str, StreamId), Lsn>,
     /// The highest checkpoints when each joining replica was first known to be added.

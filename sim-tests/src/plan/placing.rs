@@ -69,8 +69,8 @@ impl Plan {
         }
     }
 
-    /// Kills the fourth storage node for good, and often a journal node with it, as if they shared a
-    /// machine. Clients cannot do without the nodes of other roles.
+    /// Kills the fourth storage node for good, and often a journal node with it, as if they shared
+    /// a machine. Clients cannot do without the nodes of other roles.
     pub fn kill_storage(&mut self, rng: &mut StdRng) {
         self.node_counts.for_placement(4);
         let nodes = self.node_counts.nodes();

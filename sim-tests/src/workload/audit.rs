@@ -12,8 +12,8 @@ use crate::plan::Plan;
 pub const AUDITOR: &str = "auditor";
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Prepares the data, waits until all clients have finished, and reads everything. A real cluster has
-/// no `time` to skip.
+/// Prepares the data, waits until all clients have finished, and reads everything. A real cluster
+/// has no `time` to skip.
 pub async fn run(mut recorder: Recorder, control: &Control, plan: &Plan, time: Option<&SimTime>) {
     while !prepare(&mut recorder, plan).await {
         tokio::time::sleep(PAUSE).await;

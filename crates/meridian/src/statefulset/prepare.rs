@@ -44,7 +44,8 @@ enum Beginning {
 /// Waits for the cluster only if the volume has none.
 pub async fn prepare(options: &PrepareOptions) -> Result<(), Error> {
     let node = NodeDir(options.dir.join("node"));
-    // What is being created or deleted. So `node` is complete or missing, whenever the pod is killed.
+    // What is being created or deleted. So `node` is complete or missing, whenever the pod is
+    // killed.
     let unfinished = NodeDir(options.dir.join("unfinished"));
     unfinished.delete()?;
     if let Some(identity) = node.identity()? {
@@ -155,8 +156,8 @@ async fn wait_for_identity(options: &PrepareOptions) -> Result<(Identity, Beginn
     }
 }
 
-/// A member of this cluster. Its file must not name a higher version than the cluster's, which would
-/// raise that.
+/// A member of this cluster. Its file must not name a higher version than the cluster's, which
+/// would raise that.
 fn member(name: String, status: &ClusterStatusResponse) -> Identity {
     let newest = status.nodes.iter().max_by_key(|node| node.cluster_version);
     Identity {

@@ -136,8 +136,8 @@ impl Members {
         needed.find(|role| !near().any(|node| node.has(*role)))
     }
 
-    /// Whether a joining node would find all keys in its region, if it reads any. Storage nodes with
-    /// a query processor count while they join, or each would wait for the others.
+    /// Whether a joining node would find all keys in its region, if it reads any. Storage nodes
+    /// with a query processor count while they join, or each would wait for the others.
     pub fn can_activate(&self, new: &Member) -> bool {
         let counts = |node: &&Member| match node.state {
             MemberState::Joining => node.has(Role::Query),

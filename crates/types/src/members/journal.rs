@@ -62,8 +62,8 @@ impl RangeMap {
         self.shape_of(&by_region(self.members.serving(Role::Journal)))
     }
 
-    /// The regions of the nodes of every group that has streams or is getting some. First is the one
-    /// that `meta` has, or is moving to.
+    /// The regions of the nodes of every group that has streams or is getting some. First is the
+    /// one that `meta` has, or is moving to.
     fn groups_in_use(&self) -> Vec<ByRegion> {
         let members = &self.members;
         if self.journal.groups.is_empty() {

@@ -13,8 +13,8 @@ impl RangeMap {
         is_mirroring.then(|| Mirror::of(&entry.keys)).flatten()
     }
 
-    /// The keys that requests to the stream may name. The map does not say whether a retired one has
-    /// mirrored keys, but that one refuses every commit.
+    /// The keys that requests to the stream may name. The map does not say whether a retired one
+    /// has mirrored keys, but that one refuses every commit.
     pub fn known_keys(&self, stream: StreamId) -> Option<KnownKeys<'_>> {
         let own = self.keys(stream)?;
         let may_mirror = self.reshaping.mirroring.contains(&stream) || self.is_retired(stream);

@@ -4,9 +4,9 @@
 //! version fence markers │ rows a…f │ rows g…p       │ rows q…z, other indexes
 //!       the first range of a table │ mirrors version, fence and the markers of g…p
 //! ```
-//! Every commit that writes a mirrored key has the mirroring ranges vote on it, so their owners know
-//! its writes as they know those of their own keys. A check of the key can then go to any of them.
-//! Only owners know mirrors: a key is stored, read and locked in its own range.
+//! Every commit that writes a mirrored key has the mirroring ranges vote on it, so their owners
+//! know its writes as they know those of their own keys. A check of the key can then go to any of
+//! them. Only owners know mirrors: a key is stored, read and locked in its own range.
 
 use super::{FENCE, MARKERS, TableKey};
 use crate::{Key, KeyRange};

@@ -107,6 +107,10 @@ pub fn kept(log: &Log<'_>) -> Vec<Violation> {
             *known = (*known).max(at.lsn);
         }
     }
+    let mut records: BTreeMap<StreamId, Vec<_>> = BTreeMap::new();
+    for (index, decided) in log.committed() {
+        records.entry(decided.stream).or_default().push((index, decided));
+    }
     let mut violations = Vec::new();
     for (index, logged) in log.all() {
         let Event::Raised {
@@ -122,9 +126,8 @@ pub fn kept(log: &Log<'_>) -> Vec<Violation> {
             // The owner never answered.
             continue;
         }
-        let broken = log.committed().find(|(_, decided)| {
-            decided.stream == *stream && decided.at.lsn > *lsn && decided.commit <= *floor
-        });
+        let mut own = records.get(stream).into_iter().flatten().copied();
+        let broken = own.find(|(_, decided)| decided.at.lsn > *lsn && decided.commit <= *floor);
         if let Some((record, decided)) = broken {
             let what = format!(
                 "{} commits at or below {}, a raised floor",

@@ -183,7 +183,7 @@ impl Node {
         };
         let map_check = MapCheck {
             network: network.clone(),
-            founders: journals.iter().cloned().collect(),
+            founders: journals.to_vec(),
             map: map.subscribe(),
             logged: logged.clone(),
         };

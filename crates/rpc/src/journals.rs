@@ -84,9 +84,9 @@ impl JournalNodes {
             let member = map.members.nodes.get(node);
             member.is_some_and(|member| member.region == self.region)
         };
-        let is_present = |node: &NodeName| map.members.state(node) != Some(MemberState::Removed);
+        let is_present = |node: &&NodeName| map.members.state(node) != Some(MemberState::Removed);
         let (mut near, far): (Vec<_>, Vec<_>) =
-            nodes.into_iter().cloned().filter(is_present).partition(is_near);
+            nodes.into_iter().filter(is_present).cloned().partition(is_near);
         // Spreads the readers over a group. It must not depend on other members, or each join would
         // move feeds.
         let spread: usize = self.own.0.bytes().map(usize::from).sum();

@@ -310,11 +310,14 @@ pub(crate) fn check_not_foreign(
     }
 }
 
+/// The header of the checkpoint, its parts, and its file.
+type Existing = (Header, Vec<Listed>, Arc<dyn File>);
+
 fn open_existing(
     files: &dyn Files,
     cluster: ClusterId,
     keys: &KeyRange,
-) -> Result<(Header, Vec<Listed>, Arc<dyn File>), CheckpointFault> {
+) -> Result<Existing, CheckpointFault> {
     let file: Arc<dyn File> = files.open(CHECKPOINT)?.into();
     let (header, listed) = read_list(file.clone())?;
     check_header(&header, cluster, keys)?;

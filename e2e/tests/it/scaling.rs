@@ -17,6 +17,8 @@ const RANGES: usize = 8;
 const KEYS: usize = 8_000;
 const VALUE_BYTES: usize = 1_000;
 const PUTS_PER_S: u32 = 400;
+/// A machine that is too busy for the rate takes longer.
+const MOST_IN_FLIGHT: usize = 32;
 /// Longer than a range stays awake after its last use.
 const REST: Duration = Duration::from_secs(5);
 const IDLE: Duration = Duration::from_secs(10);
@@ -85,18 +87,18 @@ async fn stored_kb(client: &Client) -> ByNode {
     of_nodes.collect()
 }
 
-/// The kilobytes received and the milliseconds computed during `work`, per second.
-async fn rates(cluster: &Cluster, work: impl Future<Output = ()>) -> [ByNode; 2] {
+/// The kilobytes received and the milliseconds computed during `work`, and its seconds.
+async fn costs(cluster: &Cluster, work: impl Future<Output = ()>) -> ([ByNode; 2], f64) {
     let (before, began) = ([received_kb(cluster), processor_ms(cluster)], Instant::now());
     work.await;
     let seconds = began.elapsed().as_secs_f64();
     let mut after = [received_kb(cluster), processor_ms(cluster)];
     for (after, before) in after.iter_mut().zip(before) {
         for (node, figure) in after {
-            *figure = (*figure - before[node]) / seconds;
+            *figure -= before[node];
         }
     }
-    after
+    (after, seconds)
 }
 
 async fn fill(client: &Client) {
@@ -111,13 +113,16 @@ async fn fill(client: &Client) {
     }
 }
 
-/// Overwrites every key once, at a fixed rate that does not wait for answers.
+/// Overwrites every key once, at a fixed rate.
 async fn overwrite(client: &Client) {
     let mut numbers: Vec<usize> = (0..KEYS).collect();
     numbers.shuffle(&mut StdRng::seed_from_u64(0));
     let (mut ticks, mut puts) = (interval(Duration::from_secs(1) / PUTS_PER_S), JoinSet::new());
     for number in numbers {
         ticks.tick().await;
+        if puts.len() == MOST_IN_FLIGHT {
+            puts.join_next().await.unwrap().unwrap();
+        }
         let client = client.clone();
         puts.spawn(async move { client.put(key(number), value(KEYS + number)).await.unwrap() });
     }
@@ -166,11 +171,11 @@ async fn measure(is_doubled: bool) -> [(&'static str, ByNode); 5] {
         cluster.wait_until_placed(is_halved).await;
     }
     sleep(REST).await;
-    let [_, idle] = rates(&cluster, sleep(IDLE)).await;
-    let began = Instant::now();
-    let [received, busy] = rates(&cluster, overwrite(&client)).await;
+    let ([_, mut idle], idle_seconds) = costs(&cluster, sleep(IDLE)).await;
+    let ([received, busy], seconds) = costs(&cluster, overwrite(&client)).await;
     let replicas: usize = cluster.replicas().await.values().map(Vec::len).sum();
-    println!("{KEYS} puts in {:.1?}; {replicas} replicas", began.elapsed());
+    println!("{KEYS} puts in {seconds:.1} s; {replicas} replicas");
+    idle.values_mut().for_each(|idle| *idle *= seconds / idle_seconds);
     for number in (0..KEYS).step_by(97) {
         assert_eq!(
             client.get(key(number)).await.unwrap().unwrap(),
@@ -182,10 +187,10 @@ async fn measure(is_doubled: bool) -> [(&'static str, ByNode); 5] {
         .map(|(node, busy)| (node.clone(), busy - idle[node]))
         .collect();
     [
-        ("kB/s received", received),
+        ("kB received", received),
         ("kB stored", stored_kb(&client).await),
-        ("processor ms/s", busy),
-        ("  when idle", idle),
+        ("processor ms", busy),
+        ("  of it idle", idle),
         ("  above idle", above_idle),
     ]
 }

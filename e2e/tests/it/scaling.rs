@@ -15,6 +15,8 @@ use tokio::time::{interval, sleep};
 
 const RANGES: usize = 8;
 const KEYS: usize = 8_000;
+/// The keys that one transaction per range fills.
+const BLOCK: usize = 1_600;
 const VALUE_BYTES: usize = 1_000;
 const PUTS_PER_S: u32 = 400;
 /// A machine that is too busy for the rate takes longer.
@@ -101,10 +103,12 @@ async fn costs(cluster: &Cluster, work: impl Future<Output = ()>) -> ([ByNode; 2
     (after, seconds)
 }
 
+/// Each transaction stays in one range, because all of its writes go to the log of one.
 async fn fill(client: &Client) {
-    for first in (0..KEYS).step_by(200) {
+    let blocks = (0..KEYS).step_by(BLOCK);
+    for first in blocks.flat_map(|block| block..block + RANGES) {
         let put = |txn: Txn| async move {
-            for number in first..first + 200 {
+            for number in (first..).step_by(RANGES).take(BLOCK / RANGES) {
                 txn.put(key(number), value(number)).await?;
             }
             Ok(())

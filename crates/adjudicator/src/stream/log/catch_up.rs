@@ -19,8 +19,13 @@ use crate::records::{entry_bytes, position};
 use crate::registry::LinkEvent;
 use crate::stream::replica_link::ReplicaLink;
 
-/// Entries that are read at once; their bytes are bounded by one append.
+/// Entries that are read at once.
 const MAX_ENTRIES: u64 = 8_192;
+/// They fill about so many appends, which are sent together. With one append for each round trip, a
+/// distant replica could gain less than the log grows.
+const MAX_APPENDS: usize = 16;
+/// Their bytes, unless one append holds more.
+const MAX_BYTES: usize = 4 << 20;
 /// Positions that are read at once.
 const MAX_POSITIONS: u64 = 65_536;
 /// How long to wait when older entries could not be read.
@@ -129,7 +134,9 @@ impl OwnerLog {
 }
 
 async fn fetch(fetch: Fetch, events: mpsc::Sender<LinkEvent>) {
-    let max_bytes = fetch.ctx.config.append_batch_bytes;
+    let one_append = fetch.ctx.config.append_batch_bytes;
+    let max_bytes = one_append.saturating_mul(MAX_APPENDS).min(MAX_BYTES);
+    let max_bytes = max_bytes.max(one_append);
     let mut entries = Vec::new();
     for source in fetch.sources.clone() {
         match read_some(&fetch, source, max_bytes).await {

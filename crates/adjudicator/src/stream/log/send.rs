@@ -3,12 +3,15 @@
 //! Every node gets each batch at once. Waiting for earlier appends adds latency and no throughput.
 //! If the node beyond the majority got fewer appends, commits would wait whenever another stalls.
 
+use std::collections::VecDeque;
+
 use meridian_protocol::replication::Outgoing;
 use meridian_rpc::internal::{self, AppendRequest, Entry, ReplicaPosition};
 use meridian_types::{DiskId, LogBase, Lsn};
 use tokio::time::Instant;
 
 use super::OwnerLog;
+use super::tail::count_within;
 use crate::registry::LinkMessage;
 use crate::stream::replica_link::{ReplicaLink, SentAppend};
 
@@ -98,22 +101,26 @@ impl OwnerLog {
         let Some(next) = self.replication.next_entry(replica) else {
             return;
         };
-        let wanted: Vec<Entry> = entries
+        let mut wanted: VecDeque<Entry> = entries
             .into_iter()
             .skip_while(|entry| entry.lsn < next.0)
             .collect();
-        let fits = wanted.first().is_some_and(|entry| entry.lsn == next.0);
         let now = Instant::now();
-        let Some(permit) = link.reserve(now).filter(|_| fits) else {
-            return;
-        };
-        let Some(outgoing) = self.replication.next_to_send(replica, wanted.len()) else {
-            return;
-        };
-        let count = outgoing.count();
-        let entries = wanted.into_iter().take(count).collect();
-        permit.send(LinkMessage::Append(self.request(replica, &outgoing, entries)));
-        link.on_append_sent(self.sent(&outgoing, now));
+        // A probe does not advance the next entry, so nothing follows it.
+        while let Some(first) = wanted.front().map(|entry| Lsn(entry.lsn))
+            && self.replication.next_entry(replica) == Some(first)
+        {
+            let count = count_within(wanted.iter(), self.ctx.config.append_batch_bytes);
+            let Some(permit) = link.reserve(now) else {
+                return;
+            };
+            let Some(outgoing) = self.replication.next_to_send(replica, count) else {
+                return;
+            };
+            let entries = wanted.drain(..count).take(outgoing.count()).collect();
+            permit.send(LinkMessage::Append(self.request(replica, &outgoing, entries)));
+            link.on_append_sent(self.sent(&outgoing, now));
+        }
     }
 
     fn sent(&self, outgoing: &Outgoing, at: Instant) -> SentAppend {

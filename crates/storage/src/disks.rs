@@ -5,17 +5,21 @@
 //!            replicas/NODE/p0/                    empty: the files above are this node's
 //!            replicas/NODE/p7/fjall/ checkpoint/  a replica that the cluster has placed
 //!            replicas/NODE/p3.deleted/            its deletion has begun: a start completes that
+//!            replicas/NODE/p7/keys                tells it from another replica with the same id
+//!            replicas/NODE/p5.aside-1/            a replica that the journal may never have had
+//!            replicas/NODE/p3.kept-…              a kept checkpoint of a deleted replica
 //! ```
 //! A replica is *claimed* while its directory in `replicas` exists. Only claimed replicas are ever
 //! deleted. The name of the node in the path protects the disk of another node, if that is mounted
 //! here by mistake.
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
 use meridian_files::{Files, RealFiles};
-use meridian_types::{NodeName, ReplicaId};
+use meridian_types::{KeyRange, NodeName, ReplicaId};
 
 use crate::checkpoint;
 use crate::config::Config;
@@ -26,6 +30,9 @@ use crate::store::{VersionStore, aside, engine};
 const REPLICAS: &str = "replicas";
 /// Ends the name of a claim once its deletion has begun, so that half a store is never opened.
 const DELETED: &str = ".deleted";
+/// The file with the keys of a placed replica, and its name until it is complete.
+const KEYS: &str = "keys";
+const NEW_KEYS: &str = "keys.new";
 
 /// The store and the checkpoints of one replica.
 #[derive(Clone)]
@@ -73,6 +80,12 @@ pub trait Disks: Send + Sync + 'static {
     /// Deletes a replica that is closed. A crash leaves all of it, or nothing that is opened again.
     fn delete(&self, replica: ReplicaId) -> io::Result<()>;
 
+    /// Gives up the claim of a placed replica that is closed. Disks that outlast their journal keep
+    /// its files for the operator.
+    fn set_aside(&self, replica: ReplicaId) -> io::Result<()> {
+        self.delete(replica)
+    }
+
     /// Says how many stores divide the memory from now on.
     fn share_among(&self, _stores: usize) {}
 }
@@ -87,6 +100,18 @@ pub(crate) fn dir_of(data_dir: &Path, node: &NodeName, replica: ReplicaId) -> Pa
 
 fn claims(data_dir: &Path, node: &NodeName) -> PathBuf {
     data_dir.join(REPLICAS).join(&node.0)
+}
+
+/// The length of the first key, that key, and a 1 and the end if there is one.
+fn encode(keys: &KeyRange) -> Vec<u8> {
+    let start: &[u8] = keys.start.as_ref();
+    let mut bytes = (start.len() as u64).to_be_bytes().to_vec();
+    bytes.extend_from_slice(start);
+    if let Some(end) = &keys.end {
+        bytes.push(1);
+        bytes.extend_from_slice(end.as_ref());
+    }
+    bytes
 }
 
 /// The directory of a node.
@@ -105,6 +130,42 @@ impl RealDisks {
         }
     }
 
+    /// Records the keys of a placed replica. Files of other keys are set aside first: the keys of a
+    /// replica never change, so its id was given out twice.
+    fn dedicate(&self, replica: ReplicaId, keys: &KeyRange) -> io::Result<()> {
+        let (dir, keys) = (self.claims.join(replica.to_string()), encode(keys));
+        match fs::read(dir.join(KEYS)) {
+            Ok(recorded) if recorded == keys => return Ok(()),
+            Ok(_) => self.set_aside(replica)?,
+            Err(error) if is_absent(&error) => {}
+            Err(error) => return Err(error),
+        }
+        self.claim(replica)?;
+        let mut file = fs::File::create(dir.join(NEW_KEYS))?;
+        file.write_all(&keys)?;
+        file.sync_all()?;
+        fs::rename(dir.join(NEW_KEYS), dir.join(KEYS))?;
+        fs::File::open(&dir)?.sync_all()
+    }
+
+    /// Moves the kept checkpoints out of a directory that is about to be deleted.
+    fn save_kept(&self, replica: ReplicaId, dir: &Path) -> io::Result<()> {
+        let entries = match fs::read_dir(dir.join(checkpoint::DIRECTORY)) {
+            Err(error) if is_absent(&error) => return Ok(()),
+            entries => entries?,
+        };
+        for entry in entries.collect::<io::Result<Vec<_>>>()? {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if name.starts_with(checkpoint::KEPT) {
+                let to = self.claims.join(format!("{replica}.{name}"));
+                fs::rename(entry.path(), &to)?;
+                fs::File::open(&self.claims)?.sync_all()?;
+                tracing::warn!(to = %to.display(), "the kept checkpoint of a removed replica was moved");
+            }
+        }
+        Ok(())
+    }
+
     /// Deletes a replica whose claim was renamed, if there is one.
     fn complete_deletion(&self, replica: ReplicaId) -> io::Result<()> {
         let renamed = self.claims.join(format!("{replica}{DELETED}"));
@@ -115,6 +176,7 @@ impl RealDisks {
         if replica == ReplicaId::CONFIGURED {
             self.delete_configured()?;
         }
+        self.save_kept(replica, &renamed)?;
         fs::remove_dir_all(renamed)?;
         // Otherwise the name could return, and condemn a store that was created later.
         fs::File::open(&self.claims)?.sync_all()
@@ -129,6 +191,7 @@ impl RealDisks {
                 return Ok(());
             }
         }
+        self.save_kept(ReplicaId::CONFIGURED, &self.data_dir)?;
         for entry in fs::read_dir(&self.data_dir)? {
             let entry = entry?;
             let name = entry.file_name();
@@ -145,6 +208,11 @@ impl RealDisks {
 
 impl Disks for RealDisks {
     fn open(&self, config: &Config) -> Result<ReplicaDisk, OpenError> {
+        if config.replica != ReplicaId::CONFIGURED {
+            self.dedicate(config.replica, &config.keys).map_err(|error| {
+                OpenError::Files(format!("cannot use {}: {error}", config.data_dir.display()))
+            })?;
+        }
         let dir = config.data_dir.join(checkpoint::DIRECTORY);
         let files = RealFiles::new(&dir)
             .map_err(|error| OpenError::Files(format!("cannot open {}: {error}", dir.display())))?;
@@ -185,6 +253,24 @@ impl Disks for RealDisks {
             Err(error) if is_absent(&error) => Ok(()),
             renamed => renamed.and_then(|()| self.complete_deletion(replica)),
         }
+    }
+
+    fn set_aside(&self, replica: ReplicaId) -> io::Result<()> {
+        let place = |number: u64| self.claims.join(format!("{replica}.aside-{number}"));
+        let mut number = 1;
+        while place(number).try_exists()? {
+            number += 1;
+        }
+        match fs::rename(self.claims.join(replica.to_string()), place(number)) {
+            Err(error) if is_absent(&error) => return Ok(()),
+            renamed => renamed?,
+        }
+        tracing::warn!(
+            to = %place(number).display(),
+            "a replica that the range map does not know was set aside. Delete it, unless older directories \
+             of the journal nodes were put back by mistake"
+        );
+        fs::File::open(&self.claims)?.sync_all()
     }
 
     fn share_among(&self, stores: usize) {
@@ -248,5 +334,50 @@ mod tests {
         );
         let exists = |name: &&str| dir.path().join(name).exists();
         assert!(!going.iter().any(exists) && staying.iter().all(exists));
+    }
+
+    fn disks_in(dir: &Path) -> RealDisks {
+        let config = Config {
+            data_dir: dir.to_owned(),
+            ..Config::default()
+        };
+        RealDisks::new(&config, &"s".into())
+    }
+
+    #[test]
+    fn an_id_that_is_given_out_again_for_other_keys_gets_a_new_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disks, id) = (disks_in(dir.path()), ReplicaId(4));
+        let path = |name: &str| dir.path().join("replicas/s").join(name);
+        let some = KeyRange {
+            start: "a".into(),
+            end: Some("b".into()),
+        };
+        disks.dedicate(id, &some).unwrap();
+        assert_eq!(fs::read(path("p4/keys")).unwrap(), b"\0\0\0\0\0\0\0\x01a\x01b");
+        fs::write(path("p4/data"), "").unwrap();
+        disks.dedicate(id, &some).unwrap();
+        assert!(path("p4/data").exists());
+        disks.dedicate(id, &KeyRange::all()).unwrap();
+        assert!(!path("p4/data").exists() && path("p4.aside-1/data").exists());
+        assert_eq!(disks.claimed().unwrap(), [id]);
+        disks.set_aside(id).unwrap();
+        assert!(path("p4.aside-2/keys").exists() && disks.claimed().unwrap().is_empty());
+    }
+
+    #[test]
+    fn kept_checkpoints_outlast_their_replica() {
+        let dir = tempfile::tempdir().unwrap();
+        let disks = disks_in(dir.path());
+        for id in [ReplicaId::CONFIGURED, ReplicaId(4)] {
+            disks.claim(id).unwrap();
+            let checkpoints = dir_of(dir.path(), &"s".into(), id).join("checkpoint");
+            fs::create_dir_all(&checkpoints).unwrap();
+            fs::write(checkpoints.join("kept-1"), "").unwrap();
+            disks.delete(id).unwrap();
+            assert!(!checkpoints.exists());
+            assert!(dir.path().join(format!("replicas/s/{id}.kept-1")).exists());
+        }
+        assert!(disks.claimed().unwrap().is_empty());
     }
 }

@@ -1,7 +1,8 @@
 //! Starts, stops and deletes the replicas of a node, as the members in the range map say.
 //!
 //! Invariant: files are deleted only after a committed map has shown that their replica was
-//! removed, and after its store is closed.
+//! removed, and after its store is closed. A journal that was put back from older copies gives ids
+//! out again, so the files of a replica that no map has listed since the start are only set aside.
 
 mod assignments;
 mod keeper;
@@ -30,6 +31,8 @@ pub(crate) struct Supervisor {
     keeper: Arc<Keeper>,
     /// The replicas that may have files.
     claimed: BTreeSet<ReplicaId>,
+    /// Those of them that a map has listed since the start.
+    listed: BTreeSet<ReplicaId>,
     /// The replicas that have a task, each with the token that removes it.
     kept: BTreeMap<ReplicaId, CancellationToken>,
     tasks: JoinSet<ReplicaId>,
@@ -46,6 +49,7 @@ impl Supervisor {
         let mut supervisor = Self {
             keeper: Arc::new(keeper),
             claimed: claimed.into_iter().collect(),
+            listed: BTreeSet::new(),
             kept: BTreeMap::new(),
             tasks: JoinSet::new(),
         };
@@ -145,6 +149,7 @@ impl Supervisor {
 
     fn keep(&mut self, id: ReplicaId, assignment: Assignment, running: Option<Running>) {
         let removed = CancellationToken::new();
+        self.listed.insert(id);
         self.kept.insert(id, removed.clone());
         let kept = self.keeper.clone().keep((id, assignment.keys), running, removed);
         self.tasks.spawn(async move {
@@ -199,9 +204,17 @@ impl Supervisor {
         let mut is_done = true;
         for id in doomed {
             tracing::trace!(target: events::TARGET, event = "deleted", replica = id.0);
-            match self.keeper.on_disks(move |disks| disks.delete(id)).await {
+            let is_known = id == ReplicaId::CONFIGURED || self.listed.contains(&id);
+            let discarded = self.keeper.on_disks(move |disks| match is_known {
+                true => disks.delete(id),
+                false => disks.set_aside(id),
+            });
+            match discarded.await {
                 Ok(()) => {
-                    tracing::info!(node = %node.name, replica = %id, "a removed replica is deleted");
+                    if is_known {
+                        tracing::info!(node = %node.name, replica = %id, "a removed replica is deleted");
+                    }
+                    self.listed.remove(&id);
                     self.claimed.remove(&id);
                 }
                 Err(error) => {

@@ -16,7 +16,7 @@ use crate::error::CheckpointFault;
 use crate::shared::Figures;
 
 /// The prefix of their names. The id follows.
-const KEPT: &str = "kept-";
+pub(crate) const KEPT: &str = "kept-";
 
 impl Checkpoints {
     /// Turns the checkpoint into a kept one, so that it no longer counts.

@@ -57,6 +57,7 @@ use serve::Sending;
 pub(crate) use directory::{COPY, copy_name};
 pub(crate) use format::{CheckpointId, FORMAT, Header, Listed};
 pub use initial::InitialCheckpoint;
+pub(crate) use kept::KEPT;
 pub(crate) use merged::Merged;
 pub(crate) use part::read_list;
 pub(crate) use reader::{Next, Reader};

@@ -163,7 +163,7 @@ async fn a_split_brings_pinned_versions_and_deleted_ranges_and_deletes_only_the_
 }
 
 #[tokio::test]
-async fn files_outlast_an_old_or_missing_list_and_go_after_a_removal_while_the_node_was_down() {
+async fn files_outlast_an_old_or_missing_list_and_are_set_aside_if_no_list_names_them() {
     let placed = Placed::new();
     placed.list(2, &HALVES);
     let node = placed.start().await;
@@ -187,6 +187,7 @@ async fn files_outlast_an_old_or_missing_list_and_go_after_a_removal_while_the_n
     let node = placed.start().await;
     eventually("deleted", || (0..=2).all(|id| !placed.has(id))).await;
     assert!(placed.path("checkpoint").exists());
+    assert!(placed.path("replicas/st1/p2.aside-1/keys").exists());
     assert!(node.started.service.is_ready());
     let refused = node.reader().await.get("k", AGO).await.unwrap_err();
     assert!(
@@ -216,6 +217,7 @@ async fn a_removed_replica_finishes_its_reads() {
     placed.world.close(at);
     assert!(reader.answer(ids[0]).await.is_ok());
     eventually("deleted", || !placed.has(1)).await;
+    assert!(!placed.path("replicas/st1/p1.aside-1").exists());
     node.stop().await;
 }
 

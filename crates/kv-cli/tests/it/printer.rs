@@ -21,7 +21,7 @@ n1    a       127.0.0.1:7401  storage      ready                            ±1.
 n2    a       127.0.0.1:7402  -            unreachable: connection refused  -
 
 ranges
-range  stream  node  role   epoch  lsn  committed  lead    lease until              closed to                replicas
+range  stream  node  role   epoch  lsn  committed  lead    lease until              closed to                replicas       from
 1      1       n1    owner  3      120  118        2.0 ms  2023-11-14 22:13:20.500  2023-11-14 22:13:20.499  n1:120 n2:115
 
 journal

@@ -167,6 +167,9 @@ async fn measure(is_doubled: bool) -> [(&'static str, ByNode); 5] {
             .join_all(&journals.map(|name| (name, "", "journal")))
             .await;
         cluster.wait_until_grouped(2).await;
+        // A further move may follow, and its former voters would keep what was filled before it.
+        sleep(REST).await;
+        cluster.wait_until_grouped(2).await;
     }
     fill(&client).await;
     if is_doubled {

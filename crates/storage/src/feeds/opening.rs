@@ -69,9 +69,8 @@ impl Opening {
         }
         let map = self.group.shared.owners.map();
         let trimmed = match history.check_feed(&self.journal, &self.applied, &map).await {
-            // A feed says this too, but another feed may have closed a range by then.
-            FeedCheck::Continues if self.group.subscription.is_partial => self.trimmed(&state),
-            FeedCheck::Continues => None,
+            // A feed says this too, but another feed or an owner may have closed a range by then.
+            FeedCheck::Continues => self.trimmed(&state),
             FeedCheck::Trimmed(trimmed) => Some(trimmed),
             FeedCheck::OtherHistory(stream) => return Err(FeedEnd::Restore(Restore::OtherHistory(stream))),
             FeedCheck::NoAnswer => return Err(no_answer()),
@@ -88,7 +87,8 @@ impl Opening {
     fn trimmed(&self, state: &StateResponse) -> Option<TrimmedStream> {
         let trimmed = |state: &StreamState| {
             let (stream, base) = (StreamId(state.stream), LogBase::from(state.base?).position);
-            (base.lsn > self.lsn(stream)).then_some(TrimmedStream { stream, base })
+            let is_followed = self.group.subscription.streams.contains(&stream);
+            (is_followed && base.lsn > self.lsn(stream)).then_some(TrimmedStream { stream, base })
         };
         state.streams.iter().find_map(trimmed)
     }

@@ -309,7 +309,7 @@ impl World {
     }
 
     /// Usually returns an owner, if there is one.
-    fn somebody(&mut self) -> usize {
+    fn likely_owner(&mut self) -> usize {
         let owners: Vec<usize> = (0..3)
             .filter(|index| self.candidates[*index].is_owner())
             .collect();
@@ -321,13 +321,13 @@ impl World {
     }
 
     fn append(&mut self) {
-        let candidate = self.somebody();
+        let candidate = self.likely_owner();
         self.values += 1;
         self.candidates[candidate].append(self.values);
     }
 
     fn send(&mut self) {
-        let candidate = self.somebody();
+        let candidate = self.likely_owner();
         for _ in 0..2 {
             let node = self.rng.below(self.nodes.len());
             let at_most = self.rng.below(self.most_entries + 1);

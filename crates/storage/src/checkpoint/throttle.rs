@@ -29,7 +29,7 @@ enum Urgency {
     Urgent,
     /// Short pauses: a task or a peer waits for the checkpoint.
     Awaited,
-    /// Pauses that are this many times as long as the work, whoever waits for the writer.
+    /// Pauses that are this many times as long as the work, also while a task or a peer waits.
     Paced(u32),
     /// Pauses that are longer than the work, and longer still until this time.
     Background { spread_until: Instant },

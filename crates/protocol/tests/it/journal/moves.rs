@@ -22,7 +22,7 @@ impl World {
     }
 
     fn move_stream(&mut self) {
-        let owner = self.somebody();
+        let owner = self.likely_owner();
         // A single node does not survive the loss of its disk.
         let target = GROUPS[self.rng.below(GROUPS.len() - usize::from(self.loses_disks))];
         let replaces = self.rng.one_in(100);

@@ -6,6 +6,10 @@
 //! Voters count from the moment at which the owner appends the record that names them. The quorums
 //! of two successive configurations overlap, and a step begins only when a record of this owner
 //! with the present voters is committed. So two owners never find disjoint quorums.
+//!
+//! A minority of the old voters may be dead during a move. A former voter keeps its promise and its
+//! last lease, and trims the rest. So a majority of former voters leads a candidate with an old map
+//! to the next ones.
 
 use std::time::Duration;
 

@@ -92,7 +92,8 @@ pub(super) struct Owner {
     /// What was done in this step and not sent yet: the points at which tests stop a process.
     unsent: Vec<&'static str>,
     next_forgetting: Instant,
-    /// No journal node is so far away that an early decision would shorten a commit.
+    /// No journal node is so far away that an early decision would shorten a commit. Owners
+    /// then leave it out, because it costs two more messages.
     are_journals_near: bool,
 }
 

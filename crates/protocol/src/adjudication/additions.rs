@@ -1,4 +1,12 @@
 //! R26: repeats additions on the newest values of their keys, instead of refusing the commit.
+//!
+//! The owner answers with the usual conflict unless all of this holds:
+//!
+//! - It remembers the value of the key's newest write, and no vote or deleted range came after
+//!   that. It keeps values only from commits with additions, and hands none over.
+//! - Both values are equal around the number, and the result is within the request's bounds.
+//! - The other keys that the transaction has read are unchanged since its first snapshot, because
+//!   programs increment a counter to serialize what they do next.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{Hash, Hasher};

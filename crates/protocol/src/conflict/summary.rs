@@ -1,6 +1,8 @@
 //! A coarse record of the writes that no longer fit into memory: a few spans of keys, each with its
 //! newest timestamp. With it, heavy writing in one place does not fail long transactions elsewhere.
 //!
+//! A handover does not send the summary, so the successor's `window_low` holds for all keys.
+//!
 //! Invariant: every key that was added lies in a span whose timestamp is at least the key's, unless
 //! [`Summary::add`] has returned such a timestamp. Spans never shrink, so a refusal is final.
 

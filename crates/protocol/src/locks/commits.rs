@@ -1,4 +1,9 @@
 //! R24: the locks that hold up a commit.
+//!
+//! | the commit | is held up by | unless its own session holds the key |
+//! |---|---|---|
+//! | writes or deletes a key | every mode but `ACCESS SHARE` and `FOR KEY SHARE`; additions pass the mode that they share | in a mode from `SHARE` to `ACCESS EXCLUSIVE`, or for update |
+//! | checks a single key, as every writer of a table does | the modes from `SHARE` to `ACCESS EXCLUSIVE` | in a mode that holds up writes |
 
 use meridian_types::{Key, KeyRange, LOCK_YIELDS_AFTER, LockMode, LockerId};
 

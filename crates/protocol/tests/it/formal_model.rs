@@ -116,7 +116,8 @@ mod broken_rules {
     use super::invariants::{ASSERTIONS, CLOSURES, CONFLICTS, OUTCOMES, PROMISES};
     use crate::broken_rules::seen;
 
-    /// A rule, the scenario that needs it, and what is violated without it.
+    /// A rule, the scenario that needs it, and what is violated without it. `OutcomesRecovered` and
+    /// `ClosureWait` belong to services, and are broken in the model's own steps.
     const NEEDED: [(Rule, &str, &str); 23] = [
         (Rule::CommitAfterStart, "writer", ASSERTIONS),
         (Rule::CommitOrder, "old-owner", ASSERTIONS),

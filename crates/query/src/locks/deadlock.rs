@@ -2,6 +2,8 @@
 //!
 //! Each waiter decides only for itself, and gives up if it is the last member of a cycle that began
 //! to wait. The others come to the same order from their own listings, and go on waiting.
+//!
+//! Caveat: unlike within one range, it gives up even if another order of a queue would have helped.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};

@@ -187,6 +187,7 @@ impl Owner {
             _ => home.payload,
         };
         let record = |at| records::commit(at, txn, commit, payload);
+        // R15: a query processor in another region may wait for this record at its journal node.
         match reply.early {
             Some(_) => self.log.append(lsn, record),
             None => self.log.append_unwatched(lsn, record),

@@ -123,6 +123,7 @@ const READER: Scenario = Scenario {
     ..PLAIN
 };
 
+/// Both ranges close during a commit. Leases end, and one is renewed.
 const CLOSING: Scenario = Scenario {
     name: "closing",
     programs: &[Program::writing(&[A, B])],
@@ -133,6 +134,7 @@ const CLOSING: Scenario = Scenario {
     ..PLAIN
 };
 
+/// Two writers of one key, and a takeover.
 const TAKEOVER: Scenario = Scenario {
     name: "takeover",
     programs: &[Program::writing(&[A]), Program::writing(&[A])],
@@ -153,6 +155,7 @@ const OLD_OWNER: Scenario = Scenario {
     ..PLAIN
 };
 
+/// The participant is taken over, and closes (R19).
 const LOST_VOTER: Scenario = Scenario {
     name: "lost-voter",
     programs: &[Program::writing(&[A, B])],
@@ -163,6 +166,7 @@ const LOST_VOTER: Scenario = Scenario {
     ..PLAIN
 };
 
+/// The home is taken over while the participant closes.
 const LOST_HOME: Scenario = Scenario {
     name: "lost-home",
     programs: &[Program::writing(&[A, B])],
@@ -173,6 +177,7 @@ const LOST_HOME: Scenario = Scenario {
     ..PLAIN
 };
 
+/// A second snapshot that the owners check (R25), and a takeover.
 const REFRESH: Scenario = Scenario {
     name: "refresh",
     programs: &[
@@ -185,6 +190,7 @@ const REFRESH: Scenario = Scenario {
     ..PLAIN
 };
 
+/// A second snapshot that a lagging storage node validates (R28).
 const VALIDATION: Scenario = Scenario {
     name: "validation",
     programs: &[

@@ -43,7 +43,8 @@ pub(crate) fn commit_response(
     // A home that was split or merged meanwhile does not have the locks any more.
     let unlocked = committed.token.home.filter(|_| has_locker).and_then(|home| {
         let map = processor.owners.map();
-        Some(KeySpan::from(map.by_stream(home)?.keys.clone()))
+        // The copies of a lock at its mirrors end only when the client releases it (R36).
+        map.unmirrored_keys(map.by_stream(home)?).map(KeySpan::from)
     });
     CommitResponse {
         unlocked,

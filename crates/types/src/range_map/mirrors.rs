@@ -4,7 +4,11 @@
 //! these keys. So a commit that follows an older map, and misses the mirror, meets a sealed source.
 
 use super::{RangeMap, RangeMapEntry, Reshape};
-use crate::{ClusterVersion, Key, KnownKeys, Mirror, StreamId, TableKey};
+use crate::{ClusterVersion, Key, KeyRange, KnownKeys, Mirror, StreamId, TableKey};
+
+/// What follows the beginning of a table in the keys of its first index. All control keys lie
+/// before.
+const FIRST_INDEX: &[u8] = &[0, 0, 0, 1];
 
 impl RangeMap {
     /// What a range of this map mirrors.
@@ -34,6 +38,26 @@ impl RangeMap {
         in_table.into_iter().flatten().filter(move |entry| {
             let mirror = self.mirror(entry);
             mirror.is_some_and(|mirror| mirror.contains(key.as_ref()))
+        })
+    }
+
+    /// The keys of a range of this map that follow all those which other ranges mirror. `None` if
+    /// there are none.
+    pub fn unmirrored_keys(&self, entry: &RangeMapEntry) -> Option<KeyRange> {
+        // Only the table in which a range ends can have mirrors after it.
+        let end = entry.keys.end.as_ref();
+        let end = end.and_then(|end| TableKey::parse(end.as_ref()));
+        let is_mirrored = |end: &TableKey<'_>| {
+            let version = Key::from(end.table);
+            let mut mirrors = self.mirrors_of(&version);
+            !end.rest.is_empty() && mirrors.next().is_some()
+        };
+        let Some(end) = end.filter(is_mirrored) else {
+            return Some(entry.keys.clone());
+        };
+        entry.keys.intersection(&KeyRange {
+            start: Key::from([end.table, FIRST_INDEX].concat()),
+            end: None,
         })
     }
 
@@ -105,5 +129,21 @@ mod tests {
             .fold(map, |map, name| merged(&map, name));
         assert!(whole.reshaping.mirroring.is_empty());
         assert_eq!(mirrors(&split(&whole, "m")), [row("m")]);
+    }
+
+    #[test]
+    fn the_unmirrored_keys_of_the_first_range_of_a_table_are_its_rows() {
+        let unmirrored = |map: &RangeMap, place: usize| map.unmirrored_keys(&map.entries[place]);
+        let mut map = split(&RangeMap::single(vec!["a".into()]), "t");
+        assert_eq!(unmirrored(&map, 0).as_ref(), Some(&map.entries[0].keys));
+
+        map.cluster_version = ClusterVersion::ELASTIC;
+        let map = split(&map, "g");
+        assert_eq!(unmirrored(&map, 0), Some(KeyRange::new(row(""), row("g"))));
+
+        let map = finished(map.split(&Key::from(VERSION)).unwrap());
+        for place in [0, 2, 3] {
+            assert_eq!(unmirrored(&map, place).as_ref(), Some(&map.entries[place].keys));
+        }
     }
 }

@@ -160,7 +160,8 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
     Ok((attempt.home, checked))
 }
 
-/// No owner would check a write outside the named ranges.
+/// No owner would check a write outside the named ranges. Retired ones count: their owners refuse
+/// the commit as too old, so that the client runs it again.
 fn check_covered(
     map: &RangeMap,
     home: StreamId,
@@ -170,6 +171,7 @@ fn check_covered(
 ) -> Result<(), Refused> {
     let named: Vec<&KeyRange> = participants
         .keys()
+        .chain([&home])
         .filter_map(|stream| map.keys(*stream))
         .collect();
     let is_named = |key: &Key| named.iter().any(|keys| keys.contains(key.as_ref()));
@@ -178,8 +180,7 @@ fn check_covered(
             "a written key is neither in the home's range nor in that of a participant",
         ));
     }
-    let is_touched = |stream| stream == home || participants.contains_key(&stream);
-    let is_covered = |deleted: &KeyRange| map.overlapping(deleted).all(|range| is_touched(range.stream));
+    let is_covered = |deleted: &KeyRange| deleted.first_outside(named.clone()).is_none();
     match all_deleted.iter().all(is_covered) {
         true => Ok(()),
         false => Err(invalid(
@@ -346,4 +347,27 @@ fn check_span(keys: &KnownKeys<'_>, span: &KeyRange) -> Result<usize, Refused> {
         return Err(invalid("a read to check is not in the owner's range"));
     }
     Ok(span.start.0.len() + span.end.as_ref().map_or(0, |end| end.0.len()) + KEY_OVERHEAD_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_types::StreamEnd;
+
+    use super::*;
+
+    #[test]
+    fn a_deletion_that_follows_the_map_from_before_a_split_is_not_invalid() {
+        let before = RangeMap::divided([Key::from("m")], |_| Vec::new());
+        let split = before.split(&Key::from("t")).unwrap();
+        let after = split.sealed(StreamId(2), StreamEnd::default()).unwrap();
+        let deleted = [KeyRange::new(Key::from("c"), Key::from("x"))];
+        let is_covered = |home: u64, others: &[u64]| {
+            let others = others.iter().map(|other| (StreamId(*other), NodeName::from("a")));
+            let others: BTreeMap<StreamId, NodeName> = others.collect();
+            check_covered(&after, StreamId(home), &others, &[], &deleted).is_ok()
+        };
+        assert!(is_covered(1, &[3, 4]));
+        assert!(is_covered(1, &[2]) && is_covered(2, &[1]));
+        assert!(!is_covered(1, &[]) && !is_covered(1, &[3]) && !is_covered(1, &[4]));
+    }
 }

@@ -286,6 +286,15 @@ fn a_table_is_split_at_a_row_if_nothing_else_helps() {
 }
 
 #[test]
+fn a_table_with_an_index_is_split_if_few_writes_change_that() {
+    let indexed = |share: f64| {
+        borders_after(|rng: &mut StdRng| row(1, if rng.random_bool(share) { 2 } else { 1 }, rng))
+    };
+    assert_eq!(indexed(0.08), [(1, 4 + 6)]);
+    assert_eq!(indexed(0.7), []);
+}
+
+#[test]
 fn a_busy_cluster_gets_a_range_for_each_journal_group() {
     for (groups, rate, ranges) in [(1, HOT, 1), (3, HOT, 3), (3, 500, 1), (18, 10 * HOT, 18)] {
         let mut world = World::new(&["a1"]);

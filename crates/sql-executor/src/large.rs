@@ -7,6 +7,9 @@
 //! So operators see only plain rows. A writer finds the references of the rows that it changes by
 //! reading these again, which it does only if the statement has met such a row.
 //!
+//! The optimizer lists the columns that a change only carries along. They get the stand-ins, and
+//! the writer keeps their references. Entries of indexes hold values, never references.
+//!
 //! Invariant: a chunk is never changed, and exists exactly as long as one row refers to it.
 
 use std::cmp::Reverse;

@@ -1,5 +1,6 @@
 //! Matches by PostgreSQL's rules: the earliest match, and of those the longest or the shortest.
 //! Then each part, from left to right, takes the most or the least that leaves the rest a match.
+//! To divide the text, the automaton runs that part forward and the rest backward.
 
 use std::ops::Range;
 

@@ -11,6 +11,7 @@
 //! Readers merge the layers of their snapshot over the tables, so a fold changes no result. Every
 //! transaction that writes or checks a table checks its fence, and does not commit from a snapshot
 //! in which the table has a layer. So a table has one layer at most, and only the fold writes it.
+//! Many keys are staged in one block, so that the store handles each key only once, in the fold.
 //!
 //! | key | value |
 //! |---|---|

@@ -1,7 +1,8 @@
 //! Row-level security for statements that write.
 //!
 //! The policies for SELECT count too if a statement reads a column of its target. That is known
-//! only at its end, so all policies are added to the finished plan.
+//! only at its end, so all policies are added to the finished plan. New rows are checked like those
+//! of a view with CHECK OPTION.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,7 @@
 //! Runs the instructions of a body, and handles its errors.
+//!
+//! It does not recurse: loops, blocks and handlers keep their state on a stack, which a jump
+//! unwinds. A restart of the statement needs no error, so no handler can hide one.
 
 use meridian_sql_parser::plpgsql::{Handlers, Op};
 use meridian_sql_types::error::state;

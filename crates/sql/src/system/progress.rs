@@ -2,6 +2,14 @@
 //!
 //! As in PostgreSQL, everyone sees which sessions are at work. What they do is shown to those with
 //! the privileges of their users.
+//!
+//! | phase | `done` counts |
+//! |---|---|
+//! | `writing`, `sending`, `rewriting table`, `building index` | rows |
+//! | `cascading` | rows that foreign keys have changed |
+//! | `checking constraints` | queued checks, or rows of the table |
+//! | `staging`, `waiting`, `validating`, `folding` | keys of a large commit |
+//! | `changing the schema`, `committing` | nothing |
 
 use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::expr::Env;

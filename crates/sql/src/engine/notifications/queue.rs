@@ -3,7 +3,8 @@
 //! A key has a *lane* and a number. One commit at a time uses a lane, so senders never conflict,
 //! and the keys of a lane appear in the order of their numbers. A reader remembers its place in
 //! each lane, and scans only what lies between these places and the next lanes. Storage tells it
-//! when each key was committed, which orders those of different lanes.
+//! when each key was committed, which orders those of different lanes (R28), and shows none
+//! before its timestamp has passed (R4).
 //!
 //! Keys are deleted after some minutes. The queue then records the snapshot in which they all
 //! existed, and a reader that has not got that far knows that it may have missed some.

@@ -9,6 +9,7 @@
 //! column         (id or position, null fraction, width, distinct, ((value, fraction)…), (bound…))
 //! ```
 //! A later version may append fields to each of them. What cannot be read counts as missing.
+//! Both values lie beside the rows, so every release deletes them with the table.
 
 use std::collections::BTreeMap;
 

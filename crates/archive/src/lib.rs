@@ -12,6 +12,22 @@
 //! Invariant: the span of time in a file's name determines its content. So files may overlap, and
 //! two archivers that write at once waste work but do no harm. Nothing relies on locks or leases.
 //!
+//! | directory | each file holds |
+//! |---|---|
+//! | `recent/` | the transactions of one interval, in commit order (R21) |
+//! | `log/` | those of 256 recent files, or of 24 MiB, which it replaces |
+//! | `delta-0/` to `delta-3/` | an index of the last change of each key in one log, or in 16 deltas of the level below |
+//! | `checkpoint/` | an index of all keys. They are read in many snapshots, so the copy may take hours |
+//! | `parts/` | a megabyte of the sorted keys of a delta or checkpoint |
+//! | `damaged/` | a recent file that an archiver could not read |
+//! | `pin/` | nothing: its name marks the moment of a fork |
+//! | `waived/` | nothing: its name marks moments that are no gap |
+//! | `diverged/` | nothing: its name is the commit timestamp of a transaction that the cluster lacks |
+//!
+//! Files are compressed, checksummed with their names, and never changed. Any moment is one
+//! checkpoint, up to about 15 deltas of each level, and the beginning of one log. So opening it
+//! takes no replay of a day's transactions.
+//!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! use meridian_archive::{Location, time};

@@ -5,6 +5,15 @@
 //! `CLUSTER_ID` in its data directory, and its configuration file, which is all that a node without
 //! a directory reads. If neither can be written, the other nodes still refuse an older program's
 //! calls.
+//!
+//! | what keeps an older program out | what 0.1.6 says |
+//! |---|---|
+//! | `version` in the configuration | that the field is unknown |
+//! | `CLUSTER_ID` | that the file is damaged |
+//! | `CLUSTER` of an embedded cluster | that its format version is unknown |
+//! | the other nodes, and a range map that it cannot read | nothing; `doctor` reports `version-unsupported` |
+//!
+//! Programs of version 2 and later name the cluster's version, and ask for a newer program.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

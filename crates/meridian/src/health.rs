@@ -6,7 +6,8 @@
 //! | `ready` | all of its services are ready, it knows the cluster version, is an active member, and is not draining |
 //! | a role, such as `storage` | that service is ready |
 //!
-//! The services are checked when a request arrives, not in the background.
+//! The services are checked when a request arrives, not in the background. A request needs neither
+//! TLS nor a login, because load balancers rarely have them.
 
 use std::pin::Pin;
 use std::sync::Arc;

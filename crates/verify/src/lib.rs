@@ -17,6 +17,19 @@
 //! | `journal`, `storage`, `tables` | the checks: they read, and their submodules decide without I/O |
 //! | `finding` | what they report |
 //!
+//! A violation names its rule, and the nodes that hold the fault:
+//!
+//! | check | rule | what must hold | the nodes named |
+//! |---|---|---|---|
+//! | journal | `journal-copy` | all journal nodes have the same committed entries (I8) | those outside the majority, or else all |
+//! | | `conflict` | no other commit has written a commit's keys since its start (I2) | the owner of its stream |
+//! | | `commit-order`, `epoch-order` | commit timestamps rise and lie after the start (I3, R2); epochs never fall | the same |
+//! | | `applied-twice`, `record` | a transaction commits once (I9), and its record can be read | the same |
+//! | storage | `replica` | all storage nodes of a key have the same version at one timestamp | those outside the majority, or else all |
+//! | sql | `index` | each row has its entries, and each entry its row. While an index is built: the rows that the builder has passed | the storage nodes that hold the fault |
+//! | | `row`, `primary-key` | each row can be read, with its large values, and lies under its key | the same |
+//! | | `not-null`, `check`, `domain`, `unique`, `foreign-key`, `exclusion` | the constraint, unless it is `NOT VALID` | the same |
+//!
 //! Invariant: it writes nothing, and whatever it leaves out becomes a finding.
 #![forbid(unsafe_code)]
 

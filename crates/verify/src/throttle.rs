@@ -1,5 +1,10 @@
 //! Keeps the checks of one call within a share of the time. Each has an equal part of its own, so
 //! that a slow table does not let the check of the journal fall behind.
+//!
+//! Idle ranges cost more than that share, because the checks keep them in use. Over a minute at
+//! 5 %, with unoptimised programs on two busy cores, an otherwise idle cluster of three nodes used
+//! 4.1 % of a core more than before, and one of eleven nodes up to 11 %. No process added more than
+//! 2.6 %.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -1,9 +1,24 @@
-//! Decides which part of the log can be trimmed. No I/O. The rules are explained in
-//! docs/storage.md.
+//! Decides which part of the log can be trimmed. No I/O. Each node trims its own log; the nodes
+//! need not agree.
 //!
 //! ```text
 //! per stream: trim_limit ── the last entry that can go      per node: choose ── the last segment that can go
 //! ```
+//!
+//! An entry can go if all of these hold:
+//!
+//! 1. Every replica of every shard has it in a checkpoint. After a restart that is unknown until
+//!    the node knows the members (R30), and all replicas have reported again.
+//! 2. It lies before the last commit that is older than `trim_min_age_ms`; with an archive, such a
+//!    lease counts too. A new owner reads the outcomes of transactions from the log.
+//! 3. It lies before the newest committed `Opened` or `Lease` record, and before `Sealed`.
+//! 4. It is archived, if there is an archive, or the log exceeds `archive_hold_bytes`. After a
+//!    restart, the node waits for an archiver to say so.
+//!
+//! The meta stream is trimmed up to its newest committed range map instead.
+//!
+//! Whole segments go at a time, and what is still needed of them is copied to the base file. They
+//! stay for now if that is more than half of what would be freed, or over [`MAX_COPIED_BYTES`].
 
 use std::collections::BTreeMap;
 

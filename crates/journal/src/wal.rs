@@ -11,6 +11,10 @@
 //!
 //! Invariants: everything before `end` is durable, and after it a segment that takes records
 //! has only zeros. A group lies in one segment.
+//!
+//! Space is allocated before a group is written, so a full disk usually shows while nothing of the
+//! group is on disk. Where a file system cannot allocate ahead, or copies on write, the partial
+//! write is overwritten with zeros.
 
 mod active;
 mod base;

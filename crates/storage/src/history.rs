@@ -12,6 +12,8 @@
 //! Entries are compared by epoch, lsn and the last commit timestamp up to them. Epoch and lsn alone
 //! do not suffice, because restored logs reuse epochs. Commit timestamps rise (I3), so equal ones
 //! mean equal commits before them.
+//!
+//! Only voters count, and not those that the stream is leaving or has left.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -1,4 +1,8 @@
 //! Checks the events of feeds (R14, I3, I6) and gathers them into batches. No I/O.
+//!
+//! A gap, a falling epoch, a commit timestamp that does not rise or an unknown kind of entry ends
+//! the feed, and another journal node is tried. A write at or below the closed timestamp stops the
+//! node, because reads may have been answered without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -6,6 +6,9 @@
 //! ```
 //! Pins are in memory only. A node that starts may have lost some, so it leaves its horizon where
 //! it is for one lease: by then each holder has renewed its pin.
+//!
+//! A node that was cut off for longer than a lease may lose a pinned snapshot. The query processor
+//! then asks the other nodes of its region.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -7,6 +7,17 @@
 //! The base file and the segments after the one that it names are always the whole log. After a
 //! crash, the next start deletes segments up to that one, and an unfinished `BASE.new`. The file is
 //! complete when it gets its name, so any damage in it is a loss, never a torn tail.
+//!
+//! It holds where each stream now begins, the highest lease end and commit timestamp of what is
+//! gone (R18), the promises given to owners, and the entries that must stay. Every reader of the
+//! log can meet a position that was trimmed:
+//!
+//! | reader | continues from |
+//! |---|---|
+//! | storage node | a checkpoint, then the journal after it |
+//! | new owner | the base: the two timestamps are enough for its floor; older outcomes are *forgotten* |
+//! | journal node that was away, has a new disk, or is new to the stream | the base, which the owner sends with the first append |
+//! | process that follows the range map | the newest map, which is always whole |
 
 use std::io;
 use std::sync::Arc;

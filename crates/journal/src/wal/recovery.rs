@@ -6,6 +6,12 @@
 //!
 //! A busy log has gigabytes. So recovery takes the records of older segments from their indexes,
 //! and the running node checks these segments afterwards ([`verify_segment`]).
+//!
+//! | the first bad record lies | verdict | the node |
+//! |---|---|---|
+//! | before that position | loss | refuses to start |
+//! | after it, and a valid record of a later group follows | loss | refuses to start |
+//! | after it, and no such record follows | torn tail | overwrites it with zeros, and continues |
 
 use std::sync::Arc;
 

@@ -9,6 +9,9 @@
 //! ```
 //! The file is never synced, and the log does not depend on it: if it is missing, torn, of another
 //! format, or does not end where its segment does, recovery reads the segment.
+//!
+//! A start needs only the position, kind and timestamp of each entry: about 22 bytes. A new owner
+//! also needs the ids of recent transactions; those of small entries are read back from the log.
 
 use std::io;
 

@@ -2,6 +2,9 @@
 //!
 //! Invariant: the parts together hold every write of the entries up to the manifest's positions,
 //! except what is hidden at their horizon.
+//!
+//! The same 1,000 overwrites of 100 bytes wrote 133 kB on a checkpoint of 13 MB and on one of
+//! 133 MB: `KEYS=100000 cargo test -p meridian-storage the_same_changes -- --nocapture`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -9,8 +9,11 @@
 //! ```
 //! Only the file `checkpoint` counts, and only after this process has verified it. It holds the
 //! versions itself, or is a manifest of parts, which hold them together. Files named `kept-...`
-//! belong to a store that followed another journal (`history`). docs/storage.md explains what
-//! checkpoints are for.
+//! belong to a store that followed another journal (`history`).
+//!
+//! The journal is trimmed up to the checkpoint, so that must survive a power loss. The engines'
+//! flush is not trusted to, which is why checkpoints have their own format. If a file turns out to
+//! be damaged, a whole checkpoint follows at once.
 
 pub(crate) mod changes;
 mod directory;

@@ -7,6 +7,8 @@
 //! ```
 //! So a journal node that has not heard of a replica believes no checkpoint that was written after
 //! that replica was added (R35).
+//!
+//! A journal node also believes a position only if its own log has the same entry there.
 
 mod standing;
 

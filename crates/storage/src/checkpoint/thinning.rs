@@ -6,6 +6,15 @@
 //! k@50   k@30   k@20   k@10        the writer begins at 35, which is the checkpoint's horizon
 //! copy   copy   skip   skip        it is published at 35 + retention, when no read needs these
 //! ```
+//!
+//! Until then it waits as `next`, so a restored store answers all reads within the retention.
+//! Besides the conditions of `Extent::choose`, a checkpoint is thin only if:
+//!
+//! - with increments, the node has applied more bytes in this interval than the newest versions
+//!   take. It then writes no more increments;
+//! - the last attempt of this process has published a checkpoint. A restart or a restore discards a
+//!   waiting one;
+//! - no snapshot is pinned. A pin that needs what a waiting one lacks discards it too.
 
 use std::time::Duration;
 

@@ -5,6 +5,10 @@
 //! read between both. No sweep runs until the last version is read. A thin checkpoint counts only
 //! when what it lacks has expired, and is not pinned. A checkpoint is replaced only by one that
 //! the journal is known to continue.
+//!
+//! The result is no snapshot of one moment: it may have writes after its positions, which the
+//! journal delivers again. If a sweep removed a tombstone together with the version that it hides
+//! meanwhile, the journal could bring back only the version.
 
 use std::io;
 use std::ops::ControlFlow;

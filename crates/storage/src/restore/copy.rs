@@ -1,4 +1,5 @@
-//! Copies the checkpoint of another storage node in parts. An interrupted copy resumes.
+//! Copies the checkpoint of another storage node in parts. An interrupted copy resumes, unless
+//! this node has restarted.
 
 use std::io;
 use std::sync::Arc;

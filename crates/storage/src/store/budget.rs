@@ -1,4 +1,13 @@
 //! The memory that the stores of one node share, so that many need no more than one.
+//!
+//! | | what |
+//! |---|---|
+//! | shared | fjall's block cache; also pins, the limits on reads, and the processor share of sweeps |
+//! | divided equally | the cache of newest versions, key filters, fjall's table in memory; sled's cache when a store opens |
+//! | not shared | seven mostly idle threads with fjall, the write buffer, the indexes of runs |
+//!
+//! A node with 40 MB of data, written twice and scanned, used 278 MiB with one replica and 555 MiB
+//! with 28 (`RssAnon` of a process with all roles but `sql`, development build).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

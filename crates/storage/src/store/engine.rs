@@ -1,4 +1,7 @@
 //! Chooses and opens the engine that keeps the versions of a node.
+//!
+//! fjall cannot tell a write that a power loss has torn from damage, so a store may also be moved
+//! aside and restored after one.
 
 use std::fmt;
 use std::path::Path;

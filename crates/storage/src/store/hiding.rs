@@ -7,6 +7,9 @@
 //! ```
 //! Reads take the live deletions before they ask the engine. So when a deletion is missing there,
 //! everything that it hid was removed before the engine answers.
+//!
+//! A lookup costs one more search in memory, however many deletions there are. Only reads that are
+//! older than the newest deletion of their keys search through all of them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

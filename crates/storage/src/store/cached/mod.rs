@@ -17,6 +17,8 @@
 //! Caveat: while `apply` runs, a reader may get the previous version. That is correct: a timestamp
 //! is read only when nothing at or below it will be applied any more (R5), and a range is closed
 //! only after `apply` has returned.
+//!
+//! The cache starts empty. A write updates a cached key or span, and adds none.
 
 mod reverse;
 mod shard;

@@ -15,6 +15,9 @@
 //!   engine's range first, and the runs afterwards.
 //! - Sweeps and purges do not see runs. So they stay out of a period while a run may hold a version
 //!   at or before the horizon, and runs are not read for periods that the horizon has left.
+//!
+//! Before its first run, a store takes format 3. Older programs refuse it, but can still restore
+//! the store from its checkpoint.
 
 mod list;
 mod mover;

@@ -4,6 +4,22 @@
 //! them. The others break the services' own code ([`Rule`]) and need a build with the feature
 //! `mutation`. A mutation may have a [`Bias`], which changes the plan so that the faults occur that
 //! the rule guards against. The checkers are always the same.
+//!
+//! Some rules are caught only outside the simulation:
+//!
+//! | mutation | in the simulation | caught by |
+//! |---|---|---|
+//! | `inherited-bars` | not in sixty seeds | a test of the adjudicator |
+//! | `handover-position` | not in sixty seeds | the random model of ranges |
+//! | `first-start` | never: it needs a bar that has expired after ten minutes | a test of the protocol |
+//!
+//! The model of checkpoints catches `partial-merge` and `merge-closed`. To break the rules in the
+//! models of the protocol and of checkpoints:
+//!
+//! ```text
+//! cargo test -p meridian-protocol --features mutation broken_rules
+//! cargo test -p meridian-storage --features mutation broken_rules -- --ignored
+//! ```
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,6 @@
 //! Makes owners drop their locks. Nothing but waiting may depend on those (R23).
+//!
+//! That happens up to 30 times a second.
 
 use std::time::Duration;
 

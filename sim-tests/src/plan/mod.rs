@@ -1,6 +1,29 @@
 //! The plan of a run: everything that the seed chooses. Each run enables a random part of the
 //! faults at random rates (swarm testing), because a run with all faults at once hides what only a
 //! few of them reveal.
+//!
+//! Nine clusters in ten raise their version to one with locks. The seed also chooses what a short
+//! run would otherwise never reach; `invariants::coverage` counts these paths:
+//!
+//! | seeds | choice | paths that it opens |
+//! |---|---|---|
+//! | half | nodes with several roles | `direct-call` without encoding; storage's read `shortcut` |
+//! | 4 in 10 | fjall without its threads, with periods of 0.4 to 3 s; one in 20 has sled, the rest memory | `compaction`; superseded runs: `run-written`, `run-read`, `run-deleted` |
+//! | half | a retention of 1 or 2 s | garbage collection: `sweep`, `purge`; `thin-checkpoint` |
+//! | 3 in 4 | checkpoints every few seconds | `increment`, `increment-replayed` from the journal, `partial-merge`, `complete-merge`, `restore-of-parts` |
+//! | 1 in 4 | tiny queues, batches and tails | overload, and reads of the log from the disk |
+//! | 1 in 8 | only the faults that lead to one rare recovery, some in a cluster that is 11 minutes old | `log-cut`, `log-restart`, `base-recovered`, `older-positions`; a store's `restore`, also from an `other-history` |
+//! | 1 in 32 | accounts in two ranges | `deadlock-across` |
+//!
+//! These changes are no faults, but happen among them:
+//!
+//! | seeds | change |
+//! |---|---|
+//! | 1 in 4 | a client sends each `Execute` two or three times, through different query processors |
+//! | 3 in 10 | nodes join, and an operator tries to decommission any that is neither a journal node nor known to clients |
+//! | every fourth | journal nodes join and leave, and some die for good while leaving. Half of these clusters begin with one journal node. After healing, the groups must be complete and at rest |
+//! | every third | shards split and move. In some a storage node dies for good, often with a journal node; trimming must resume |
+//! | half | the balancer acts within seconds |
 
 mod archive;
 mod changes;

@@ -1,4 +1,7 @@
 //! Plans that no seed draws: clusters with many nodes and ranges, whose messages are counted.
+//!
+//! `large` has 60 nodes and 256 ranges, `small` 20 and 64. They have no archive; all other checkers
+//! run.
 
 use std::time::Duration;
 

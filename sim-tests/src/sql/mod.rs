@@ -34,6 +34,17 @@
 //! | `upkeep` | background tasks, and processes that die during large commits |
 //! | `session` | runs statements like the server of PostgreSQL's protocol |
 //! | `notes` | what the clients tell each other without the cluster |
+//!
+//! The rules hold under all faults, although a lost lock may cause 40001. 40P01 is allowed only on
+//! tables that sessions in READ COMMITTED use, and 55P03 only after `NOWAIT` or `lock_timeout`.
+//!
+//! One seed in 16 is *quiet*: it has no faults, and neither ranges nor the schema change. There,
+//! READ COMMITTED and autocommit statements never fail with 40001, and no job is granted twice.
+//!
+//! Another one in 16 is *large*: transactions of a few rows spill and commit as layers, storage
+//! validates those that pause, and the retention is 2 s. Engines are dropped in the middle of
+//! commits, and one process does not renew its leases. At the end, no layer and no staged key may
+//! be left.
 
 mod auditor;
 pub mod borders;

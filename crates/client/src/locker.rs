@@ -5,6 +5,28 @@
 //! | `acquire` | repeats a request until its locks are granted |
 //! | `held` | what the locker holds, and its renewals and releases |
 //! | `calls` | single calls about locks |
+//!
+//! Owners keep the locks and queues, so a locker survives the loss of its session. A client in
+//! another language must do the same as this module:
+//!
+//! | the client | because |
+//! |---|---|
+//! | repeats a request that is answered WAITING, after `pause_ms` | a request waits for a second at most; its place in the queue stays |
+//! | sets `seeks_deadlock` once per second of waiting | only then are cycles across ranges found |
+//! | sends RENEW with all held locks every 1.5 s | locks end after 6 s of silence, and at a takeover or split |
+//! | sends RELEASE in the session of its last request | there it interrupts that request, and cannot overtake it |
+//! | names the locker in its commit | its locks then let the commit pass; those in `unlocked` have ended |
+//!
+//! A commit that meets another session's lock is tried again until its deadline. After a second,
+//! only firm locks still hold it up. At the deadline, or at once with `fails_if_locked`, it gets
+//! CONFLICT with the timestamp 0.
+//!
+//! | | limit |
+//! |---|---|
+//! | one request | 10,000 locks with 4 MiB of keys, and as many watched ranges; this library splits larger sets of locks |
+//! | requests that wait at an owner | a quarter of a session's operations; 8,192 per query processor, besides its other operations. Further ones are answered at once, with a pause of up to 100 ms |
+//! | commits that wait | half of a session's operations, together with those that may wait for a turn; 4,096 per query processor. Further ones get that CONFLICT at once |
+//! | permissions | `write` on each key; `admin` for firm locks, watched ranges, the keys of SQL and `list_locks` |
 
 mod acquire;
 mod calls;

@@ -1,4 +1,19 @@
 //! Finds out whether a transaction committed, after the answer to its commit was lost.
+//!
+//! A session sends the whole token (id, start, home stream) before any commit message leaves (R1).
+//! But a lower bound of the start suffices, without the home, so commits set `token_may_wait`,
+//! which saves a message.
+//!
+//! A query processor answers a request with an id that it has seen before as follows:
+//!
+//! | the earlier transaction | `Begin` | `Execute` |
+//! |---|---|---|
+//! | is open | INVALID | OUTCOME_UNKNOWN |
+//! | has committed, or still may | OUTCOME_UNKNOWN | OUTCOME_UNKNOWN |
+//! | definitely did not commit | as a new one | as a new one |
+//!
+//! A UUID of version 7 from between 3 minutes and 30 days ago gets TRANSACTION_ABORTED to `Begin`,
+//! and OUTCOME_UNKNOWN to `Execute`.
 
 use std::time::Duration;
 

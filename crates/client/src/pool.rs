@@ -10,6 +10,12 @@
 //!
 //! All callers share these tasks. While no endpoint can be reached the callers wait, and only the
 //! tasks try to connect.
+//!
+//! A router opens a connection of its own to a query processor for each client connection, and
+//! closes both together. HTTP/2 bounds unread bytes (256 KiB of one answer, 4 MiB of all), small
+//! frames and cancelled calls per connection, so a client can stall only its own calls. When a
+//! router is short of file descriptors, clients share connections. A connection gets a GOAWAY at
+//! the same age as its sessions get `closing`, so that the client looks up addresses again.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,6 +9,20 @@
 //! ```
 //! Invariants: all reads between two refreshes have one snapshot. Changes are sent only to a
 //! transaction that has itself read the last snapshot, so its commit checks them from there.
+//!
+//! A client in another language can do the same:
+//!
+//! | when | the client |
+//! |---|---|
+//! | it is idle for 5 s, or has half of `max_age_ms` | **suspends** it: rolls it back, and keeps the timestamp |
+//! | its session is lost | does the same, and repeats the reads that were under way |
+//! | it reads again | begins a read-only transaction with `at`, and the same `min_start`, so that a query processor whose clock is behind waits |
+//! | a scan was open | scans the rest: after the last key, or from `resume` if there is a program |
+//! | the snapshot has the age `pin_after_ms` | sends `pin`, and repeats it within `lease_ms`. It needs `read` on some keys, and can change only pins of its own user |
+//!
+//! A suspended transaction cannot commit. A SQL engine begins another one, asks with `first_change`
+//! whether its keys have changed since the old snapshot (R28), and commits there. One answer
+//! examines about 50,000 keys of the ranges.
 
 mod keeper;
 mod scan;

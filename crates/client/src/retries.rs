@@ -1,4 +1,9 @@
 //! Decides whether a transaction runs again, when, and what the next run learns from the last.
+//!
+//! After a conflict the server may give the next run a *turn*, and it then begins at once. Only
+//! `transact` asks for turns: not `execute`, `begin` or SQL, nor a transaction that holds locks.
+//! The owner gives none with less than a second until the deadline, or while half of the operations
+//! of the session wait already.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

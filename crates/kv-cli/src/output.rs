@@ -4,6 +4,8 @@
 //! `value_base64` in JSON; in CSV the column `base64` names the columns that are encoded.
 //! Timestamps are strings in JSON, because most JSON parsers cannot hold such large numbers
 //! exactly.
+//!
+//! The raw format puts a line break between the values of `get`, and after each of `scan`.
 
 mod pairs;
 

@@ -1,4 +1,8 @@
 //! Several snapshots in one transaction, for SQL engines.
+//!
+//! A commit can check up to 20,000 keys and ranges of 4 MiB from earlier snapshots. Those that are
+//! not written also count as checked reads. The token stays that of the first snapshot, and the age
+//! limit that of the begin.
 
 use bytes::Bytes;
 use meridian_rpc::v1::session_op::Op;

@@ -1,4 +1,15 @@
 //! The shell at a terminal: runs what is typed, times it, and decides what ^C means.
+//!
+//! | key | effect |
+//! |---|---|
+//! | Tab | completes and lists commands, options, files, and up to 60 committed keys |
+//! | ^C in a line | clears it |
+//! | ^C during a command | stops it, and drops what was typed ahead; a write may have been applied |
+//! | ^C on an empty line | leaves; warns first if that stops a `dev` cluster or rolls back a transaction |
+//! | ^D | leaves |
+//!
+//! Lines that are pasted or typed ahead run in order. A failure skips the rest of its line, or of a
+//! paste that the terminal sends as one block, and says so.
 
 use std::io::IsTerminal;
 use std::time::Duration;

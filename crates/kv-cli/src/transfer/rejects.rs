@@ -1,5 +1,9 @@
 //! `--skip-errors`: the file for bad records. It gets the header too, so it can be corrected and
 //! imported.
+//!
+//! It is in UTF-8 if the input was UTF-16 or had an `--encoding`. The first 100 reasons are
+//! printed. The import still stops where the next record cannot be found, as in a malformed JSON
+//! list.
 
 use std::fs::File;
 use std::io::{self, Write};

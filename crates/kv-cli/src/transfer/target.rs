@@ -1,5 +1,8 @@
 //! Where an export goes. A regular file is written under another name and renamed when it is
 //! complete. Pipes and devices are written directly, because renaming would replace them.
+//!
+//! The file keeps the mode of the one that it replaces, and its owner if the user may set it.
+//! Symbolic links are followed.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};

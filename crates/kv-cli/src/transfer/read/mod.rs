@@ -5,6 +5,19 @@
 //!                           └─ json (members, fields) ──────┘
 //! ```
 //! Every guess becomes a note. If two readings are plausible, the problem names both.
+//!
+//! | | detected | option |
+//! |---|---|---|
+//! | format | CSV or JSON, plain or with gzip | `--format` |
+//! | encoding | UTF-8, UTF-16, Windows-1252, byte order marks | `--encoding` |
+//! | separator | comma, semicolon, tab, bar, a first line `sep=;` | `--delimiter` |
+//! | header | none, in the first line, or below a title | `--no-header`, `--header-line` |
+//! | columns | `key` and `value` in any order and letter case; words such as `id`, `data` or `Wert`; the only two | `--key`, `--value`: a name, or in CSV a number from 1 |
+//! | JSON | objects on any number of lines, a list of them, an object with such a list, a map `{"a": 1}` | `--records NAME`, `--map` |
+//!
+//! Header and separator are judged by the first 100 rows, within 64 KiB. Empty rows and repetitions
+//! of the header are left out. Blanks around unquoted cells are removed only if the header has them
+//! too, as in `key, value`. A row with too many fields and a value that is `null` are bad records.
 
 mod charset;
 mod columns;

@@ -80,7 +80,11 @@ async fn round(router: &Arc<Router>, watch: &mut Watch) -> usize {
     // The members come first, so that no status is older than the version that the change names.
     let members = router.members();
     let statuses = ask_all(router).await;
-    let survey = watch.survey(&members, &statuses, Instant::now());
+    let mut survey = watch.survey(&members, &statuses, Instant::now());
+    survey.lost = router.map.borrow().drained.keys().cloned().collect();
+    for status in statuses.iter().filter(|status| status.unreachable.is_empty()) {
+        survey.lost.remove(&status.region);
+    }
     let decision = policy::decide(&members, &survey, &router.config.placement);
     if decision.steps.is_empty() {
         return decision.under_replicated;

@@ -38,6 +38,8 @@ pub(super) struct Survey {
     pub unused: BTreeSet<(NodeName, ReplicaId)>,
     /// Replicas that have failed for as long as a dead node is silent.
     pub broken: BTreeSet<(NodeName, ReplicaId)>,
+    /// Drained regions of which no node answers.
+    pub lost: BTreeSet<String>,
 }
 
 pub(super) struct Node<'a> {

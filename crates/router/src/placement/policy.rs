@@ -174,7 +174,9 @@ impl<'a> Planner<'a> {
         let is_dead = holder.health == Health::Dead && !is_broken(Rule::DeadNodes);
         let is_unwanted = is_dead || member.state == MemberState::Leaving;
         let region = self.regions.iter().find(|region| region.name == member.region);
-        // The last storage nodes of a region that is taken apart have no heirs to wait for.
+        let region = region.filter(|_| !(is_unwanted && survey.lost.contains(&member.region)));
+        // The last storage nodes of a region that is taken apart have no heirs to wait for. Neither
+        // have those of a lost one.
         let is_given_up = is_dead || (is_unwanted && region.is_none());
         let region = region.filter(|region| region.quota > 0);
         let is_covered = || layout.is_covered(place, region.map(|region| region.name));

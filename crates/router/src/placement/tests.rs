@@ -335,6 +335,29 @@ fn the_only_replica_of_a_region_is_copied_again_if_it_keeps_failing() {
 }
 
 #[test]
+fn a_node_that_leaves_a_lost_region_waits_for_no_heir_there() {
+    let mut world = World::new(&["a1", "a2", "b1", "b2"]);
+    world.join("a3");
+    world.settle();
+    for node in ["b1", "b2"] {
+        world.down.insert(node.into(), Health::Silent);
+    }
+    world.leave("b1");
+    world.settle();
+    let held = world.members.replicas_of(&"b1".into());
+    assert!(!held.is_empty(), "the region may only be cut off");
+    let mut survey = world.survey();
+    survey.lost.insert("b".to_owned());
+    let abandoned = held
+        .into_iter()
+        .map(|replica| PlacementStep::Abandon(replica.node, replica.id));
+    assert_eq!(
+        decide(&world.members, &survey, &world.settings).steps,
+        abandoned.collect::<Vec<_>>()
+    );
+}
+
+#[test]
 fn a_node_whose_keys_were_set_by_hand_keeps_a_source() {
     let mut world = World::new(&["a1", "a2", "a3", "a4", "a5"]);
     let keys = KeyRange::new(Key::default(), key(KEYS / 2));

@@ -114,6 +114,7 @@ impl Watch {
                 now,
             ),
             broken: self.failed.lasting(failed, self.replace_after, now),
+            lost: BTreeSet::new(),
         }
     }
 

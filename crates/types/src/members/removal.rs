@@ -64,7 +64,9 @@ impl RangeMap {
         role: Role,
         check_able: &impl Fn(&Member, Role) -> Result<(), String>,
     ) -> Result<(), Lack> {
-        let is_regional = OF_A_REGION.contains(&role) && self.needs_in_region(member, role);
+        let is_regional = OF_A_REGION.contains(&role)
+            && self.needs_in_region(member, role)
+            && !self.is_region_lost(member, check_able);
         let others = self.members.serving(match role {
             Role::Sql => return Ok(()),
             Role::Archive => self.members.archiving_role(),
@@ -100,6 +102,19 @@ impl RangeMap {
             _ => Some(format!("no other node{place} can take over the role {role}")),
         };
         lack.map_or(Ok(()), |what| Err(Lack { what, unable }))
+    }
+
+    /// Whether the member's region is drained, and its other nodes do not work. Each of them would
+    /// otherwise have to stay for the others.
+    fn is_region_lost(
+        &self,
+        member: &Member,
+        check_able: &impl Fn(&Member, Role) -> Result<(), String>,
+    ) -> bool {
+        let mut others = self.members.present().filter(|other| other.name != member.name);
+        let works = |other: &Member| other.roles.iter().any(|role| check_able(other, *role).is_ok());
+        self.drained.contains_key(&member.region)
+            && !others.any(|other| other.region == member.region && works(other))
     }
 
     /// Whether the member's region needs the role. One that is drained, or is still being built,

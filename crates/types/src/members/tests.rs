@@ -306,6 +306,22 @@ fn a_region_is_taken_apart_only_if_it_is_drained_or_incomplete() {
     assert!(may_leave(&drained, "b1") && !may_leave(&drained, "a1"));
 }
 
+#[test]
+fn a_lost_region_is_taken_apart_once_it_is_drained() {
+    let members = with_active(&configured(), node("b2", &NEEDED));
+    let may_leave = |map: &RangeMap| {
+        let check_able = |other: &Member, _: Role| match other.region == "b" {
+            true => Err("does not answer".to_owned()),
+            false => Ok(()),
+        };
+        map.check_removal(&"b1".into(), check_able).is_ok()
+    };
+    let map = map_of(&members);
+    let drained = map.with_drained("b", &Adjudicators::new()).unwrap();
+    assert!(!may_leave(&map) && may_leave(&drained));
+    assert!(drained.with_members(&members, &leave(&members, "b1")).is_ok());
+}
+
 fn any_change() -> impl Strategy<Value = MemberChange> {
     let name = || (0..2_usize, 1..5_u8).prop_map(|(region, number)| format!("{}{number}", REGIONS[region]));
     let roles = proptest::sample::subsequence(NEEDED.to_vec(), 1..=4);

@@ -110,6 +110,7 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
         if members.stored().is_none() {
             ability::check_configured(&others, members, &node).map_err(KvError::invalid)?;
         }
+        placement::check_sources(members, &others, &node).map_err(KvError::invalid)?;
         placement::check_room(router, members, &others, &node).map_err(KvError::invalid)?;
         let is_late = Instant::now() >= end;
         let is_informed =
@@ -135,7 +136,7 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
     }
 }
 
-/// The status of the members. It does not wait for `leaving`, which is often dead.
+/// The status of the members. It waits only briefly for `leaving`, which is often dead.
 async fn survey(router: &Arc<Router>, leaving: &NodeName) -> Vec<NodeStatus> {
     let nodes = router.nodes().into_iter();
     let mut asked: FuturesUnordered<_> = nodes.map(|node| ask(router.clone(), node)).collect();
@@ -146,6 +147,8 @@ async fn survey(router: &Arc<Router>, leaving: &NodeName) -> Vec<NodeStatus> {
         has_answered |= status.node == leaving.0;
         answers.push(status);
     }
+    // Without its status, the size of its shards is not known.
+    answers.extend(timeout(POLL_INTERVAL, asked.next()).await.ok().flatten());
     answers
 }
 

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use meridian_rpc::v1::NodeStatus;
 use meridian_types::{
-    ClusterVersion, Member, MemberChange, MemberState, Members, NodeName, PlacementChange, PlacementStep,
+    ClusterVersion, KeyRange, Member, MemberChange, MemberState, Members, NodeName, PlacementChange, PlacementStep,
     RangeMap, Role,
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -141,6 +141,32 @@ fn all_hold_everything(members: &Members, region: &str, settings: &PlacementSett
             .get(region)
             .copied()
             .unwrap_or_default()
+}
+
+/// Refuses to decommission a node whose shards no node that answers could send to its heirs. It
+/// would stay leaving for good, and that cannot be undone.
+pub(crate) fn check_sources(
+    members: &Members,
+    nodes: &[NodeStatus],
+    leaving: &NodeName,
+) -> Result<(), String> {
+    let answers = |member: &&Member| {
+        let mut answered = nodes.iter().filter(|status| status.unreachable.is_empty());
+        answered.any(|status| status.node == member.name.0)
+    };
+    let sources = members.present().filter(answers);
+    let held: Vec<&KeyRange> = sources.flat_map(|member| members.active_keys(member)).collect();
+    let mut replicas = members.placement.nodes.get(leaving).into_iter().flatten();
+    let is_stranded = replicas.any(|replica| {
+        replica.state == MemberState::Active && replica.keys.first_outside(held.clone()).is_some()
+    });
+    match is_stranded {
+        true => Err(format!(
+            "{leaving} cannot be decommissioned yet: no node that answers has a replica of some of its \
+             keys. Start it, or another node that holds them"
+        )),
+        false => Ok(()),
+    }
 }
 
 /// Refuses to decommission a node whose shards do not fit on the disks of the others.

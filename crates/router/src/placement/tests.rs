@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_rpc::v1::ReplicaStatus;
+use meridian_rpc::v1::{NodeStatus, ReplicaStatus};
 use meridian_types::{
     Key, KeyRange, Member, MemberChange, MemberState, Members, NodeName, PlacementChange, PlacementStep,
     Replica, ReplicaId, Role,
@@ -11,9 +11,9 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 
-use super::PlacementSettings;
 use super::layout::{Health, Survey, SurveyedNode, quotas};
 use super::policy::decide;
+use super::{PlacementSettings, check_sources};
 
 /// The keys are the numbers below this, in four bytes. Each has one byte of data.
 const KEYS: u64 = 1 << 30;
@@ -355,6 +355,21 @@ fn a_node_that_leaves_a_lost_region_waits_for_no_heir_there() {
         decide(&world.members, &survey, &world.settings).steps,
         abandoned.collect::<Vec<_>>()
     );
+}
+
+#[test]
+fn a_node_is_decommissioned_only_if_its_keys_can_be_copied() {
+    let mut world = World::new(&["a1", "a2"]);
+    world.join("a3");
+    let may_leave = |answering: [&str; 2]| {
+        let statuses = answering.map(|node| NodeStatus {
+            node: node.to_owned(),
+            ..NodeStatus::default()
+        });
+        check_sources(&world.members, &statuses, &"a1".into()).is_ok()
+    };
+    assert!(may_leave(["a1", "a3"]) && may_leave(["a2", "a3"]));
+    assert!(!may_leave(["a3", "w1"]));
 }
 
 #[test]

@@ -118,18 +118,25 @@ async fn round(router: &Arc<Router>, watch: &mut Watch) -> usize {
 
 /// How a node joins. A storage node starts empty, unless it would get the only shard anyway.
 pub(crate) fn join_change(router: &Router, members: &Members, node: Member) -> MemberChange {
-    let settings = &router.config.placement;
     let is_elastic = router.map.borrow().cluster_version >= ClusterVersion::ELASTIC;
-    let has_shards = members.serving(Role::Storage).any(Member::is_placed);
-    if !(settings.enabled && is_elastic && has_shards && node.is_placed()) {
-        return MemberChange::Join(node);
+    match is_elastic && joins_empty(members, &node, &router.config.placement) {
+        true => MemberChange::JoinEmpty(node),
+        false => MemberChange::Join(node),
+    }
+}
+
+fn joins_empty(members: &Members, node: &Member, settings: &PlacementSettings) -> bool {
+    let placed = || members.serving(Role::Storage).filter(|other| other.is_placed());
+    if !node.is_placed() || placed().next().is_none() {
+        return false;
+    }
+    if !members.placement.borders.is_empty() {
+        // No replica has all keys. Without placement, it can still be an heir in its region.
+        return settings.enabled || placed().any(|other| other.region == node.region);
     }
     let mut joined = members.clone();
     joined.nodes.insert(node.name.clone(), node.clone());
-    match members.placement.borders.is_empty() && all_hold_everything(&joined, &node.region, settings) {
-        true => MemberChange::Join(node),
-        false => MemberChange::JoinEmpty(node),
-    }
+    settings.enabled && !all_hold_everything(&joined, &node.region, settings)
 }
 
 fn all_hold_everything(members: &Members, region: &str, settings: &PlacementSettings) -> bool {

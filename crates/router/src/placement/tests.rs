@@ -13,7 +13,7 @@ use rand::{Rng, SeedableRng};
 
 use super::layout::{Health, Survey, SurveyedNode, quotas};
 use super::policy::decide;
-use super::{PlacementSettings, check_sources};
+use super::{PlacementSettings, check_sources, joins_empty};
 
 /// The keys are the numbers below this, in four bytes. Each has one byte of data.
 const KEYS: u64 = 1 << 30;
@@ -370,6 +370,23 @@ fn a_node_is_decommissioned_only_if_its_keys_can_be_copied() {
     };
     assert!(may_leave(["a1", "a3"]) && may_leave(["a2", "a3"]));
     assert!(!may_leave(["a3", "w1"]));
+}
+
+#[test]
+fn without_placement_a_node_can_replace_one_whose_shards_were_split() {
+    let mut world = World::new(&["a1"]);
+    world.settings.max_shard_bytes = KEYS / 2;
+    assert!(!joins_empty(&world.members, &member("a2"), &world.settings));
+    world.settle();
+    world.settings.enabled = false;
+    assert!(joins_empty(&world.members, &member("a2"), &world.settings));
+    world.join("a2");
+    world.leave("a1");
+    world.settle();
+    assert_eq!(
+        (world.regions().as_str(), world.members.replicas_of(&"a1".into())),
+        ("a", vec![])
+    );
 }
 
 #[test]

@@ -16,7 +16,7 @@ use meridian_rpc::v1::{
     DecommissionNodeRequest, DecommissionNodeResponse, JournalGroupStatus, MemberStatus, NodeStatus,
     NodeStatusRequest, RaiseVersionRequest, RaiseVersionResponse,
 };
-use meridian_types::{GroupId, Member, NodeName, RangeMap};
+use meridian_types::{GroupId, Member, NodeName, RangeMap, limits};
 use tonic::{Request, Response, Status};
 
 use crate::router::Router;
@@ -42,6 +42,11 @@ impl Admin for AdminService {
         for node in &mut nodes {
             let own = groups.iter().filter(|group| group.nodes.contains(&node.node));
             node.journal_groups = own.cloned().collect();
+            // Only the placement needs these keys, and those of all replicas may not fit a message.
+            for replica in node.services.iter_mut().flat_map(|service| &mut service.replicas) {
+                replica.split_by_size.clear();
+                replica.split_by_load.clear();
+            }
         }
         let members = map.members.nodes.values().map(member_status).collect();
         Ok(Response::new(ClusterStatusResponse { nodes, members }))
@@ -143,7 +148,8 @@ pub(crate) async fn ask(router: Arc<Router>, node: Member) -> NodeStatus {
     let member_state = node.state.name().to_owned();
     let roles: Vec<String> = node.roles.iter().map(ToString::to_string).collect();
     let timeout = Duration::from_millis(router.config.status_timeout_ms);
-    let mut client = NodeClient::new(SafeTransport(router.env.network.transport(&node.name)));
+    let mut client = NodeClient::new(SafeTransport(router.env.network.transport(&node.name)))
+        .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
     let asked = router.env.clock.now().earliest.0;
     let unreachable = match tokio::time::timeout(timeout, client.status(NodeStatusRequest {})).await {
         Ok(Ok(status)) => {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_types::{Key, MemberState, PlacementStep};
+use meridian_types::{Key, MemberState, PlacementStep, limits};
 
 use super::layout::{DISK_PER_BYTE, Health};
 use super::policy::Planner;
@@ -127,6 +127,8 @@ impl Planner<'_> {
         let parts = parts.max(2).next_power_of_two().min(most).min(keys.len() + 1);
         let chosen = (1..parts).filter_map(|part| keys.get(part * (keys.len() + 1) / parts - 1));
         let inside = |key: &Key| *key > shard.keys.start && shard.keys.contains(key.as_ref());
+        // A scan may begin at the successor of a longest key, which the owner refuses as a border.
+        let chosen = chosen.filter(|key| key.len() <= limits::MAX_KEY_BYTES);
         let chosen = chosen.map(|key| Key(key.clone())).filter(inside);
         chosen.filter(|key| !self.strands_a_node(key)).collect()
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_rpc::v1::{NodeStatus, ReplicaStatus};
 use meridian_types::{
     Key, KeyRange, Member, MemberChange, MemberState, Members, NodeName, PlacementChange, PlacementStep,
-    Replica, ReplicaId, Role,
+    Replica, ReplicaId, Role, limits,
 };
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
@@ -387,6 +387,19 @@ fn without_placement_a_node_can_replace_one_whose_shards_were_split() {
         (world.regions().as_str(), world.members.replicas_of(&"a1".into())),
         ("a", vec![])
     );
+}
+
+#[test]
+fn no_border_is_longer_than_a_key() {
+    let mut world = World::new(&["a1"]);
+    world.settings.max_shard_bytes = KEYS / 2;
+    let splits = |bytes: usize| {
+        let mut survey = world.survey();
+        let node = survey.nodes.get_mut(&"a1".into()).unwrap();
+        node.replicas[0].split_by_size = vec![vec![1_u8; bytes].into()];
+        !decide(&world.members, &survey, &world.settings).steps.is_empty()
+    };
+    assert!(splits(limits::MAX_KEY_BYTES) && !splits(limits::MAX_KEY_BYTES + 1));
 }
 
 #[test]

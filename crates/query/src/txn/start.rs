@@ -122,7 +122,7 @@ impl Txn {
                 // storage does not answer, use the oldest allowed.
                 let mut closed = Timestamp::ZERO;
                 for keys in [&KeyRange::all(), keys] {
-                    if closed < oldest {
+                    if closed < oldest && !keys.is_empty() {
                         closed = processor.storage().closed(keys, deadline).await.unwrap_or(oldest);
                     }
                 }

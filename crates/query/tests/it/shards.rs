@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_rpc::v1::{BatchGetRequest, ScanRequest};
-use meridian_types::{Key, KeyRange, Member, MemberState, Members, Replica, ReplicaId, Role};
+use meridian_rpc::v1::{BatchGetRequest, BeginRequest, ScanRequest};
+use meridian_types::{Key, KeyRange, Member, MemberState, Members, Replica, ReplicaId, Role, Timestamp};
 
 use crate::cluster::{Cluster, Txn};
 use crate::world::ReadScript;
@@ -119,6 +119,23 @@ async fn a_batch_keeps_its_order_and_overlapping_nodes_replace_each_other() {
         .reads
         .insert("st-3", [ReadScript::Unavailable].into());
     assert_eq!(txn.get("z").await.unwrap().as_deref(), Some("vz"));
+}
+
+#[tokio::test]
+async fn a_stale_scan_of_no_keys_asks_no_node_for_all_keys() {
+    let cluster = filled().await;
+    cluster.world.core().cut_at = Some(Timestamp(1));
+    let stale = BeginRequest {
+        read_only: true,
+        max_staleness_ms: 1_000,
+        ..BeginRequest::default()
+    };
+    let mut txn = cluster.begin_with(stale).await;
+    let nothing = ScanRequest {
+        prefix: Bytes::from_static(b"a"),
+        ..between("x", "")
+    };
+    assert_eq!(scanned(&mut txn, nothing).await, (String::new(), 0));
 }
 
 #[tokio::test]

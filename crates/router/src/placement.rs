@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use meridian_rpc::v1::NodeStatus;
 use meridian_types::{
-    ClusterVersion, KeyRange, Member, MemberChange, MemberState, Members, NodeName, PlacementChange, PlacementStep,
-    RangeMap, Role,
+    ClusterVersion, KeyRange, Member, MemberChange, MemberState, Members, NodeName, PlacementChange,
+    PlacementStep, RangeMap, Role,
 };
 use tokio::time::{Instant, sleep, timeout};
 

@@ -6,7 +6,7 @@
 //!            replicas/NODE/p7/fjall/ checkpoint/  a replica that the cluster has placed
 //!            replicas/NODE/p3.deleted/            its deletion has begun: a start completes that
 //!            replicas/NODE/p7/keys                tells it from another replica with the same id
-//!            replicas/NODE/p5.aside-1/            a replica that the journal may never have had
+//!            replicas/NODE/p5.aside-1/            a removed replica that may be of another history
 //!            replicas/NODE/p3.kept-…              a kept checkpoint of a deleted replica
 //! ```
 //! A replica is *claimed* while its directory in `replicas` exists. Only claimed replicas are ever
@@ -80,8 +80,8 @@ pub trait Disks: Send + Sync + 'static {
     /// Deletes a replica that is closed. A crash leaves all of it, or nothing that is opened again.
     fn delete(&self, replica: ReplicaId) -> io::Result<()>;
 
-    /// Gives up the claim of a placed replica that is closed. Disks that outlast their journal keep
-    /// its files for the operator.
+    /// Gives up the claim of a replica that is closed. Disks that outlast their journal keep its
+    /// files for the operator.
     fn set_aside(&self, replica: ReplicaId) -> io::Result<()> {
         self.delete(replica)
     }
@@ -265,11 +265,19 @@ impl Disks for RealDisks {
             Err(error) if is_absent(&error) => return Ok(()),
             renamed => renamed?,
         }
-        tracing::warn!(
-            to = %place(number).display(),
-            "a replica that the range map does not know was set aside. Delete it, unless older directories \
-             of the journal nodes were put back by mistake"
-        );
+        match replica {
+            ReplicaId::CONFIGURED => tracing::warn!(
+                dir = %self.data_dir.display(),
+                "the store and the checkpoint in this directory are no longer used, but may hold data that the \
+                 journal lacks. Delete them, but not `replicas`, unless older directories of the journal nodes \
+                 were put back by mistake"
+            ),
+            _ => tracing::warn!(
+                to = %place(number).display(),
+                "a replica that may hold data that the journal lacks was set aside. Delete it, unless older \
+                 directories of the journal nodes were put back by mistake"
+            ),
+        }
         fs::File::open(&self.claims)?.sync_all()
     }
 
@@ -363,6 +371,16 @@ mod tests {
         assert_eq!(disks.claimed().unwrap(), [id]);
         disks.set_aside(id).unwrap();
         assert!(path("p4.aside-2/keys").exists() && disks.claimed().unwrap().is_empty());
+    }
+
+    #[test]
+    fn the_configured_replica_is_set_aside_where_it_is() {
+        let dir = tempfile::tempdir().unwrap();
+        let disks = disks_in(dir.path());
+        disks.claim(ReplicaId::CONFIGURED).unwrap();
+        fs::create_dir(dir.path().join("checkpoint")).unwrap();
+        disks.set_aside(ReplicaId::CONFIGURED).unwrap();
+        assert!(disks.claimed().unwrap().is_empty() && dir.path().join("checkpoint").exists());
     }
 
     #[test]

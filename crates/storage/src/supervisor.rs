@@ -1,10 +1,10 @@
 //! Starts, stops and deletes the replicas of a node, as the members in the range map say.
 //!
 //! Invariant: files are deleted only after a committed map has shown that their replica was
-//! removed, and after its store is closed. A journal that was put back from older copies gives ids
-//! out again, so the files of a replica that no map has listed since the start are only set aside.
+//! removed, after its store is closed, and if `disposal` agrees.
 
 mod assignments;
+mod disposal;
 mod keeper;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::join_all;
 use meridian_protocol::events;
-use meridian_types::{ClusterVersion, RangeMap, ReplicaId};
+use meridian_types::{ClusterVersion, KeyRange, RangeMap, ReplicaId};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -21,9 +22,10 @@ use tokio_util::sync::CancellationToken;
 use crate::disks::OpenError;
 use crate::node::{Assignment, Slot};
 use crate::replica::{Running, gave_up};
+use disposal::{Disposal, Unchecked};
 pub(crate) use keeper::Keeper;
 
-/// The pause after files could not be claimed or deleted.
+/// The pause after files could not be claimed or disposed of.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// The replicas of one node.
@@ -31,12 +33,15 @@ pub(crate) struct Supervisor {
     keeper: Arc<Keeper>,
     /// The replicas that may have files.
     claimed: BTreeSet<ReplicaId>,
-    /// Those of them that a map has listed since the start.
-    listed: BTreeSet<ReplicaId>,
-    /// The replicas that have a task, each with the token that removes it.
-    kept: BTreeMap<ReplicaId, CancellationToken>,
-    tasks: JoinSet<ReplicaId>,
+    /// Those of them that have run and stopped, if their content is known.
+    stopped: BTreeMap<ReplicaId, Unchecked>,
+    /// The replicas that have a task, each with its keys and the token that stops it.
+    kept: BTreeMap<ReplicaId, (KeyRange, CancellationToken)>,
+    tasks: JoinSet<Ended>,
 }
+
+/// The result of a replica's task.
+type Ended = (ReplicaId, Option<Unchecked>);
 
 impl Supervisor {
     /// Starts the replicas that the node knows of. Fails only for the configured one: the others
@@ -49,7 +54,7 @@ impl Supervisor {
         let mut supervisor = Self {
             keeper: Arc::new(keeper),
             claimed: claimed.into_iter().collect(),
-            listed: BTreeSet::new(),
+            stopped: BTreeMap::new(),
             kept: BTreeMap::new(),
             tasks: JoinSet::new(),
         };
@@ -139,32 +144,36 @@ impl Supervisor {
 
     fn keep_all(&mut self, assigned: BTreeMap<ReplicaId, Assignment>) {
         for (id, assignment) in assigned {
-            if !self.kept.contains_key(&id) {
-                // Its keeper claims it.
-                self.claimed.insert(id);
-                self.keep(id, assignment, None);
+            match self.kept.get(&id) {
+                // An older journal has given the id out again. The running replica must not pass for
+                // the new one, which starts when it has stopped.
+                Some((keys, removed)) if *keys != assignment.keys => removed.cancel(),
+                Some(_) => {}
+                None => {
+                    // Its keeper claims it.
+                    self.claimed.insert(id);
+                    self.keep(id, assignment, None);
+                }
             }
         }
     }
 
     fn keep(&mut self, id: ReplicaId, assignment: Assignment, running: Option<Running>) {
         let removed = CancellationToken::new();
-        self.listed.insert(id);
-        self.kept.insert(id, removed.clone());
+        self.stopped.remove(&id);
+        self.kept.insert(id, (assignment.keys.clone(), removed.clone()));
         let kept = self.keeper.clone().keep((id, assignment.keys), running, removed);
-        self.tasks.spawn(async move {
-            kept.await;
-            id
-        });
+        self.tasks.spawn(async move { (id, kept.await) });
     }
 
-    fn on_ended(&mut self, ended: Result<ReplicaId, JoinError>) {
+    fn on_ended(&mut self, ended: Result<Ended, JoinError>) {
         let node = &self.keeper.node;
         match ended {
             // The status of a node that stops still shows its replicas.
             Ok(_) if node.shutdown.is_cancelled() => {}
-            Ok(id) => {
+            Ok((id, unchecked)) => {
                 self.kept.remove(&id);
+                self.stopped.extend(unchecked.map(|unchecked| (id, unchecked)));
                 node.table.send_modify(|table| drop(table.slots.remove(&id)));
             }
             Err(error) => node.fail(format!("a task of the node panicked: {error}")),
@@ -187,12 +196,12 @@ impl Supervisor {
         }
     }
 
-    /// Stops the replicas that were removed, and deletes those that have stopped. Returns `false`
-    /// on failure.
+    /// Stops the replicas that were removed, and disposes of those that have stopped. Returns
+    /// `false` if some are left for another attempt.
     async fn remove(&mut self, map: &RangeMap) -> bool {
         let node = &self.keeper.node;
         let is_removed = |id: &ReplicaId| assignments::is_removed(&map.members, &node.name, *id);
-        for (_, removed) in self.kept.iter().filter(|(id, _)| is_removed(id)) {
+        for (_, (_, removed)) in self.kept.iter().filter(|(id, _)| is_removed(id)) {
             removed.cancel();
         }
         let stopped = self
@@ -201,28 +210,40 @@ impl Supervisor {
             .copied()
             .filter(|id| !self.kept.contains_key(id));
         let doomed: Vec<ReplicaId> = stopped.filter(is_removed).collect();
+        let mut questions = Vec::new();
+        for id in &doomed {
+            questions.push(disposal::of(&self.keeper, map, self.stopped.get(id)));
+        }
+        let disposals = join_all(questions).await;
         let mut is_done = true;
-        for id in doomed {
-            tracing::trace!(target: events::TARGET, event = "deleted", replica = id.0);
-            let is_known = id == ReplicaId::CONFIGURED || self.listed.contains(&id);
-            let discarded = self.keeper.on_disks(move |disks| match is_known {
-                true => disks.delete(id),
-                false => disks.set_aside(id),
-            });
-            match discarded.await {
-                Ok(()) => {
-                    if is_known {
-                        tracing::info!(node = %node.name, replica = %id, "a removed replica is deleted");
-                    }
-                    self.listed.remove(&id);
-                    self.claimed.remove(&id);
-                }
-                Err(error) => {
-                    tracing::warn!(node = %node.name, replica = %id, %error, "cannot delete a removed replica");
-                    is_done = false;
-                }
-            }
+        for (id, disposal) in doomed.into_iter().zip(disposals) {
+            is_done &= self.dispose(id, disposal).await;
         }
         is_done
+    }
+
+    /// Returns whether the node no longer claims the replica.
+    async fn dispose(&mut self, id: ReplicaId, disposal: Disposal) -> bool {
+        let node = &self.keeper.node;
+        if disposal == Disposal::Wait {
+            tracing::info!(node = %node.name, replica = %id, "a removed replica stays until the journal confirms that it may go");
+            return false;
+        }
+        tracing::trace!(target: events::TARGET, event = "deleted", replica = id.0);
+        let deletes = disposal == Disposal::Delete;
+        let disposed = self.keeper.on_disks(move |disks| match deletes {
+            true => disks.delete(id),
+            false => disks.set_aside(id),
+        });
+        if let Err(error) = disposed.await {
+            tracing::warn!(node = %node.name, replica = %id, %error, "cannot delete a removed replica");
+            return false;
+        }
+        if deletes {
+            tracing::info!(node = %node.name, replica = %id, "a removed replica is deleted");
+        }
+        self.stopped.remove(&id);
+        self.claimed.remove(&id);
+        true
     }
 }

@@ -20,6 +20,7 @@ mod locks;
 mod membership;
 mod metrics;
 mod neighbours;
+mod older_journal;
 mod placement;
 mod ranges;
 mod region_drain;

@@ -17,6 +17,7 @@ use meridian_types::{KeyRange, NodeName, ReplicaId};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::disposal::{self, Unchecked};
 use crate::config::{Config, Writer};
 use crate::disks::{self, Disks, OpenError};
 use crate::node::{Node, Slot};
@@ -46,14 +47,15 @@ impl Keeper {
         Running::start(&self.node, config, &self.env, &self.journals, disk)
     }
 
-    /// Returns when the replica is `removed` and closed, or the node stops.
+    /// Returns when the replica is `removed` and closed, or the node stops. `None` if the content
+    /// of its files is not known.
     pub(super) async fn keep(
         self: Arc<Self>,
         (id, keys): (ReplicaId, KeyRange),
         mut first: Option<Running>,
         removed: CancellationToken,
-    ) {
-        let mut pause = FIRST_PAUSE;
+    ) -> Option<Unchecked> {
+        let (mut pause, mut unchecked) = (FIRST_PAUSE, None);
         loop {
             let began = Instant::now();
             let opened = match first.take() {
@@ -61,10 +63,14 @@ impl Keeper {
                 None => self.open(id, &keys).await,
             };
             let failure = match opened {
-                Ok(running) => self.attend(id, running, &removed).await,
+                Ok(running) => {
+                    let (failure, left) = self.attend(id, running, &removed).await;
+                    unchecked = left;
+                    failure
+                }
                 Err(error) => Some(error.to_string()),
             };
-            let Some(why) = failure else { return };
+            let Some(why) = failure else { return unchecked };
             pause = if began.elapsed() > LONGEST_PAUSE {
                 FIRST_PAUSE
             } else {
@@ -75,8 +81,8 @@ impl Keeper {
             self.change_slot(id, |slot| slot.failure = Some(why));
             tokio::select! {
                 biased;
-                () = self.node.shutdown.cancelled() => return,
-                () = removed.cancelled() => return,
+                () = self.node.shutdown.cancelled() => return unchecked,
+                () = removed.cancelled() => return unchecked,
                 () = sleep(pause) => pause = LONGEST_PAUSE.min(pause * 2),
             }
         }
@@ -117,16 +123,18 @@ impl Keeper {
         });
     }
 
-    /// Runs a replica to its end. Returns its failure if it is to start again.
+    /// Runs a replica to its end. Returns its failure if it is to start again, and what it leaves.
     async fn attend(
         &self,
         id: ReplicaId,
         mut running: Running,
         removed: &CancellationToken,
-    ) -> Option<String> {
+    ) -> (Option<String>, Option<Unchecked>) {
         let node = &self.node;
         self.publish(id, &running);
         removed.run_until_cancelled(running.interrupted()).await;
+        // An open feed has compared the store with the journal already.
+        let was_following = running.shared.figures.feed_connected.load(Ordering::Relaxed);
         let is_placed = running.shared.is_node_placed();
         let goes_on = |running: &Running| removed.is_cancelled() || (is_placed && running.may_restart());
         let escalate = |running: &Running| {
@@ -148,10 +156,14 @@ impl Keeper {
             {
                 node.fail(error.to_string());
             }
-            return None;
+            return (None, None);
         }
+        let unchecked = match was_following && failure.is_none() {
+            true => Some(Unchecked::new()),
+            false => disposal::unchecked(&running.shared),
+        };
         self.close(running).await;
-        failure
+        (failure, unchecked)
     }
 
     /// Takes a replica out of the table, and ends its reads.

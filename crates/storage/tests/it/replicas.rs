@@ -69,6 +69,12 @@ impl Placed {
         self.set(members);
     }
 
+    fn set_mood(&self, mood: Mood) {
+        for journal in &self.world.journals {
+            journal.mood.send_replace(mood);
+        }
+    }
+
     fn set(&self, members: Members) {
         self.world
             .map
@@ -254,19 +260,85 @@ async fn a_replica_that_must_restore_its_store_restarts_without_its_node() {
     ready(&node, &[1]).await;
     let mut reader = node.reader().await;
     assert_eq!(reader.get("k", AGO + 1).await, Ok(Some("2".to_owned())));
-    let set_mood = |mood| {
-        for journal in &world.journals {
-            journal.mood.send_replace(mood);
-        }
-    };
-    set_mood(Mood::Down);
+    placed.set_mood(Mood::Down);
     ready(&node, &[]).await;
     world.log.put_back(older);
-    set_mood(Mood::Well);
+    placed.set_mood(Mood::Well);
     eventually("restored", || {
         node.applied_lsn() == 1 && node.started.service.is_ready()
     })
     .await;
     assert_eq!(reader.get("k", AGO + 1).await, Ok(Some("1".to_owned())));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_replica_that_is_removed_before_it_follows_a_feed_is_deleted_only_if_the_journal_has_its_entries() {
+    for (id, is_journal_older) in [(0, false), (0, true), (1, false), (1, true)] {
+        let placed = Placed::new();
+        let world = &placed.world;
+        let older = world.log.copy();
+        world.commit(AGO + 1, &[("k", Some("2"))]);
+        world.close(AGO + 1);
+        placed.list(id, &[(id, "", "", Active)]);
+        let node = placed.start().await;
+        eventually("applied", || node.applied_lsn() == 2 && placed.has(id)).await;
+        node.stop().await;
+
+        placed.set_mood(Mood::Down);
+        if is_journal_older {
+            world.log.put_back(older);
+        }
+        let node = placed.start().await;
+        placed.list(id, &[]);
+        eventually("stopped", || replicas(&node).is_empty()).await;
+        assert!(placed.has(id));
+        placed.set_mood(Mood::Well);
+        // Another map spares the pause before the next attempt.
+        placed.list(id, &[]);
+        eventually("given up", || !placed.has(id)).await;
+        let store = if id == 0 { "fjall" } else { "replicas/st1/p1.aside-1/fjall" };
+        eventually("disposed of", || placed.path(store).exists() == is_journal_older).await;
+        node.stop().await;
+        assert_eq!(placed.path(store).exists(), is_journal_older);
+    }
+}
+
+#[tokio::test]
+async fn a_map_that_the_journal_lacks_deletes_nothing() {
+    let placed = Placed::new();
+    let world = &placed.world;
+    placed.list(1, &[(1, "", "", Active)]);
+    let older = world.map.borrow().clone();
+    let node = placed.start().await;
+    ready(&node, &[1]).await;
+    world.map.send_modify(|map| Arc::make_mut(map).version += 1);
+    placed.list(2, &[]);
+    // Unlike a report of checkpoints, the question for the map names no members.
+    let is_asked = || {
+        let mut reported = world.journals.iter().flat_map(|journal| journal.reported.lock().unwrap().clone());
+        reported.any(|report| report.members_version == 0)
+    };
+    eventually("asked", is_asked).await;
+    node.stop().await;
+    assert!(placed.has(1));
+
+    world.map.send_replace(older);
+    let node = placed.start().await;
+    ready(&node, &[1]).await;
+    assert_eq!(node.figure("versions_applied"), 0, "it has its store");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_running_replica_does_not_pass_for_another_one_with_its_id() {
+    let placed = Placed::new();
+    placed.list(1, &[(1, "", "m", Active)]);
+    let node = placed.start().await;
+    ready(&node, &[1]).await;
+    placed.list(1, &[(1, "m", "", Active)]);
+    eventually("set aside", || placed.path("replicas/st1/p1.aside-1/fjall").exists()).await;
+    ready(&node, &[1]).await;
+    assert_eq!(node.reader().await.get("x", AGO).await, Ok(Some("1".to_owned())));
     node.stop().await;
 }

@@ -158,6 +158,9 @@ pub enum Rule {
     LostRegion,
     /// R31: only members that are able to do its work replace a decommissioned node.
     Successors,
+    /// A storage node joins a cluster of shards without a replica (broken: with one of all keys,
+    /// which no other can fill).
+    EmptyJoin,
     /// A storage node caches only the newest version of a key (broken: the newest at a start,
     /// whatever was applied meanwhile).
     CacheNewest,
@@ -287,7 +290,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 125] = [
+    pub const ALL: [Self; 126] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -354,6 +357,7 @@ impl Rule {
         Self::DeadNodes,
         Self::LostRegion,
         Self::Successors,
+        Self::EmptyJoin,
         Self::CacheNewest,
         Self::InFlight,
         Self::BlindPromise,
@@ -484,6 +488,7 @@ impl Rule {
             Self::DeadNodes => "dead-nodes",
             Self::LostRegion => "lost-region",
             Self::Successors => "successors",
+            Self::EmptyJoin => "empty-join",
             Self::CacheNewest => "cache-newest",
             Self::InFlight => "in-flight",
             Self::BlindPromise => "blind-promise",

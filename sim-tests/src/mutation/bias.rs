@@ -67,6 +67,10 @@ impl Mutation {
                 "trimming, storage nodes that join and lose their stores",
                 storage::successors,
             ),
+            Self::Rule(Rule::EmptyJoin) => (
+                "trimming, a storage node joins after shards have split",
+                storage::late_join,
+            ),
             Self::Rule(Rule::IndexChecksum) => {
                 ("power losses that tear files, no trimming", journal::torn_indexes)
             }

@@ -8,6 +8,7 @@
 //! keeps every key in an active replica.
 
 use super::{Member, MemberChange, MemberState, Members, Replica};
+use crate::mutation::{Rule, is_broken};
 use crate::{ChangeRefused, Key, KeyRange, NodeName, ReplicaId, limits};
 
 /// Steps that are made together, or not at all.
@@ -61,7 +62,13 @@ impl Members {
             return self.changed(&join);
         }
         let mut next = self.listed();
-        next.placement.nodes.insert(new.name.clone(), Vec::new());
+        let whole = is_broken(Rule::EmptyJoin).then(|| Replica {
+            node: new.name.clone(),
+            id: ReplicaId::CONFIGURED,
+            keys: KeyRange::all(),
+            state: MemberState::Joining,
+        });
+        next.placement.nodes.insert(new.name.clone(), Vec::from_iter(whole));
         next.changed(&join)
     }
 

@@ -66,6 +66,17 @@ pub(super) fn moving(plan: &mut Plan) {
         .for_each(|placing| placing.settings.replicas = 1);
 }
 
+/// One node joins in the middle of the run, when no replica has all keys any more. No store is
+/// lost, so the operator decommissions no node.
+pub(super) fn late_join(plan: &mut Plan) {
+    placing(plan);
+    plan.joins = Some(Joins::with_loss());
+    plan.chaos = Duration::from_secs(28);
+    plan.placing
+        .iter_mut()
+        .for_each(|placing| placing.settings.replicas = 1);
+}
+
 /// Storage nodes restart with the members of their configuration.
 pub(super) fn forgetful(plan: &mut Plan) {
     moving(plan);

@@ -77,8 +77,14 @@ async fn follow_advice(cluster: &mut Cluster, stopping: &str, nodes: &[String]) 
     let code = cluster.exit_code(stopping).await;
     let log = cluster.log(stopping);
     assert!(code.is_some_and(|code| code != 0), "{log}");
-    assert!(log.contains("of the range map, which the journal has lost"), "{log}");
-    assert!(log.contains("stop all nodes, and delete the file NAME.members of each"), "{log}");
+    assert!(
+        log.contains("of the range map, which the journal has lost"),
+        "{log}"
+    );
+    assert!(
+        log.contains("stop all nodes, and delete the file NAME.members of each"),
+        "{log}"
+    );
     cluster.kill_all();
     nodes.iter().for_each(|node| delete_record(cluster, node));
     start(cluster, nodes);

@@ -72,7 +72,10 @@ pub(super) fn unchecked(shared: &Shared) -> Option<Unchecked> {
         return None;
     }
     let checkpoint = shared.checkpoints.header().map(|header| header.progress);
-    Some(furthest(shared.store.progress().ok()?, checkpoint.unwrap_or_default()))
+    Some(furthest(
+        shared.store.progress().ok()?,
+        checkpoint.unwrap_or_default(),
+    ))
 }
 
 /// After a crash, a store may be behind its checkpoint.
@@ -113,7 +116,10 @@ async fn map_version(network: &Network, journal: NodeName) -> Option<u64> {
         ..CheckpointedRequest::default()
     };
     let mut client = JournalClient::new(network.transport(&journal));
-    let answer = timeout(ANSWER_TIMEOUT, client.checkpointed(request)).await.ok()?.ok()?;
+    let answer = timeout(ANSWER_TIMEOUT, client.checkpointed(request))
+        .await
+        .ok()?
+        .ok()?;
     Some(answer.into_inner().map_version)
 }
 
@@ -132,7 +138,11 @@ mod tests {
             Some(HistoryMatch::Unknown(StreamId(1))),
             None,
         ];
-        let all = |has_map| histories.each_ref().map(|history| decide(has_map, history.as_ref()));
+        let all = |has_map| {
+            histories
+                .each_ref()
+                .map(|history| decide(has_map, history.as_ref()))
+        };
         assert_eq!(all(true), [Delete, SetAside, Wait, SetAside]);
         assert_eq!(all(false), [Wait; 4]);
     }
@@ -144,7 +154,9 @@ mod tests {
                 position: Position::new(1, lsn),
                 ..Progress::default()
             };
-            lsns.iter().map(|&(stream, lsn)| (StreamId(stream), progress(lsn))).collect()
+            lsns.iter()
+                .map(|&(stream, lsn)| (StreamId(stream), progress(lsn)))
+                .collect()
         };
         let (store, checkpoint) = (at(&[(1, 9), (2, 3), (3, 4)]), at(&[(1, 5), (2, 7), (4, 2)]));
         assert_eq!(furthest(store, checkpoint), at(&[(1, 9), (2, 7), (3, 4), (4, 2)]));

@@ -297,7 +297,11 @@ async fn a_replica_that_is_removed_before_it_follows_a_feed_is_deleted_only_if_t
         // Another map spares the pause before the next attempt.
         placed.list(id, &[]);
         eventually("given up", || !placed.has(id)).await;
-        let store = if id == 0 { "fjall" } else { "replicas/st1/p1.aside-1/fjall" };
+        let store = if id == 0 {
+            "fjall"
+        } else {
+            "replicas/st1/p1.aside-1/fjall"
+        };
         eventually("disposed of", || placed.path(store).exists() == is_journal_older).await;
         node.stop().await;
         assert_eq!(placed.path(store).exists(), is_journal_older);
@@ -316,7 +320,10 @@ async fn a_map_that_the_journal_lacks_deletes_nothing() {
     placed.list(2, &[]);
     // Unlike a report of checkpoints, the question for the map names no members.
     let is_asked = || {
-        let mut reported = world.journals.iter().flat_map(|journal| journal.reported.lock().unwrap().clone());
+        let mut reported = world
+            .journals
+            .iter()
+            .flat_map(|journal| journal.reported.lock().unwrap().clone());
         reported.any(|report| report.members_version == 0)
     };
     eventually("asked", is_asked).await;
@@ -337,7 +344,10 @@ async fn a_running_replica_does_not_pass_for_another_one_with_its_id() {
     let node = placed.start().await;
     ready(&node, &[1]).await;
     placed.list(1, &[(1, "m", "", Active)]);
-    eventually("set aside", || placed.path("replicas/st1/p1.aside-1/fjall").exists()).await;
+    eventually("set aside", || {
+        placed.path("replicas/st1/p1.aside-1/fjall").exists()
+    })
+    .await;
     ready(&node, &[1]).await;
     assert_eq!(node.reader().await.get("x", AGO).await, Ok(Some("1".to_owned())));
     node.stop().await;

@@ -68,7 +68,9 @@ impl Members {
             keys: KeyRange::all(),
             state: MemberState::Joining,
         });
-        next.placement.nodes.insert(new.name.clone(), Vec::from_iter(whole));
+        next.placement
+            .nodes
+            .insert(new.name.clone(), Vec::from_iter(whole));
         next.changed(&join)
     }
 

@@ -145,8 +145,8 @@ impl Supervisor {
     fn keep_all(&mut self, assigned: BTreeMap<ReplicaId, Assignment>) {
         for (id, assignment) in assigned {
             match self.kept.get(&id) {
-                // An older journal has given the id out again. The running replica must not pass for
-                // the new one, which starts when it has stopped.
+                // An older journal has given the id out again. The running replica must not pass
+                // for the new one, which starts when it has stopped.
                 Some((keys, removed)) if *keys != assignment.keys => removed.cancel(),
                 Some(_) => {}
                 None => {

@@ -95,7 +95,8 @@ impl Cluster {
         }
     }
 
-    /// Decommissions a node through a router of the region, and waits until its process has ended.
+    /// Decommissions a node through a router of the region. Waits until its process has ended,
+    /// unless it was killed before.
     pub async fn decommission(&mut self, region: &str, name: &str) {
         let began = Instant::now();
         while let Err(why) = self.try_kv_cli(region, &["node", "decommission", name]) {
@@ -105,6 +106,8 @@ impl Cluster {
             );
             sleep(POLL).await;
         }
-        assert_eq!(self.exit_code(name).await, Some(0), "{name}");
+        if self.processes[name].is_some() {
+            assert_eq!(self.exit_code(name).await, Some(0), "{name}");
+        }
     }
 }

@@ -87,17 +87,6 @@ async fn groups(cluster: &Cluster, count: usize) -> Vec<Vec<String>> {
     }
 }
 
-async fn decommission(cluster: &Cluster, region: &str, node: &str) {
-    let deadline = Instant::now() + TIMEOUT;
-    while let Err(why) = cluster.try_kv_cli(region, &["node", "decommission", node]) {
-        assert!(
-            why.contains("decommissioned yet") && Instant::now() < deadline,
-            "{why}"
-        );
-        sleep(Duration::from_millis(200)).await;
-    }
-}
-
 async fn wait_until_healthy(cluster: &Cluster, region: &str) {
     let deadline = Instant::now() + TIMEOUT;
     while let Err(why) = cluster.try_kv_cli(region, &["doctor"]) {
@@ -154,8 +143,7 @@ async fn one_node_grows_to_nine_and_shrinks_to_three_others() {
 
     let load = Pgbench::start(&url);
     for node in ["main", "n2", "n4", "n5", "n7", "n8"] {
-        decommission(&cluster, "local", node).await;
-        assert_eq!(cluster.exit_code(node).await, Some(0), "{node}");
+        cluster.decommission("local", node).await;
     }
     assert_eq!(groups(&cluster, 1).await, [["n3", "n6", "n9"]]);
     totals.end("9 to 3 nodes", load, true).await;
@@ -220,7 +208,7 @@ async fn an_empty_disk_gets_no_vote_and_a_dead_node_is_decommissioned() {
 
     join(&mut cluster, &[("n4", "local")]).await;
     cluster.kill("main");
-    decommission(&cluster, "local", "main").await;
+    cluster.decommission("local", "main").await;
     assert_eq!(groups(&cluster, 1).await, [["n2", "n3", "n4"]]);
     cluster.kill("n3");
     cluster.wait_until_writable().await;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
@@ -466,6 +466,14 @@ impl Cluster {
     /// # Errors
     /// What it printed on standard error, if it fails.
     pub fn try_kv_cli(&self, region: &str, args: &[&str]) -> Result<String, String> {
+        let output = self.run_kv_cli(region, args);
+        match output.status.success() {
+            true => Ok(String::from_utf8(output.stdout).expect("text")),
+            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        }
+    }
+
+    fn run_kv_cli(&self, region: &str, args: &[&str]) -> Output {
         let routers = self.nodes.iter().filter(|node| node.role == "router");
         let is_absent = |name: &String| self.joining.contains_key(name) && self.processes[name].is_none();
         let router = routers
@@ -481,11 +489,7 @@ impl Cluster {
         command
             .args(["--endpoint", &router.expect("a router").address])
             .args(args);
-        let output = command.output().expect("kv-cli runs");
-        match output.status.success() {
-            true => Ok(String::from_utf8(output.stdout).expect("text")),
-            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
-        }
+        command.output().expect("kv-cli runs")
     }
 
     /// The path of the configuration.

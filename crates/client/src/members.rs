@@ -2,14 +2,20 @@
 
 use std::sync::Arc;
 
+use meridian_rpc::members::DECOMMISSION_DELAY;
 use meridian_rpc::v1::DecommissionNodeRequest;
 use meridian_rpc::v1::admin_client::AdminClient;
 use meridian_rpc::{KvError, Transport};
+use tonic::{Code, Response, Status};
 
 use crate::Client;
 use crate::error::Result;
 use crate::pool::Targets;
 use crate::transport::Target;
+
+fn waits_for_members(error: &KvError) -> bool {
+    matches!(error, KvError::Unavailable { retry_after, .. } if *retry_after >= DECOMMISSION_DELAY)
+}
 
 impl Client {
     /// Removes a node from the cluster for good, whether it runs or not. Returns `false` while the
@@ -17,22 +23,28 @@ impl Client {
     /// itself; call it again to find out.
     ///
     /// # Errors
-    /// [`KvError::Invalid`] if no other nodes are ready to do its work. [`KvError::Unavailable`] if
-    /// the cluster did not confirm it: call it again.
+    /// [`KvError::Invalid`] if no other nodes could do its work. [`KvError::Unavailable`] if those
+    /// are not ready, or if the cluster did not confirm it: call it again. Routers before 0.1.13
+    /// answer `Invalid` also if they are not ready.
     pub async fn decommission_node(&self, node: &str) -> Result<bool> {
         let answer = self.call_endpoints("decommissioning a node", async |transport| {
             let request = DecommissionNodeRequest {
                 node: node.to_owned(),
             };
-            let answer = AdminClient::new(transport).decommission_node(request).await;
-            answer.map_err(|status| match status.code() {
-                tonic::Code::Unimplemented => {
-                    KvError::invalid("the router runs an older program: upgrade all nodes first").into()
-                }
-                _ => status,
-            })
+            match AdminClient::new(transport).decommission_node(request).await {
+                Ok(answer) => Ok(Response::new(Ok(answer.into_inner().removed))),
+                Err(status) if status.code() == Code::Unimplemented => Err(Status::from(KvError::invalid(
+                    "the router runs an older program: upgrade all nodes first",
+                ))),
+                Err(status) => match KvError::from_status(&status).filter(waits_for_members) {
+                    // Every router says the same, and a dead one would hide the reason.
+                    Some(error) => Ok(Response::new(Err(error))),
+                    None => Err(status),
+                },
+            }
         });
-        Ok(answer.await?.removed)
+        let removed: Result<bool, KvError> = answer.await?;
+        Ok(removed?)
     }
 
     /// For services of a node: replaces the endpoints by these nodes, unless none is near. Open

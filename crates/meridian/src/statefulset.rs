@@ -109,7 +109,7 @@ pub async fn shrink(release: &Release) -> Result<(), Error> {
                     continue;
                 }
                 Ok(false) => format!("{node} hands over its work"),
-                Err(error) if is_final(&error) => {
+                Err(meridian_client::Error::Kv(error @ KvError::Invalid { .. })) => {
                     return Err(Error::Usage(format!(
                         "{error}. No pod was deleted: upgrade again with more replicas. If a node has left already, \
                          delete its pod to let it join again"
@@ -126,10 +126,4 @@ pub async fn shrink(release: &Release) -> Result<(), Error> {
         surplus = left;
         waiting.pause(reasons.join("; ")).await;
     }
-}
-
-/// Whether a decommission is refused until the operator changes something.
-fn is_final(error: &meridian_client::Error) -> bool {
-    matches!(error, meridian_client::Error::Kv(KvError::Invalid { .. }))
-        && !error.to_string().contains("cannot be decommissioned yet")
 }

@@ -15,10 +15,10 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::change_request::Change;
-use meridian_rpc::members::change_to_wire;
+use meridian_rpc::members::{DECOMMISSION_DELAY, change_to_wire};
 use meridian_rpc::{KvError, v1::NodeStatus};
 use meridian_types::{
-    ChangeRefused, ClusterVersion, Member, MemberChange, MemberState, Members, NodeName, RangeMap,
+    ClusterVersion, Member, MemberChange, MemberState, Members, NodeName, RangeMap, RemovalRefused,
 };
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataMap;
@@ -38,8 +38,14 @@ const MAP_DELAY: Duration = Duration::from_secs(1);
 /// process stops within 25 s.
 const LONGEST_LEAVE: Duration = Duration::from_secs(30);
 
-fn refusal(refused: ChangeRefused) -> KvError {
-    KvError::invalid(refused.0)
+fn refusal(refused: RemovalRefused) -> KvError {
+    match refused {
+        RemovalRefused::Impossible(what) => KvError::invalid(what),
+        RemovalRefused::NotYet(what) => KvError::Unavailable {
+            what,
+            retry_after: DECOMMISSION_DELAY,
+        },
+    }
 }
 
 /// Uses the query processors among the members, whenever these change.

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_types::{DiskId, Member, MemberChange, MemberState, Members, NodeName, Placement, RangeMap};
 use prost::Message;
@@ -12,6 +13,10 @@ use crate::error::{KvError, KvResult};
 use crate::internal::change_members::Change;
 use crate::internal::map_member::State;
 use crate::internal::{ChangeMembers, MapMember, MapMembers};
+
+/// The retry delay of a decommission that waits for other members. A shorter one concerns only the
+/// router that answers.
+pub const DECOMMISSION_DELAY: Duration = Duration::from_secs(1);
 
 /// Calls `apply` with the stored members, if there are any, and after each of their changes.
 pub async fn follow(mut map: watch::Receiver<Arc<RangeMap>>, mut apply: impl FnMut(&Members)) -> Infallible {

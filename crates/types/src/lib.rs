@@ -34,7 +34,7 @@ pub use lock::{
 };
 pub use members::{
     JournalShape, Member, MemberChange, MemberState, Members, Placement, PlacementChange, PlacementStep,
-    Replica,
+    RemovalRefused, Replica,
 };
 pub use program::{Program, StartProgram};
 pub use range_map::{

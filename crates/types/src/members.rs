@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use changes::MemberChange;
 pub use journal::JournalShape;
 pub use placing::{PlacementChange, PlacementStep};
+pub use removal::RemovalRefused;
 pub use replicas::{Placement, Replica};
 
 use crate::{Adjudicators, DiskId, KeyRange, NodeName, Role};

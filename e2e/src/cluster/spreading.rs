@@ -13,6 +13,8 @@ use crate::layout::{Node, section};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(500);
+/// The exit code of `kv-cli` if the cluster cannot do something now.
+const UNAVAILABLE: i32 = 4;
 
 /// The replicas of each storage node that answers.
 pub type Replicas = BTreeMap<String, Vec<ReplicaStatus>>;
@@ -99,10 +101,15 @@ impl Cluster {
     /// unless it was killed before.
     pub async fn decommission(&mut self, region: &str, name: &str) {
         let began = Instant::now();
-        while let Err(why) = self.try_kv_cli(region, &["node", "decommission", name]) {
+        loop {
+            let output = self.run_kv_cli(region, &["node", "decommission", name]);
+            if output.status.success() {
+                break;
+            }
             assert!(
-                why.contains("decommissioned yet") && began.elapsed() < TIMEOUT,
-                "{why}"
+                output.status.code() == Some(UNAVAILABLE) && began.elapsed() < TIMEOUT,
+                "{}",
+                String::from_utf8_lossy(&output.stderr)
             );
             sleep(POLL).await;
         }

@@ -215,6 +215,12 @@ async fn changes_survive_kills_and_a_dead_storage_node_blocks_trimming_until_it_
 
     cluster.kill("storage-2");
     assert_refused(&cluster, "storage-1", "storage-2 does not answer");
+    let refused = client.decommission_node("storage-1").await.unwrap_err();
+    assert!(refused.is_retryable(), "{refused}");
+    assert!(
+        refused.to_string().contains("storage-2 does not answer"),
+        "{refused}"
+    );
     join(&mut cluster, "storage-2").await;
 
     cluster.kill("storage-1");

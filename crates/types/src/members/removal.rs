@@ -7,6 +7,23 @@ use crate::{ChangeRefused, Key, NodeName, RangeMap, Role};
 /// The roles with which a region serves clients by itself.
 const OF_A_REGION: [Role; 4] = [Role::Adjudicator, Role::Storage, Role::Query, Role::Router];
 
+/// Why a node may not begin to leave.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RemovalRefused {
+    /// The members are too few, or do not include the node: asking again does not help.
+    #[error("{0}")]
+    Impossible(String),
+    /// It waits for other members, which are starting, copying or down.
+    #[error("{0}")]
+    NotYet(String),
+}
+
+impl From<RemovalRefused> for ChangeRefused {
+    fn from(refused: RemovalRefused) -> Self {
+        Self(refused.to_string())
+    }
+}
+
 /// Why the other members cannot do some work of a node.
 struct Lack {
     what: String,
@@ -34,8 +51,9 @@ impl RangeMap {
         &self,
         node: &NodeName,
         check_able: impl Fn(&Member, Role) -> Result<(), String>,
-    ) -> Result<(), ChangeRefused> {
-        let member = self.members.member(node)?;
+    ) -> Result<(), RemovalRefused> {
+        let member = self.members.member(node);
+        let member = member.map_err(|unknown| RemovalRefused::Impossible(unknown.0))?;
         // Nothing relies on a node that gets no work.
         if member.state != MemberState::Active {
             return Ok(());
@@ -44,17 +62,14 @@ impl RangeMap {
         let archives = member.has(self.members.archiving_role()).then_some(Role::Archive);
         let mut roles = member.roles.iter().copied().chain(archives);
         let checked = roles.try_for_each(|role| self.check_successors(member, role, &check_able));
-        checked.map_err(|Lack { what, unable }| {
-            // Programs that wait for a removal know the second refusal by its first words.
-            ChangeRefused(match unable.is_empty() {
-                true => format!(
-                    "{node} cannot be decommissioned: {what}. Let one join, and wait until it is active"
-                ),
-                false => format!(
-                    "{node} cannot be decommissioned yet: {what}: {}",
-                    unable.join("; ")
-                ),
-            })
+        checked.map_err(|Lack { what, unable }| match unable.is_empty() {
+            true => RemovalRefused::Impossible(format!(
+                "{node} cannot be decommissioned: {what}. Let one join, and wait until it is active"
+            )),
+            false => RemovalRefused::NotYet(format!(
+                "{node} cannot be decommissioned yet: {what}: {}",
+                unable.join("; ")
+            )),
         })
     }
 
@@ -150,7 +165,7 @@ impl Members {
     }
 
     /// Refuses to take away the only store from which a joining node can copy.
-    fn check_copies_continue(&self, leaving: &Member) -> Result<(), ChangeRefused> {
+    fn check_copies_continue(&self, leaving: &Member) -> Result<(), RemovalRefused> {
         let is_stranded = |new: &&Member| {
             new.state == MemberState::Joining
                 && new.has(Role::Storage)
@@ -158,7 +173,7 @@ impl Members {
                 && self.sources_of(new).all(|source| source.name == leaving.name)
         };
         match self.nodes.values().find(is_stranded) {
-            Some(new) if leaving.has(Role::Storage) => Err(ChangeRefused(format!(
+            Some(new) if leaving.has(Role::Storage) => Err(RemovalRefused::NotYet(format!(
                 "{} cannot be decommissioned yet: {} copies its store. Wait until that node is active",
                 leaving.name, new.name
             ))),

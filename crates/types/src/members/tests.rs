@@ -142,7 +142,7 @@ fn a_node_leaves_only_if_able_ones_take_over_all_of_its_work() {
     let said = map_of(&members)
         .check_removal(&"a1".into(), all_but_a4)
         .unwrap_err()
-        .0;
+        .to_string();
     assert!(said.ends_with("key m: a4 does not answer"), "{said}");
 }
 
@@ -261,19 +261,27 @@ fn a_journal_node_leaves_only_if_its_streams_stay_as_safe() {
             true => Err("does not answer".to_owned()),
             false => Ok(()),
         };
-        map.check_removal(&node.into(), check_able)
-            .err()
-            .map(|refused| refused.0)
-            .unwrap_or_default()
+        map.check_removal(&node.into(), check_able).err()
     };
-    assert!(refusal(&grown(&["a1", "a2", "a3"], &[]), "a1", "").contains("never shrinks"));
+    let is_impossible = |refused: Option<RemovalRefused>, reason: &str| match refused {
+        Some(RemovalRefused::Impossible(why)) => why.contains(reason),
+        _ => false,
+    };
+    let three = grown(&["a1", "a2", "a3"], &[]);
+    assert!(is_impossible(refusal(&three, "a1", ""), "never shrinks"));
     let four = grown(&["a1", "a2", "a3"], &["a4"]);
-    assert_eq!(refusal(&four, "a1", "a1"), "");
-    assert_eq!(refusal(&four, "a4", "a2"), "", "a spare");
-    assert!(refusal(&four, "a1", "a2").contains("decommissioned yet"));
+    assert_eq!(refusal(&four, "a1", "a1"), None);
+    assert_eq!(refusal(&four, "a4", "a2"), None, "a spare");
+    assert!(matches!(
+        refusal(&four, "a1", "a2"),
+        Some(RemovalRefused::NotYet(_))
+    ));
     let regions = grown(&["a1", "b1", "w1"], &["a2"]);
-    assert_eq!(refusal(&regions, "a1", ""), "");
-    assert!(refusal(&regions, "w1", "").contains("loss of any one region"));
+    assert_eq!(refusal(&regions, "a1", ""), None);
+    assert!(is_impossible(
+        refusal(&regions, "w1", ""),
+        "loss of any one region"
+    ));
 }
 
 #[test]

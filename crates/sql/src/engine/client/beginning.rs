@@ -1,0 +1,94 @@
+//! Begins the statements and transactions of a session.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_ir::store::Begin;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::EngineSession;
+use crate::engine::transaction::TransactionState;
+
+/// How often READ COMMITTED asks again whether the cluster has locks, and after how long. A node
+/// that has just started does not know the cluster version yet.
+const VERSION_ATTEMPTS: usize = 30;
+const VERSION_PAUSE_MS: u64 = 100;
+
+impl EngineSession {
+    /// Begins a statement.
+    pub(in crate::engine) async fn begin_statement(&mut self) -> SqlResult<()> {
+        let context = Arc::make_mut(&mut self.context);
+        context.statement_time = (self.engine.clock)();
+        if !std::mem::replace(&mut self.has_begun, true) {
+            context.transaction_time = context.statement_time;
+        }
+        // A suspended portal may have left some.
+        self.apply_requested_settings()?;
+        self.publish_modes();
+        self.follow_roles().await
+    }
+
+    /// The transaction, which begins now if there is none.
+    pub(in crate::engine) async fn transaction(&mut self) -> SqlResult<&mut TransactionState> {
+        if self.open.is_none() {
+            Box::pin(self.begin_transaction(Vec::new())).await?;
+        }
+        self.open
+            .as_mut()
+            .ok_or_else(|| SqlError::internal("no transaction"))
+    }
+
+    /// Begins a transaction, while there is none.
+    pub(in crate::engine) async fn begin_transaction(&mut self, expected: Vec<Bytes>) -> SqlResult<()> {
+        if !self.has_begun {
+            let context = Arc::make_mut(&mut self.context);
+            context.statement_time = (self.engine.clock)();
+            context.transaction_time = context.statement_time;
+        }
+        self.keep_settings();
+        let held = self
+            .held
+            .take()
+            .unwrap_or_else(|| Arc::new(self.locks.new_holder()));
+        let begin = Begin {
+            read_only: self.refuses_all_writes(),
+            min_start: held.take_outdated(),
+            ..self.begin
+        };
+        let mut open = self.engine.open_for(begin, &self.locks, held, expected).await?;
+        if self.is_read_committed() {
+            if open.workspace.snapshot().is_none() {
+                open = Box::pin(self.wait_for_version(open)).await?;
+            }
+            (open.is_read_committed, open.locks_writes) = (true, !self.is_autocommit);
+        }
+        open.workspace.set_read_only(begin.read_only);
+        open.set_constraint_modes(&self.constraints);
+        if self.has_limits() {
+            open.limit();
+        }
+        for step in std::mem::take(&mut self.pending_locks) {
+            let frame = self.engine.frame_of(&step, &open, &self.sequences);
+            Box::pin(open.lock_tables(&frame)).await?;
+            frame.own_signal()?;
+            open.steps.push(step);
+        }
+        self.open = Some(open);
+        Ok(())
+    }
+
+    /// Begins a transaction again until the cluster version allows READ COMMITTED.
+    async fn wait_for_version(&mut self, mut open: TransactionState) -> SqlResult<TransactionState> {
+        for _ in 0..VERSION_ATTEMPTS {
+            self.engine.store.sleep(VERSION_PAUSE_MS).await;
+            open = self.engine.reopen(&open).await?;
+            if open.workspace.snapshot().is_some() {
+                return Ok(open);
+            }
+        }
+        let what = "READ COMMITTED needs cluster version 3";
+        Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+            .hint("Upgrade all nodes and raise the cluster version, or SET meridian.read_committed = off."))
+    }
+}

@@ -1,0 +1,213 @@
+//! Answers the calls that the protocol server makes on a session.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use meridian_sql_types::error::state;
+use meridian_sql_types::roles::Login;
+use meridian_sql_types::session::{
+    Batch, Execution, Notice, Portal, Prepared, ResultColumn, Session, Statement, TransactionStatus,
+};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+use super::EngineSession;
+use crate::engine::notifications::Listener;
+
+const KEPT_QUERY_BYTES: usize = 16 << 10;
+
+impl EngineSession {
+    fn show_waiting(&self) {
+        let context = &self.context;
+        context.backend.wait(context, self.status, (self.engine.clock)());
+    }
+
+    /// Ends a call of the protocol server.
+    async fn finish<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
+        // Before the end of the transaction undoes SET LOCAL.
+        self.filter_notices();
+        if result.is_err() {
+            self.fail().await;
+        }
+        result
+    }
+}
+
+impl Session for EngineSession {
+    fn parse(&mut self, text: &str) -> SqlResult<Vec<Arc<Statement>>> {
+        let parsed = self.engine.parse(text, &self.context.settings, &mut self.notices);
+        self.filter_notices();
+        parsed.inspect_err(|_| self.abort())
+    }
+
+    fn begin_implicit_block(&mut self) {
+        self.is_implicit_block = true;
+    }
+
+    fn prepare<'a>(
+        &'a mut self,
+        statement: &'a Arc<Statement>,
+        parameters: &'a [Oid],
+    ) -> BoxFuture<'a, SqlResult<Arc<Prepared>>> {
+        async move {
+            let result = self.describe(statement, parameters).await;
+            self.described = result.as_ref().map(Arc::downgrade).unwrap_or_default();
+            self.finish(result).await
+        }
+        .boxed()
+    }
+
+    fn execute(
+        &mut self,
+        prepared: Arc<Prepared>,
+        parameters: Vec<Datum>,
+    ) -> BoxFuture<'_, SqlResult<Execution>> {
+        async move {
+            let (context, now) = (Arc::make_mut(&mut self.context), (self.engine.clock)());
+            context.query = Some(prepared.statement.text.clone());
+            let began = if self.has_begun {
+                context.transaction_time
+            } else {
+                now
+            };
+            context.backend.begin(&prepared.statement.text, began, now);
+            if !self.was_just_described(&prepared) {
+                self.described = Weak::new();
+            }
+            let result = self.run_statement(prepared, parameters, 0).await;
+            self.finish(result).await
+        }
+        .boxed()
+    }
+
+    fn expect_sync(&mut self) {
+        // Describing the statement may have opened the transaction.
+        self.is_alone = !self.is_in_block() && (self.open.is_none() || !self.has_begun);
+    }
+
+    fn commit_flag(&self) -> Arc<AtomicBool> {
+        self.is_committing.clone()
+    }
+
+    fn fetch(&mut self, portal: Portal, limit: usize) -> BoxFuture<'_, SqlResult<Batch>> {
+        async move {
+            let result = self.read_to_send(portal, limit).await;
+            self.finish(result).await
+        }
+        .boxed()
+    }
+
+    fn cursor(&self, name: &str) -> Option<&[ResultColumn]> {
+        self.cursors.get(name).map(|cursor| cursor.columns.as_slice())
+    }
+
+    fn close(&mut self, portal: Portal) {
+        self.sending.clear();
+        self.copies.remove(&portal.0);
+        if let Some(closed) = self.portals.remove(&portal.0)
+            && closed.step.is_some()
+            && let Some(open) = &mut self.open
+        {
+            open.is_replayable = false;
+        }
+    }
+
+    fn copy_in(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            let result = self.copy_data(data).await;
+            self.finish(result).await
+        }
+        .boxed()
+    }
+
+    fn copy_end(&mut self, failure: Option<String>) -> BoxFuture<'_, SqlResult<String>> {
+        async move {
+            let result = self.copy_finish(failure).await;
+            self.finish(result).await
+        }
+        .boxed()
+    }
+
+    fn copy_out(&mut self, portal: Portal) -> BoxFuture<'_, SqlResult<(Vec<Bytes>, Option<String>)>> {
+        async move {
+            let result = self.copy_rows(portal).await;
+            self.finish(result).await
+        }
+        .boxed()
+    }
+
+    fn sync(&mut self) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            self.is_implicit_block = false;
+            self.sending.clear();
+            let mut result = Ok(());
+            if self.status == TransactionStatus::Idle {
+                if !self.building.is_empty() {
+                    Box::pin(self.cancel_building()).await;
+                }
+                result = self.commit().await;
+            }
+            // An idle session must not keep a text that no budget counts.
+            if self
+                .context
+                .query
+                .as_ref()
+                .is_some_and(|text| text.len() > KEPT_QUERY_BYTES)
+            {
+                Arc::make_mut(&mut self.context).query = None;
+            }
+            self.show_waiting();
+            result
+        }
+        .boxed()
+    }
+
+    fn abort(&mut self) {
+        // Dropping the transaction rolls it back.
+        if let Some(open) = self.interrupt() {
+            open.scope.held.abandon();
+        }
+        self.show_waiting();
+    }
+
+    fn revoked(&self) -> BoxFuture<'static, SqlError> {
+        let (login, backend) = (self.login.clone(), self.context.backend.clone());
+        let revoked = login.map_or_else(|| std::future::pending().boxed(), Login::revoked);
+        let terminated = async move {
+            backend.terminated().await;
+            let what = "terminating connection due to administrator command";
+            SqlError::new(state::ADMIN_SHUTDOWN, what)
+        };
+        futures::future::select(revoked, terminated.boxed())
+            .map(|first| first.factor_first().0)
+            .boxed()
+    }
+
+    fn receive_notifications(&self) -> Option<BoxFuture<'static, ()>> {
+        self.listener.as_ref().map(Listener::receive)
+    }
+
+    fn status(&self) -> TransactionStatus {
+        self.status
+    }
+
+    fn context(&self) -> &Context {
+        &self.context
+    }
+
+    fn take_notices(&mut self) -> Vec<Notice> {
+        // Deferred triggers run during Sync.
+        self.notices.extend(self.context.objects.take_notices());
+        std::mem::take(&mut self.notices)
+    }
+
+    fn take_settings(&mut self) -> Vec<(String, String)> {
+        self.unreported_settings()
+    }
+
+    fn timeout_ms(&self, name: &str) -> u64 {
+        self.context.settings.integer(name).unsigned_abs()
+    }
+}

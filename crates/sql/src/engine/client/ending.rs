@@ -1,0 +1,162 @@
+//! Ends the transaction of a session: with a commit, a rollback or an error.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use meridian_sql_executor::ConstraintModes;
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::session::TransactionStatus;
+
+use super::EngineSession;
+use crate::engine::notifications::is_signal;
+use crate::engine::transaction::TransactionState;
+use crate::engine::{limits, lock};
+
+impl EngineSession {
+    /// Ends the transaction after an error.
+    pub(in crate::engine) async fn fail(&mut self) {
+        // As in PostgreSQL, the locks of the failed subtransaction end at once.
+        if let Some(open) = self
+            .open
+            .as_ref()
+            .filter(|_| self.status == TransactionStatus::Open)
+        {
+            match open.savepoints.last() {
+                Some(savepoint) if self.portals.is_empty() => {
+                    open.scope.held.release_since(savepoint.next_lock).await;
+                }
+                Some(_) => {}
+                None => open.release_locks().await,
+            }
+        }
+        if let Some(open) = self.interrupt() {
+            open.txn.rollback().await;
+            open.release_locks().await;
+        }
+    }
+
+    /// Gives up the running statement. A block fails; any other transaction ends, and is returned
+    /// to be rolled back.
+    pub(super) fn interrupt(&mut self) -> Option<TransactionState> {
+        self.copy = None;
+        self.copies.clear();
+        self.is_alone = false;
+        self.sending.clear();
+        self.context.take_requests();
+        if let Some(portal) = self.reading.take() {
+            self.portals.remove(&portal.0);
+        }
+        if self.status == TransactionStatus::Idle || self.is_ending {
+            return self.abandon();
+        }
+        self.status = TransactionStatus::Failed;
+        if let Some(open) = &mut self.open {
+            open.is_replayable = false;
+            if open.savepoints.is_empty() {
+                open.scope.held.abandon();
+            }
+        }
+        None
+    }
+
+    /// Rolls back.
+    pub(in crate::engine) async fn undo(&mut self) {
+        if let Some(open) = self.abandon() {
+            open.txn.rollback().await;
+            open.release_locks().await;
+        }
+    }
+
+    /// Restores the session as it was before the transaction, which is returned.
+    fn abandon(&mut self) -> Option<TransactionState> {
+        self.portals.clear();
+        self.copies.clear();
+        self.end_cursors(false);
+        if let Some(before) = self.context_before.take() {
+            self.restore(before);
+        }
+        self.become_idle();
+        self.open.take()
+    }
+
+    /// Forgets what belonged to the transaction that has ended.
+    fn become_idle(&mut self) {
+        self.context.take_requests();
+        self.pending_locks.clear();
+        self.settle_listening();
+        self.held = None;
+        self.described = Weak::new();
+        (self.is_autocommit, self.is_ending) = (false, false);
+        self.reset_modes();
+        self.has_begun = false;
+        self.has_snapshot = false;
+        self.constraints = ConstraintModes::default();
+        self.done = limits::Done::default();
+        self.status = TransactionStatus::Idle;
+    }
+
+    /// Commits.
+    pub(in crate::engine) async fn commit(&mut self) -> SqlResult<()> {
+        self.is_ending = true;
+        let committed = async {
+            self.before_commit().await?;
+            match self.open.is_some() {
+                true => Box::pin(self.commit_open()).await,
+                false => Ok(()),
+            }
+        };
+        let committed = committed.await;
+        // What the statement does next, such as building an index, can be cancelled.
+        self.is_committing.store(false, Ordering::Relaxed);
+        if let Err(error) = committed {
+            self.undo().await;
+            return Err(error);
+        }
+        self.after_commit()
+    }
+
+    /// Does what must precede the first attempt to commit.
+    pub(in crate::engine) async fn before_commit(&mut self) -> SqlResult<()> {
+        self.check_age()?;
+        if self.open.is_none() && self.pending_locks.iter().any(is_signal) {
+            self.transaction().await?;
+        }
+        if !self.cursors.is_empty() {
+            Box::pin(self.read_held_cursors()).await?;
+        }
+        // Rows that were not read to their end cannot be compared later.
+        let has_unread = self.portals.values().any(|portal| portal.step.is_some());
+        self.portals.clear();
+        self.copies.clear();
+        let Some(open) = &mut self.open else { return Ok(()) };
+        open.is_replayable &= !has_unread;
+        // What the commit itself writes is not refused.
+        open.workspace.set_read_only(false);
+        self.begin.read_only = open.begin.read_only;
+        let has_checks = !lock(&open.scope.deferred).is_empty() || !lock(&open.scope.rechecks).is_empty();
+        // The checks must see what was committed since the last statement.
+        if open.locks_writes && has_checks || open.is_refreshing {
+            Box::pin(self.refresh()).await?;
+        }
+        // Sync commits without beginning a statement.
+        self.follow_roles().await?;
+        if self.has_deferred_triggers() {
+            Box::pin(self.fire_deferred_triggers(None)).await?;
+        }
+        match self.context.temporary_schema {
+            Some(schema) => Box::pin(self.run_on_commit_actions(schema)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Ends a transaction that is committed.
+    pub(in crate::engine) fn after_commit(&mut self) -> SqlResult<()> {
+        self.end_cursors(true);
+        self.context_before = None;
+        if self.context.settings.has_local() {
+            Arc::make_mut(&mut self.context).end_local_settings()?;
+        }
+        self.become_idle();
+        Ok(())
+    }
+}

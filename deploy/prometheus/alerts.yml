@@ -1,5 +1,6 @@
 # Prometheus alerts. docs/alarms.md lists them all, together with the findings of `kv-cli doctor`.
 # The thresholds mean "worth a look", not "broken": adjust them to the normal load of your cluster.
+# `.ci/run alerts` evaluates them with the series of alerts.test.yml.
 groups:
   - name: meridian-nodes
     rules:
@@ -10,7 +11,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} does not answer'
           cause: 'Its process or machine is down, or the network to it is cut.'
-          remedy: 'Start it; its log says why it stopped. `kv-cli doctor` shows what is missing until then.'
+          remedy: 'Start it; its log says why it stopped. `kv-cli doctor` shows what is missing until then. If it was decommissioned, remove it from the targets.'
       - alert: MeridianServiceNotReady
         expr: 'meridian_service_ready == 0'
         for: 2m
@@ -155,7 +156,13 @@ groups:
   - name: meridian-ranges
     rules:
       - alert: MeridianOwnersChangeOften
-        expr: 'sum by (node, region) (increase(meridian_adjudicator_epochs_total{start!="handed_over"}[15m])) > 10'
+        # The first epoch of a stream that a split or merge has created does not count.
+        expr: |
+          sum by (node, region) (increase(meridian_adjudicator_epochs_total{start!="handed_over"}[15m])) > 10
+          unless sum by (node, region) (increase(meridian_adjudicator_epochs_total{start!="handed_over"}[15m]))
+            - count by (node, region) (
+              max_over_time(meridian_range_epoch[15m]) unless on (stream) meridian_range_epoch offset 15m
+            ) <= 10
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.node }} started more than ten epochs within 15 minutes'
@@ -180,7 +187,14 @@ groups:
   - name: meridian-journal
     rules:
       - alert: MeridianQuorumLost
-        expr: 'max(meridian_router_journal_groups{state="lost"}) > 0 or (((count(meridian_service_ready{role="journal"} == 1) or vector(0)) <= count(max_over_time(meridian_service_ready{role="journal"}[1d])) / 2) unless on () sum(meridian_router_journal_groups) > 0)'
+        # Until a journal node has joined, routers report no groups, and the nodes are counted. After
+        # that, the count would include decommissioned nodes, also while no router reports.
+        expr: |
+          max(meridian_router_journal_groups{state="lost"}) > 0
+          or count(count by (node) (max_over_time(meridian_service_ready{role="journal"}[1d]))) unless count(meridian_service_ready{role="journal"} == 1)
+          or count(meridian_service_ready{role="journal"} == 1)
+            <= count(count by (node) (max_over_time(meridian_service_ready{role="journal"}[1d]))) / 2
+            unless max(max_over_time(meridian_router_journal_groups[1d])) > 0
         for: 10s
         labels: {severity: critical}
         annotations:
@@ -188,7 +202,11 @@ groups:
           cause: 'Too many journal nodes are down or cut off.'
           remedy: 'Bring them back. Replace a lost disk with `meridian init --replace-lost-disk NODE`, one at a time.'
       - alert: MeridianQuorumAtRisk
-        expr: 'max(meridian_router_journal_groups{state="at_risk"}) > 0 or ((count(meridian_service_ready{role="journal"} == 1) == floor(count(max_over_time(meridian_service_ready{role="journal"}[1d])) / 2) + 1 and count(max_over_time(meridian_service_ready{role="journal"}[1d])) > 1) unless on () sum(meridian_router_journal_groups) > 0)'
+        expr: |
+          max(meridian_router_journal_groups{state="at_risk"}) > 0
+          or count(meridian_service_ready{role="journal"} == 1)
+            == floor((count(count by (node) (max_over_time(meridian_service_ready{role="journal"}[1d]))) > 1) / 2) + 1
+            unless max(max_over_time(meridian_router_journal_groups[1d])) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -196,13 +214,18 @@ groups:
           cause: 'A journal node is down, or its lost disk is being rebuilt.'
           remedy: 'Bring it back before you stop anything else.'
       - alert: MeridianReplicaBehind
-        expr: 'max by (journal) (meridian_range_replica_lag_records) > 1000'
+        # A stream that moves to the node begins far behind, so only a lag that hardly falls counts.
+        expr: |
+          max by (journal) (
+            max by (journal, stream) (meridian_range_replica_lag_records) > 1000
+            > 0.9 * max by (journal, stream) (meridian_range_replica_lag_records offset 5m)
+          )
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: 'journal node {{ $labels.journal }} is {{ $value }} records behind in a range'
-          cause: 'It was down, or its disk or its network is slow.'
-          remedy: 'It catches up from the range owners. If it does not, check its disk and network.'
+          cause: 'It is down, or its disk or its network is too slow for it to catch up.'
+          remedy: 'Start it, or check its disk and network. It then catches up from the range owners.'
       - alert: MeridianSyncSlow
         expr: 'histogram_quantile(0.99, sum by (node, region, le) (rate(meridian_journal_sync_seconds_bucket[5m]))) > 0.1'
         for: 5m
@@ -226,6 +249,15 @@ groups:
           summary: '{{ $labels.node }} refuses writes: its disk is full'
           cause: 'The log, or something else, has filled the disk.'
           remedy: 'Free space or enlarge the disk. If a second journal node is full too, nothing can be committed.'
+      - alert: MeridianJournalNotTrimmed
+        expr: |
+          meridian_journal_log_bytes - meridian_journal_log_bytes offset 3h > 1073741824
+          and increase(meridian_journal_trimmed_bytes_total[3h]) == 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'the log of {{ $labels.node }} has grown by {{ $value | humanize1024 }}B in three hours, and was not trimmed'
+          cause: 'A storage node or a whole region is down, a storage node writes no checkpoints, or the archive is behind.'
+          remedy: '`kv-cli doctor` says which. Repair it before the disk is full, or decommission the storage node.'
   - name: meridian-disks
     rules:
       - alert: MeridianDiskNearlyFull
@@ -237,12 +269,16 @@ groups:
           cause: 'The log or the store has grown, or something else uses the disk.'
           remedy: 'Free space or enlarge the disk: a full journal node refuses writes.'
       - alert: MeridianDiskFullSoon
-        expr: 'predict_linear(meridian_disk_free_bytes[6h], 86400) < 0'
+        # Replicas that move to a node fill its disk quickly, but only as far as they have room.
+        expr: |
+          predict_linear(meridian_disk_free_bytes[6h], 86400) < 0
+          and predict_linear(meridian_disk_free_bytes[1h], 86400) < 0
+          unless on (node) max_over_time(meridian_storage_replicas{state="starting"}[1h]) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: 'the disk of {{ $labels.node }} will be full within a day'
-          cause: 'This follows from its growth in the last six hours.'
+          cause: 'This follows from its growth in the last six hours, which has gone on in the last one.'
           remedy: 'Enlarge it, or find out what grows: meridian_journal_log_bytes and meridian_storage_store_bytes.'
   - name: meridian-sql
     rules:
@@ -256,20 +292,35 @@ groups:
   - name: meridian-storage
     rules:
       - alert: MeridianUnderReplicated
-        expr: 'meridian_router_under_replicated_shards > 0'
+        # The number falls while shards are copied, which can take hours in a new region.
+        expr: |
+          max(meridian_router_under_replicated_shards) > 0
+          >= max(max_over_time(meridian_router_under_replicated_shards[5m]))
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $value }} shards have too few replicas'
+          summary: '{{ $value }} shards have too few replicas, and none was repaired for half an hour'
           cause: 'A storage node or a region is down, and no other node of that region can take the shards.'
           remedy: 'Start the missing storage nodes, or add one with enough free space.'
+      - alert: MeridianCheckpointsFail
+        expr: 'increase(meridian_storage_checkpoints_total{result="failed"}[15m]) > 0'
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.node }} cannot write a checkpoint, so the journal is not trimmed'
+          cause: 'Its disk is full or fails.'
+          remedy: 'Its log says why. Free space, or replace the disk and restart the node: after an error of the disk it does not try again.'
       - alert: MeridianStorageBehind
-        expr: 'max by (stream) (meridian_journal_stream_committed_lsn) - on (stream) group_right () meridian_storage_applied_lsn > 10000'
+        # Without the offset, a journal node that is scraped later would seem ahead. A node that still
+        # copies its store gets no reads.
+        expr: |
+          max by (stream) (meridian_journal_stream_committed_lsn offset 1m)
+            - on (stream) group_right () meridian_storage_applied_lsn > 10000
+          unless on (node) meridian_service_ready{role="storage"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.node }} is {{ $value }} records behind in stream {{ $labels.stream }}'
-          cause: 'It is new and catches up, its feed is interrupted, or it applies records too slowly.'
+          cause: 'Its feed is interrupted, or it applies records too slowly.'
           remedy: 'Strong reads wait there. If it does not catch up, check its disk, its processor and its log.'
       - alert: MeridianReadsTimeOut
         expr: 'rate(meridian_storage_reads_timed_out_total[5m]) > 0'
@@ -286,7 +337,7 @@ groups:
         annotations:
           summary: 'the applier of {{ $labels.node }} is busy for {{ $value | humanizePercentage }} of the time'
           cause: 'The write load is near the limit of one storage node.'
-          remedy: 'Use a faster disk, or storage nodes that each hold a part of the keys (`storage_keys`).'
+          remedy: 'Use a faster disk, or add storage nodes.'
       - alert: MeridianArchiveFaulty
         expr: 'max(meridian_archive_faults) > 0'
         labels: {severity: critical}

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs the Helm chart in a real Kubernetes of one node, and scales, restarts and damages the cluster.
-# After each step, all commits must be there. Nothing is pulled, and nothing leaves the test's namespaces.
+# Two smaller releases try the other options. After each step, all commits must be there. Nothing is
+# pulled, and nothing leaves the test's namespaces.
 #
 #   e2e/kubernetes/run.sh IMAGE KV_CLI TOOLS      TOOLS: a directory that keeps the downloaded programs
 #
@@ -41,20 +42,54 @@ show_pods() {
 
 # Installs or changes the release, and waits until all pods are ready.
 deploy() {
-    helm upgrade --install db "$here/../../deploy/helm/meridian" --namespace default --values "$dir/values.yaml" \
-        --wait --timeout 5m "$@" >/dev/null
+    helm upgrade --install "$release" "$here/../../deploy/helm/meridian" --namespace default \
+        --values "$dir/values.yaml" --values "$dir/$release.yaml" --wait --timeout 5m "$@" >/dev/null
+}
+
+uninstall() {
+    helm uninstall "$release" --wait >/dev/null
+    eventually 120 has_no_pods
+}
+
+has_no_pods() {
+    [[ -z $(kubectl get pods --selector "app.kubernetes.io/instance=$release,meridian/pool" -o name) ]]
+}
+
+# Lets kv and psql use these Services. With a directory, they log in with the certificate in it.
+connect() {
+    kv_options=(--endpoint "$1.default.svc.cluster.local:7400")
+    export PGHOST=$2.default.svc.cluster.local PGUSER=admin PGDATABASE=meridian PGSSLMODE=disable
+    [[ -n ${3:-} ]] || return 0
+    kv_options+=(--ca "$3/ca.crt" --cert "$3/tls.crt" --cert-key "$3/tls.key")
+    export PGSSLMODE=verify-full PGSSLROOTCERT=$3/ca.crt PGSSLCERT=$3/tls.crt PGSSLKEY=$3/tls.key
 }
 
 kv() {
-    "$kv_cli" --endpoint db.default.svc.cluster.local:7400 --ca "$dir/ca.crt" --cert "$dir/tls.crt" --cert-key "$dir/tls.key" "$@"
+    "$kv_cli" "${kv_options[@]}" "$@"
 }
 
 has_members() {
     [[ $(kv status | awk '/^members/ { on = 1 } !NF { on = 0 } on && $NF == "active" { print $1 }' | sort | xargs) == "$*" ]]
 }
 
+# Whether these journal nodes are a group with streams, and no stream moves.
+has_group() {
+    local status
+    status=$(kv status)
+    [[ $status != *"moving streams"* ]] && grep -qE "^ *[0-9]+ +$* +[0-9]" <<<"$status"
+}
+
+has_lock_timeout() {
+    [[ $(psql -XAtc 'show lock_timeout') == "$1" ]]
+}
+
+create_tables() {
+    psql -Xq -c 'create table account (id int primary key, balance int)' -c 'create table history (delta int)' \
+        -c 'insert into account select generate_series(1, 1000), 0'
+    commits=0
+}
+
 # Commits more, and checks that all earlier commits are still there.
-commits=0
 use() {
     eventually 60 psql -c 'select count(*) from history'
     pgbench --no-vacuum --file "$dir/deposit.sql" --client 2 --transactions 10 --max-tries 100 >"$dir/pgbench.log" 2>&1 || fail "$(cat "$dir/pgbench.log")"
@@ -68,12 +103,30 @@ all_ready() {
     eventually 60 kubectl wait --for condition=Ready pod/db-node-{0,1,2} --timeout 5s
 }
 
+create_certificate() {
+    local file=$1
+    shift
+    openssl req -x509 -config /dev/null -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -days 90 \
+        -keyout "$file.key" -out "$file.crt" "$@" 2>"$dir/openssl.log" || fail "$(cat "$dir/openssl.log")"
+}
+
+# Creates a certificate with this common name and these further options, and a Secret that holds it.
+create_secret() {
+    local name=$1 files=$dir/my-$1
+    shift
+    mkdir "$files"
+    cp "$dir/authority.crt" "$files/ca.crt"
+    create_certificate "$files/tls" -subj "/CN=$name" -CA "$dir/authority.crt" -CAkey "$dir/authority.key" \
+        -addext basicConstraints=critical,CA:FALSE "$@"
+    kubectl create secret generic "my-$name" --from-file "$files" >/dev/null
+}
+
 step "starting Kubernetes"
 start_control_plane
 start_network
 start_runtime
 start_kubelet
-add_volumes {1..9}
+add_volumes {1..14}
 trap '(($? == 0)) || show_pods' EXIT
 kubectl label namespace default pod-security.kubernetes.io/enforce=restricted >/dev/null
 cat >"$dir/values.yaml" <<END
@@ -83,17 +136,6 @@ poolDefaults:
   resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 2Gi}}
   configuration: clock = { source = "fixed", bound_us = 50 }
 END
-
-step "installing three nodes"
-deploy
-for file in ca.crt tls.crt tls.key; do
-    (umask 077 && kubectl get secret db-admin -o "go-template={{index .data \"$file\" | base64decode}}" >"$dir/$file")
-done
-export PGHOST=db-sql.default.svc.cluster.local PGUSER=admin PGDATABASE=meridian PGSSLMODE=verify-full \
-    PGSSLROOTCERT=$dir/ca.crt PGSSLCERT=$dir/tls.crt PGSSLKEY=$dir/tls.key
-eventually 60 has_members db-node-{0,1,2}
-psql -Xq -c 'create table account (id int primary key, balance int)' -c 'create table history (delta int)' \
-    -c 'insert into account select generate_series(1, 1000), 0'
 cat >"$dir/deposit.sql" <<'END'
 \set id random(1, 1000)
 begin;
@@ -101,6 +143,17 @@ update account set balance = balance + :id where id = :id;
 insert into history values (:id);
 commit;
 END
+
+step "installing three nodes"
+release=db
+echo '{}' >"$dir/db.yaml"
+deploy
+for file in ca.crt tls.crt tls.key; do
+    (umask 077 && kubectl get secret db-admin -o "go-template={{index .data \"$file\" | base64decode}}" >"$dir/$file")
+done
+connect db db-sql "$dir"
+eventually 60 has_members db-node-{0,1,2}
+create_tables
 use
 
 step "growing to four nodes and a pool for SQL restarts no pod"
@@ -148,13 +201,78 @@ use
 step "a new configuration restarts the pods one by one"
 deploy --set configuration=$'[cluster.sql]\nlock_timeout = "7s"'
 kubectl rollout status statefulset/db-node --timeout 5m >/dev/null
-[[ $(psql -XAtc 'show lock_timeout') == 7s ]] || fail "the setting has no effect"
+has_lock_timeout 7s || fail "the setting has no effect"
 use
 
 step "the data survives an uninstallation"
-helm uninstall db --wait >/dev/null
-eventually 60 kubectl wait --for delete pod/db-node-{0,1,2} --timeout 5s
+uninstall
 deploy
 use
 kv verify
+uninstall
+
+step "installing two regions and a witness, without TLS"
+release=wide
+cluster_id=6f1c1f0e-8f5a-4b53-9c1d-0a2b3c4d5e6f
+cat >"$dir/wide.yaml" <<END
+clusterId: $cluster_id
+tls: {enabled: false}
+firstPool: north
+pools:
+  node: null
+  north: {replicas: 1, region: north}
+  south: {replicas: 1, region: south}
+  witness: {replicas: 1, region: witness, roles: [journal]}
+END
+deploy
+connect wide-in-north wide-sql-in-north
+eventually 60 has_members wide-{north,south,witness}-0
+eventually 60 has_group wide-{north,south,witness}-0
+[[ $(kubectl logs wide-witness-0 --container meridian) == *"$cluster_id"* ]] || fail "the cluster has another id"
+create_tables
+use
+
+step "another id, TLS, and the removal of the witness are refused"
+[[ $(deploy --set clusterId= 2>&1) == *"clusterId cannot be changed"* ]] || fail "another id was accepted"
+[[ $(deploy --set tls.enabled=true 2>&1) == *"tls.enabled cannot be changed"* ]] || fail "TLS was turned on"
+! deploy --set pools.witness.replicas=0 2>/dev/null || fail "the witness was removed"
+kubectl logs job/wide-shrink | grep 'cannot be decommissioned' || fail "no reason is given"
+
+step "a new configuration restarts no pod of a paused pool"
+before=$(kubectl get pod/wide-{south,witness}-0 -o 'jsonpath={..metadata.uid}')
+deploy --set configuration=$'[cluster.sql]\nlock_timeout = "7s"' --set=pools.{south,witness}.paused=true
+eventually 120 has_lock_timeout 7s
+[[ $(kubectl get pod/wide-{south,witness}-0 -o 'jsonpath={..metadata.uid}') == "$before" ]] || fail "paused pods were replaced"
+
+step "the second region continues without the first"
+connect wide-in-south wide-sql-in-south
+eventually 120 kv doctor
+kubectl scale statefulset/wide-north --replicas 0 >/dev/null
+eventually 60 kubectl wait --for delete pod/wide-north-0 --timeout 5s
+eventually 60 psql -Xc 'update account set balance = balance where id = 1'
+use
+uninstall
+
+step "installing with Secrets of another authority"
+release=own
+create_certificate "$dir/authority" -subj /CN=authority -addext basicConstraints=critical,CA:TRUE
+services=default.svc.cluster.local
+create_secret node -addext extendedKeyUsage=serverAuth,clientAuth \
+    -addext "subjectAltName=DNS:$cluster_id.meridian.internal,DNS:*.own-nodes.$services,DNS:own.$services,DNS:own-sql.$services"
+create_secret admin -addext extendedKeyUsage=clientAuth
+cat >"$dir/own.yaml" <<END
+clusterId: $cluster_id
+tls: {nodeSecret: my-node, adminSecret: my-admin}
+pools: {node: {replicas: 1}}
+END
+deploy --set pools.sql.replicas=1 --set 'pools.sql.roles={query,router,sql}'
+! kubectl get secret own-ca &>/dev/null || fail "the chart has created an authority"
+connect own own-sql "$dir/my-admin"
+eventually 60 has_members own-{node,sql}-0
+create_tables
+use
+deploy
+eventually 60 kubectl wait --for delete pod/own-sql-0 --timeout 5s
+eventually 60 has_members own-node-0
+use
 step "passed"

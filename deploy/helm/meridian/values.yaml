@@ -7,7 +7,8 @@ image:
   pullSecrets: []
 
 # Each pool is a StatefulSet of equal nodes. It may override anything in `poolDefaults`. Change
-# `replicas` with `helm upgrade`, which decommissions nodes before their pods are deleted.
+# `replicas` with `helm upgrade`, which decommissions nodes before their pods are deleted. Helm adds
+# your pools to this one, unless you write `node: null`.
 pools:
   node:
     replicas: 3
@@ -30,12 +31,16 @@ poolDefaults:
   # `required` keeps the pool's pods on different machines. With `preferred`, the loss of one machine
   # may take a majority of a journal group.
   antiAffinity: required
+  # Keeps its pods from restarting for a new image or configuration. All other pools restart at the
+  # same time: if several have journal or storage nodes, pause all but one, and resume one by one.
+  paused: false
   nodeSelector: {}
   tolerations: []
   # Further lines for the [[node]] section of the configuration, in TOML.
   configuration: ""
 
-# Further tables of the configuration, in TOML, such as [cluster.settings] or [cluster.sql].
+# Further tables of the configuration, in TOML, such as [cluster.settings] or [cluster.sql]. List no
+# regions here: those of the pools join.
 configuration: ""
 
 # A UUID. Default: one that follows from the namespace and the release's name. It never changes.
@@ -46,8 +51,8 @@ tls:
   enabled: true
   # The chart creates an authority at the installation, and renews the certificates at each upgrade.
   days: 365
-  # Or name Secrets of your own with ca.crt, tls.crt and tls.key, as cert-manager writes them.
-  # docs/kubernetes.md says which names the certificates need.
+  # Or name Secrets of your own with ca.crt, tls.crt and tls.key, as cert-manager writes them, and set
+  # `clusterId`. docs/kubernetes.md says which names the certificates need.
   nodeSecret: ""
   adminSecret: ""
   # Further DNS names by which clients reach the Services.

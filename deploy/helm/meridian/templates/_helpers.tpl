@@ -55,6 +55,26 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- join "," $pods }}
 {{- end }}
 
+{{/*
+The Services for clients by their names, as JSON. If several regions have a role, each also gets a
+Service of its own, so that its clients stay in it.
+*/}}
+{{- define "meridian.clientServices" -}}
+{{- $services := dict }}
+{{- range $role, $suffix := dict "router" "" "sql" "-sql" }}
+  {{- $name := print $.Release.Name $suffix }}
+  {{- $_ := set $services $name (dict "role" $role) }}
+  {{- $regional := dict }}
+  {{- range include "meridian.pools" $ | fromJson }}
+    {{- if has $role .roles }}
+      {{- $_ := set $regional (printf "%s-in-%s" $name .region) (dict "role" $role "region" .region) }}
+    {{- end }}
+  {{- end }}
+  {{- if gt (len $regional) 1 }}{{ $services = merge $services $regional }}{{ end }}
+{{- end }}
+{{- toJson $services }}
+{{- end }}
+
 {{/* The template of the configuration of a pool's nodes. Takes the root and the pool. */}}
 {{- define "meridian.configuration" -}}
 {{- $root := first . }}

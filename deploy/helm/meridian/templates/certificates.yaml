@@ -1,6 +1,9 @@
 {{- if ne (empty .Values.tls.nodeSecret) (empty .Values.tls.adminSecret) }}
   {{- fail "tls.nodeSecret and tls.adminSecret must come from one authority: name both, or neither" }}
 {{- end }}
+{{- if and .Values.tls.enabled .Values.tls.nodeSecret (not .Values.clusterId) }}
+  {{- fail (printf "the certificate in tls.nodeSecret needs the DNS name CLUSTER_ID.meridian.internal: set clusterId (to %s, if the release was installed without one)" (include "meridian.id" .)) }}
+{{- end }}
 {{- if and .Values.tls.enabled (not .Values.tls.nodeSecret) }}
 {{- $authority := dict }}
 {{- with lookup "v1" "Secret" .Release.Namespace (printf "%s-ca" .Release.Name) }}
@@ -20,7 +23,7 @@ data:
   tls.crt: {{ b64enc $authority.Cert }}
   tls.key: {{ b64enc $authority.Key }}
 {{- $hosts := list (printf "%s.meridian.internal" (include "meridian.id" .)) (printf "*.%s" (include "meridian.domain" .)) "localhost" }}
-{{- range list .Release.Name (printf "%s-sql" .Release.Name) }}
+{{- range include "meridian.clientServices" . | fromJson | keys | sortAlpha }}
   {{- $namespaced := printf "%s.%s" . $.Release.Namespace }}
   {{- $hosts = concat $hosts (list . $namespaced (printf "%s.svc" $namespaced) (printf "%s.%s" . (include "meridian.services" $))) }}
 {{- end }}

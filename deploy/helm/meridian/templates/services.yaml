@@ -11,19 +11,26 @@ spec:
   ports:
     - {name: grpc, port: 7400}
     - {name: metrics, port: 9400}
-{{- range $role, $service := dict "router" (list "" "grpc" 7400) "sql" (list "-sql" "postgres" 5432) }}
+{{- range $name, $service := include "meridian.clientServices" . | fromJson }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $.Release.Name }}{{ index $service 0 }}
+  name: {{ $name }}
   labels: {{- include "meridian.labels" $ | nindent 4 }}
   annotations: {{ toJson $.Values.service.annotations }}
 spec:
   type: {{ $.Values.service.type }}
   selector:
     {{- include "meridian.selector" $ | nindent 4 }}
-    meridian/{{ $role }}: "true"
+    meridian/{{ $service.role }}: "true"
+    {{- with $service.region }}
+    meridian/region: {{ quote . }}
+    {{- end }}
   ports:
-    - {name: {{ index $service 1 }}, port: {{ index $service 2 }}}
+    {{- if eq $service.role "sql" }}
+    - {name: postgres, port: 5432}
+    {{- else }}
+    - {name: grpc, port: 7400}
+    {{- end }}
 {{- end }}

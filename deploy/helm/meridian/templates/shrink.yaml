@@ -39,6 +39,6 @@ spec:
           volumeMounts: [{name: admin, mountPath: /run/secrets/admin, readOnly: true}]
       volumes:
         - name: admin
-          secret: {secretName: {{ include "meridian.adminSecret" . }}, defaultMode: 288}
+          secret: {secretName: {{ include "meridian.adminSecret" . | quote }}, defaultMode: 288}
             {{- end }}
 {{- end }}

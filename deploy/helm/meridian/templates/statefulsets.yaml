@@ -11,6 +11,9 @@ spec:
   # After a stop of all pods, none is ready before a majority runs.
   podManagementPolicy: Parallel
   minReadySeconds: 5
+  {{- if $pool.paused }}
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: {{ int $pool.replicas }}}}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "meridian.selector" $ | nindent 6 }}
@@ -108,9 +111,9 @@ spec:
         - {name: templates, configMap: {name: {{ $.Release.Name | quote }}}}
         {{- if $.Values.tls.enabled }}
         - name: node
-          secret: {secretName: {{ $.Values.tls.nodeSecret | default (printf "%s-node" $.Release.Name) }}, defaultMode: 288}
+          secret: {secretName: {{ $.Values.tls.nodeSecret | default (printf "%s-node" $.Release.Name) | quote }}, defaultMode: 288}
         - name: admin
-          secret: {secretName: {{ include "meridian.adminSecret" $ }}, defaultMode: 288}
+          secret: {secretName: {{ include "meridian.adminSecret" $ | quote }}, defaultMode: 288}
         {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}

@@ -32,6 +32,8 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- define "meridian.pools" -}}
 {{- $pools := dict }}
 {{- range $name, $own := .Values.pools }}
+  {{- /* Helm drops a null only if it hides a default. */}}
+  {{- if not $own }}{{ continue }}{{ end }}
   {{- $pool := deepCopy $.Values.poolDefaults }}
   {{- range $key, $value := $own }}{{ $_ := set $pool $key $value }}{{ end }}
   {{- if gt (len (printf "%s-%s" $.Release.Name $name)) 52 }}
@@ -45,8 +47,9 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{/* The names of all pods, separated by commas. The first one may create the cluster. */}}
 {{- define "meridian.pods" -}}
 {{- $pods := list }}
-{{- range $name := concat (list .Values.firstPool) (keys .Values.pools | sortAlpha) | uniq }}
-  {{- $pool := get $.Values.pools $name }}
+{{- $pools := include "meridian.pools" . | fromJson }}
+{{- range $name := concat (list .Values.firstPool) (keys $pools | sortAlpha) | uniq }}
+  {{- $pool := get $pools $name }}
   {{- if or (not $pool) (and (eq $name $.Values.firstPool) (eq (int $pool.replicas) 0)) }}
     {{- fail (printf "firstPool is %s, which has no replicas: name another pool" $name) }}
   {{- end }}

@@ -116,7 +116,8 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
         if members.stored().is_none() {
             ability::check_configured(&others, members, &node).map_err(KvError::invalid)?;
         }
-        placement::check_sources(members, &others, &node).map_err(KvError::invalid)?;
+        placement::check_sources(members, &others, &node)
+            .map_err(|why| refusal(RemovalRefused::NotYet(why)))?;
         placement::check_room(router, members, &others, &node).map_err(KvError::invalid)?;
         let is_late = Instant::now() >= end;
         let is_informed =

@@ -31,7 +31,7 @@ pub use settings::PlacementSettings;
 use crate::admin::ask_all;
 use crate::members;
 use crate::router::Router;
-use layout::{DISK_PER_BYTE, quotas};
+use layout::{Layout, Survey, quotas};
 use watch::Watch;
 
 /// While shards move, the nodes are surveyed so many times in an interval.
@@ -183,31 +183,30 @@ pub(crate) fn check_room(
     nodes: &[NodeStatus],
     leaving: &NodeName,
 ) -> Result<(), String> {
+    let settings = router.config.placement;
+    let survey = Watch::new(settings, Duration::MAX).survey(members, nodes, Instant::now());
+    check_heirs(members, &survey, &settings, leaving)
+}
+
+fn check_heirs(
+    members: &Members,
+    survey: &Survey,
+    settings: &PlacementSettings,
+    leaving: &NodeName,
+) -> Result<(), String> {
     let is_listed = members.placement.nodes.contains_key(leaving);
     let Some(member) = members.nodes.get(leaving).filter(|_| is_listed) else {
         return Ok(());
     };
-    if all_hold_everything(members, &member.region, &router.config.placement) {
-        return Ok(());
-    }
-    let status = |member: &Member| nodes.iter().find(|status| status.node == member.name.0);
-    let held = status(member).into_iter().flat_map(watch::replicas);
-    let needed = held
-        .map(|replica| replica.bytes)
-        .sum::<u64>()
-        .saturating_mul(DISK_PER_BYTE);
-    let heirs = members
-        .present()
-        .filter(|other| other.takes_shards() && other.region == member.region && other.name != *leaving);
-    let free = heirs
-        .filter_map(status)
-        .map(watch::free_bytes)
-        .fold(0, u64::saturating_add);
-    match free >= needed {
-        true => Ok(()),
-        false => Err(format!(
-            "{leaving} cannot be decommissioned: its shards need {needed} bytes, and the other storage nodes of \
-             region {} have {free} free. Enlarge their disks, or let another one join",
+    let after = members.changed(&MemberChange::Leave(leaving.clone(), members.version));
+    let after = after.map_err(|refused| refused.0)?;
+    let quota = quotas(&after, settings.replicas).get(member.region.as_str()).copied();
+    match Layout::new(&after, survey).first_without_room(member, quota.unwrap_or_default()) {
+        None => Ok(()),
+        Some(needed) => Err(format!(
+            "{leaving} cannot be decommissioned: one of its shards needs {needed} bytes, and the storage nodes of \
+             region {} that lack it have no room for that beside its other shards. Enlarge their disks, or let \
+             another one join",
             member.region
         )),
     }

@@ -121,6 +121,8 @@ pub(crate) struct Figures {
     /// The progress of a copy of another replica's checkpoint, and its size.
     pub copied_bytes: AtomicU64,
     pub copy_bytes: AtomicU64,
+    /// Whether a copy has filled the disk, and none has succeeded since.
+    pub copy_lacks_room: AtomicBool,
     pub times: Times,
 }
 

@@ -158,9 +158,9 @@ fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
         ("replicas_ready", count(Slot::is_ready)),
         (
             "replicas_starting",
-            count(|slot| !slot.is_ready() && slot.failure.is_none()),
+            count(|slot| !slot.is_ready() && !slot.has_failed()),
         ),
-        ("replicas_failed", count(|slot| slot.failure.is_some())),
+        ("replicas_failed", count(Slot::has_failed)),
     ]);
     totals
 }
@@ -168,6 +168,11 @@ fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
 impl Slot {
     fn is_ready(&self) -> bool {
         self.running.as_ref().is_some_and(|shared| shared.is_ready())
+    }
+
+    /// If this lasts, the placement replaces the replica, so that the journal is trimmed again.
+    fn has_failed(&self) -> bool {
+        self.failure.is_some() || self.running.as_deref().is_some_and(lacks_room)
     }
 
     fn state(&self) -> String {
@@ -198,10 +203,14 @@ impl Slot {
             end,
             state: self.state(),
             ready: self.is_ready(),
-            failed: self.failure.is_some(),
+            failed: self.has_failed(),
             ..status
         }
     }
+}
+
+fn lacks_room(shared: &Shared) -> bool {
+    shared.figures.copy_lacks_room.load(Ordering::Relaxed)
 }
 
 fn state_of(shared: &Shared) -> String {
@@ -209,7 +218,11 @@ fn state_of(shared: &Shared) -> String {
         return format!("failed: {why}");
     }
     if let Some(what) = shared.restore_status() {
-        return format!("filling: {what}");
+        let advice = match lacks_room(shared) {
+            true => ". The disk had no room for the last copy: free space, or enlarge it",
+            false => "",
+        };
+        return format!("filling: {what}{advice}");
     }
     match shared.figures.feed_connected.load(Ordering::Relaxed) {
         _ if shared.is_ready() => READY.to_owned(),

@@ -1,4 +1,4 @@
-//! Finds keys with too few replicas, once the cluster places shards.
+//! Finds replicas that fail, and keys with too few replicas once the cluster places shards.
 
 use std::collections::BTreeSet;
 
@@ -14,6 +14,14 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
     let replicas = services(nodes)
         .flat_map(|(node, service)| service.replicas.iter().map(move |replica| (&node.node, replica)));
     let replicas: Vec<(&String, &ReplicaStatus)> = replicas.collect();
+    for (node, replica) in replicas.iter().filter(|(_, replica)| replica.failed) {
+        found.add(
+            Severity::Warning,
+            "journal-not-trimmed",
+            format!("replica {} of {node} keeps the journal nodes from trimming their logs: {}", replica.id, replica.state),
+            "remove the cause; the node tries again by itself. Unless the placement is off, a replica that keeps failing is replaced if its shard has another one",
+        );
+    }
     // The number changes only where a replica begins or ends.
     let bounds = replicas
         .iter()
@@ -75,6 +83,26 @@ mod tests {
             .into_iter()
             .map(|finding| (finding.severity, finding.what))
             .collect()
+    }
+
+    #[test]
+    fn a_failed_copy_is_reported_although_no_replica_is_missing() {
+        let failed = ReplicaStatus {
+            failed: true,
+            state: "no room".to_owned(),
+            ..ReplicaStatus::default()
+        };
+        let node = NodeStatus {
+            services: vec![ServiceStatus {
+                replicas: vec![failed],
+                ..ServiceStatus::default()
+            }],
+            ..NodeStatus::default()
+        };
+        let mut found = Findings(Vec::new());
+        examine(&mut found, &[node]);
+        assert_eq!((found.0.len(), found.0[0].kind), (1, "journal-not-trimmed"));
+        assert!(found.0[0].what.ends_with("no room"));
     }
 
     #[test]

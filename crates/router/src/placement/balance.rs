@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use meridian_types::{Key, MemberState, PlacementStep, limits};
 
-use super::layout::{DISK_PER_BYTE, Health};
+use super::layout::Health;
 use super::policy::Planner;
 use super::region::Measure;
 
@@ -109,8 +109,7 @@ impl Planner<'_> {
         let most = (shard.bytes / self.settings.min_shard_bytes.max(1)) as usize;
         let has_room = self.regions.iter().all(|region| {
             let room = region.nodes.iter().map(|node| layout.nodes[*node].room);
-            room.fold(0, u64::saturating_add) / DISK_PER_BYTE
-                >= shard.bytes.saturating_mul(region.quota as u64)
+            room.fold(0, u64::saturating_add) >= shard.disk_bytes.saturating_mul(region.quota as u64)
         });
         let is_copied = layout
             .holders_of(place)

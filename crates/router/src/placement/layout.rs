@@ -1,5 +1,6 @@
 //! The shards, their replicas and the storage nodes, as one survey has found them. No I/O.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -8,7 +9,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{KeyRange, Member, MemberState, Members, NodeName, Replica, ReplicaId, Role};
 
 /// A replica needs room for its store, its checkpoint, and old versions.
-pub(super) const DISK_PER_BYTE: u64 = 3;
+const DISK_PER_BYTE: u64 = 3;
 
 /// Whether a node or a replica works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,6 +70,8 @@ pub(super) struct Shard<'a> {
     pub holders: Vec<usize>,
     /// A guess while `measured` is `None`. At least 1, so that empty shards are spread by number.
     pub bytes: u64,
+    /// The room that a further replica needs. Old versions may take far more than the newest ones.
+    pub disk_bytes: u64,
     /// A replica of exactly these keys.
     pub measured: Option<&'a ReplicaStatus>,
     pub load: Option<u64>,
@@ -88,6 +91,7 @@ impl<'a> Layout<'a> {
             keys,
             holders: Vec::new(),
             bytes: 1,
+            disk_bytes: DISK_PER_BYTE,
             measured: None,
         });
         let mut layout = Self {
@@ -118,7 +122,7 @@ impl<'a> Layout<'a> {
         {
             let bytes = layout.shards[holder.shards.clone()]
                 .iter()
-                .map(|shard| shard.bytes);
+                .map(|shard| shard.disk_bytes);
             layout.nodes[holder.node].reserve(bytes.sum());
         }
         layout
@@ -138,6 +142,8 @@ impl<'a> Layout<'a> {
             if let Some(status) = measured.filter(|_| shard.measured.is_none() && keys.includes(&shard.keys))
             {
                 shard.bytes = (status.bytes / shards.len() as u64).max(1);
+                let used = status.disk_bytes.saturating_add(status.checkpoint_bytes) / shards.len() as u64;
+                shard.disk_bytes = used.max(shard.bytes.saturating_mul(DISK_PER_BYTE));
                 shard.measured = (shard.keys == *keys).then_some(status);
             }
         }
@@ -205,17 +211,49 @@ impl<'a> Layout<'a> {
         self.holders_of(shard)
             .any(|holder| holder.is_ready() && holder.replica.keys.includes(keys))
     }
+
+    /// Gives each shard of a leaving node to the emptiest nodes of its region that lack it. Returns
+    /// the room that the first one needs which does not fit. The replicas of a silent node do not
+    /// count: they are given up in the end, even without room.
+    pub fn first_without_room(mut self, leaving: &Member, quota: usize) -> Option<u64> {
+        for shard in 0..self.shards.len() {
+            let is_held = self.holders_of(shard).any(|holder| {
+                holder.is(MemberState::Active)
+                    && holder.health == Health::Answers
+                    && self.member_of(holder).name == leaving.name
+            });
+            if !is_held {
+                continue;
+            }
+            let staying = self.holders_of(shard).filter(|holder| self.counts(holder, &leaving.region));
+            let staying: BTreeSet<usize> = staying.map(|holder| holder.node).collect();
+            let is_heir = |node: &usize| {
+                let member = self.nodes[*node].member;
+                member.takes_shards() && member.region == leaving.region && !staying.contains(node)
+            };
+            let mut heirs: Vec<usize> = (0..self.nodes.len()).filter(is_heir).collect();
+            heirs.sort_by_key(|node| Reverse(self.nodes[*node].room));
+            let needed = self.shards[shard].disk_bytes;
+            for heir in heirs.into_iter().take(quota.saturating_sub(staying.len())) {
+                if !self.nodes[heir].has_room(needed) {
+                    return Some(needed);
+                }
+                self.nodes[heir].reserve(needed);
+            }
+        }
+        None
+    }
 }
 
 impl Node<'_> {
-    pub fn has_room(&self, bytes: u64) -> bool {
-        self.room >= bytes.saturating_mul(DISK_PER_BYTE)
+    pub fn has_room(&self, disk_bytes: u64) -> bool {
+        self.room >= disk_bytes
     }
 
     /// Counts a copy that begins.
-    pub fn reserve(&mut self, bytes: u64) {
+    pub fn reserve(&mut self, disk_bytes: u64) {
         self.copies += 1;
-        self.room = self.room.saturating_sub(bytes.saturating_mul(DISK_PER_BYTE));
+        self.room = self.room.saturating_sub(disk_bytes);
     }
 }
 

@@ -155,7 +155,7 @@ impl<'a> Planner<'a> {
     pub fn copy(&mut self, shard: usize, node: usize) {
         let (shard, node) = (&self.layout.shards[shard], &mut self.layout.nodes[node]);
         if node.copies < self.settings.copies_per_node {
-            node.reserve(shard.bytes);
+            node.reserve(shard.disk_bytes);
             self.steps
                 .push(PlacementStep::Add(node.member.name.clone(), shard.keys.clone()));
         }

@@ -126,7 +126,7 @@ impl<'a> Region<'a> {
     fn can_take(layout: &Layout<'_>, node: usize, shard: usize) -> bool {
         let taker = &layout.nodes[node];
         taker.health == Health::Answers
-            && taker.has_room(layout.shards[shard].bytes)
+            && taker.has_room(layout.shards[shard].disk_bytes)
             && layout
                 .holders_of(shard)
                 .all(|holder| holder.node != node || holder.is_wide() || holder.is(MemberState::Leaving))

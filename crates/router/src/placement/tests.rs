@@ -13,7 +13,7 @@ use rand::{Rng, SeedableRng};
 
 use super::layout::{Health, Survey, SurveyedNode, quotas};
 use super::policy::decide;
-use super::{PlacementSettings, check_sources, joins_empty};
+use super::{PlacementSettings, check_heirs, check_sources, joins_empty};
 
 /// The keys are the numbers below this, in four bytes. Each has one byte of data.
 const KEYS: u64 = 1 << 30;
@@ -370,6 +370,42 @@ fn a_node_is_decommissioned_only_if_its_keys_can_be_copied() {
     };
     assert!(may_leave(["a1", "a3"]) && may_leave(["a2", "a3"]));
     assert!(!may_leave(["a3", "w1"]));
+}
+
+#[test]
+fn a_node_is_decommissioned_only_if_a_node_that_lacks_its_shard_has_room() {
+    let mut world = World::new(&["a1", "a2", "a3"]);
+    world.join("a4");
+    let may_leave = |world: &World| check_heirs(&world.members, &world.survey(), &world.settings, &"a1".into()).is_ok();
+    world.full = ["a2".into(), "a3".into()].into();
+    assert!(may_leave(&world));
+    world.full = ["a4".into()].into();
+    assert!(!may_leave(&world));
+    world.down.insert("a1".into(), Health::Silent);
+    assert!(may_leave(&world), "it would keep the journal from trimming");
+}
+
+#[test]
+fn a_copy_needs_room_for_old_versions_and_is_given_up_if_it_keeps_failing() {
+    let mut world = World::new(&["a1"]);
+    world.join("a2");
+    let (a2, used) = (NodeName::from("a2"), 10 * KEYS);
+    let steps = |free_bytes: u64| {
+        let mut survey = world.survey();
+        let source = &mut survey.nodes.get_mut(&"a1".into()).unwrap().replicas[0];
+        (source.disk_bytes, source.checkpoint_bytes) = (used / 2, used / 2);
+        survey.nodes.get_mut(&a2).unwrap().free_bytes = free_bytes;
+        decide(&world.members, &survey, &world.settings).steps
+    };
+    assert_eq!(steps(used - 1), []);
+    assert_eq!(steps(used), [PlacementStep::Add(a2.clone(), KeyRange::all())]);
+    world.round();
+    let (mut survey, id) = (world.survey(), world.members.replicas_of(&a2)[0].id);
+    survey.broken.insert((a2.clone(), id));
+    assert_eq!(
+        decide(&world.members, &survey, &world.settings).steps,
+        [PlacementStep::Abandon(a2, id)]
+    );
 }
 
 #[test]

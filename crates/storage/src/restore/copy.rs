@@ -1,5 +1,5 @@
 //! Copies the checkpoint of another storage node in parts. An interrupted copy resumes, unless
-//! this node has restarted.
+//! this node has restarted or its disk was full.
 
 use std::io;
 use std::sync::Arc;
@@ -24,6 +24,8 @@ use crate::store::describe_keys;
 
 /// The timeout for one part.
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause after a copy has filled the disk doubles up to this.
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// Why an attempt failed.
 pub(super) enum Stopped {
@@ -64,6 +66,7 @@ pub(super) async fn from_peers(
     trimmed: TrimmedStream,
 ) -> Result<Arc<Checkpoint>, RestoreError> {
     let (mut copy, mut turn) = (Received::new(&shared.checkpoints), 0_usize);
+    let mut pause_if_full = PAUSE;
     loop {
         let peers = sources::of(shared, env);
         if peers.is_empty() && shared.is_node_placed() {
@@ -83,10 +86,21 @@ pub(super) async fn from_peers(
         let why = match copied {
             Ok(checkpoint) => {
                 show_progress(shared, (0, 0));
+                shared.figures.copy_lacks_room.store(false, Ordering::Relaxed);
                 return Ok(checkpoint);
             }
             Err(Stopped::Peer(why)) => why,
-            Err(Stopped::Io(error)) if is_full(&error) => error.to_string(),
+            Err(Stopped::Io(error)) if is_full(&error) => {
+                tracing::warn!(node = %shared.node, %peer, %error, "the disk has no room for a peer's checkpoint");
+                // The other replicas of the node need the space.
+                copy.drop_all();
+                show_progress(shared, (0, 0));
+                shared.set_restore_status(Some("waiting to copy a checkpoint again".to_owned()));
+                shared.figures.copy_lacks_room.store(true, Ordering::Relaxed);
+                sleep(pause_if_full).await;
+                pause_if_full = LONGEST_PAUSE.min(pause_if_full * 2);
+                continue;
+            }
             Err(Stopped::Io(error)) => {
                 let dir = shared.checkpoints.files.describe(".");
                 return Err(RestoreError::Io { dir, error });

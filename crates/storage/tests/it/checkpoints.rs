@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian_files::{Files, MemoryFiles};
+use meridian_files::{Fault, Files, MemoryFiles};
 use meridian_rpc::internal::CheckpointRequest;
 use meridian_rpc::internal::storage_client::StorageClient;
 use meridian_rpc::internal::storage_server::StorageServer;
@@ -223,6 +223,31 @@ async fn an_interrupted_copy_resumes_and_starts_over_with_another_checkpoint() {
         (new, 200),
     ];
     assert_eq!(fake.asked(), expected);
+    node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_fills_the_disk_frees_it_and_counts_as_failed_until_one_fits() {
+    let world = World::new();
+    history(&world);
+    let file = checkpoint_of(&world).await;
+    let files = MemoryFiles::new();
+    files.set_fault(Fault {
+        capacity_bytes: Some(file.0.len() as u64 / 2),
+        ..Fault::default()
+    });
+    let fake = FakePeer::new(vec![Turn { file, parts: 9_999 }], 4_096);
+    register(&world, "st1", &fake);
+    trim(&world, 20);
+    let store = Arc::new(MemoryStore::new());
+    let node = world.start_with("st2", config(&world, &["st1"]), store, files.clone());
+    let replica = || node.started.service.status().replicas.remove(0);
+    eventually("tried again", || fake.asked().len() > 1 && files.content("copy").is_none()).await;
+    assert!(replica().failed && replica().state.contains("no room"), "{:?}", replica());
+    files.set_fault(Fault::default());
+    eventually("restored", || node.figure("fills") == 1).await;
+    assert!(!replica().failed);
+    check_reads(&node).await;
     node.stop().await;
 }
 

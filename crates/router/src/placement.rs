@@ -170,7 +170,9 @@ pub(crate) fn check_sources(
     match is_stranded {
         true => Err(format!(
             "{leaving} cannot be decommissioned yet: no node that answers has a replica of some of its \
-             keys. Start it, or another node that holds them"
+             keys. Start it, or another node that holds them. If their disks are lost, start it with its name and \
+             address on an empty directory: it rebuilds the keys if the journal was never trimmed. Otherwise \
+             restore the archive into a new cluster"
         )),
         false => Ok(()),
     }

@@ -45,11 +45,23 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
         true => "the first".to_owned(),
         false => format!("the one from {}", NumberedKey(key)),
     };
+    let (severity, advice) = match *fewest {
+        0 => (
+            Severity::Problem,
+            "start the storage nodes that are missing: a shard without a ready replica cannot be read or copied, and the \
+             journal is not trimmed. If all of its disks are lost, start these nodes with their names and addresses on empty \
+             directories: they rebuild it if the journal was never trimmed. Otherwise restore the archive into a new cluster",
+        ),
+        _ => (
+            Severity::Warning,
+            "start the storage nodes that are missing. The others copy the shards of a dead node by themselves, if its region has enough nodes with free space",
+        ),
+    };
     found.add(
-        if *fewest == 0 { Severity::Problem } else { Severity::Warning },
+        severity,
         "under-replicated",
         format!("{} of the shards lack replicas: {which} has {fewest} of {wanted} ready", short.len()),
-        "start the storage nodes that are missing. The others copy the shards of a dead node by themselves, if its region has enough nodes with free space",
+        advice,
     );
 }
 

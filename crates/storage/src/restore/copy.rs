@@ -71,7 +71,9 @@ pub(super) async fn from_peers(
         let peers = sources::of(shared, env);
         if peers.is_empty() && shared.is_node_placed() {
             shared.set_restore_status(Some(
-                "waiting for another replica that holds all of its keys".to_owned(),
+                "waiting for another replica that holds all of its keys. If no node has some of them any more, put \
+                 back its directory, or restore the archive into a new cluster"
+                    .to_owned(),
             ));
             sleep(PAUSE).await;
             continue;

@@ -204,6 +204,26 @@ async fn files_outlast_an_old_or_missing_list_and_are_set_aside_if_no_list_names
 }
 
 #[tokio::test]
+async fn the_last_replica_is_rebuilt_on_an_empty_disk_only_from_an_untrimmed_journal() {
+    for base in [0, 1] {
+        let placed = Placed::new();
+        placed.list(1, &[(1, "", "", Active)]);
+        for journal in &placed.world.journals {
+            journal.base.send_replace(base);
+        }
+        let node = placed.start().await;
+        if base == 0 {
+            ready(&node, &[1]).await;
+            assert_eq!(node.reader().await.get("k", AGO).await, Ok(Some("1".to_owned())));
+        } else {
+            let state = || node.started.service.status().state;
+            eventually("advised", || state().contains("restore the archive")).await;
+        }
+        node.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn a_removed_replica_finishes_its_reads() {
     let placed = Placed::new();
     placed.list(1, &[(1, "", "", Leaving)]);

@@ -15,6 +15,9 @@ use crate::begin::Snapshot;
 use crate::processor::Processor;
 use crate::trace::Span;
 
+/// How long a snapshot with bounded staleness waits for shards that its first read does not need.
+const ALL_SHARDS_TIMEOUT: Duration = Duration::from_millis(500);
+
 impl Txn {
     fn cell<'a>(&'a self, snapshot: &'a SnapshotRef) -> &'a OnceCell<Timestamp> {
         snapshot.later.as_deref().unwrap_or(&self.start)
@@ -116,16 +119,7 @@ impl Txn {
             Snapshot::At(at) => Ok(self.log_started(snapshot, at, false)),
             Snapshot::NotOlderThan(staleness) => {
                 let oldest = now.saturating_sub(staleness).max(min_start);
-                // A closed timestamp can be read without waiting, even if this region is cut off.
-                // Prefer one at which all keys are closed, so that later reads need not wait
-                // either. If that is too old, use one at which the keys of this read are closed. If
-                // storage does not answer, use the oldest allowed.
-                let mut closed = Timestamp::ZERO;
-                for keys in [&KeyRange::all(), keys] {
-                    if closed < oldest && !keys.is_empty() {
-                        closed = processor.storage().closed(keys, deadline).await.unwrap_or(oldest);
-                    }
-                }
+                let closed = find_closed(processor, keys, oldest, deadline).await.unwrap_or(oldest);
                 let _ = self.closed.set(closed);
                 Ok(self.log_started(snapshot, closed.clamp(oldest, now), false))
             }
@@ -179,6 +173,26 @@ impl Txn {
         }
         start
     }
+}
+
+/// A timestamp that can be read without waiting, even if this region is cut off. Prefers one at
+/// which all keys are closed, so that later reads need not wait either. If that is below `oldest`,
+/// or some shard does not answer, one at which `keys` are. Leaves time for the read itself, which
+/// may not need the silent shard.
+async fn find_closed(
+    processor: &Processor,
+    keys: &KeyRange,
+    oldest: Timestamp,
+    deadline: Instant,
+) -> Option<Timestamp> {
+    let left = || deadline.saturating_duration_since(Instant::now());
+    let until = Instant::now() + ALL_SHARDS_TIMEOUT.min(left() / 4);
+    let of_all = processor.storage().closed(&KeyRange::all(), until).await.ok();
+    if keys.is_empty() || of_all.is_some_and(|closed| closed >= oldest) {
+        return of_all;
+    }
+    let until = Instant::now() + left() / 2;
+    processor.storage().closed(keys, until).await.ok()
 }
 
 /// R1: at or above every commit that was acknowledged before.

@@ -139,6 +139,20 @@ async fn a_stale_scan_of_no_keys_asks_no_node_for_all_keys() {
 }
 
 #[tokio::test]
+async fn a_stale_read_works_while_the_node_of_other_keys_is_silent() {
+    let cluster = filled().await;
+    let silent = [ReadScript::Slow(Duration::from_secs(3_600)); 100];
+    cluster.world.core().reads.insert("st-3", silent.into());
+    let stale = BeginRequest {
+        read_only: true,
+        max_staleness_ms: 60_000,
+        ..BeginRequest::default()
+    };
+    let mut txn = cluster.begin_with(stale).await;
+    assert_eq!(txn.get("a").await.unwrap().as_deref(), Some("va"));
+}
+
+#[tokio::test]
 async fn a_key_without_a_storage_node_is_named() {
     let parts = &parts()[..2];
     let cluster = Cluster::with_storage(parts).await;

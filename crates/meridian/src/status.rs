@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use meridian_access::Rights;
 use meridian_clock::SharedClock;
 use meridian_rpc::convert::range_to_bytes;
 use meridian_rpc::guard::Membership;
@@ -167,7 +168,45 @@ pub(crate) fn disk(dir: &Path) -> Option<(u64, u64)> {
 
 #[tonic::async_trait]
 impl Node for NodeReport {
-    async fn status(&self, _: Request<NodeStatusRequest>) -> Result<Response<NodeStatus>, Status> {
-        Ok(Response::new(self.report()))
+    async fn status(&self, request: Request<NodeStatusRequest>) -> Result<Response<NodeStatus>, Status> {
+        let rights = Rights::of(request.extensions());
+        Ok(Response::new(shown_to(rights.user(), self.report())))
+    }
+}
+
+/// The keys at which a replica could be split are stored keys, which a user may not be allowed to
+/// read. Only the placement needs them.
+fn shown_to(user: Option<&str>, mut status: NodeStatus) -> NodeStatus {
+    if user.is_some() {
+        for replica in status.services.iter_mut().flat_map(|service| &mut service.replicas) {
+            replica.split_by_size.clear();
+            replica.split_by_load.clear();
+        }
+    }
+    status
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_rpc::v1::{ReplicaStatus, ServiceStatus};
+
+    use super::*;
+
+    #[test]
+    fn users_see_no_sampled_keys() {
+        let of = |replica| NodeStatus {
+            services: vec![ServiceStatus {
+                replicas: vec![replica],
+                ..ServiceStatus::default()
+            }],
+            ..NodeStatus::default()
+        };
+        let status = of(ReplicaStatus {
+            split_by_size: vec!["a".into()],
+            split_by_load: "b".into(),
+            ..ReplicaStatus::default()
+        });
+        assert_eq!(shown_to(None, status.clone()), status);
+        assert_eq!(shown_to(Some("alice"), status), of(ReplicaStatus::default()));
     }
 }

@@ -41,7 +41,7 @@ def puts(name, server):
     wait_for(bench, "put:")
     before = processor_seconds(server)
     time.sleep(6)
-    loss = re.findall(r"burned now: (\S+ s)", run("status"))
+    loss = re.findall(r"\(RPO\): (\S+ s)", run("status"))
     wait_for(bench, "get:")
     used = processor_seconds(server) - before
     count, rate = bench.communicate()[0].splitlines()[1].split(",")[1:3]

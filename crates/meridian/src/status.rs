@@ -178,7 +178,11 @@ impl Node for NodeReport {
 /// read. Only the placement needs them.
 fn shown_to(user: Option<&str>, mut status: NodeStatus) -> NodeStatus {
     if user.is_some() {
-        for replica in status.services.iter_mut().flat_map(|service| &mut service.replicas) {
+        for replica in status
+            .services
+            .iter_mut()
+            .flat_map(|service| &mut service.replicas)
+        {
             replica.split_by_size.clear();
             replica.split_by_load.clear();
         }

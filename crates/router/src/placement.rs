@@ -202,7 +202,9 @@ fn check_heirs(
     };
     let after = members.changed(&MemberChange::Leave(leaving.clone(), members.version));
     let after = after.map_err(|refused| refused.0)?;
-    let quota = quotas(&after, settings.replicas).get(member.region.as_str()).copied();
+    let quota = quotas(&after, settings.replicas)
+        .get(member.region.as_str())
+        .copied();
     match Layout::new(&after, survey).first_without_room(member, quota.unwrap_or_default()) {
         None => Ok(()),
         Some(needed) => Err(format!(

@@ -1,4 +1,4 @@
-//! Checks that the cluster has a usable archive, and how much would be lost if it burned now.
+//! Checks that the cluster has a usable archive, and reports the archive lag (RPO).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,10 +22,10 @@ fn archivers(nodes: &[NodeStatus]) -> impl Iterator<Item = (&NodeStatus, &Servic
     services(nodes).filter(|(_, service)| service.role == "archive")
 }
 
-/// The lines of `status`: the data loss, and the notes. Its alarms show the other findings.
+/// The lines of `status`: the archive lag, and the notes. Its alarms show the other findings.
 pub(crate) fn summary(nodes: &[NodeStatus]) -> String {
     let Some(archive) = ArchiveStatus::of(nodes) else {
-        return format!("data loss if everything burned now: {}", without_archive(nodes));
+        return format!("archive lag (RPO): {}", without_archive(nodes));
     };
     let mut found = Findings(Vec::new());
     examine(&mut found, nodes);
@@ -40,8 +40,8 @@ pub(crate) fn summary(nodes: &[NodeStatus]) -> String {
 
 fn without_archive(nodes: &[NodeStatus]) -> &'static str {
     match answering(nodes).count() == nodes.len() {
-        true => "all (the cluster writes no archive)",
-        false => "perhaps all (no node that answers writes an archive)",
+        true => "unbounded (the cluster writes no archive)",
+        false => "unknown (no node that answers writes an archive)",
     }
 }
 
@@ -79,10 +79,10 @@ impl<'a> ArchiveStatus<'a> {
 
 impl fmt::Display for ArchiveStatus<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("data loss if everything burned now: ")?;
+        f.write_str("archive lag (RPO): ")?;
         match self.restorable_to {
-            0 => write!(f, "perhaps all ({} has seen no checkpoint)", self.node),
-            _ if self.is_damaged => f.write_str("perhaps all (the last moment needs a damaged file)"),
+            0 => write!(f, "unknown ({} has seen no checkpoint)", self.node),
+            _ if self.is_damaged => f.write_str("unknown (the last moment needs a damaged file)"),
             to => write!(
                 f,
                 "{:.1} s (archived up to {}, says {})",
@@ -115,7 +115,7 @@ fn absent(found: &mut Findings, nodes: &[NodeStatus]) {
         None => found.add(
             Severity::Note,
             "no-archive",
-            format!("data loss if everything burned now: {}", without_archive(nodes)),
+            format!("archive lag (RPO): {}", without_archive(nodes)),
             "replicas repeat a mistake at once; to be able to go back, run: kv-cli archive start URL",
         ),
     }

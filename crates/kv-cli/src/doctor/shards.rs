@@ -60,7 +60,10 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
     found.add(
         severity,
         "under-replicated",
-        format!("{} of the shards lack replicas: {which} has {fewest} of {wanted} ready", short.len()),
+        format!(
+            "{} of the shards lack replicas: {which} has {fewest} of {wanted} ready",
+            short.len()
+        ),
         advice,
     );
 }

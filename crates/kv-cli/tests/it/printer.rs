@@ -32,7 +32,7 @@ storage
 stream  node  applied  behind  closed to
 1       n1    117      1       2023-11-14 22:13:20.499
 
-data loss if everything burned now: perhaps all (no node that answers writes an archive)
+archive lag (RPO): unknown (no node that answers writes an archive)
 
 alarms (run doctor for advice)
 severity  what

@@ -119,7 +119,9 @@ impl Txn {
             Snapshot::At(at) => Ok(self.log_started(snapshot, at, false)),
             Snapshot::NotOlderThan(staleness) => {
                 let oldest = now.saturating_sub(staleness).max(min_start);
-                let closed = find_closed(processor, keys, oldest, deadline).await.unwrap_or(oldest);
+                let closed = find_closed(processor, keys, oldest, deadline)
+                    .await
+                    .unwrap_or(oldest);
                 let _ = self.closed.set(closed);
                 Ok(self.log_started(snapshot, closed.clamp(oldest, now), false))
             }

@@ -225,7 +225,9 @@ impl<'a> Layout<'a> {
             if !is_held {
                 continue;
             }
-            let staying = self.holders_of(shard).filter(|holder| self.counts(holder, &leaving.region));
+            let staying = self
+                .holders_of(shard)
+                .filter(|holder| self.counts(holder, &leaving.region));
             let staying: BTreeSet<usize> = staying.map(|holder| holder.node).collect();
             let is_heir = |node: &usize| {
                 let member = self.nodes[*node].member;

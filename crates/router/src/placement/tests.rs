@@ -376,7 +376,8 @@ fn a_node_is_decommissioned_only_if_its_keys_can_be_copied() {
 fn a_node_is_decommissioned_only_if_a_node_that_lacks_its_shard_has_room() {
     let mut world = World::new(&["a1", "a2", "a3"]);
     world.join("a4");
-    let may_leave = |world: &World| check_heirs(&world.members, &world.survey(), &world.settings, &"a1".into()).is_ok();
+    let may_leave =
+        |world: &World| check_heirs(&world.members, &world.survey(), &world.settings, &"a1".into()).is_ok();
     world.full = ["a2".into(), "a3".into()].into();
     assert!(may_leave(&world));
     world.full = ["a4".into()].into();

@@ -242,8 +242,15 @@ async fn a_copy_that_fills_the_disk_frees_it_and_counts_as_failed_until_one_fits
     let store = Arc::new(MemoryStore::new());
     let node = world.start_with("st2", config(&world, &["st1"]), store, files.clone());
     let replica = || node.started.service.status().replicas.remove(0);
-    eventually("tried again", || fake.asked().len() > 1 && files.content("copy").is_none()).await;
-    assert!(replica().failed && replica().state.contains("no room"), "{:?}", replica());
+    eventually("tried again", || {
+        fake.asked().len() > 1 && files.content("copy").is_none()
+    })
+    .await;
+    assert!(
+        replica().failed && replica().state.contains("no room"),
+        "{:?}",
+        replica()
+    );
     files.set_fault(Fault::default());
     eventually("restored", || node.figure("fills") == 1).await;
     assert!(!replica().failed);

@@ -83,7 +83,10 @@ async fn a_missing_or_weak_archive_is_a_note() {
     };
     until("doctor is content", is_healthy).await;
     assert!(run("doctor", "writes no archive").starts_with("no problems found"));
-    run("status", "burned now: all (the cluster writes no archive)");
+    run(
+        "status",
+        "archive lag (RPO): unbounded (the cluster writes no archive)",
+    );
     run(&format!("{START} --keep 5m"), "");
     assert!(run("status", "note: the archive is on the disk of").contains("keeps only the last 300s"));
     until("doctor is content", is_healthy).await;
@@ -116,7 +119,7 @@ async fn damaged_and_deleted_files_are_found() {
 
     fs::remove_file(&part).unwrap();
     until_found(dir, here, "archive-damaged").await;
-    expect(dir, &format!("{here} status"), true, "burned now: perhaps all");
+    expect(dir, &format!("{here} status"), true, "archive lag (RPO): unknown");
     fs::write(&part, &sound).unwrap();
     until_well(dir, here).await;
 
@@ -186,7 +189,7 @@ async fn a_place_without_this_archive_or_its_key_is_found() {
         dir,
         &format!("{} status", dev.here),
         true,
-        "burned now: perhaps all",
+        "archive lag (RPO): unknown",
     );
     fs::rename(&kept, &identity).unwrap();
     until_well(dir, &dev.here).await;

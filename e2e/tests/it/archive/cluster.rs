@@ -68,11 +68,7 @@ async fn the_archive_survives_either_region_and_restores_into_another_shape() {
             .kv_cli("b", &["archive", "check", "--all"])
             .contains("equals the cluster")
     );
-    assert!(
-        cluster
-            .kv_cli("b", &["status"])
-            .contains("data loss if everything burned now")
-    );
+    assert!(cluster.kv_cli("b", &["status"]).contains("archive lag (RPO)"));
     assert_eq!(
         cluster
             .kv_cli("b", &["archive", "list"])

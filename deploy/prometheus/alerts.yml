@@ -350,6 +350,6 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'if everything burned now, {{ $value | humanizeDuration }} of data would be lost'
+          summary: 'the archive lag (RPO) is {{ $value | humanizeDuration }}'
           cause: 'The archive is unreachable or full, a range has no owner, or a checkpoint is still being written.'
           remedy: 'Run `kv-cli status`: the state of the archivers names the cause. They catch up by themselves.'

@@ -347,7 +347,7 @@ families! {
          ahead. It grows while the range is not used.";
 
     ARCHIVE_LOSS: GAUGE "meridian_archive_data_loss_seconds" [] ARCHIVE ARCHIVES,
-        "The data loss if everything burned now: the age of the last moment that can be restored. The lowest \
+        "The archive lag (RPO): the age of the last moment that can be restored. The lowest \
          value of all archivers counts. Infinite until the archiver has seen a checkpoint.";
     ARCHIVE_FAULTS: GAUGE "meridian_archive_faults" [] ARCHIVE ARCHIVES,
         "Damaged or missing files, and gaps, that the audit of the writing archiver has found.";

@@ -225,6 +225,11 @@ impl Journal {
         &self.config
     }
 
+    /// When the node was started.
+    pub fn started_at(&self) -> Instant {
+        self.started_at
+    }
+
     /// Notifies subscribers of progress.
     pub fn progress(&self) -> watch::Receiver<u64> {
         self.progress.subscribe()

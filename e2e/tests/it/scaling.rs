@@ -117,8 +117,8 @@ async fn fill(client: &Client) {
     }
 }
 
-/// Overwrites every key once, at a fixed rate.
-async fn overwrite(client: &Client) {
+/// Overwrites every key once, at a fixed rate. `reads`: each put is followed by a get of its key.
+async fn overwrite(client: &Client, reads: bool) {
     let mut numbers: Vec<usize> = (0..KEYS).collect();
     numbers.shuffle(&mut StdRng::seed_from_u64(0));
     let (mut ticks, mut puts) = (interval(Duration::from_secs(1) / PUTS_PER_S), JoinSet::new());
@@ -128,7 +128,12 @@ async fn overwrite(client: &Client) {
             puts.join_next().await.unwrap().unwrap();
         }
         let client = client.clone();
-        puts.spawn(async move { client.put(key(number), value(KEYS + number)).await.unwrap() });
+        puts.spawn(async move {
+            client.put(key(number), value(KEYS + number)).await.unwrap();
+            if reads {
+                assert!(client.get(key(number)).await.unwrap().is_some());
+            }
+        });
     }
     puts.join_all().await;
 }
@@ -179,7 +184,9 @@ async fn measure(is_doubled: bool) -> [(&'static str, ByNode); 5] {
     }
     sleep(REST).await;
     let ([_, mut idle], idle_seconds) = costs(&cluster, sleep(IDLE)).await;
-    let ([received, busy], seconds) = costs(&cluster, overwrite(&client)).await;
+    let ([received, busy], seconds) = costs(&cluster, overwrite(&client, false)).await;
+    let stored = stored_kb(&client).await;
+    let ([_, with_reads], _) = costs(&cluster, overwrite(&client, true)).await;
     let replicas: usize = cluster.replicas().await.values().map(Vec::len).sum();
     println!("{KEYS} puts in {seconds:.1} s; {replicas} replicas");
     idle.values_mut().for_each(|idle| *idle *= seconds / idle_seconds);
@@ -189,16 +196,12 @@ async fn measure(is_doubled: bool) -> [(&'static str, ByNode); 5] {
             value(KEYS + number)
         );
     }
-    let above_idle = busy
-        .iter()
-        .map(|(node, busy)| (node.clone(), busy - idle[node]))
-        .collect();
     [
         ("kB received", received),
-        ("kB stored", stored_kb(&client).await),
+        ("kB stored", stored),
         ("processor ms", busy),
         ("  of it idle", idle),
-        ("  above idle", above_idle),
+        ("  with reads", with_reads),
     ]
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meridian_rpc::KvError;
 use meridian_rpc::dormant::Dormant;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
 use super::stopped_status;
@@ -29,8 +29,15 @@ pub enum Next<T> {
 pub struct Wait {
     /// When to go on without any.
     pub until: Option<Instant>,
-    /// How long to gather more after the first.
+    /// Unless zero, the wait ends only at multiples of this time since the node's start. All callers
+    /// that gather are then served together: their batches share one wake-up and one packet.
     pub gather: Duration,
+}
+
+/// The first multiple of `period` since `origin` that lies after `now`.
+fn next_tick(origin: Instant, period: Duration, now: Instant) -> Instant {
+    let past = (now - origin).as_nanos() % period.as_nanos();
+    now + period - Duration::from_nanos(past as u64)
 }
 
 /// Sends what `next` returns, and waits for progress when there is nothing. Ends after the last
@@ -64,10 +71,10 @@ pub async fn push<T: Send>(
                     }
                     () = &mut caller_gone => break,
                     changed = progress.changed() => if changed.is_err() { break },
-                    () = due => continue,
+                    () = due => {}
                 }
                 if !wait.gather.is_zero() {
-                    sleep(wait.gather).await;
+                    sleep_until(next_tick(journal.started_at(), wait.gather, Instant::now())).await;
                 }
                 continue;
             }
@@ -83,5 +90,17 @@ pub async fn push<T: Send>(
         if is_last || sent.is_err() {
             break;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_that_begin_in_one_period_end_together() {
+        let (origin, ms) = (Instant::now(), Duration::from_millis);
+        let ends = [100, 101, 149, 150].map(|now| next_tick(origin, ms(50), origin + ms(now)) - origin);
+        assert_eq!(ends, [150, 150, 150, 200].map(ms));
     }
 }

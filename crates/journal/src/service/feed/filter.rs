@@ -24,11 +24,12 @@ use tokio::time::Instant;
 use super::entry_event;
 use crate::service::push::Wait;
 
-/// The longest time for which a run stays open.
+/// The time after which an open run is due.
 const RUN_DELAY: Duration = Duration::from_millis(100);
 /// How long a feed without urgent streams gathers entries. So a replica that is not read costs at
-/// most a hundred batches a second, however many the node commits.
-const GATHER: Duration = Duration::from_millis(10);
+/// most twenty batches a second, however many the node commits. A first read does not wait for it,
+/// because it opens the feed anew.
+const GATHER: Duration = Duration::from_millis(50);
 
 pub(super) struct Filter {
     keys: KeyRange,

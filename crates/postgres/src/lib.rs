@@ -18,6 +18,7 @@
 //! | `io` | reads and writes the socket |
 //! | `values` | values and texts in the client's formats |
 //! | `wire` | the messages. Only this module uses the crate `pgwire` |
+//! | [`client`] | the other side: connects to a publisher |
 //!
 //! Invariants: nothing here knows how a statement is executed, only the trait
 //! [`Session`]. Rows are read only when the socket has taken the last
@@ -25,6 +26,7 @@
 #![forbid(unsafe_code)]
 
 mod channel;
+pub mod client;
 mod connection;
 mod greeting;
 mod interrupts;

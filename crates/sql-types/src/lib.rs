@@ -4,6 +4,7 @@
 pub mod backends;
 pub mod charset;
 pub mod collation;
+pub mod conninfo;
 pub mod context;
 pub mod encoding;
 pub mod error;
@@ -11,6 +12,7 @@ pub mod keywords;
 pub mod memory;
 pub mod missing;
 pub mod progress;
+pub mod publisher;
 pub mod random;
 pub mod roles;
 pub mod session;

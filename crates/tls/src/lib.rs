@@ -7,6 +7,7 @@
 //! | `reloaded` | rebuilds a value after the files behind it have changed |
 //! | [`node`] | the connections of a node: accepts clients and nodes, and calls other nodes |
 //! | [`client`] | the connections of a client |
+//! | [`postgres`] | connections to a PostgreSQL server |
 //! | [`peer`] | tells a node from a user by the certificate |
 //!
 //! All cryptography is that of rustls and ring.
@@ -19,6 +20,7 @@ pub mod issue;
 pub mod node;
 pub mod peer;
 mod pem;
+pub mod postgres;
 mod reloaded;
 
 use std::sync::Arc;

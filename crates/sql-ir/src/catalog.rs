@@ -21,6 +21,7 @@ pub mod operator_classes;
 pub mod owned;
 mod policy;
 mod protection;
+mod publication;
 pub mod role_settings;
 pub mod routine;
 mod sequence;
@@ -48,6 +49,7 @@ pub use materialized::Materialized;
 pub use merge::{Mentioned, Survey, created_since, merge};
 pub use object::{EnumType, Extension, Object, Schema};
 pub use policy::{Policy, PolicyCommand, RowSecurity};
+pub use publication::{Publication, unknown_publication};
 pub use routine::Routine;
 pub use sequence::Sequence;
 pub use table::{PartComment, StorageParameters, Table};
@@ -132,6 +134,7 @@ impl Catalog {
                 database_owner: None,
                 default_grants: Vec::new(),
                 extensions: Vec::new(),
+                publications: Vec::new(),
                 is_dropped: false,
                 comment: Some(comment.to_owned()).filter(|comment| !comment.is_empty()),
             }));
@@ -410,11 +413,16 @@ fn parts(object: &Object) -> impl Iterator<Item = (Oid, Oid)> {
         .as_schema()
         .into_iter()
         .flat_map(|schema| &schema.extensions);
+    let publications = object
+        .as_schema()
+        .into_iter()
+        .flat_map(|schema| &schema.publications);
     let checks = object.as_type().into_iter().flat_map(UserType::checks);
     of_table
         .chain(object.triggers().iter().map(|trigger| trigger.oid))
         .chain(checks.map(|check| check.oid))
         .chain(extensions.map(|extension| extension.oid))
+        .chain(publications.map(|publication| publication.oid))
         .map(|part| (part, object.oid()))
 }
 

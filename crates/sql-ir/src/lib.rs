@@ -7,6 +7,7 @@
 mod acl;
 pub mod catalog;
 mod decoder;
+pub mod events;
 pub mod expr;
 pub mod function;
 pub mod inverted;

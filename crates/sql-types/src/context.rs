@@ -111,6 +111,19 @@ impl Context {
         self.clock.0.as_ref().map_or(self.statement_time, |read| read())
     }
 
+    /// The same with the styles of output that every server reads back to equal values.
+    #[must_use]
+    pub fn with_default_styles(&self) -> Self {
+        Self {
+            time_zone: TimeZone::UTC,
+            date_style: DateStyle::default(),
+            interval_style: IntervalStyle::default(),
+            bytea_escape: false,
+            extra_float_digits: 1,
+            ..self.clone()
+        }
+    }
+
     /// Records that the user lacked a privilege.
     pub fn refused(&self, what: &str) {
         self.directory

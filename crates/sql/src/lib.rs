@@ -31,7 +31,7 @@ use std::sync::Arc;
 pub use meridian_sql_binder as bind;
 pub use meridian_sql_executor as execute;
 pub use meridian_sql_functions as functions;
-pub use meridian_sql_ir::{catalog, expr, function, logical, plan, privileges, pushdown, store};
+pub use meridian_sql_ir::{catalog, events, expr, function, logical, plan, privileges, pushdown, store};
 pub use meridian_sql_optimizer as planner;
 pub use meridian_sql_transaction as transaction;
 pub use meridian_sql_types::{

@@ -34,6 +34,9 @@
 //! PREFIX 'l' 5 identifier modes           never written: locked while a snapshot is exported
 //! PREFIX 'l' 6                            the snapshot up to which notifications are deleted
 //! PREFIX 'l' 6 lane number                notifications of one transaction
+//! PREFIX 'l' 7 generation random          the outbox: the row events of one transaction, for the feed
+//! PREFIX 'l' 8 number                     never committed: row events in a write buffer
+//! PREFIX 'l' 9 storage                    staged row events that replication slots may need
 //! PREFIX 't' storage                      the version of a table's descriptor: writers check it
 //! PREFIX 't' storage 0 0 (two bytes)      its fence: written with each of its layers, checked by writers
 //! PREFIX 't' storage 0 marker             deleted by holders of weak table locks, so that strong ones notice them
@@ -305,6 +308,59 @@ pub fn exported_snapshot(identifier: &str) -> Vec<u8> {
 pub fn notifications() -> Bytes {
     const KEY: &[u8] = &[PREFIX[0], PREFIX[1], b'l', 6];
     Bytes::from_static(KEY)
+}
+
+/// The beginning of the keys that carry [row events](crate::events) into the journal.
+pub fn outbox() -> Bytes {
+    const KEY: &[u8] = &[PREFIX[0], PREFIX[1], b'l', 7];
+    Bytes::from_static(KEY)
+}
+
+/// Whether it is such a key.
+pub fn is_outbox(key: &[u8]) -> bool {
+    key.starts_with(&outbox())
+}
+
+/// For how long commits write to one generation of the outbox.
+pub const GENERATION_MICROS: i64 = 120_000_000;
+
+/// The beginning of the keys that commits write at this time. Eight generations take turns, so one
+/// can be deleted without a conflict, and a split of the outbox stays useful.
+pub fn outbox_generation(micros: i64) -> Vec<u8> {
+    let generation = micros.div_euclid(GENERATION_MICROS).rem_euclid(8) as u8;
+    [&outbox()[..], &[generation]].concat()
+}
+
+/// The beginning of the row events in a write buffer.
+pub const EVENTS: &[u8] = &[PREFIX[0], PREFIX[1], b'l', 8];
+
+/// A piece of them.
+pub fn event(number: u64) -> Bytes {
+    [EVENTS, &number.to_be_bytes()].concat().into()
+}
+
+/// Whether it is such a key.
+pub fn is_event(key: &[u8]) -> bool {
+    key.starts_with(EVENTS)
+}
+
+/// A part of the row events that are staged under a leased number.
+pub fn staged_events(storage: u32, part: u32) -> Bytes {
+    key(b't', &[storage, 1, part]).into()
+}
+
+/// The beginning of the marks that keep such parts.
+pub const RETAINED_EVENTS: &[u8] = &[PREFIX[0], PREFIX[1], b'l', 9];
+
+/// The mark of those under a number.
+pub fn retained_events(storage: u32) -> Bytes {
+    [RETAINED_EVENTS, &storage.to_be_bytes()].concat().into()
+}
+
+/// The number whose parts this mark keeps.
+pub fn retained_storage(mark: &[u8]) -> Option<u32> {
+    let number = mark.strip_prefix(RETAINED_EVENTS)?.first_chunk()?;
+    Some(u32::from_be_bytes(*number))
 }
 
 /// Whether the key belongs to an advisory lock.

@@ -12,7 +12,8 @@
 //! - an object that one of them stores needs another, which the other has dropped or altered in a
 //!   way that matters to it;
 //! - ours has changed all objects of a group, to which theirs adds one;
-//! - ours has created an object without the default privileges that theirs has set.
+//! - ours has created an object without the default privileges that theirs has set;
+//! - one of them stores a table, and the other changes which publications include that.
 //!
 //! Only descriptors are compared. Conflicts about rows are left to the store.
 
@@ -27,7 +28,7 @@ use meridian_sql_types::Oid;
 
 use self::needs::{needs, still_serves};
 use super::owned::Owned;
-use super::{Catalog, FIRST_AHEAD, Object, PG_CATALOG};
+use super::{Catalog, FIRST_AHEAD, Object, PG_CATALOG, Table};
 
 /// Finds the objects that the SQL in a descriptor names, which takes a binder.
 pub type Mentioned<'a> = &'a dyn Fn(&Arc<Catalog>, &Object) -> Vec<Oid>;
@@ -164,6 +165,14 @@ impl<'a> Side<'a> {
         let mut created = self.stored().filter(|(old, _)| old.is_none());
         created.any(|(_, object)| differs(PG_CATALOG) || differs(object.schema()))
     }
+
+    /// Whether the other side has changed the publications of a table that this one has stored. It
+    /// may not know the table's storage, so its writers would not notice.
+    fn lacks_publications(&self, other: &Side<'_>) -> bool {
+        let mut tables = self.stored().filter_map(|(_, object)| object.as_table());
+        other.changed.contains(&PG_CATALOG)
+            && tables.any(|table| !self.base.publishes_like(other.catalog, table))
+    }
 }
 
 /// `theirs` with the changes from `base` to `ours`, if they commute. Its version is the next one,
@@ -183,6 +192,8 @@ pub fn merge(
         && own.new_claims().is_disjoint(&other.new_claims())
         && !own.has_missed(&other)
         && !own.lacks_defaults(&other)
+        && !own.lacks_publications(&other)
+        && !other.lacks_publications(&own)
         && own.survives(&other, mentioned)
         && other.survives(&own, mentioned);
     if !commutes {
@@ -205,7 +216,7 @@ pub fn merge(
 }
 
 /// The objects of `latest` that `base` lacks, as far as they fit into it and into all of `derived`:
-/// their names are free, and what they need is there or among them.
+/// their names are free, what they need is there or among them, and tables have their publications.
 pub fn created_since(
     base: &Catalog,
     derived: &[&Catalog],
@@ -227,7 +238,10 @@ pub fn created_since(
         let taken: BTreeSet<Claim<'_>> = catalog.objects().flat_map(|object| claims(object)).collect();
         fitting.retain(|_, (object, needed)| {
             let is_served = |oid: &Oid| is_new(*oid) || still_serves(object, *oid, latest, catalog);
-            needed.iter().all(is_served) && claims(object).iter().all(|claim| !taken.contains(claim))
+            let is_published_alike = |table: &Table| latest.publishes_like(catalog, table);
+            object.as_table().is_none_or(is_published_alike)
+                && needed.iter().all(is_served)
+                && claims(object).iter().all(|claim| !taken.contains(claim))
         });
     }
     loop {

@@ -6,7 +6,7 @@ use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
-use super::{Column, FIRST_AHEAD, Routine, Sequence, Table, TypeDefinition, UserType, View};
+use super::{Column, FIRST_AHEAD, Publication, Routine, Sequence, Table, TypeDefinition, UserType, View};
 use crate::acl::{Acl, DefaultGrant, Protected};
 
 /// An object of the catalog.
@@ -54,6 +54,9 @@ pub struct Schema {
     /// The extensions that were created in it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extensions: Vec<Extension>,
+    /// Those of the database, if it is `pg_catalog`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub publications: Vec<Publication>,
     /// Whether this is the tombstone of a built-in schema, which exists unless it has one.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_dropped: bool,
@@ -71,6 +74,7 @@ impl Schema {
             database_owner: None,
             comment: None,
             extensions: Vec::new(),
+            publications: Vec::new(),
             is_dropped: false,
         }
     }
@@ -239,7 +243,13 @@ impl Object {
         let mut all = vec![self.oid().0];
         all.extend(self.triggers().iter().map(|trigger| trigger.oid.0));
         match self {
-            Self::Schema(schema) => all.extend(schema.extensions.iter().map(|found| found.oid.0)),
+            Self::Schema(schema) => {
+                all.extend(schema.extensions.iter().map(|found| found.oid.0));
+                for publication in &schema.publications {
+                    all.push(publication.oid.0);
+                    all.extend(publication.members.iter().map(|(_, own)| own.0));
+                }
+            }
             Self::Table(table) => {
                 all.extend(Some(table.storage).filter(|storage| *storage < FIRST_AHEAD));
                 all.extend(table.indexes.iter().map(|index| index.oid.0));

@@ -27,10 +27,10 @@ pub trait Owned: Clone + PartialEq {
     /// The extensions that it holds, which have owners of their own.
     fn extensions(&self) -> &[Extension];
 
-    /// Gives those of one role to another.
+    /// Gives those of one role to another, and also its publications.
     fn reassign_extensions(&mut self, from: &str, to: &str);
 
-    /// The roles that its columns and policies name.
+    /// The roles that its columns, policies and publications name.
     fn roles_of_parts(&self) -> Vec<&str> {
         Vec::new()
     }
@@ -122,9 +122,14 @@ impl Owned for Object {
             .as_table()
             .into_iter()
             .flat_map(|table| &table.row_security.policies);
+        let publications = self
+            .as_schema()
+            .into_iter()
+            .flat_map(|schema| &schema.publications);
         let named = entries.flat_map(|entry| [&entry.to, &entry.by]);
         named
             .chain(policies.flat_map(|policy| &policy.roles))
+            .chain(publications.map(|publication| &publication.owner))
             .map(String::as_str)
             .collect()
     }
@@ -161,6 +166,9 @@ impl Owned for Object {
         if let Self::Schema(schema) = self {
             for extension in schema.extensions.iter_mut().filter(|found| found.owner == from) {
                 to.clone_into(&mut extension.owner);
+            }
+            for publication in schema.publications.iter_mut().filter(|found| found.owner == from) {
+                to.clone_into(&mut publication.owner);
             }
         }
     }

@@ -6,6 +6,7 @@ use meridian_sql_types::Oid;
 
 use super::{ColumnId, CteId, Plan};
 use crate::catalog::{Object, Table};
+use crate::events::Published;
 use crate::expr::Expr;
 
 /// INSERT, UPDATE or DELETE. RETURNING is a projection above it. UPDATE and DELETE pass on the
@@ -185,4 +186,6 @@ pub struct TableRules {
     /// The positions of the columns to which the statement gives values. Errors show only these to
     /// a user who may not read the table.
     pub assigned: Vec<usize>,
+    /// What its writers record, if a publication includes it.
+    pub published: Option<Arc<Published>>,
 }

@@ -1,7 +1,7 @@
 //! Which columns the change of a row depends on. Large values of the others need not be read.
 
 use super::TableRules;
-use crate::catalog::{Table, Trigger};
+use crate::catalog::{Event, Table, Trigger};
 use crate::expr::{Expr, Kind};
 
 impl TableRules {
@@ -28,19 +28,43 @@ impl TableRules {
             || stored_positions(table, index).any(|at| self.changes(assigned, at))
     }
 
+    /// The positions of the unique indexes in which it may change a row's entry.
+    pub fn changed_unique_indexes(&self, table: &Table, assigned: &[usize]) -> Vec<usize> {
+        let unique = (0..).zip(&table.indexes).filter(|(_, index)| index.is_unique);
+        let positions = unique.map(|(position, _)| position);
+        positions
+            .filter(|position| self.changes_entry(table, assigned, *position))
+            .collect()
+    }
+
+    /// Whether writers record the rows of this command.
+    pub fn publishes(&self, command: Event) -> bool {
+        let published = self.published.as_ref();
+        published.is_some_and(|published| published.includes(command))
+    }
+
     /// The positions of the columns from which the entries of the index at this position are made.
     pub fn entry_columns(&self, table: &Table, index: usize) -> Vec<usize> {
         let keys = self.index_exprs(index).flat_map(Expr::columns);
         keys.chain(stored_positions(table, index)).collect()
     }
 
-    /// The positions of the old row's columns that are needed to maintain constraints and indexes.
+    /// The positions of the old row's columns that are needed for constraints, indexes and events.
     /// `assigned`: those to which an UPDATE gives values; `None` for DELETE.
     pub fn needed_columns(&self, table: &Table, assigned: Option<&[usize]>) -> Vec<usize> {
         if table.triggers.iter().any(Trigger::sees_rows) {
             return (0..table.columns.len()).collect();
         }
         let mut needed = Vec::new();
+        if let Some(published) = &self.published {
+            // An update of a unique key may be recorded as a delete and an insert.
+            let may_split = assigned.is_some_and(|set| !self.changed_unique_indexes(table, set).is_empty());
+            let recorded = published
+                .columns
+                .iter()
+                .filter(|column| may_split || column.is_key);
+            needed.extend(recorded.map(|column| column.position));
+        }
         for (position, index) in table.indexes.iter().enumerate() {
             match assigned {
                 Some(assigned) if position > 0 && !self.changes_entry(table, assigned, position) => {}

@@ -1,7 +1,8 @@
 use super::*;
 use crate::acl::{Acl, DefaultGrant, Granted, Privilege};
 use crate::catalog::{
-    Action, Column, EnumType, Extension, ForeignKey, Index, IndexColumn, PUBLIC, Schema, Table, View,
+    Action, Column, EnumType, Extension, ForeignKey, Index, IndexColumn, PUBLIC, Publication, Schema, Table,
+    View,
 };
 
 const SCHEMA: Oid = Oid(20_000);
@@ -362,4 +363,27 @@ fn the_unused_number_is_above_all_but_those_of_rows_committed_ahead() {
         alter_parent(catalog, |table| table.storage = 1 << 31)
     });
     assert_eq!(loaded.unused_number(), MOOD.0 + 2);
+}
+
+#[test]
+fn a_new_table_never_misses_a_concurrent_publication() {
+    fn publish(catalog: &mut Catalog, member: Oid) {
+        let publication = Publication {
+            members: vec![(member, Oid(40_001))],
+            ..Publication::new(Oid(40_000), "p".to_owned(), "ann".to_owned())
+        };
+        alter_schema(catalog, PG_CATALOG, |schema| {
+            schema.publications.push(publication);
+        });
+    }
+    let of_schema: Change = |catalog| publish(catalog, SCHEMA);
+    let of_parent: Change = |catalog| publish(catalog, PARENT);
+    for (change, commutes) in [(of_schema, false), (of_parent, true)] {
+        assert_eq!(merged(create_a, change).is_some(), commutes);
+        assert_eq!(merged(change, create_a).is_some(), commutes);
+        let base = base();
+        let latest = changed(&changed(&base, create_a), change);
+        let adopted = created_since(&base, &[], &latest, &|_, _| Vec::new());
+        assert_eq!(adopted.len(), usize::from(commutes));
+    }
 }

@@ -1,0 +1,158 @@
+//! Publications: whose changes writers record as [events](crate::events).
+//!
+//! They belong to no schema, so the descriptor of `pg_catalog` holds those of a database.
+
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+use serde::{Deserialize, Serialize};
+
+use super::stored::is_false;
+use super::{Catalog, Event, Index, PG_CATALOG, Table};
+
+/// A publication.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Publication {
+    /// Its number.
+    pub oid: Oid,
+    /// Its name.
+    pub name: String,
+    /// The user who owns it.
+    pub owner: String,
+    /// The parameter `publish`, ascending.
+    pub events: Vec<Event>,
+    /// FOR ALL TABLES.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub has_all_tables: bool,
+    /// The parameter `publish_via_partition_root`. No table is a partition.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_via_root: bool,
+    /// Its tables and schemas, ascending, each with the number of its membership. A dropped one
+    /// stays until the publication is altered; no other object gets its number.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<(Oid, Oid)>,
+    /// The text of COMMENT ON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
+}
+
+impl Publication {
+    /// A publication of all kinds of changes, still without tables.
+    pub fn new(oid: Oid, name: String, owner: String) -> Self {
+        Self {
+            oid,
+            name,
+            owner,
+            events: vec![Event::Insert, Event::Delete, Event::Update, Event::Truncate],
+            has_all_tables: false,
+            is_via_root: false,
+            members: Vec::new(),
+            comment: None,
+        }
+    }
+
+    /// The position of a table or schema among its members, or where it would be inserted.
+    pub fn position(&self, object: Oid) -> Result<usize, usize> {
+        self.members.binary_search_by_key(&object, |(member, _)| *member)
+    }
+
+    /// Whether a table or schema is a member.
+    pub fn has(&self, object: Oid) -> bool {
+        self.position(object).is_ok()
+    }
+
+    fn covers(&self, table: &Table) -> bool {
+        self.has_all_tables || self.has(table.oid) || self.has(table.schema)
+    }
+}
+
+/// The error for a name that no publication has.
+pub fn unknown_publication(name: &str) -> SqlError {
+    SqlError::new(
+        state::UNDEFINED_OBJECT,
+        format!("publication \"{name}\" does not exist"),
+    )
+}
+
+impl Catalog {
+    /// All publications, the oldest first.
+    pub fn publications(&self) -> &[Publication] {
+        match self.object(PG_CATALOG).and_then(|object| object.as_schema()) {
+            Some(schema) => &schema.publications,
+            None => &[],
+        }
+    }
+
+    /// The publication with this name.
+    pub fn publication(&self, name: &str) -> Option<&Publication> {
+        self.publications().iter().find(|found| found.name == name)
+    }
+
+    /// Whether a publication can include a table.
+    pub fn is_publishable(&self, table: &Table) -> bool {
+        !table.is_unlogged
+            && table.materialized.is_none()
+            && !table.stands_for_view()
+            && !self.is_temporary_schema(table.schema)
+    }
+
+    /// The publications that include a table.
+    pub fn publications_of(&self, table: &Table) -> Vec<&Publication> {
+        let all = self.publications().iter();
+        all.filter(|found| found.covers(table) && self.is_publishable(table))
+            .collect()
+    }
+
+    /// The tables that the publication with this name includes.
+    pub fn published_tables(&self, name: &str) -> SqlResult<Vec<&Table>> {
+        let publication = self.publication(name).ok_or_else(|| unknown_publication(name))?;
+        let covered = self.tables().filter(|table| publication.covers(table));
+        Ok(covered.filter(|table| self.is_publishable(table)).collect())
+    }
+
+    /// Whether the writers of a table record the same events under both catalogs.
+    pub fn publishes_like(&self, other: &Self, table: &Table) -> bool {
+        let (ours, theirs) = (self.publications_of(table), other.publications_of(table));
+        let mut pairs = ours.iter().zip(&theirs);
+        ours.len() == theirs.len() && pairs.all(|(a, b)| a.name == b.name && a.events == b.events)
+    }
+}
+
+impl Table {
+    /// The index by which a subscriber finds its rows.
+    pub fn identity_index(&self) -> Option<&Index> {
+        let found = match self.replica_identity {
+            None => self.primary_key(),
+            Some('i') => self.indexes.iter().find(|index| index.is_replica_identity),
+            Some(_) => None,
+        };
+        found.filter(|index| !index.is_deferrable && !index.is_building)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::Object;
+
+    #[test]
+    fn the_stored_form_stays_readable() {
+        let stored = r#"{"kind":"schema","oid":11,"name":"pg_catalog","owner":"me","publications":[{"oid":16400,"name":"p","owner":"ann","events":["insert","update"],"members":[[2200,16402],[16390,16401]]},{"oid":16403,"name":"q","owner":"me","events":[],"has_all_tables":true,"is_via_root":true,"comment":"all"}]}"#;
+        let object: Object = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&object).unwrap(), stored);
+
+        let catalog = Catalog::new(1, [object]);
+        let table = |oid, schema| Table::new(Oid(oid), Oid(schema), "t".to_owned(), "me".to_owned());
+        let count = |table: Table| catalog.publications_of(&table).len();
+        let unlogged = Table {
+            is_unlogged: true,
+            ..table(16_391, 2_200)
+        };
+        let tables = [
+            table(16_390, 20_000),
+            table(16_391, 2_200),
+            table(16_391, 20_000),
+            unlogged,
+        ];
+        assert_eq!(tables.map(count), [2, 2, 1, 0]);
+    }
+}

@@ -1,0 +1,305 @@
+//! Turns the records of one transaction back into changes. It does no I/O, and holds one part or
+//! one record at a time, whichever is longer.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes, BytesMut};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::{CASCADE, FORMAT, HAS_USER_TYPE, IS_KEY, RESTART_IDENTITY, flag};
+use crate::catalog::{Event, keys};
+
+/// A table as it was when its rows were changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Relation {
+    /// Its number.
+    pub oid: Oid,
+    /// The name of its schema.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// The letter of `relreplident`.
+    pub identity: u8,
+    /// The columns of which rows have values.
+    pub columns: Vec<Attribute>,
+}
+
+/// A column of such a table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Attribute {
+    /// Its name.
+    pub name: String,
+    /// The type that it was declared with.
+    pub ty: Oid,
+    /// The modifier of that type.
+    pub modifier: i32,
+    /// Whether it belongs to the replica identity.
+    pub is_key: bool,
+    /// The schema and the name of its type, unless that has a fixed number.
+    pub user_type: Option<(String, String)>,
+}
+
+/// A value of a row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    /// NULL.
+    Null,
+    /// A large value that an update has left as it was.
+    Unchanged,
+    /// In UTF-8, with dates in the ISO style, times in UTC, and floats that lose no digit.
+    Text(Bytes),
+}
+
+/// What a statement has done. An old row has NULLs outside of the replica identity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// An inserted row.
+    Insert {
+        /// Its table.
+        relation: Arc<Relation>,
+        /// Its values.
+        new: Vec<Value>,
+    },
+    /// An updated row.
+    Update {
+        /// Its table.
+        relation: Arc<Relation>,
+        /// Its old values, if its identity has changed or is FULL.
+        old: Option<Vec<Value>>,
+        /// Its new values.
+        new: Vec<Value>,
+    },
+    /// A deleted row.
+    Delete {
+        /// Its table.
+        relation: Arc<Relation>,
+        /// Its values.
+        old: Vec<Value>,
+    },
+    /// TRUNCATE.
+    Truncate {
+        /// Its tables, of which there is at least one.
+        relations: Vec<Arc<Relation>>,
+        /// CASCADE.
+        cascade: bool,
+        /// RESTART IDENTITY.
+        restart_identity: bool,
+    },
+}
+
+/// What a decoder has next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// A change.
+    Change(Change),
+    /// It needs the value of this key of the database, from any snapshot after the commit.
+    Read(Bytes),
+    /// The transaction has no further change.
+    End,
+}
+
+/// Decodes the events of one transaction.
+#[derive(Debug)]
+pub struct Decoder {
+    publications: Vec<String>,
+    /// The number of its staged parts, and those that are yet to be read.
+    number: u32,
+    parts: Range<u32>,
+    /// What follows them.
+    last: Option<Bytes>,
+    /// Begins with a record.
+    buffer: BytesMut,
+    /// The table of the next rows, and the flags of the commands that are wanted for it.
+    current: Option<(Arc<Relation>, u8)>,
+}
+
+fn damaged() -> SqlError {
+    SqlError::new(
+        state::DATA_CORRUPTED,
+        "the row events of a transaction are damaged",
+    )
+    .hint("Create the replication slot again, and copy the tables anew.")
+}
+
+fn take(bytes: &mut Bytes) -> Option<Bytes> {
+    let length = bytes.try_get_u32().ok()? as usize;
+    (length <= bytes.len()).then(|| bytes.split_to(length))
+}
+
+fn take_name(bytes: &mut Bytes) -> Option<String> {
+    let length = bytes.iter().position(|byte| *byte == 0)?;
+    let name = String::from_utf8(bytes[..length].to_vec()).ok()?;
+    bytes.advance(length + 1);
+    Some(name)
+}
+
+fn take_attribute(bytes: &mut Bytes) -> Option<Attribute> {
+    let (name, ty) = (take_name(bytes)?, Oid(bytes.try_get_u32().ok()?));
+    let (modifier, flags) = (bytes.try_get_i32().ok()?, bytes.try_get_u8().ok()?);
+    let user_type = match flags & HAS_USER_TYPE {
+        0 => None,
+        _ => Some((take_name(bytes)?, take_name(bytes)?)),
+    };
+    Some(Attribute {
+        name,
+        ty,
+        modifier,
+        is_key: flags & IS_KEY != 0,
+        user_type,
+    })
+}
+
+fn take_row(bytes: &mut Bytes, relation: &Relation) -> Option<Vec<Value>> {
+    let mut row = Vec::with_capacity(relation.columns.len());
+    for _ in &relation.columns {
+        row.push(match bytes.try_get_u8().ok()? {
+            b'n' => Value::Null,
+            b'u' => Value::Unchanged,
+            b't' => Value::Text(take(bytes)?),
+            _ => return None,
+        });
+    }
+    Some(row)
+}
+
+impl Decoder {
+    /// `value`: that of the transaction's key under [`keys::outbox`]. It gives only the changes
+    /// that one of these publications included when they were made.
+    pub fn new(mut value: Bytes, publications: &[String]) -> SqlResult<Self> {
+        let format = value.try_get_u8().map_err(|_| damaged())?;
+        if format != FORMAT {
+            let what = format!("row events have format {format}, and this program knows {FORMAT}");
+            return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+                .hint("Use the version of Meridian that has written them, or a later one."));
+        }
+        let number = value.try_get_u32().map_err(|_| damaged())?;
+        let parts = value.try_get_u32().map_err(|_| damaged())?;
+        Ok(Self {
+            publications: publications.to_vec(),
+            number,
+            parts: 0..parts,
+            last: Some(value),
+            buffer: BytesMut::new(),
+            current: None,
+        })
+    }
+
+    /// The next change, or what it needs first. [`Step::Read`] is repeated until [`Self::feed`].
+    pub fn step(&mut self) -> SqlResult<Step> {
+        loop {
+            if let Some(record) = self.next_record() {
+                if let Some(change) = self.decode(record).ok_or_else(damaged)? {
+                    return Ok(Step::Change(change));
+                }
+            } else if !self.parts.is_empty() {
+                return Ok(Step::Read(keys::staged_events(self.number, self.parts.start)));
+            } else if let Some(last) = self.last.take() {
+                self.buffer.extend_from_slice(&last);
+            } else if self.buffer.is_empty() {
+                return Ok(Step::End);
+            } else {
+                return Err(damaged());
+            }
+        }
+    }
+
+    /// Takes the value of the key that [`Step::Read`] has named. `None`: it does not exist.
+    pub fn feed(&mut self, part: Option<Bytes>) -> SqlResult<()> {
+        let part = part.ok_or_else(|| {
+            let what = "the row events of a large transaction were already deleted";
+            SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+                .hint("Create the replication slot again, and copy the tables anew.")
+        })?;
+        if self.parts.next().is_none() {
+            return Err(SqlError::internal("a part of row events was not asked for"));
+        }
+        self.buffer.extend_from_slice(&part);
+        Ok(())
+    }
+
+    /// `None`: the buffer has no whole record.
+    fn next_record(&mut self) -> Option<Bytes> {
+        let length = u32::from_be_bytes(*self.buffer.first_chunk()?) as usize;
+        if self.buffer.len() - 4 < length {
+            return None;
+        }
+        self.buffer.advance(4);
+        Some(self.buffer.split_to(length).freeze())
+    }
+
+    /// The wanted change in a record, if it has one. `None`: it is damaged.
+    fn decode(&mut self, mut record: Bytes) -> Option<Option<Change>> {
+        let letter = record.try_get_u8().ok()?;
+        let command = match letter {
+            b'R' => {
+                self.current = Some(self.relation(record)?);
+                return Some(None);
+            }
+            b'T' => return self.truncate(record),
+            b'I' => Event::Insert,
+            b'U' | b'K' | b'd' | b'i' => Event::Update,
+            b'D' => Event::Delete,
+            _ => return None,
+        };
+        let (relation, wanted) = self.current.clone()?;
+        if wanted & flag(command) == 0 {
+            return Some(None);
+        }
+        let row = take_row(&mut record, &relation)?;
+        let change = match letter {
+            b'I' | b'i' => Change::Insert { relation, new: row },
+            b'D' | b'd' => Change::Delete { relation, old: row },
+            b'U' => Change::Update {
+                relation,
+                old: None,
+                new: row,
+            },
+            _ => Change::Update {
+                old: Some(row),
+                new: take_row(&mut record, &relation)?,
+                relation,
+            },
+        };
+        record.is_empty().then_some(Some(change))
+    }
+
+    fn relation(&self, mut body: Bytes) -> Option<(Arc<Relation>, u8)> {
+        let mut relation = Relation {
+            oid: Oid(body.try_get_u32().ok()?),
+            schema: take_name(&mut body)?,
+            name: take_name(&mut body)?,
+            identity: body.try_get_u8().ok()?,
+            columns: Vec::new(),
+        };
+        for _ in 0..body.try_get_u32().ok()? {
+            relation.columns.push(take_attribute(&mut body)?);
+        }
+        let mut wanted = 0;
+        while !body.is_empty() {
+            let (name, flags) = (take_name(&mut body)?, body.try_get_u8().ok()?);
+            if self.publications.contains(&name) {
+                wanted |= flags;
+            }
+        }
+        Some((Arc::new(relation), wanted))
+    }
+
+    fn truncate(&self, mut body: Bytes) -> Option<Option<Change>> {
+        let (flags, mut relations) = (body.try_get_u8().ok()?, Vec::new());
+        while !body.is_empty() {
+            let mut record = take(&mut body)?;
+            record.try_get_u8().ok().filter(|letter| *letter == b'R')?;
+            let (relation, wanted) = self.relation(record)?;
+            if wanted & flag(Event::Truncate) != 0 {
+                relations.push(relation);
+            }
+        }
+        Some((!relations.is_empty()).then_some(Change::Truncate {
+            relations,
+            cascade: flags & CASCADE != 0,
+            restart_identity: flags & RESTART_IDENTITY != 0,
+        }))
+    }
+}

@@ -1,0 +1,275 @@
+//! Turns the changes of published tables into records.
+
+use bytes::{BufMut, Bytes};
+use meridian_sql_types::error::state;
+use meridian_sql_types::types::text;
+use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
+
+use super::{CASCADE, FORMAT, HAS_USER_TYPE, IS_KEY, RESTART_IDENTITY, flag};
+use crate::catalog::{Catalog, Column, Event, FIRST_OID, Table};
+use crate::expr::{Env, Expr};
+
+/// What the writers of a published table record.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Published {
+    /// The flags of the commands that any of its publications includes.
+    commands: u8,
+    has_identity: bool,
+    /// REPLICA IDENTITY FULL.
+    is_full: bool,
+    /// The record that must precede its rows.
+    pub description: Bytes,
+    /// Its columns, without hidden and generated ones.
+    pub columns: Vec<PublishedColumn>,
+}
+
+/// A column of such a table.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PublishedColumn {
+    /// Its position in the table's rows.
+    pub position: usize,
+    /// The type of its values.
+    pub ty: Type,
+    /// Whether it belongs to the replica identity.
+    pub is_key: bool,
+    /// What is recorded instead of its value. The numbers of objects differ on a subscriber.
+    pub shown: Option<Expr>,
+}
+
+/// A change of one row.
+#[derive(Clone, Copy, Debug)]
+pub enum RowEvent<'a> {
+    /// With the new row.
+    Insert(&'a [Datum]),
+    /// An update that a subscriber can apply as one.
+    Update {
+        /// The old row.
+        old: &'a [Datum],
+        /// The new one.
+        new: &'a [Datum],
+        /// The positions of the large values that it keeps. The rows may have stand-ins there.
+        unchanged: &'a [usize],
+    },
+    /// With the old row.
+    Delete(&'a [Datum]),
+    /// The first half of an update whose row takes a unique key that another row gives up only
+    /// later in the statement. A subscriber checks each row at once, so it gets a delete.
+    Vacate(&'a [Datum]),
+    /// The second half, when the key is free.
+    Reinsert(&'a [Datum]),
+}
+
+fn put_name(name: &str, out: &mut Vec<u8>) {
+    out.put_slice(name.as_bytes());
+    out.put_u8(0);
+}
+
+fn length(bytes: usize) -> SqlResult<u32> {
+    u32::try_from(bytes).map_err(|_| {
+        let what = "a row of a published table has more than 4 GiB as text";
+        SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint("Divide its values among several rows.")
+    })
+}
+
+/// Begins a record, and returns the position for [`end_record`].
+fn begin_record(letter: u8, out: &mut Vec<u8>) -> usize {
+    out.put_u32(0);
+    out.put_u8(letter);
+    out.len() - 1
+}
+
+fn end_record(start: usize, out: &mut [u8]) -> SqlResult<()> {
+    let length = length(out.len() - start)?;
+    out[start - 4..start].copy_from_slice(&length.to_be_bytes());
+    Ok(())
+}
+
+/// The schema and the name of a type whose number is not fixed.
+fn user_type(catalog: &Catalog, column: &Column) -> Option<(String, String)> {
+    let ty = column.ty.oid;
+    if column.declared().oid.0 < FIRST_OID && ty.extension().is_none() {
+        return None;
+    }
+    // As in PostgreSQL, a domain goes by the name of its base type.
+    let (schema, name) = match catalog.element_type(ty) {
+        Some(element) => catalog
+            .type_name(element)
+            .map(|(schema, name)| (schema, format!("_{name}")))?,
+        None => catalog
+            .type_name(ty)
+            .map(|(schema, name)| (schema, name.to_owned()))?,
+    };
+    Some((catalog.schema_name(schema).to_owned(), name))
+}
+
+fn describe_column(catalog: &Catalog, column: &Column, is_key: bool, out: &mut Vec<u8>) {
+    let (declared, user_type) = (column.declared(), user_type(catalog, column));
+    put_name(&column.name, out);
+    out.put_u32(declared.oid.0);
+    out.put_i32(declared.modifier);
+    let key_flag = if is_key { IS_KEY } else { 0 };
+    match user_type {
+        Some((schema, name)) => {
+            out.put_u8(key_flag | HAS_USER_TYPE);
+            put_name(&schema, out);
+            put_name(&name, out);
+        }
+        None => out.put_u8(key_flag),
+    }
+}
+
+impl Published {
+    /// `None`: no publication includes the table.
+    pub fn of(catalog: &Catalog, table: &Table) -> SqlResult<Option<Self>> {
+        let publications = catalog.publications_of(table);
+        if publications.is_empty() {
+            return Ok(None);
+        }
+        let (index, is_full) = (table.identity_index(), table.replica_identity == Some('f'));
+        let key = index.map(|index| index.column_ids()).unwrap_or_default();
+        let mut sent: Vec<(usize, &Column)> = table.columns.iter().enumerate().collect();
+        sent.retain(|(_, column)| !column.is_hidden && column.generated.is_none());
+
+        let (mut out, mut columns, mut commands) = (Vec::new(), Vec::new(), 0);
+        let start = begin_record(b'R', &mut out);
+        out.put_u32(table.oid.0);
+        put_name(catalog.schema_name(table.schema), &mut out);
+        put_name(&table.name, &mut out);
+        out.put_u8(table.replica_identity.map_or(b'd', |letter| letter as u8));
+        out.put_u32(length(sent.len())?);
+        for (position, column) in sent {
+            let is_key = is_full || key.contains(&column.id);
+            describe_column(catalog, column, is_key, &mut out);
+            columns.push(PublishedColumn {
+                position,
+                ty: column.ty,
+                is_key,
+                shown: None,
+            });
+        }
+        for publication in publications {
+            let flags = publication.events.iter().fold(0, |all, event| all | flag(*event));
+            put_name(&publication.name, &mut out);
+            out.put_u8(flags);
+            commands |= flags;
+        }
+        end_record(start, &mut out)?;
+        Ok(Some(Self {
+            commands,
+            has_identity: is_full || index.is_some(),
+            is_full,
+            description: out.into(),
+            columns,
+        }))
+    }
+
+    /// Whether a publication of the table includes this command.
+    pub fn includes(&self, command: Event) -> bool {
+        self.commands & flag(command) != 0
+    }
+
+    /// Refuses a command whose rows a subscriber could not find.
+    pub fn require_identity(&self, table: &Table, command: Event) -> SqlResult<()> {
+        let (verb, noun, doing) = match command {
+            _ if self.has_identity || !self.includes(command) => return Ok(()),
+            Event::Insert | Event::Truncate => return Ok(()),
+            Event::Update => ("update", "updates", "updating"),
+            Event::Delete => ("delete from", "deletes", "deleting from"),
+        };
+        let what = format!(
+            "cannot {verb} table \"{}\" because it does not have a replica identity and publishes {noun}",
+            table.name
+        );
+        let hint = format!("To enable {doing} the table, set REPLICA IDENTITY using ALTER TABLE.");
+        Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what).hint(hint))
+    }
+
+    /// Appends the record of a change. `env` has the styles in which values are written.
+    pub fn encode(&self, event: RowEvent<'_>, env: &Env, out: &mut Vec<u8>) -> SqlResult<()> {
+        let letter = match event {
+            RowEvent::Insert(_) => b'I',
+            RowEvent::Update { .. } => b'K',
+            RowEvent::Delete(_) => b'D',
+            RowEvent::Vacate(_) => b'd',
+            RowEvent::Reinsert(_) => b'i',
+        };
+        let start = begin_record(letter, out);
+        match event {
+            RowEvent::Insert(new) | RowEvent::Reinsert(new) => self.put_row(new, &[], env, out)?,
+            RowEvent::Delete(old) | RowEvent::Vacate(old) => self.put_identity(old, env, out)?,
+            RowEvent::Update { old, new, unchanged } => {
+                self.put_identity(old, env, out)?;
+                if !self.is_full {
+                    let mut identity = Vec::new();
+                    self.put_identity(new, env, &mut identity)?;
+                    if out[start + 1..] == identity[..] {
+                        out.truncate(start);
+                        out.put_u8(b'U');
+                    }
+                }
+                self.put_row(new, unchanged, env, out)?;
+            }
+        }
+        end_record(start, out)
+    }
+
+    fn put_row(&self, row: &[Datum], unchanged: &[usize], env: &Env, out: &mut Vec<u8>) -> SqlResult<()> {
+        let mut scratch = String::new();
+        for column in &self.columns {
+            // Without the old identity, a subscriber finds the row by these values.
+            match !column.is_key && unchanged.contains(&column.position) {
+                true => out.put_u8(b'u'),
+                false => column.put_value(row, env, &mut scratch, out)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn put_identity(&self, row: &[Datum], env: &Env, out: &mut Vec<u8>) -> SqlResult<()> {
+        let mut scratch = String::new();
+        for column in &self.columns {
+            match column.is_key {
+                true => column.put_value(row, env, &mut scratch, out)?,
+                false => out.put_u8(b'n'),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl PublishedColumn {
+    fn put_value(&self, row: &[Datum], env: &Env, scratch: &mut String, out: &mut Vec<u8>) -> SqlResult<()> {
+        let Some(value) = row.get(self.position).filter(|value| !value.is_null()) else {
+            out.put_u8(b'n');
+            return Ok(());
+        };
+        let shown = self.shown.as_ref().map(|expr| expr.eval(row, env)).transpose()?;
+        scratch.clear();
+        text::write(shown.as_ref().unwrap_or(value), self.ty, &env.context, scratch);
+        out.put_u8(b't');
+        out.put_u32(length(scratch.len())?);
+        out.put_slice(scratch.as_bytes());
+        Ok(())
+    }
+}
+
+/// The record of TRUNCATE.
+pub fn truncate_record(tables: &[Published], cascade: bool, restart_identity: bool) -> SqlResult<Vec<u8>> {
+    let mut out = Vec::new();
+    let start = begin_record(b'T', &mut out);
+    let set = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+    out.put_u8(set(cascade, CASCADE) | set(restart_identity, RESTART_IDENTITY));
+    for table in tables {
+        out.put_slice(&table.description);
+    }
+    end_record(start, &mut out)?;
+    Ok(out)
+}
+
+/// The value of a transaction's key in the outbox. `number`: that of its staged parts, if it has
+/// any. `last`: the bytes of its records that follow these.
+pub fn outbox_value(number: u32, parts: u32, last: &[u8]) -> Bytes {
+    [&[FORMAT][..], &number.to_be_bytes(), &parts.to_be_bytes(), last]
+        .concat()
+        .into()
+}

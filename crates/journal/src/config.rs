@@ -59,6 +59,9 @@ pub struct Config {
     /// Transactions that are not archived yet stay until the log has this many bytes. Then they are
     /// trimmed like others, so that commits go on, and the archive gets a gap.
     pub archive_hold_bytes: u64,
+    /// The same for the transactions that a replication slot has not confirmed. Beyond it, that
+    /// slot is lost.
+    pub slot_hold_bytes: u64,
     /// Whether a thread or a task writes the log.
     pub writer: Writer,
 }
@@ -93,6 +96,7 @@ impl Default for Config {
             storage_nodes: Vec::new(),
             archivers: Vec::new(),
             archive_hold_bytes: 8 << 30,
+            slot_hold_bytes: 8 << 30,
             writer: Writer::default(),
         }
     }

@@ -14,7 +14,7 @@ use meridian_rpc::internal::commit_log_server::{CommitLog, CommitLogServer};
 use meridian_rpc::internal::journal_server::{Journal as JournalRpc, JournalServer};
 use meridian_rpc::internal::{
     AppendBatch, AppendReplyBatch, CheckpointedRequest, CheckpointedResponse, FeedBatch, FeedRequest,
-    FenceRequest, FenceResponse, FetchRequest, FetchResponse, HoldRequest, HoldResponse, ReadRequest,
+    FenceRequest, FenceResponse, FetchRequest, FetchResponse, HoldRequest, HoldResponse, ReadRequest, SlotHoldRequest,
     ReadResponse, StateRequest, StateResponse, WatchBatch, WatchRequest,
 };
 use meridian_rpc::v1::ServiceStatus;
@@ -146,6 +146,14 @@ impl CommitLog for JournalService {
 
     async fn hold(&self, request: Request<HoldRequest>) -> Result<Response<HoldResponse>, Status> {
         self.journal.hold(request.into_inner())?;
+        Ok(Response::new(HoldResponse {}))
+    }
+
+    async fn hold_for_slots(
+        &self,
+        request: Request<SlotHoldRequest>,
+    ) -> Result<Response<HoldResponse>, Status> {
+        self.journal.hold_for_slots(request.into_inner());
         Ok(Response::new(HoldResponse {}))
     }
 }

@@ -14,6 +14,7 @@
 //! 3. It lies before the newest committed `Opened` or `Lease` record, and before `Sealed`.
 //! 4. It is archived, if there is an archive, or the log exceeds `archive_hold_bytes`. After a
 //!    restart, the node waits for an archiver to say so.
+//! 5. Every replication slot has confirmed it, or the log exceeds `slot_hold_bytes`.
 //!
 //! The meta stream is trimmed up to its newest committed range map instead.
 //!

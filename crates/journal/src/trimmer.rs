@@ -35,6 +35,9 @@ use crate::wal::{
 const COPIED_AT_ONCE: usize = 256;
 /// The bytes that one pass verifies, about.
 const VERIFIED_BYTES: u64 = 512 << 20;
+/// An empty file that exists while the cluster has replication slots. After a restart, the node
+/// then trims nothing until an SQL node has reported on them.
+const SLOTS_FILE: &str = "SLOTS";
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
@@ -176,7 +179,10 @@ impl Trimmer {
     /// Chooses the segments to trim, and writes what is still needed of them to a new base file.
     fn copy(&self) -> Result<Copied, TrimError> {
         self.check_serving()?;
-        let mut segments = self.measure_segments()?;
+        let names = self.files.list()?;
+        let had_slots = names.iter().any(|name| name == SLOTS_FILE);
+        self.record_slots(had_slots);
+        let mut segments = self.measure_segments(names)?;
         self.verify_unread()?;
         if segments.sizes.is_empty() {
             return Err(TrimError::NothingToDo);
@@ -186,7 +192,8 @@ impl Trimmer {
         let horizon = self
             .journal
             .old_before(Duration::from_millis(config.trim_min_age_ms))
-            .min(self.journal.held_from());
+            .min(self.journal.held_from())
+            .min(self.journal.held_for_slots(had_slots));
         let ids = self.journal.stream_ids();
         let candidate = |id| (id, self.journal.add_trim_candidates(id, horizon, &mut segments));
         let plan: TrimPlan = ids.into_iter().map(candidate).collect();
@@ -223,12 +230,24 @@ impl Trimmer {
         unread.is_empty().then_some(()).ok_or(TrimError::NothingToDo)
     }
 
-    /// Lists the segments before the active one, and records the size of the log.
-    fn measure_segments(&self) -> io::Result<TrimCandidates> {
+    /// Creates or removes [`SLOTS_FILE`]. A failure must not keep a full disk from being trimmed.
+    fn record_slots(&self, exists: bool) {
+        let changed = match (self.journal.has_slots(), exists) {
+            (Some(true), false) => self.files.create(SLOTS_FILE).map(drop),
+            (Some(false), true) => self.files.remove(SLOTS_FILE),
+            _ => return,
+        };
+        if let Err(error) = changed.and_then(|()| self.files.sync_dir()) {
+            tracing::warn!(node = %self.label.node, %error, "cannot record whether there are replication slots");
+        }
+    }
+
+    /// Finds the segments before the active one, and records the size of the log.
+    fn measure_segments(&self, names: Vec<String>) -> io::Result<TrimCandidates> {
         let active = self.journal.active_segment();
         let mut segments = TrimCandidates::default();
         let mut all = 0;
-        for name in self.files.list()? {
+        for name in names {
             let number = segment_number(&name).and_then(|number| u32::try_from(number).ok());
             if number.is_none_or(|number| number > active) && name != BASE_FILE {
                 // The writer may remove an index at any time, or a segment that it cannot create.

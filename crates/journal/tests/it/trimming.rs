@@ -12,7 +12,7 @@ use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::feed_event::Event;
 use meridian_rpc::internal::{
     AppendRequest, CheckpointedRequest, CommittedPosition, Entry, FeedRequest, FeedStart, FetchRequest,
-    HoldRequest, LogBase, ReadRequest, ReadResponse,
+    HoldRequest, LogBase, ReadRequest, ReadResponse, SlotHoldRequest,
 };
 use meridian_types::{KeyRange, Member, MemberState, Members, RangeMap, Role};
 use tonic::Code;
@@ -698,6 +698,49 @@ async fn commits_stay_for_the_archive_until_the_log_reaches_its_limit() {
     let world = World::default();
     let _node = checkpointed(&world, archiving(10 << 10), log()).await;
     assert!(trimmed(&world).await.last_commit > archived);
+}
+
+async fn hold_for_slots(world: &World, snapshot: u64, confirmed: Option<u64>) {
+    let mut client = CommitLogClient::new(world.env("s1").network.transport(&"j1".into()));
+    let report = SlotHoldRequest { snapshot, confirmed };
+    client.hold_for_slots(report).await.unwrap();
+}
+
+async fn report_all(world: &World) {
+    report(world, "s1", 1, 60).await;
+    report(world, "s2", 1, 60).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn commits_stay_for_slots_also_after_a_restart_until_the_log_reaches_its_limit() {
+    let (world, files) = (World::default(), registered("j1", 1));
+    let (node, link) = filled(&world, &files).await;
+    hold_for_slots(&world, 2, Some(1)).await;
+    // From an older snapshot, so it does not count.
+    hold_for_slots(&world, 1, None).await;
+    report_all(&world).await;
+    assert_untrimmed(&world).await;
+    drop(link);
+    node.stop().await;
+
+    let world = World::default();
+    let _node = start(&world, &files).await;
+    report_all(&world).await;
+    assert_untrimmed(&world).await;
+    let confirmed = NOW - AGE + 25;
+    hold_for_slots(&world, 3, Some(confirmed)).await;
+    assert!(trimmed(&world).await.last_commit <= confirmed);
+
+    let limited = Config {
+        slot_hold_bytes: 10 << 10,
+        ..config()
+    };
+    let (world, files) = (World::default(), Arc::new(registered("j1", 1)));
+    let _node = world.try_start(limited, "j1", files).await.unwrap();
+    let _link = fill(&world).await;
+    hold_for_slots(&world, 1, Some(confirmed)).await;
+    report_all(&world).await;
+    assert!(trimmed(&world).await.last_commit > confirmed);
 }
 
 #[tokio::test(start_paused = true)]

@@ -242,6 +242,7 @@ async fn sql(
     let temp_dir = data_dir.unwrap_or_else(std::env::temp_dir);
     let options = meridian_sql_gateway::Options::within(budget)
         .settings(node.file.cluster.sql.clone())
+        .journals(common.env.network.clone(), node.file.founders())
         .temp_files(&temp_dir, node.node.settings.sql_temp_bytes);
     let started = meridian_sql_gateway::start_with(
         options,

@@ -7,7 +7,7 @@ use meridian_sql_types::session::{
     CopyFormat, Execution, Portal, Prepared, ResultColumn, Session, Statement, StatementKind,
     TransactionStatus,
 };
-use meridian_sql_types::{Datum, Oid, SqlError};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::io::Io;
 use crate::stop::Stop;
@@ -146,6 +146,13 @@ impl Channel {
                 return Ok(Sent { rows, done });
             }
         }
+    }
+
+    /// Sends a result that consists of one row.
+    pub(crate) fn send_row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> SqlResult<()> {
+        let responses = &mut self.io.responses;
+        responses.columns(columns, &[])?;
+        self.rows.write(row, columns, &[], self.session.context(), responses)
     }
 
     /// COPY … FROM STDIN. The client's next data is read when the session has taken the last.

@@ -3,6 +3,7 @@
 mod cursors;
 mod extended;
 mod notifications;
+mod replication;
 mod simple;
 
 use std::time::Duration;

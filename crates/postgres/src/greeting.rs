@@ -39,6 +39,7 @@ struct Wish {
     database: String,
     settings: Vec<(String, String)>,
     is_new_version: bool,
+    is_replication: bool,
     /// Options of the protocol. There are none yet.
     options: Vec<String>,
 }
@@ -179,6 +180,9 @@ pub(crate) async fn log_in(
         None => gate.open(&wish.user, address, &wish.database, &wish.settings),
     };
     let mut session = session.await.map_err(Stop::Fatal)?;
+    if wish.is_replication {
+        session.allow_replication().map_err(Stop::Fatal)?;
+    }
     io.responses.charset = session.context().client_encoding;
     let own = session.take_settings();
     let is_own = |name: &str| own.iter().any(|(own, _)| own.eq_ignore_ascii_case(name));
@@ -224,13 +228,16 @@ fn wish(minor_version: u16, parameters: Vec<(String, String)>) -> SqlResult<Wish
     let mut database = String::new();
     let mut settings = Vec::new();
     let mut options = Vec::new();
+    let mut is_replication = false;
     for (name, value) in parameters {
         match name.as_str() {
             "user" => user = value,
             "database" => database = value,
             "options" => settings.extend(command_line(&value)?),
+            "replication" if value == "database" => is_replication = true,
             "replication" if !matches!(value.as_str(), "false" | "off" | "no" | "0") => {
-                return Err(SqlError::unsupported("replication"));
+                let error = SqlError::unsupported("physical replication");
+                return Err(error.hint("For logical replication, connect with replication=database."));
             }
             "replication" => {}
             name if name.starts_with("_pq_.") => options.push(name.to_owned()),
@@ -251,6 +258,7 @@ fn wish(minor_version: u16, parameters: Vec<(String, String)>) -> SqlResult<Wish
         database,
         settings,
         is_new_version: minor_version > 0,
+        is_replication,
         options,
     })
 }

@@ -118,9 +118,35 @@ impl Io {
         }
     }
 
+    /// Sends the responses while it waits for the next message. `None`: there were some, and the
+    /// socket has taken them first. Nothing is lost if the future is dropped.
+    pub(crate) async fn request_or_flushed(&mut self) -> Result<Option<Request>, Stop> {
+        let has_responses = !self.responses.bytes.is_empty();
+        poll_fn(|cx| -> Poll<Result<Option<Request>, Stop>> {
+            loop {
+                if let Some(request) = self.next_request()? {
+                    return Poll::Ready(Ok(Some(request)));
+                }
+                if self.poll_read(cx)?.is_pending() {
+                    break;
+                }
+            }
+            match self.poll_flush(cx)?.is_ready() && has_responses {
+                true => Poll::Ready(Ok(None)),
+                false => Poll::Pending,
+            }
+        })
+        .await
+    }
+
+    /// Whether the responses must go to the socket before more are added.
+    pub(crate) fn is_full(&self) -> bool {
+        self.responses.bytes.len() >= WRITE_BYTES
+    }
+
     /// The next message if it has arrived already, and if the responses need not be sent first.
     pub(crate) fn arrived(&mut self) -> Result<Option<Request>, Stop> {
-        if self.responses.bytes.len() >= WRITE_BYTES {
+        if self.is_full() {
             return Ok(None);
         }
         self.next_request()
@@ -254,7 +280,7 @@ impl Io {
 
     /// Waits for the socket if many responses are ready.
     pub(crate) async fn flush_if_full(&mut self) -> io::Result<()> {
-        if self.responses.bytes.len() >= WRITE_BYTES {
+        if self.is_full() {
             self.flush().await?;
         }
         Ok(())

@@ -7,6 +7,7 @@ pub(crate) mod opening;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod scram;
+pub(crate) mod standby;
 
 use meridian_sql_types::SqlError;
 use meridian_sql_types::error::state;

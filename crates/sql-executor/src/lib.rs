@@ -20,6 +20,7 @@
 //! | `waiting`, `sequence`, `advisory` | functions that wait |
 //! | `sample`, `sizes` | draws rows, at a bounded cost; the sizes of tables and databases |
 //! | `signals` | what LISTEN and NOTIFY will do at the commit |
+//! | [`slots`] | replication slots |
 //! | `routines` | calls of the functions and procedures of users |
 //! | `modify`, `chunks`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
 //! | `merge`, `triggers` | MERGE; when triggers fire, and the queues of their events |
@@ -81,6 +82,7 @@ mod sequence;
 mod set;
 mod signals;
 mod sizes;
+pub mod slots;
 mod snapshot;
 mod sort;
 mod spill;

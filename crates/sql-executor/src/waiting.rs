@@ -37,6 +37,7 @@ fn all() -> impl Iterator<Item = &'static WaitingFunction> {
         crate::signals::FUNCTIONS,
         crate::passwords::FUNCTIONS,
         crate::sizes::FUNCTIONS,
+        crate::slots::FUNCTIONS,
         crate::locks::view::FUNCTIONS,
         crate::locks::exports::FUNCTIONS,
         FUNCTIONS,

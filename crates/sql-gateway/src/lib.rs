@@ -8,11 +8,13 @@
 //! | `tasks` | background work, and since when it fails |
 //! | `users` | the cluster's users and roles, for the engine |
 //! | `store`, `pages` | the cluster as the engine's store |
+//! | `changes` | the change feed, and what the journal keeps for replication slots |
 //! | `shared_reads` | reads the keys of several sessions in one request |
 //! | `temp_files` | the files that statements spill to |
 //! | `service` | the role `sql` of a node |
 #![forbid(unsafe_code)]
 
+mod changes;
 mod gate;
 mod login;
 mod pages;
@@ -33,14 +35,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::future::{BoxFuture, Either, select};
 use meridian_access::Access;
 use meridian_client::Client;
+use meridian_rpc::Network;
 use meridian_sql::engine::{self, Clock, Engine, Engines};
 use meridian_sql::execute::TempSpace;
 use meridian_sql::memory::Budget;
 use meridian_sql::roles::SharedDirectory;
 use meridian_tls::NodeTls;
+use meridian_types::NodeName;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use changes::Journals;
 use gate::ClusterGate;
 pub use meridian_sql::engine::check_default;
 pub use meridian_sql::pushdown::start as start_program;
@@ -63,6 +68,7 @@ pub struct Options {
     budget: Arc<Budget>,
     settings: Vec<(String, String)>,
     temp_space: Option<Arc<TempSpace>>,
+    journals: Option<Journals>,
 }
 
 impl Options {
@@ -73,6 +79,7 @@ impl Options {
             budget,
             settings: Vec::new(),
             temp_space: temp_files::space(std::env::temp_dir(), None).ok(),
+            journals: None,
         }
     }
 
@@ -87,6 +94,14 @@ impl Options {
             tracing::warn!(%directory, %error, "SQL cannot spill to disk: set data_dir or TMPDIR to a writable directory");
             None
         });
+        self
+    }
+
+    /// The server tells the journal nodes what replication slots still need. `founders`: those that
+    /// the cluster was created with. Unless some server does, they keep nothing for slots.
+    #[must_use]
+    pub fn journals(mut self, network: Network, founders: Vec<NodeName>) -> Self {
+        self.journals = Some(Journals { network, founders });
         self
     }
 
@@ -156,8 +171,9 @@ pub fn serve_with(
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
+        let journals = options.journals.clone();
         let engines = engines(client, access.as_ref(), Arc::new(now), options);
-        let tasks = Tasks::new(engines.clone());
+        let tasks = Tasks::new(engines.clone(), journals);
         run(socket, engines, tasks, access, tls, shutdown).await
     })
 }
@@ -168,6 +184,7 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
         budget,
         settings,
         temp_space,
+        journals: _,
     } = options;
     let users = SharedDirectory(Arc::new(Users::new(access.cloned())));
     Arc::new(Engines::new(Engine::with_budget(

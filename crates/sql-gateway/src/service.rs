@@ -127,8 +127,9 @@ async fn launch(
     let following = follow_members(client.clone(), config, env.clone());
     let clock = env.clock.clone();
     let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
+    let journals = options.journals.clone();
     let engines = super::engines(client, access.as_ref(), Arc::new(clock), options);
-    let tasks = Tasks::new(engines.clone());
+    let tasks = Tasks::new(engines.clone(), journals);
     let service = SqlService {
         engines: engines.clone(),
         tasks: tasks.clone(),
@@ -169,6 +170,7 @@ pub fn verifying_engines(env: &Env, queries: &[NodeName]) -> Result<Arc<Engines>
         budget: Arc::new(Budget::new(VERIFYING_BYTES)),
         settings: Vec::new(),
         temp_space: None,
+        journals: None,
     };
     Ok(super::engines(
         builder.connect_lazy()?,

@@ -7,11 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use meridian_client::{
-    Client, Error, KvError, Lock, LockEntry, LockOutcome, LockRequest, Locker, LockerId, Timestamp,
+    Client, Error, Key, KeyRange, KvError, Lock, LockEntry, LockOutcome, LockRequest, Locker, LockerId, Timestamp,
 };
 use meridian_sql::error::{ErrorNames, state};
-use meridian_sql::store::{self, Begin, Outcome, Store, Transaction};
+use meridian_sql::store::{self, Begin, Committed, Outcome, Store, Transaction};
 use meridian_sql::{SqlError, SqlResult};
 
 use crate::shared_reads::SharedReads;
@@ -58,6 +59,10 @@ impl Store for ClientStore {
 
     fn locks(&self) -> BoxFuture<'_, SqlResult<Vec<LockEntry>>> {
         async move { self.client.locks().await.map_err(error) }.boxed()
+    }
+
+    fn changes(&self, (start, end): (Bytes, Bytes), after: u64) -> BoxStream<'static, SqlResult<Committed>> {
+        crate::changes::follow(self.client.clone(), KeyRange::new(Key(start), Key(end)), after)
     }
 
     fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {

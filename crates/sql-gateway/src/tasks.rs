@@ -6,8 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_sql::SqlResult;
 use meridian_sql::engine::Engines;
 use tokio::time::{Instant, sleep};
+
+use crate::changes::Journals;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
@@ -23,18 +26,21 @@ enum Task {
     Removals,
     /// Reads the roles of a cluster without TLS, where nothing else does.
     Roles,
+    /// Tells the journal what replication slots need, and finds those that have ended or are lost.
+    Slots,
     /// Exchanges statistics with other nodes, and samples tables that have changed.
     Statistics,
 }
 
 impl Task {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Garbage,
         Self::Indexes,
         Self::Layers,
         Self::Locks,
         Self::Removals,
         Self::Roles,
+        Self::Slots,
         Self::Statistics,
     ];
 
@@ -46,6 +52,7 @@ impl Task {
             Self::Locks => "locks",
             Self::Removals => "removals",
             Self::Roles => "roles",
+            Self::Slots => "slots",
             Self::Statistics => "statistics",
         }
     }
@@ -55,6 +62,7 @@ impl Task {
             Self::Garbage => 60,
             // A builder that does not advance for so long counts as dead.
             Self::Indexes | Self::Layers => 10,
+            Self::Slots => 10,
             Self::Locks | Self::Roles => 1,
             Self::Removals | Self::Statistics => 5,
         })
@@ -64,14 +72,16 @@ impl Task {
 /// The tasks, and since when they fail.
 pub(crate) struct Tasks {
     engines: Arc<Engines>,
+    journals: Option<Journals>,
     began: Instant,
     failing_since: Mutex<BTreeMap<Task, Instant>>,
 }
 
 impl Tasks {
-    pub(crate) fn new(engines: Arc<Engines>) -> Arc<Self> {
+    pub(crate) fn new(engines: Arc<Engines>, journals: Option<Journals>) -> Arc<Self> {
         Arc::new(Self {
             engines,
+            journals,
             began: Instant::now(),
             failing_since: Mutex::default(),
         })
@@ -107,6 +117,19 @@ impl Tasks {
         }
     }
 
+    async fn keep_slots(&self) -> SqlResult<()> {
+        if let Some(journals) = &self.journals
+            && let Some(hold) = self.engines.needed_by_slots().await?
+        {
+            journals.report(hold).await;
+        }
+        // The check may read the journal, so only every sixth run does it.
+        match self.began.elapsed().as_secs() / 10 % 6 {
+            5 => self.engines.check_slots().await,
+            _ => Ok(()),
+        }
+    }
+
     /// Returns whether there was no error.
     async fn run_once(&self, task: Task) -> bool {
         let (mut is_complete, name) = (true, task.name());
@@ -123,6 +146,7 @@ impl Tasks {
             Task::Garbage | Task::Indexes | Task::Layers => self.engines.read_all().await,
             // One transaction covers all databases.
             Task::Removals => self.engines.apply_removals().await.map(|()| Vec::new()),
+            Task::Slots => self.keep_slots().await.map(|()| Vec::new()),
         };
         let engines = engines.unwrap_or_else(|error| {
             tracing::warn!(task = name, %error, "a background task failed, and will run again");
@@ -135,7 +159,7 @@ impl Tasks {
                 Task::Indexes => engine.continue_building().await,
                 Task::Layers => engine.fold_layers().await,
                 Task::Locks => engine.keep_locks().await,
-                Task::Removals | Task::Roles => Ok(()),
+                Task::Removals | Task::Roles | Task::Slots => Ok(()),
                 Task::Statistics => engine.refresh_statistics().await,
             };
             if let Err(error) = result {
@@ -165,12 +189,10 @@ mod tests {
         client.put(damaged.clone(), "no record").await.unwrap();
         client.put(row.clone(), "of a dropped table").await.unwrap();
         client.put(Key(keys::garbage(7)), "").await.unwrap();
-        let tasks = Tasks::new(crate::engines(
-            client.clone(),
+        let tasks = Tasks::new(
+            crate::engines(client.clone(), None, Arc::new(|| 0), crate::Options::within(Arc::default())),
             None,
-            Arc::new(|| 0),
-            crate::Options::within(Arc::default()),
-        ));
+        );
         let running = tasks.clone();
         tokio::spawn(async move { running.run().await });
         let figure = |name: &str| BTreeMap::from_iter(tasks.figures())[name];

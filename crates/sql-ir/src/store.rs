@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{Addition, ClusterVersion, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
@@ -315,6 +316,15 @@ pub trait Locker: Send + Sync {
     fn handle(&self) -> &dyn Any;
 }
 
+/// An item of [`Store::changes`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Committed {
+    /// A commit timestamp, and a value that was written then.
+    Value(u64, Bytes),
+    /// All values up to this timestamp have been given.
+    Through(u64),
+}
+
 /// A store.
 pub trait Store: Send + Sync {
     /// Begins a transaction.
@@ -331,6 +341,12 @@ pub trait Store: Send + Sync {
     /// The locks of all databases, under the keys of the whole store.
     fn locks(&self) -> BoxFuture<'_, SqlResult<Vec<LockEntry>>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+    /// The values that commits after a timestamp have put into a range, in commit order and for
+    /// ever. Fails with SNAPSHOT_TOO_OLD where some are gone.
+    fn changes(&self, _range: (Bytes, Bytes), _after: u64) -> BoxStream<'static, SqlResult<Committed>> {
+        let error = SqlError::unsupported("a change feed of this store");
+        Box::pin(futures::stream::iter([Err(error)]))
     }
     /// Starts work that goes on while its caller does something else, and returns its result. A
     /// simple store does it when the result is awaited.

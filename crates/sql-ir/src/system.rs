@@ -56,6 +56,8 @@ pub enum Needs {
     Locks,
     /// `Catalog::progress` is filled in.
     Progress,
+    /// The rows are the replication slots of the cluster.
+    Slots,
 }
 
 impl Relation {

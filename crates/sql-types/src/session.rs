@@ -2,6 +2,7 @@
 
 mod inbox;
 mod objects;
+mod replication;
 
 use std::any::Any;
 use std::ops::Range;
@@ -13,6 +14,7 @@ use futures::future::BoxFuture;
 
 pub use self::inbox::{INBOX_BYTES, Inbox, Notification};
 pub use self::objects::{CursorDeclaration, CursorName, MAX_STATEMENTS, NamedStatement, SessionObjects};
+pub use self::replication::{Confirm, Replication, Reply, Wal};
 use crate::memory::Held;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
@@ -246,6 +248,22 @@ pub trait Session: Send {
     /// Fills the [`Inbox`] with the notifications that are committed by now. `None`: the session
     /// listens on no channel.
     fn receive_notifications(&self) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+
+    /// Makes it the session of a replication connection, if its user has that right.
+    fn allow_replication(&mut self) -> SqlResult<()> {
+        Err(SqlError::unsupported("replication"))
+    }
+
+    /// Whether it is the session of a replication connection.
+    fn is_replication(&self) -> bool {
+        false
+    }
+
+    /// Comes before each simple query of such a session. Runs it if it is a replication command.
+    /// After an error, the server calls [`Session::abort`].
+    fn replicate<'a>(&'a mut self, _text: &'a str) -> Option<BoxFuture<'a, SqlResult<Reply>>> {
         None
     }
 

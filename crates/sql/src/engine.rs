@@ -22,6 +22,7 @@
 //! | `conflict` | names the row of a conflict |
 //! | `loaded` | bulk loads into empty tables; keeps their rows during a replay |
 //! | `notifications` | LISTEN and NOTIFY |
+//! | `replication` | replication connections: sends the changes of published tables |
 //! | `limits` | the limits of Aurora DSQL, for tests |
 //! | `build` | builds indexes while others write their tables |
 //! | `garbage` | deletes the rows of dropped tables |
@@ -65,6 +66,7 @@ mod portal;
 mod presence;
 mod removals;
 mod replay;
+mod replication;
 mod retained;
 mod role_sessions;
 pub(crate) mod routines;
@@ -100,6 +102,7 @@ pub use databases::Engines;
 pub(crate) use frame::{Frame, Nested};
 use removals::Removals;
 pub(crate) use removals::stored_time as applied_removals;
+pub use replication::SlotHold;
 pub(crate) use set::{setting_text, zone_of_interval};
 
 /// What the engine is told about itself.

@@ -65,8 +65,10 @@ impl Cluster {
                 None => (None, None),
             };
             let stop = CancellationToken::new();
+            let network = self.inner.hub.client_network(&region);
+            let options = options.clone().journals(network, self.inner.file.founders());
             let served =
-                meridian_sql_gateway::serve_with(options.clone(), socket, client, access, tls, stop.clone());
+                meridian_sql_gateway::serve_with(options, socket, client, access, tls, stop.clone());
             self.postgres.push(Listening {
                 region,
                 address,

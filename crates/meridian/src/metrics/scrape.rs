@@ -70,6 +70,7 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("sql", "locks_failing_s", &names::SQL_FAILING, &["locks"]),
     ("sql", "removals_failing_s", &names::SQL_FAILING, &["removals"]),
     ("sql", "roles_failing_s", &names::SQL_FAILING, &["roles"]),
+    ("sql", "slots_failing_s", &names::SQL_FAILING, &["slots"]),
     (
         "sql",
         "statistics_failing_s",

@@ -22,6 +22,7 @@ mod regions;
 mod resends;
 #[cfg(target_os = "linux")]
 mod robustness;
+mod slots;
 #[cfg(target_os = "linux")]
 mod sql_memory;
 mod sql_node;

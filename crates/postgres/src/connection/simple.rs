@@ -14,6 +14,11 @@ impl Connection {
     pub(super) async fn query(&mut self, text: &str) -> Result<String, Stop> {
         self.named.remove_statement("", self.channel.session.context());
         self.named.remove_portal("", self.channel.session.as_mut());
+        if self.channel.session.is_replication()
+            && let Some(tag) = Box::pin(self.replicate(text)).await?
+        {
+            return Ok(tag);
+        }
         let statements = self.channel.session.parse(text)?;
         self.channel.send_notices();
         if statements.len() > 1 {

@@ -6,7 +6,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::session::{CopyFormat, Notice, Notification, ResultColumn, TransactionStatus};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use pgwire::messages::Message;
-use pgwire::messages::copy::{CopyData, CopyDone, CopyInResponse, CopyOutResponse};
+use pgwire::messages::copy::{CopyBothResponse, CopyData, CopyDone, CopyInResponse, CopyOutResponse};
 use pgwire::messages::data::{DataRow, FieldDescription, NoData, ParameterDescription, RowDescription};
 use pgwire::messages::extendedquery::{BindComplete, CloseComplete, ParseComplete, PortalSuspended};
 use pgwire::messages::response::{
@@ -241,6 +241,11 @@ impl Responses {
     pub(crate) fn copy_out(&mut self, format: CopyFormat) -> SqlResult<()> {
         let (overall, count, each) = copy_formats(format)?;
         self.put(&CopyOutResponse::new(overall, count, each))
+    }
+
+    /// Both sides send data, as in replication.
+    pub(crate) fn copy_both(&mut self) {
+        self.put_short(&CopyBothResponse::new(0, 0, Vec::new()));
     }
 
     pub(crate) fn copy_data(&mut self, data: Bytes) -> SqlResult<()> {

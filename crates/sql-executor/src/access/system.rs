@@ -62,6 +62,7 @@ impl Run {
         match relation.needs {
             Needs::Nothing | Needs::LastValues => {}
             Needs::Locks => return self.lock_view(&self.databases(&env).await?, &env).await,
+            Needs::Slots => return self.slot_view().await,
             Needs::Progress => Arc::make_mut(&mut env.catalog).progress = self.reports(&env).await?,
             Needs::Jobs => {
                 let mut jobs = Job::load_all(&*self.txn).await?;

@@ -28,6 +28,7 @@ use meridian_types::{KeyRange, Lock, LockMode, LockWait, LockerId};
 
 use crate::locks::{HeldLocks, Waiting, lock_on};
 use crate::run::lock;
+use crate::slots::Slots;
 
 /// How long a lock is held after it was taken or prolonged.
 const LEASE_MICROS: i64 = 7_000_000;
@@ -77,6 +78,8 @@ impl SessionLock {
 
 /// The locks of a session.
 pub struct SessionLocks {
+    /// Those on replication slots.
+    pub slots: Slots,
     store: Arc<dyn Store>,
     session: u64,
     /// Of the next locker: each transaction has one, and each advisory lock of the session.
@@ -135,6 +138,7 @@ impl SessionLocks {
     /// For a new session. `left`: where its locks go when it ends.
     pub fn new(store: Arc<dyn Store>, session: u64, left: Arc<Mutex<Vec<LeftLock>>>) -> Self {
         Self {
+            slots: Slots::new(store.clone(), session),
             store,
             session,
             next_scope: AtomicU64::new(1),

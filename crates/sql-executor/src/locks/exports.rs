@@ -44,19 +44,13 @@ async fn export(run: &Run, env: &Env) -> SqlResult<Datum> {
         let what = "cannot export a snapshot from a subtransaction";
         return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
     }
-    let identifier = format!(
-        "{:08X}-{:016X}-1",
-        backend_pid(env.context.session_id),
-        run.locking.since
-    );
     let settings = &env.context.settings;
-    let mut key = keys::exported_snapshot(&identifier);
-    key.push((settings.text("transaction_isolation") == "serializable").into());
-    key.push(settings.is_on("transaction_read_only").into());
-    let lock = Lock {
-        key: Key::from(key),
-        mode: LockMode::AccessShare,
-    };
+    let (identifier, lock) = ExportedSnapshot::proof(
+        env.context.session_id,
+        run.locking.since,
+        settings.text("transaction_isolation") == "serializable",
+        settings.is_on("transaction_read_only"),
+    );
     let waiting = Waiting {
         wait: LockWait::Briefly,
         is_firm: false,
@@ -72,6 +66,18 @@ async fn export(run: &Run, env: &Env) -> SqlResult<Datum> {
 }
 
 impl ExportedSnapshot {
+    /// The identifier under which a session exports a snapshot, and the lock that it must hold.
+    pub fn proof(session: u64, at: u64, is_serializable: bool, is_read_only: bool) -> (String, Lock) {
+        let identifier = format!("{:08X}-{at:016X}-1", backend_pid(session));
+        let mut key = keys::exported_snapshot(&identifier);
+        key.extend([is_serializable, is_read_only].map(u8::from));
+        let lock = Lock {
+            key: Key::from(key),
+            mode: LockMode::AccessShare,
+        };
+        (identifier, lock)
+    }
+
     /// The snapshot with this identifier.
     pub async fn find(store: &dyn Store, identifier: &str) -> SqlResult<Self> {
         let at = identifier

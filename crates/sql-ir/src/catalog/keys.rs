@@ -9,6 +9,9 @@
 //! PREFIX 'c' 0 0 (two bytes)              the layers: large transactions that are not folded yet
 //! PREFIX 'c' oid                          the descriptor of an object
 //! PREFIX 'd' number …                     everything in such a database: its keys without PREFIX
+//! PREFIX 'd' 0xfffffffd 0 name            a replication slot
+//! PREFIX 'd' 0xfffffffd 1 name            never written: locked while that slot is active
+//! PREFIX 'd' 0xfffffffd 2                 the identifier that replication connections are told
 //! PREFIX 'd' 0xfffffffe name 0 process    how many sessions a role has there, under a connection limit
 //! PREFIX 'd' 0xffffffff name              the settings of a role; without a name, those of all roles
 //! PREFIX 'n'                              the next number for an object
@@ -137,6 +140,28 @@ pub fn role_settings(role: &str) -> Bytes {
 /// The beginning of the keys under which processes count the sessions of a role.
 pub fn role_sessions(role: &str) -> Vec<u8> {
     [&within_database(u32::MAX - 1), role.as_bytes(), b"\0"].concat()
+}
+
+fn replication(kind: u8, name: &str) -> Bytes {
+    let mut key = within_database(u32::MAX - 2);
+    key.put_u8(kind);
+    key.put_slice(name.as_bytes());
+    key.into()
+}
+
+/// The record of a replication slot. Without a name: the beginning of all.
+pub fn slot(name: &str) -> Bytes {
+    replication(0, name)
+}
+
+/// The key that the user of a replication slot locks.
+pub fn slot_lock(name: &str) -> Bytes {
+    replication(1, name)
+}
+
+/// The identifier of the cluster in IDENTIFY_SYSTEM.
+pub fn system_identifier() -> Bytes {
+    replication(2, "")
 }
 
 /// Whether a key belongs to no single database.

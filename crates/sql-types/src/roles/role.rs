@@ -66,7 +66,7 @@ pub struct Role {
     pub can_create_roles: bool,
     /// BYPASSRLS
     pub bypasses_row_security: bool,
-    /// REPLICATION, which only superusers have.
+    /// REPLICATION
     pub can_replicate: bool,
     /// How many sessions it may have in the whole cluster.
     pub connection_limit: Option<u32>,

@@ -10,7 +10,7 @@ const ABSENT: &str = "\
     autovacuum_vacuum_scale_factor autovacuum_vacuum_threshold autovacuum_work_mem bgwriter_delay \
     bgwriter_flush_after bgwriter_lru_maxpages bgwriter_lru_multiplier bonjour bonjour_name \
     checkpoint_completion_target checkpoint_flush_after checkpoint_timeout checkpoint_warning \
-    cluster_name config_file data_checksums data_directory data_directory_mode data_sync_retry \
+    cluster_name config_file data_checksums data_directory data_sync_retry \
     db_user_namespace debug_assertions dynamic_shared_memory_type event_source external_pid_file \
     full_page_writes hba_file hot_standby hot_standby_feedback huge_page_size huge_pages \
     ident_file ignore_invalid_pages ignore_system_indexes jit_debugging_support \
@@ -36,7 +36,7 @@ const ABSENT: &str = "\
     syslog_facility syslog_ident syslog_sequence_numbers syslog_split_messages \
     trace_recovery_messages track_activity_query_size unix_socket_directories unix_socket_group \
     unix_socket_permissions vacuum_defer_cleanup_age wal_block_size wal_buffers \
-    wal_decode_buffer_size wal_keep_size wal_level wal_log_hints wal_receiver_create_temp_slot \
+    wal_decode_buffer_size wal_keep_size wal_log_hints wal_receiver_create_temp_slot \
     wal_receiver_status_interval wal_receiver_timeout wal_retrieve_retry_interval wal_segment_size \
     wal_sync_method wal_writer_delay wal_writer_flush_after";
 

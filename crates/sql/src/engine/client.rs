@@ -32,6 +32,7 @@ use super::notifications::Listener;
 use super::plans::CachedPlan;
 use super::portal::OpenPortal;
 use super::replay::Step;
+use super::replication::Export;
 use super::startup::{Startup, initial_context};
 use super::transaction::TransactionState;
 use super::{Engine, limits};
@@ -92,6 +93,9 @@ pub struct EngineSession {
     pub(super) building: Vec<Oid>,
     pub(super) locks: Arc<SessionLocks>,
     pub(super) listener: Option<Listener>,
+    is_replication: bool,
+    /// Lasts until the next command of a replication connection.
+    pub(super) export: Option<Export>,
     pub(super) plans: HashMap<usize, CachedPlan>,
     /// The statement that this transaction has described, if it has executed no other since.
     pub(super) described: Weak<Prepared>,
@@ -148,6 +152,8 @@ impl EngineSession {
             is_ending: false,
             building: Vec::new(),
             listener: None,
+            is_replication: false,
+            export: None,
             plans: HashMap::new(),
             described: Weak::new(),
             is_alone: false,

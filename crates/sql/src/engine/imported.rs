@@ -12,11 +12,7 @@ impl EngineSession {
     /// the exporter any more: its own process pins the snapshot.
     pub(super) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<()> {
         self.wants_block("SET TRANSACTION");
-        let is_used = self.open.as_ref().is_some_and(|open| {
-            let has_token = !open.is_redoable && !self.has_limits();
-            has_token || !open.savepoints.is_empty() || !open.steps.iter().all(|step| lock_of(step).is_some())
-        });
-        if self.has_snapshot || is_used {
+        if self.has_used_snapshot() {
             let what = "SET TRANSACTION SNAPSHOT must be called before any query";
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
         }
@@ -48,11 +44,25 @@ impl EngineSession {
         if self.begin.serializable && self.begin.read_only && self.is_deferrable {
             return refuse("a snapshot-importing transaction must not be READ ONLY DEFERRABLE");
         }
+        self.begin_at(exported.at).await
+    }
+
+    /// Whether the transaction can no longer choose its snapshot.
+    pub(super) fn has_used_snapshot(&self) -> bool {
+        let is_used = self.open.as_ref().is_some_and(|open| {
+            let has_token = !open.is_redoable && !self.has_limits();
+            has_token || !open.savepoints.is_empty() || !open.steps.iter().all(|step| lock_of(step).is_some())
+        });
+        self.has_snapshot || is_used
+    }
+
+    /// Begins the transaction in the snapshot with this timestamp, which it never leaves.
+    pub(super) async fn begin_at(&mut self, at: u64) -> SqlResult<()> {
         if let Some(open) = self.open.take() {
             self.pending_locks.clone_from(&open.steps);
             self.held = Some(open.scope.held.clone());
         }
-        (self.begin.at, self.has_snapshot) = (Some(exported.at), true);
+        (self.begin.at, self.has_snapshot) = (Some(at), true);
         self.transaction().await?.is_replayable = false;
         Ok(())
     }

@@ -102,14 +102,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         pubname: name, schemaname: name, tablename: name, attnames: name_array, rowfilter: text,
     },
     relation! {
-        PG_CATALOG.pg_replication_slots = 12257;
-        empty;
-        slot_name: name, plugin: name, slot_type: text, datoid: oid, database: name,
-        temporary: bool, active: bool, active_pid: int4, xmin: text, catalog_xmin: text,
-        restart_lsn: text, confirmed_flush_lsn: text, wal_status: text, safe_wal_size: int8,
-        two_phase: bool,
-    },
-    relation! {
         PG_CATALOG.pg_rules = 12023;
         empty;
         schemaname: name, tablename: name, rulename: name, definition: text,

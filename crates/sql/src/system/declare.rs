@@ -122,7 +122,7 @@ pub(crate) mod column {
         bool 16 bool, bytea 17 Datum, char 18 String, name 19 String, int8 20 i64, int2 21 i16,
         int4 23 i32, regproc 24 Oid, text 25 String, oid 26 Oid, float4 700 f32, float8 701 f64,
         inet 869 Datum, varchar 1043 String, yes_or_no 1043 YesOrNo, timestamptz 1184 Datum,
-        interval 1186 Interval, regtype 2206 Oid,
+        interval 1186 Interval, regtype 2206 Oid, pg_lsn 3220 Datum,
         int2vector 22 List<i16, 21, 0>, oidvector 30 List<Oid, 26, 0>,
         char_array 1002 List<String, 18, 1>, name_array 1003 List<String, 19, 1>,
         int2_array 1005 List<i16, 21, 1>, text_array 1009 List<String, 25, 1>,

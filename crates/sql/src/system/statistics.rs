@@ -219,6 +219,14 @@ pub(super) static RELATIONS: &[Relation] = &[
         stats_reset: timestamptz = NULL,
     },
     relation! {
+        PG_CATALOG.pg_replication_slots = 12257, needs = Needs::Slots;
+        empty;
+        slot_name: name, plugin: name, slot_type: text, datoid: oid, database: name,
+        temporary: bool, active: bool, active_pid: int4, xmin: text, catalog_xmin: text,
+        restart_lsn: pg_lsn, confirmed_flush_lsn: pg_lsn, wal_status: text, safe_wal_size: int8,
+        two_phase: bool,
+    },
+    relation! {
         PG_CATALOG.pg_locks = 12073, needs = Needs::Locks;
         empty;
         locktype: text, database: oid, relation: oid, page: int4, tuple: int2, virtualxid: text,

@@ -45,7 +45,7 @@ impl Edit<'_> {
                 "must be superuser to alter superuser roles or change superuser attribute",
             )?;
             self.require(
-                !mentions(RoleAttribute::Replication),
+                !role.can_replicate && !mentions(RoleAttribute::Replication),
                 "must be superuser to alter replication roles or change replication attribute",
             )?;
             self.require(
@@ -69,7 +69,6 @@ impl Edit<'_> {
         }
         self.set_options(&mut role, options)?;
         if mentions(RoleAttribute::Superuser) && !role.is_superuser {
-            role.can_replicate &= mentions(RoleAttribute::Replication);
             self.demoted = Some(name);
         }
         self.put(role, options)
@@ -77,10 +76,6 @@ impl Edit<'_> {
 
     /// Stores a role, with the memberships that its options name.
     fn put(&mut self, role: Role, options: &[RoleOption]) -> SqlResult<()> {
-        if role.can_replicate && !role.is_superuser {
-            return Err(SqlError::unsupported("REPLICATION for others than superusers")
-                .detail("There are no replication connections."));
-        }
         let (name, grantor) = (role.name.clone(), self.context.user.clone());
         self.roles.insert(role);
         for option in options {

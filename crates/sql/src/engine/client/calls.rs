@@ -6,15 +6,17 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use meridian_sql_executor::slots::require_walsender;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Login;
 use meridian_sql_types::session::{
-    Batch, Execution, Notice, Portal, Prepared, ResultColumn, Session, Statement, TransactionStatus,
+    Batch, Execution, Notice, Portal, Prepared, Reply, ResultColumn, Session, Statement, TransactionStatus,
 };
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use super::EngineSession;
 use crate::engine::notifications::Listener;
+use crate::engine::replication;
 
 const KEPT_QUERY_BYTES: usize = 16 << 10;
 
@@ -187,6 +189,24 @@ impl Session for EngineSession {
 
     fn receive_notifications(&self) -> Option<BoxFuture<'static, ()>> {
         self.listener.as_ref().map(Listener::receive)
+    }
+
+    fn allow_replication(&mut self) -> SqlResult<()> {
+        require_walsender(&self.context)?;
+        self.is_replication = true;
+        Ok(())
+    }
+
+    fn is_replication(&self) -> bool {
+        self.is_replication
+    }
+
+    fn replicate<'a>(&'a mut self, text: &'a str) -> Option<BoxFuture<'a, SqlResult<Reply>>> {
+        drop(self.export.take());
+        if !self.is_replication || !replication::is_command(text) {
+            return None;
+        }
+        Some(self.run_replication(text).boxed())
     }
 
     fn status(&self) -> TransactionStatus {

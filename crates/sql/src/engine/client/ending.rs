@@ -38,6 +38,8 @@ impl EngineSession {
     /// Gives up the running statement. A block fails; any other transaction ends, and is returned
     /// to be rolled back.
     pub(super) fn interrupt(&mut self) -> Option<TransactionState> {
+        // As in PostgreSQL, every error does that.
+        self.locks.slots.end_temporary();
         self.copy = None;
         self.copies.clear();
         self.is_alone = false;

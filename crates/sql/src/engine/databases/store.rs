@@ -6,10 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::store::{
-    Begin, CommitOptions, Hop, KeyValue, Locker, Outcome, Pages, ProgramPage, ProgramPages, ProgramScan,
+    Begin, CommitOptions, Committed, Hop, KeyValue, Locker, Outcome, Pages, ProgramPage, ProgramPages, ProgramScan,
     Scan, Store, Transaction, Validation,
 };
 use meridian_sql_types::{SqlError, SqlResult};
@@ -44,6 +45,11 @@ impl Store for DatabaseStore {
 
     fn locks(&self) -> BoxFuture<'_, SqlResult<Vec<LockEntry>>> {
         self.inner.locks()
+    }
+
+    fn changes(&self, (start, end): (Bytes, Bytes), after: u64) -> BoxStream<'static, SqlResult<Committed>> {
+        let range = keys::outer_range(self.database.number, &start, &end);
+        self.inner.changes(range, after)
     }
 
     fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {

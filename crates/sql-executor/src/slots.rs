@@ -1,0 +1,291 @@
+//! Replication slots: for each consumer, the position from which it still needs the changes.
+//!
+//! A slot is a key, so every node can serve it. The session that uses it holds a lock, which ends
+//! with the session or its process. Locks can be lost, so a consumer also replaces the slot's
+//! generation, without which no position is stored.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `record` | the stored format |
+//! | `stored` | reads and changes records |
+//! | `functions` | the functions of SQL, and `pg_replication_slots` |
+
+mod functions;
+mod record;
+mod stored;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::{Locker, Store};
+use meridian_sql_types::context::backend_pid;
+use meridian_sql_types::error::state;
+use meridian_sql_types::roles::Roles;
+use meridian_sql_types::{Context, SqlError, SqlResult, random};
+use meridian_types::{Key, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
+
+pub(crate) use self::functions::FUNCTIONS;
+pub use self::record::Slot;
+pub use self::stored::{Listing, current_position, present, system_identifier};
+use self::stored::{change, too_early};
+use crate::run::lock;
+
+/// The only output plugin.
+pub const PLUGIN: &str = "pgoutput";
+const MAX_NAME_BYTES: usize = 63;
+/// A session that has just ended releases its lock within so many pauses.
+const ATTEMPTS: usize = 10;
+const PAUSE_MS: u64 = 100;
+
+/// Whether a user has the right REPLICATION.
+pub fn may_replicate(roles: &Roles, user: &str) -> bool {
+    roles.is_superuser(user) || roles.get(user).is_some_and(|role| role.can_replicate)
+}
+
+/// Fails unless the user who has logged in has it. SET ROLE does not give access to the changes.
+pub fn require_walsender(context: &Context) -> SqlResult<()> {
+    require_replication(context, context.login_user(), "start walsender")
+}
+
+fn require_replication(context: &Context, user: &str, purpose: &str) -> SqlResult<()> {
+    if may_replicate(&context.roles, user) {
+        return Ok(());
+    }
+    let what = format!("must be superuser or replication role to {purpose}");
+    context.refused(&what);
+    Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, what)
+        .hint("A superuser can allow it with ALTER ROLE … REPLICATION."))
+}
+
+/// The error of a slot whose transactions are gone.
+pub fn lost(name: &str) -> SqlError {
+    let what = format!("cannot read from logical replication slot \"{name}\"");
+    SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+        .detail(
+            "The journal no longer has its changes: it has exceeded slot_hold_bytes, or the cluster was \
+             restored or forked.",
+        )
+        .hint("Drop the slot, create it again, and copy the tables anew.")
+}
+
+fn unknown(name: &str) -> SqlError {
+    let what = format!("replication slot \"{name}\" does not exist");
+    SqlError::new(state::UNDEFINED_OBJECT, what)
+}
+
+fn check_name(name: &str) -> SqlResult<()> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+    let (code, problem) = match name.len() {
+        0 => (state::INVALID_NAME, "is too short"),
+        length if length > MAX_NAME_BYTES => (state::NAME_TOO_LONG, "is too long"),
+        _ if name.bytes().all(is_allowed) => return Ok(()),
+        _ => (state::INVALID_NAME, "contains invalid character"),
+    };
+    Err(SqlError::new(code, format!("replication slot name \"{name}\" {problem}"))
+        .hint("Use 1 to 63 lower case letters, numbers and underscores."))
+}
+
+/// A slot to create.
+pub struct NewSlot<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// Its output plugin.
+    pub plugin: &'a str,
+    /// The number of its database.
+    pub database: u32,
+    /// Whether it ends with the session.
+    pub is_temporary: bool,
+    /// Its first position, which must be of the present.
+    pub position: u64,
+}
+
+/// The slots as one session uses them.
+pub struct Slots {
+    store: Arc<dyn Store>,
+    session: u64,
+    /// The locks of its temporary slots.
+    temporary: Mutex<BTreeMap<String, Arc<dyn Locker>>>,
+}
+
+/// A slot that a session has acquired. Dropping it releases the slot.
+pub struct ActiveSlot {
+    /// The record when it was acquired.
+    pub slot: Slot,
+    store: Arc<dyn Store>,
+    _lock: Arc<dyn Locker>,
+}
+
+impl Slots {
+    pub(crate) fn new(store: Arc<dyn Store>, session: u64) -> Self {
+        Self {
+            store,
+            session,
+            temporary: Mutex::default(),
+        }
+    }
+
+    /// Creates a slot.
+    pub async fn create(&self, new: NewSlot<'_>, context: &Context) -> SqlResult<()> {
+        let name = new.name;
+        check_name(name)?;
+        if new.plugin != PLUGIN {
+            let error = SqlError::unsupported(format!("the output plugin \"{}\"", new.plugin));
+            return Err(error.hint("Use pgoutput."));
+        }
+        let listing = Listing::with_users(&*self.store).await?.ok_or_else(too_early)?;
+        let duplicate = || {
+            let what = format!("replication slot \"{name}\" already exists");
+            SqlError::new(state::DUPLICATE_OBJECT, what)
+        };
+        // Slots that are created at the same time may exceed the limit a little.
+        let others = listing.slots.iter().filter(|slot| slot.name != name);
+        let others = others.filter(|slot| listing.exists(slot)).count();
+        if others as i64 >= context.settings.integer("max_replication_slots") {
+            let error = SqlError::new(state::CONFIGURATION_LIMIT_EXCEEDED, "all replication slots are in use");
+            return Err(error.hint("Drop one: pg_replication_slots lists them."));
+        }
+        let held = self.try_lock(name, false).await?.ok_or_else(duplicate)?;
+        let slot = Slot {
+            name: name.to_owned(),
+            database: new.database,
+            confirmed: new.position,
+            generation: random::identifier(),
+            owner: new.is_temporary.then_some(self.session),
+            is_lost: false,
+        };
+        let is_orphan = |old: &Slot| listing.slots.contains(old) && listing.database(old).is_none();
+        let decide = |old: Option<Slot>| -> SqlResult<Option<Slot>> {
+            match old {
+                Some(old) if self.is_alive(&old) && !is_orphan(&old) => Err(duplicate()),
+                _ => Ok(Some(slot.clone())),
+            }
+        };
+        change(&*self.store, name, &decide).await?;
+        if new.is_temporary {
+            lock(&self.temporary).insert(name.to_owned(), held);
+        }
+        context.changed(&format!("CREATE_REPLICATION_SLOT {name}"));
+        Ok(())
+    }
+
+    /// Drops a slot. `waits`: until no other session has it.
+    pub async fn remove(&self, name: &str, waits: bool, context: &Context) -> SqlResult<()> {
+        let _held = self.lock_slot(name, waits).await?;
+        let decide = |old: Option<Slot>| -> SqlResult<Option<Slot>> {
+            match old {
+                Some(old) if self.is_alive(&old) => Ok(None),
+                _ => Err(unknown(name)),
+            }
+        };
+        change(&*self.store, name, &decide).await?;
+        lock(&self.temporary).remove(name);
+        context.changed(&format!("DROP_REPLICATION_SLOT {name}"));
+        Ok(())
+    }
+
+    /// Takes a slot of this database, and fences its earlier consumers.
+    pub async fn acquire(&self, name: &str, database: u32) -> SqlResult<ActiveSlot> {
+        let held = self.lock_slot(name, false).await?;
+        let generation = random::identifier();
+        let decide = |old: Option<Slot>| -> SqlResult<Option<Slot>> {
+            match old.filter(|old| self.is_alive(old)) {
+                None => Ok(None),
+                Some(old) if old.database != database => {
+                    let what = format!("replication slot \"{name}\" was not created in this database");
+                    Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what))
+                }
+                Some(old) if old.is_lost => Err(lost(name)),
+                Some(old) => Ok(Some(Slot { generation, ..old })),
+            }
+        };
+        let slot = change(&*self.store, name, &decide).await?;
+        Ok(ActiveSlot {
+            slot: slot.ok_or_else(|| unknown(name))?,
+            store: self.store.clone(),
+            _lock: held,
+        })
+    }
+
+    /// Ends the temporary slots of the session.
+    pub fn end_temporary(&self) {
+        lock(&self.temporary).clear();
+    }
+
+    /// While this session has the lock, a temporary slot of another one has ended.
+    fn is_alive(&self, slot: &Slot) -> bool {
+        let is_own = |owner: u64| owner == self.session && lock(&self.temporary).contains_key(&slot.name);
+        slot.owner.is_none_or(is_own)
+    }
+
+    async fn lock_slot(&self, name: &str, waits: bool) -> SqlResult<Arc<dyn Locker>> {
+        check_name(name).map_err(|_| unknown(name))?;
+        if let Some(held) = self.try_lock(name, waits).await? {
+            return Ok(held);
+        }
+        let listing = Listing::with_users(&*self.store).await?;
+        let user = listing.and_then(|listing| listing.user(name));
+        let pid = user.map_or(0, backend_pid);
+        let what = format!("replication slot \"{name}\" is active for PID {pid}");
+        Err(SqlError::new(state::OBJECT_IN_USE, what).hint("Stop its consumer first."))
+    }
+
+    /// `None`: another session has the lock.
+    async fn try_lock(&self, name: &str, waits: bool) -> SqlResult<Option<Arc<dyn Locker>>> {
+        let own = lock(&self.temporary).get(name).cloned();
+        if own.is_some() {
+            return Ok(own);
+        }
+        let id = LockerId {
+            session: self.session,
+            scope: random::identifier(),
+        };
+        let locker = self.store.locker(id).ok_or_else(too_early)?;
+        let at_once = LockWait::Never {
+            wanted: 1,
+            unchanged_since: None,
+        };
+        let request = LockRequest {
+            locks: vec![Lock {
+                key: Key(keys::slot_lock(name)),
+                mode: LockMode::AccessExclusive,
+            }],
+            watched: Vec::new(),
+            wait: if waits { LockWait::Patiently } else { at_once },
+            is_firm: true,
+        };
+        for _ in 0..ATTEMPTS {
+            let outcome = locker.lock(request.clone()).await?;
+            match outcome {
+                LockOutcome::Granted(grant) if waits || !grant.taken.is_empty() => return Ok(Some(locker)),
+                LockOutcome::Granted(_) | LockOutcome::Deadlock { .. } => self.store.sleep(PAUSE_MS).await,
+                LockOutcome::Unsupported => return Err(too_early()),
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl ActiveSlot {
+    /// Stores that the transactions before a position are no longer needed. Returns the slot's
+    /// position, which may be later.
+    pub async fn confirm(&self, position: u64) -> SqlResult<u64> {
+        let name = self.slot.name.as_str();
+        let decide = |old: Option<Slot>| -> SqlResult<Option<Slot>> {
+            match old {
+                None => Ok(None),
+                Some(old) if old.generation != self.slot.generation => {
+                    let what = format!("replication slot \"{name}\" was taken over by another consumer");
+                    Err(SqlError::new(state::OBJECT_IN_USE, what).hint("Give each consumer its own slot."))
+                }
+                Some(old) if old.is_lost => Err(lost(name)),
+                Some(old) => Ok(Some(Slot {
+                    confirmed: old.confirmed.max(position),
+                    ..old
+                })),
+            }
+        };
+        let slot = change(&*self.store, name, &decide).await?;
+        slot.map(|slot| slot.confirmed).ok_or_else(|| unknown(name))
+    }
+}

@@ -1,0 +1,175 @@
+//! Reads and changes the records of slots, in transactions of their own: as in PostgreSQL, no
+//! rollback undoes the change of a slot.
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::databases::FIRST;
+use meridian_sql_ir::catalog::{Database, keys};
+use meridian_sql_ir::store::{Begin, Store, Transaction, read_range};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult, random};
+use meridian_types::{ClusterVersion, LockEntry};
+
+use super::Slot;
+
+/// How often a change is tried while others change the same key.
+const ATTEMPTS: usize = 100;
+
+/// A read-only transaction that sees all acknowledged commits, and its snapshot.
+pub async fn present(store: &dyn Store) -> SqlResult<(Box<dyn Transaction>, u64)> {
+    let begin = Begin {
+        read_only: true,
+        ..Begin::default()
+    };
+    let txn = store.begin(begin).await?;
+    txn.get(vec![keys::catalog_version()], false).await?;
+    let snapshot = txn.validation().and_then(|validation| validation.snapshot());
+    Ok((txn, snapshot.ok_or_else(too_early)?))
+}
+
+/// The position after all acknowledged commits.
+pub async fn current_position(store: &dyn Store) -> SqlResult<u64> {
+    let (txn, snapshot) = present(store).await?;
+    txn.rollback().await;
+    Ok(snapshot + 1)
+}
+
+pub(super) fn too_early() -> SqlError {
+    let needed = ClusterVersion::ELASTIC;
+    SqlError::unsupported(format!("replication before cluster version {needed}"))
+        .hint("Upgrade all nodes, then run kv-cli raise-version.")
+}
+
+/// A number that tells the cluster from others. It is drawn when it is first needed.
+pub async fn system_identifier(store: &dyn Store) -> SqlResult<String> {
+    let drawn = Bytes::from((random::identifier() >> 1).to_string());
+    let keep = |old: Option<Bytes>| -> SqlResult<Option<Bytes>> { Ok(old.or_else(|| Some(drawn.clone()))) };
+    let stored = change_key(store, keys::system_identifier(), &keep).await?;
+    Ok(String::from_utf8_lossy(&stored.unwrap_or_default()).into_owned())
+}
+
+/// Gives the new state for the old one. `None`: it does not exist.
+type Decide<'a, T> = &'a (dyn Fn(Option<T>) -> SqlResult<Option<T>> + Sync);
+
+async fn change_key(store: &dyn Store, key: Bytes, decide: Decide<'_, Bytes>) -> SqlResult<Option<Bytes>> {
+    let mut attempts = 1;
+    loop {
+        // Dropping it rolls it back.
+        let txn = store.begin(Begin::default()).await?;
+        let old = txn.get(vec![key.clone()], false).await?.pop().flatten();
+        let new = decide(old.clone())?;
+        match new.clone() {
+            _ if new == old => return Ok(new),
+            Some(value) => txn.put(key.clone(), value).await?,
+            None => txn.delete(key.clone()).await?,
+        }
+        match txn.commit().await {
+            Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => attempts += 1,
+            result => return result.map(|()| new),
+        }
+    }
+}
+
+/// Creates, changes or deletes a slot atomically, and returns what it has become.
+pub(super) async fn change(store: &dyn Store, name: &str, decide: Decide<'_, Slot>) -> SqlResult<Option<Slot>> {
+    let decode = |value: Option<Bytes>| value.map(|value| Slot::decode(name, &value)).transpose();
+    let on_bytes =
+        |old: Option<Bytes>| -> SqlResult<Option<Bytes>> { Ok(decide(decode(old)?)?.map(|slot| slot.encode())) };
+    decode(change_key(store, keys::slot(name), &on_bytes).await?)
+}
+
+impl Slot {
+    /// Deletes the record, unless it has changed.
+    pub async fn remove(&self, store: &dyn Store) -> SqlResult<()> {
+        let decide = |old: Option<Self>| -> SqlResult<Option<Self>> { Ok(old.filter(|old| old != self)) };
+        change(store, &self.name, &decide).await.map(drop)
+    }
+
+    /// Records that transactions are gone, unless the slot has another consumer by now, or has
+    /// advanced beyond this position.
+    pub async fn mark_lost(&self, store: &dyn Store, position: u64) -> SqlResult<()> {
+        let decide = |mut old: Option<Self>| -> SqlResult<Option<Self>> {
+            if let Some(old) = &mut old {
+                old.is_lost |= old.generation == self.generation && old.confirmed <= position;
+            }
+            Ok(old)
+        };
+        change(store, &self.name, &decide).await.map(drop)
+    }
+}
+
+/// The slots of all databases in one snapshot.
+pub struct Listing {
+    /// That snapshot.
+    pub snapshot: u64,
+    /// All records, also those of slots that have [ended](Self::exists).
+    pub slots: Vec<Slot>,
+    databases: Vec<Database>,
+    /// Empty without slots.
+    locks: Vec<LockEntry>,
+}
+
+impl Listing {
+    /// Reads the records. `None`: the cluster version has no slots.
+    pub async fn records(store: &dyn Store) -> SqlResult<Option<Self>> {
+        let (txn, snapshot) = match present(store).await {
+            Err(error) if error.code == state::FEATURE_NOT_SUPPORTED => return Ok(None),
+            present => present?,
+        };
+        let version = txn.validation().map(|validation| validation.cluster_version());
+        if version < Some(ClusterVersion::ELASTIC) {
+            return Ok(None);
+        }
+        let (prefix, mut slots, mut databases) = (keys::slot(""), Vec::new(), Vec::new());
+        for (key, value) in read_range(&*txn, (prefix.clone(), keys::prefix_end(&prefix))).await? {
+            let name = String::from_utf8_lossy(key.get(prefix.len()..).unwrap_or_default());
+            slots.push(Slot::decode(&name, &value)?);
+        }
+        if !slots.is_empty() {
+            databases = Database::load_all(&*txn).await?;
+            databases.extend(Database::named(&*txn, FIRST, false).await?);
+        }
+        txn.rollback().await;
+        Ok(Some(Self {
+            snapshot,
+            slots,
+            databases,
+            locks: Vec::new(),
+        }))
+    }
+
+    /// The same, with the sessions that use them.
+    pub async fn with_users(store: &dyn Store) -> SqlResult<Option<Self>> {
+        let mut listing = Self::records(store).await?;
+        if let Some(listing) = listing.as_mut().filter(|listing| !listing.slots.is_empty()) {
+            listing.locks = store.locks().await?;
+        }
+        Ok(listing)
+    }
+
+    /// The database of a slot, unless that was dropped.
+    pub fn database(&self, slot: &Slot) -> Option<&Database> {
+        let mut all = self.databases.iter();
+        all.find(|database| database.number == slot.database)
+    }
+
+    /// The session that has the slot. Needs [`Self::with_users`].
+    pub(super) fn user(&self, name: &str) -> Option<u64> {
+        let key = keys::slot_lock(name);
+        let mut held = self.locks.iter().filter(|entry| entry.waiting.is_none());
+        held.find(|entry| entry.lock.key.0 == key)
+            .map(|entry| entry.locker.session)
+    }
+
+    /// A slot ends with its database, and a temporary one with its session. Its record is deleted
+    /// later. Needs [`Self::with_users`].
+    pub fn exists(&self, slot: &Slot) -> bool {
+        self.database(slot).is_some() && (slot.owner.is_none() || slot.owner == self.user(&slot.name))
+    }
+
+    /// The lowest confirmed position of the slots that are not lost, of one database or of all.
+    pub fn oldest(&self, database: Option<u32>) -> Option<u64> {
+        let is_meant = |slot: &&Slot| database.is_none_or(|number| number == slot.database);
+        let slots = self.slots.iter().filter(is_meant);
+        slots.filter(|slot| !slot.is_lost).map(|slot| slot.confirmed).min()
+    }
+}

@@ -1,0 +1,205 @@
+//! Replication connections, through which subscribers get the changes of published tables.
+//!
+//! A transaction's LSN is its commit timestamp, and its end LSN is one more. So a position means
+//! the same on every node, and a snapshot at `t` is followed by the position `t + 1`.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `command` | parses the commands |
+//! | `options` | the options of `pgoutput` |
+//! | `sender` | reads the row events of committed transactions |
+//! | `pgoutput` | encodes them |
+//! | `upkeep` | deletes ended slots, finds lost ones, and says what the others need |
+
+mod command;
+mod options;
+mod pgoutput;
+mod sender;
+mod upkeep;
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use meridian_sql_executor::ExportedSnapshot;
+use meridian_sql_executor::slots::{self, NewSlot, PLUGIN, require_walsender};
+use meridian_sql_ir::store::{Locker, Transaction};
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{Replication, Reply, ResultColumn, TransactionStatus};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, random};
+use meridian_types::{LockRequest, LockWait, LockerId};
+
+pub(super) use self::command::is_command;
+use self::command::{Command, Snapshot};
+use self::sender::Sender;
+pub use self::upkeep::SlotHold;
+use super::client::EngineSession;
+
+/// Keeps a snapshot that CREATE_REPLICATION_SLOT has exported, and the proof of that.
+pub(super) struct Export {
+    _pin: Box<dyn Transaction>,
+    _proof: Arc<dyn Locker>,
+}
+
+fn lsn_text(position: u64) -> Datum {
+    Datum::text(format!("{:X}/{:X}", position >> 32, position & 0xffff_ffff))
+}
+
+fn one_row(tag: &'static str, fields: [(&str, Oid, Datum); 4]) -> Reply {
+    let column = |(name, ty, value): (&str, Oid, Datum)| {
+        let column = ResultColumn {
+            name: name.to_owned(),
+            ty: ty.into(),
+            source: (Oid(0), 0),
+        };
+        (column, value)
+    };
+    let (columns, row) = fields.into_iter().map(column).unzip();
+    Reply::Row(tag, columns, row)
+}
+
+fn misplaced(snapshot: &str, rule: &str) -> SqlError {
+    let what = format!("CREATE_REPLICATION_SLOT ... (SNAPSHOT '{snapshot}') {rule}");
+    SqlError::new(state::ACTIVE_SQL_TRANSACTION, what)
+}
+
+impl EngineSession {
+    /// Runs a text that [`is_command`].
+    pub(super) async fn run_replication(&mut self, text: &str) -> SqlResult<Reply> {
+        if self.status == TransactionStatus::Failed {
+            let what = "current transaction is aborted, commands ignored until end of transaction block";
+            return Err(SqlError::new(state::IN_FAILED_SQL_TRANSACTION, what));
+        }
+        let command = command::parse(text)?;
+        self.begin_statement().await?;
+        require_walsender(&self.context)?;
+        let context = &self.context;
+        context.backend.begin(text, context.transaction_time, context.statement_time);
+        match command {
+            Command::IdentifySystem => self.identify_system().await,
+            Command::CreateSlot {
+                name,
+                is_temporary,
+                plugin,
+                snapshot,
+            } => self.create_slot(&name, is_temporary, &plugin, snapshot).await,
+            Command::DropSlot { name, waits } => {
+                let (locks, context) = (self.locks.clone(), self.context.clone());
+                locks.slots.remove(&name, waits, &context).await?;
+                Ok(Reply::Done("DROP_REPLICATION_SLOT"))
+            }
+            Command::Start { name, from, options } => {
+                let publications = options::publications(&options)?;
+                self.start_replication(&name, from, publications).await
+            }
+        }
+    }
+
+    async fn identify_system(&mut self) -> SqlResult<Reply> {
+        let store = self.engine.store.clone();
+        let system = slots::system_identifier(&*store).await?;
+        let position = slots::current_position(&*store).await?;
+        let fields = [
+            ("systemid", Oid::TEXT, Datum::text(system)),
+            ("timeline", Oid::INT4, Datum::Int4(1)),
+            ("xlogpos", Oid::TEXT, lsn_text(position)),
+            ("dbname", Oid::TEXT, Datum::text(self.context.database.as_str())),
+        ];
+        Ok(one_row("IDENTIFY_SYSTEM", fields))
+    }
+
+    fn check_snapshot(&self, snapshot: Snapshot) -> SqlResult<()> {
+        let is_in_block = self.status == TransactionStatus::Open;
+        let level = self.context.settings.text("transaction_isolation");
+        let rule = match snapshot {
+            Snapshot::Export if is_in_block => {
+                return Err(misplaced("export", "must not be called inside a transaction"));
+            }
+            Snapshot::Use if !is_in_block => "must be called inside a transaction",
+            Snapshot::Use if level != "repeatable read" => {
+                "must be called in REPEATABLE READ isolation mode transaction"
+            }
+            Snapshot::Use if self.has_used_snapshot() => "must be called before any query",
+            Snapshot::Use | Snapshot::Export | Snapshot::Nothing => return Ok(()),
+        };
+        Err(misplaced("use", rule))
+    }
+
+    async fn create_slot(
+        &mut self,
+        name: &str,
+        is_temporary: bool,
+        plugin: &str,
+        snapshot: Snapshot,
+    ) -> SqlResult<Reply> {
+        self.check_snapshot(snapshot)?;
+        let (store, locks, context) = (self.engine.store.clone(), self.locks.clone(), self.context.clone());
+        let (txn, at) = slots::present(&*store).await?;
+        let (mut exported, mut export) = (Datum::Null, None);
+        match snapshot {
+            Snapshot::Nothing => {}
+            Snapshot::Use => self.begin_at(at).await?,
+            Snapshot::Export => {
+                let (identifier, lock) = ExportedSnapshot::proof(context.session_id, at, false, true);
+                let id = LockerId {
+                    session: context.session_id,
+                    scope: random::identifier(),
+                };
+                let locker = store.locker(id);
+                let locker = locker.ok_or_else(|| SqlError::unsupported("exporting a snapshot without locks"))?;
+                let request = LockRequest {
+                    locks: vec![lock],
+                    watched: Vec::new(),
+                    wait: LockWait::Briefly,
+                    is_firm: false,
+                };
+                locker.lock(request).await?;
+                exported = Datum::text(identifier);
+                export = Some(Export {
+                    _pin: txn,
+                    _proof: locker,
+                });
+            }
+        }
+        let new = NewSlot {
+            name,
+            plugin,
+            database: self.engine.known_catalog().database.number,
+            is_temporary,
+            position: at + 1,
+        };
+        locks.slots.create(new, &context).await?;
+        self.export = export;
+        let fields = [
+            ("slot_name", Oid::TEXT, Datum::text(name)),
+            ("consistent_point", Oid::TEXT, lsn_text(at + 1)),
+            ("snapshot_name", Oid::TEXT, exported),
+            ("output_plugin", Oid::TEXT, Datum::text(PLUGIN)),
+        ];
+        Ok(one_row("CREATE_REPLICATION_SLOT", fields))
+    }
+
+    async fn start_replication(&mut self, name: &str, from: u64, publications: Vec<String>) -> SqlResult<Reply> {
+        if self.status != TransactionStatus::Idle {
+            let what = "START_REPLICATION cannot run inside a transaction block";
+            return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
+        }
+        let (engine, locks, context) = (self.engine.clone(), self.locks.clone(), self.context.clone());
+        let (txn, _) = slots::present(&*engine.store).await?;
+        let catalog = engine.load_catalog(&*txn, &engine.known_catalog()).await?;
+        txn.rollback().await;
+        let active = Arc::new(locks.slots.acquire(name, catalog.database.number).await?);
+        if let Some(name) = publications.iter().find(|name| catalog.publication(name).is_none()) {
+            let what = format!("publication \"{name}\" does not exist");
+            return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
+        }
+        let sender = Sender::new(engine.store.clone(), context, active.slot.clone(), from, publications);
+        Ok(Reply::Stream(Replication {
+            confirmed: active.slot.confirmed,
+            steps: sender.into_stream(),
+            confirm: Box::new(move |position| {
+                let active = active.clone();
+                async move { active.confirm(position).await.map(drop) }.boxed()
+            }),
+        }))
+    }
+}

@@ -14,8 +14,8 @@ use meridian_rpc::internal::commit_log_server::{CommitLog, CommitLogServer};
 use meridian_rpc::internal::journal_server::{Journal as JournalRpc, JournalServer};
 use meridian_rpc::internal::{
     AppendBatch, AppendReplyBatch, CheckpointedRequest, CheckpointedResponse, FeedBatch, FeedRequest,
-    FenceRequest, FenceResponse, FetchRequest, FetchResponse, HoldRequest, HoldResponse, ReadRequest, SlotHoldRequest,
-    ReadResponse, StateRequest, StateResponse, WatchBatch, WatchRequest,
+    FenceRequest, FenceResponse, FetchRequest, FetchResponse, HoldRequest, HoldResponse, ReadRequest,
+    ReadResponse, SlotHoldRequest, StateRequest, StateResponse, WatchBatch, WatchRequest,
 };
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::{KvError, Service};

@@ -152,7 +152,8 @@ impl Channel {
     pub(crate) fn send_row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> SqlResult<()> {
         let responses = &mut self.io.responses;
         responses.columns(columns, &[])?;
-        self.rows.write(row, columns, &[], self.session.context(), responses)
+        self.rows
+            .write(row, columns, &[], self.session.context(), responses)
     }
 
     /// COPY … FROM STDIN. The client's next data is read when the session has taken the last.

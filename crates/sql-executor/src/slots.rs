@@ -82,8 +82,10 @@ fn check_name(name: &str) -> SqlResult<()> {
         _ if name.bytes().all(is_allowed) => return Ok(()),
         _ => (state::INVALID_NAME, "contains invalid character"),
     };
-    Err(SqlError::new(code, format!("replication slot name \"{name}\" {problem}"))
-        .hint("Use 1 to 63 lower case letters, numbers and underscores."))
+    Err(
+        SqlError::new(code, format!("replication slot name \"{name}\" {problem}"))
+            .hint("Use 1 to 63 lower case letters, numbers and underscores."),
+    )
 }
 
 /// A slot to create.
@@ -142,7 +144,10 @@ impl Slots {
         let others = listing.slots.iter().filter(|slot| slot.name != name);
         let others = others.filter(|slot| listing.exists(slot)).count();
         if others as i64 >= context.settings.integer("max_replication_slots") {
-            let error = SqlError::new(state::CONFIGURATION_LIMIT_EXCEEDED, "all replication slots are in use");
+            let error = SqlError::new(
+                state::CONFIGURATION_LIMIT_EXCEEDED,
+                "all replication slots are in use",
+            );
             return Err(error.hint("Drop one: pg_replication_slots lists them."));
         }
         let held = self.try_lock(name, false).await?.ok_or_else(duplicate)?;

@@ -41,7 +41,9 @@ async fn next_event(mut watch: Watch) -> Result<Option<(Vec<Committed>, Watch)>,
     let items = match watch.next().await? {
         WatchEvent::Transaction(transaction) => {
             let values = transaction.writes.iter().filter_map(|write| write.value.clone());
-            values.map(|value| Committed::Value(transaction.commit.0, value)).collect()
+            values
+                .map(|value| Committed::Value(transaction.commit.0, value))
+                .collect()
         }
         WatchEvent::Progress(through) => vec![Committed::Through(through.0)],
         _ => Vec::new(),
@@ -72,7 +74,11 @@ impl Journals {
         for node in &nodes {
             let mut client = CommitLogClient::new(self.network.transport(node));
             let report = SlotHoldRequest { snapshot, confirmed };
-            reports.push(async move { timeout(REPORT_TIMEOUT, client.hold_for_slots(report)).await.is_ok() });
+            reports.push(async move {
+                timeout(REPORT_TIMEOUT, client.hold_for_slots(report))
+                    .await
+                    .is_ok()
+            });
         }
         join_all(reports).await;
     }

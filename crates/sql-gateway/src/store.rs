@@ -9,7 +9,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use meridian_client::{
-    Client, Error, Key, KeyRange, KvError, Lock, LockEntry, LockOutcome, LockRequest, Locker, LockerId, Timestamp,
+    Client, Error, Key, KeyRange, KvError, Lock, LockEntry, LockOutcome, LockRequest, Locker, LockerId,
+    Timestamp,
 };
 use meridian_sql::error::{ErrorNames, state};
 use meridian_sql::store::{self, Begin, Committed, Outcome, Store, Transaction};

@@ -190,7 +190,12 @@ mod tests {
         client.put(row.clone(), "of a dropped table").await.unwrap();
         client.put(Key(keys::garbage(7)), "").await.unwrap();
         let tasks = Tasks::new(
-            crate::engines(client.clone(), None, Arc::new(|| 0), crate::Options::within(Arc::default())),
+            crate::engines(
+                client.clone(),
+                None,
+                Arc::new(|| 0),
+                crate::Options::within(Arc::default()),
+            ),
             None,
         );
         let running = tasks.clone();

@@ -67,8 +67,7 @@ impl Cluster {
             let stop = CancellationToken::new();
             let network = self.inner.hub.client_network(&region);
             let options = options.clone().journals(network, self.inner.file.founders());
-            let served =
-                meridian_sql_gateway::serve_with(options, socket, client, access, tls, stop.clone());
+            let served = meridian_sql_gateway::serve_with(options, socket, client, access, tls, stop.clone());
             self.postgres.push(Listening {
                 region,
                 address,

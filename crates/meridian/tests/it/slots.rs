@@ -19,18 +19,24 @@ const START: &str = "START_REPLICATION SLOT s LOGICAL 0/0 (proto_version '3', pu
 
 fn target(address: SocketAddr, user: &str) -> Conninfo {
     let port = address.port();
-    Conninfo::parse(&format!("host=127.0.0.1 port={port} user={user} dbname=meridian sslmode=disable")).unwrap()
+    Conninfo::parse(&format!(
+        "host=127.0.0.1 port={port} user={user} dbname=meridian sslmode=disable"
+    ))
+    .unwrap()
 }
 
 async fn connect(address: SocketAddr, parameters: &[(&str, &str)]) -> Connection {
-    Connection::open(&target(address, "me"), parameters).await.unwrap()
+    Connection::open(&target(address, "me"), parameters)
+        .await
+        .unwrap()
 }
 
 /// The rows, as psql shows them with `-At`.
 async fn run(connection: &Connection, text: &str) -> String {
     let rows = connection.query(text).await;
     let rows = rows.unwrap_or_else(|error| panic!("{text}: {error:?}"));
-    let line = |row: Vec<Option<String>>| Vec::from_iter(row.into_iter().map(Option::unwrap_or_default)).join("|");
+    let line =
+        |row: Vec<Option<String>>| Vec::from_iter(row.into_iter().map(Option::unwrap_or_default)).join("|");
     Vec::from_iter(rows.into_iter().map(line)).join("\n")
 }
 
@@ -44,7 +50,10 @@ async fn eventually(connection: &Connection, text: &str, expected: &str) {
             sleep(Duration::from_millis(50)).await;
         }
     };
-    assert!(timeout(PATIENCE, waiting).await.is_ok(), "{text} is not {expected}");
+    assert!(
+        timeout(PATIENCE, waiting).await.is_ok(),
+        "{text} is not {expected}"
+    );
 }
 
 /// The kind of the next message of `pgoutput`, its position, and the rest.
@@ -96,7 +105,11 @@ async fn a_slot_begins_after_its_snapshot_and_resumes_in_the_other_region() {
     assert_eq!(run(&first, "SHOW data_directory_mode").await, "0700");
 
     run(&first, "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ").await;
-    run(&first, "CREATE_REPLICATION_SLOT \"s\" LOGICAL pgoutput (SNAPSHOT 'use')").await;
+    run(
+        &first,
+        "CREATE_REPLICATION_SLOT \"s\" LOGICAL pgoutput (SNAPSHOT 'use')",
+    )
+    .await;
     run(&sql, "INSERT INTO t VALUES (2, 'sent')").await;
     assert_eq!(run(&first, "SELECT v FROM t").await, "copied");
     run(&first, "COMMIT").await;
@@ -110,7 +123,11 @@ async fn a_slot_begins_after_its_snapshot_and_resumes_in_the_other_region() {
     assert_eq!(code(&second, START).await, "55006");
 
     run(&sql, "BEGIN; INSERT INTO t VALUES (3, 'undone'); ROLLBACK").await;
-    run(&sql, "UPDATE t SET v = 'new' WHERE id = 1; DELETE FROM t WHERE id = 2").await;
+    run(
+        &sql,
+        "UPDATE t SET v = 'new' WHERE id = 1; DELETE FROM t WHERE id = 2",
+    )
+    .await;
     let (kinds, second_end) = transaction(&first).await;
     assert_eq!(kinds, "BUDC");
     confirm(&first, end).await;
@@ -123,7 +140,12 @@ async fn a_slot_begins_after_its_snapshot_and_resumes_in_the_other_region() {
     assert_eq!(transaction(&second).await, ("BRUDC".to_owned(), second_end));
     // What it has not been sent, it cannot confirm.
     confirm(&second, u64::MAX).await;
-    eventually(&sql, &format!("SELECT confirmed_flush_lsn - '0/0'::pg_lsn >= {second_end} FROM pg_replication_slots"), "t").await;
+    eventually(
+        &sql,
+        &format!("SELECT confirmed_flush_lsn - '0/0'::pg_lsn >= {second_end} FROM pg_replication_slots"),
+        "t",
+    )
+    .await;
     let is_sane = "SELECT confirmed_flush_lsn < pg_current_wal_lsn() + 1e10 FROM pg_replication_slots";
     assert_eq!(run(&sql, is_sane).await, "t");
     drop(second);
@@ -164,16 +186,29 @@ async fn slots_need_the_right_and_end_with_their_session_or_database() {
     other.dbname = Some("other".to_owned());
     let other = Connection::open(&other, REPLICATION).await.unwrap();
     assert_eq!(code(&other, START).await, "55000");
-    run(&other, "CREATE_REPLICATION_SLOT o LOGICAL pgoutput NOEXPORT_SNAPSHOT").await;
+    run(
+        &other,
+        "CREATE_REPLICATION_SLOT o LOGICAL pgoutput NOEXPORT_SNAPSHOT",
+    )
+    .await;
     run(&sql, "DROP DATABASE other").await;
     assert_eq!(run(&sql, listed).await, "s|f|reserved");
 
-    run(&sql, "CREATE ROLE plain LOGIN; CREATE ROLE reader LOGIN REPLICATION").await;
+    run(
+        &sql,
+        "CREATE ROLE plain LOGIN; CREATE ROLE reader LOGIN REPLICATION",
+    )
+    .await;
     let refused = Connection::open(&target(address, "plain"), REPLICATION).await;
     assert_eq!(refused.err().map(|error| error.code), Some("42501"));
     let plain = Connection::open(&target(address, "plain"), &[]).await.unwrap();
-    assert_eq!(code(&plain, "SELECT pg_drop_replication_slot('s')").await, "42501");
-    let reader = Connection::open(&target(address, "reader"), REPLICATION).await.unwrap();
+    assert_eq!(
+        code(&plain, "SELECT pg_drop_replication_slot('s')").await,
+        "42501"
+    );
+    let reader = Connection::open(&target(address, "reader"), REPLICATION)
+        .await
+        .unwrap();
     run(&reader, "SELECT pg_drop_replication_slot('s')").await;
     assert_eq!(code(&reader, "DROP_REPLICATION_SLOT s").await, "42704");
     cluster.shutdown().await;

@@ -38,9 +38,13 @@ pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
         call: |run, env, args| Box::pin(remove(run, env, args)),
     },
     WaitingFunction {
-        descriptor: declare("pg_replication_slot_advance", &[Oid::NAME, Oid::PG_LSN], Oid::RECORD)
-            .named(&["slot_name", "upto_lsn"])
-            .returning(&[("slot_name", Oid::NAME), ("end_lsn", Oid::PG_LSN)]),
+        descriptor: declare(
+            "pg_replication_slot_advance",
+            &[Oid::NAME, Oid::PG_LSN],
+            Oid::RECORD,
+        )
+        .named(&["slot_name", "upto_lsn"])
+        .returning(&[("slot_name", Oid::NAME), ("end_lsn", Oid::PG_LSN)]),
         call: |run, env, args| Box::pin(advance(run, env, args)),
     },
 ];
@@ -59,7 +63,10 @@ fn text(args: &[Datum], index: usize) -> &str {
 
 fn slot_at(name: &str, field: &str, position: u64) -> Datum {
     let names = ["slot_name", field].map(str::to_owned);
-    Datum::Record(Record::named(vec![Datum::text(name), lsn(position)], names.into()))
+    Datum::Record(Record::named(
+        vec![Datum::text(name), lsn(position)],
+        names.into(),
+    ))
 }
 
 async fn create(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {

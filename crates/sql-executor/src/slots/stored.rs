@@ -70,10 +70,15 @@ async fn change_key(store: &dyn Store, key: Bytes, decide: Decide<'_, Bytes>) ->
 }
 
 /// Creates, changes or deletes a slot atomically, and returns what it has become.
-pub(super) async fn change(store: &dyn Store, name: &str, decide: Decide<'_, Slot>) -> SqlResult<Option<Slot>> {
+pub(super) async fn change(
+    store: &dyn Store,
+    name: &str,
+    decide: Decide<'_, Slot>,
+) -> SqlResult<Option<Slot>> {
     let decode = |value: Option<Bytes>| value.map(|value| Slot::decode(name, &value)).transpose();
-    let on_bytes =
-        |old: Option<Bytes>| -> SqlResult<Option<Bytes>> { Ok(decide(decode(old)?)?.map(|slot| slot.encode())) };
+    let on_bytes = |old: Option<Bytes>| -> SqlResult<Option<Bytes>> {
+        Ok(decide(decode(old)?)?.map(|slot| slot.encode()))
+    };
     decode(change_key(store, keys::slot(name), &on_bytes).await?)
 }
 
@@ -170,6 +175,9 @@ impl Listing {
     pub fn oldest(&self, database: Option<u32>) -> Option<u64> {
         let is_meant = |slot: &&Slot| database.is_none_or(|number| number == slot.database);
         let slots = self.slots.iter().filter(is_meant);
-        slots.filter(|slot| !slot.is_lost).map(|slot| slot.confirmed).min()
+        slots
+            .filter(|slot| !slot.is_lost)
+            .map(|slot| slot.confirmed)
+            .min()
     }
 }

@@ -73,7 +73,9 @@ impl EngineSession {
         self.begin_statement().await?;
         require_walsender(&self.context)?;
         let context = &self.context;
-        context.backend.begin(text, context.transaction_time, context.statement_time);
+        context
+            .backend
+            .begin(text, context.transaction_time, context.statement_time);
         match command {
             Command::IdentifySystem => self.identify_system().await,
             Command::CreateSlot {
@@ -132,7 +134,11 @@ impl EngineSession {
         snapshot: Snapshot,
     ) -> SqlResult<Reply> {
         self.check_snapshot(snapshot)?;
-        let (store, locks, context) = (self.engine.store.clone(), self.locks.clone(), self.context.clone());
+        let (store, locks, context) = (
+            self.engine.store.clone(),
+            self.locks.clone(),
+            self.context.clone(),
+        );
         let (txn, at) = slots::present(&*store).await?;
         let (mut exported, mut export) = (Datum::Null, None);
         match snapshot {
@@ -145,7 +151,8 @@ impl EngineSession {
                     scope: random::identifier(),
                 };
                 let locker = store.locker(id);
-                let locker = locker.ok_or_else(|| SqlError::unsupported("exporting a snapshot without locks"))?;
+                let locker =
+                    locker.ok_or_else(|| SqlError::unsupported("exporting a snapshot without locks"))?;
                 let request = LockRequest {
                     locks: vec![lock],
                     watched: Vec::new(),
@@ -178,7 +185,12 @@ impl EngineSession {
         Ok(one_row("CREATE_REPLICATION_SLOT", fields))
     }
 
-    async fn start_replication(&mut self, name: &str, from: u64, publications: Vec<String>) -> SqlResult<Reply> {
+    async fn start_replication(
+        &mut self,
+        name: &str,
+        from: u64,
+        publications: Vec<String>,
+    ) -> SqlResult<Reply> {
         if self.status != TransactionStatus::Idle {
             let what = "START_REPLICATION cannot run inside a transaction block";
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
@@ -188,11 +200,20 @@ impl EngineSession {
         let catalog = engine.load_catalog(&*txn, &engine.known_catalog()).await?;
         txn.rollback().await;
         let active = Arc::new(locks.slots.acquire(name, catalog.database.number).await?);
-        if let Some(name) = publications.iter().find(|name| catalog.publication(name).is_none()) {
+        if let Some(name) = publications
+            .iter()
+            .find(|name| catalog.publication(name).is_none())
+        {
             let what = format!("publication \"{name}\" does not exist");
             return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
         }
-        let sender = Sender::new(engine.store.clone(), context, active.slot.clone(), from, publications);
+        let sender = Sender::new(
+            engine.store.clone(),
+            context,
+            active.slot.clone(),
+            from,
+            publications,
+        );
         Ok(Reply::Stream(Replication {
             confirmed: active.slot.confirmed,
             steps: sender.into_stream(),

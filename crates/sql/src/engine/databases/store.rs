@@ -10,8 +10,8 @@ use futures::stream::BoxStream;
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::store::{
-    Begin, CommitOptions, Committed, Hop, KeyValue, Locker, Outcome, Pages, ProgramPage, ProgramPages, ProgramScan,
-    Scan, Store, Transaction, Validation,
+    Begin, CommitOptions, Committed, Hop, KeyValue, Locker, Outcome, Pages, ProgramPage, ProgramPages,
+    ProgramScan, Scan, Store, Transaction, Validation,
 };
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, Key, KeyRange, Lock, LockEntry, LockOutcome, LockRequest, LockerId};

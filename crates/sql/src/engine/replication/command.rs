@@ -191,7 +191,10 @@ impl<'a> Parser<'a> {
         while has_more {
             let name = self.name()?;
             if options.iter().any(|(known, _)| *known == name) {
-                return Err(SqlError::new(state::SYNTAX_ERROR, "conflicting or redundant options"));
+                return Err(SqlError::new(
+                    state::SYNTAX_ERROR,
+                    "conflicting or redundant options",
+                ));
             }
             let value = self.quoted('\'')?.or_else(|| self.name().ok());
             options.push((name, value));
@@ -267,10 +270,22 @@ mod tests {
             snapshot,
         };
         for (rest, expected) in [
-            ("\"s\" LOGICAL pgoutput (SNAPSHOT 'use')", create(false, Snapshot::Use)),
-            ("\"s\" LOGICAL \"pgoutput\" ( SNAPSHOT 'nothing')", create(false, Snapshot::Nothing)),
-            ("S TEMPORARY LOGICAL pgoutput USE_SNAPSHOT;", create(true, Snapshot::Use)),
-            ("s LOGICAL pgoutput (TWO_PHASE false)", create(false, Snapshot::Export)),
+            (
+                "\"s\" LOGICAL pgoutput (SNAPSHOT 'use')",
+                create(false, Snapshot::Use),
+            ),
+            (
+                "\"s\" LOGICAL \"pgoutput\" ( SNAPSHOT 'nothing')",
+                create(false, Snapshot::Nothing),
+            ),
+            (
+                "S TEMPORARY LOGICAL pgoutput USE_SNAPSHOT;",
+                create(true, Snapshot::Use),
+            ),
+            (
+                "s LOGICAL pgoutput (TWO_PHASE false)",
+                create(false, Snapshot::Export),
+            ),
         ] {
             assert_eq!(parse(&format!("CREATE_REPLICATION_SLOT {rest}")), Ok(expected));
         }

@@ -44,7 +44,11 @@ mod tests {
     use super::*;
 
     fn with(name: &str, value: &str) -> SqlResult<Vec<String>> {
-        let all = [("proto_version", "3"), ("publication_names", "a,\"B\""), (name, value)];
+        let all = [
+            ("proto_version", "3"),
+            ("publication_names", "a,\"B\""),
+            (name, value),
+        ];
         let all = all.map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
         publications(&all.to_vec())
     }

@@ -237,7 +237,10 @@ mod tests {
     fn messages_have_the_bytes_of_postgresql_in_the_encoding_of_the_client() {
         let mut encoder = Encoder::new(Charset::named("LATIN1").unwrap());
         encoder.change(5, &insert("a")).unwrap();
-        let messages: Vec<_> = steps(&mut encoder).into_iter().filter_map(|step| step.data).collect();
+        let messages: Vec<_> = steps(&mut encoder)
+            .into_iter()
+            .filter_map(|step| step.data)
+            .collect();
         let relation = b"R\0\0\x40\x07public\0t\0d\0\x01\x01a\0\0\0\0\x19\xff\xff\xff\xff";
         assert_eq!(messages[1], &relation[..]);
         assert_eq!(messages[2], &b"I\0\0\x40\x07N\0\x01t\0\0\0\x01\xe9"[..]);

@@ -61,7 +61,9 @@ impl Engines {
             let slots = listing.slots.iter().cloned();
             let (mut existing, ended): (Vec<Slot>, Vec<Slot>) = slots.partition(|slot| listing.exists(slot));
             remove_ended(store, ended).await?;
-            existing.retain(|slot| !slot.is_lost && slot.confirmed.saturating_add(BEHIND_NANOS) < listing.snapshot);
+            existing.retain(|slot| {
+                !slot.is_lost && slot.confirmed.saturating_add(BEHIND_NANOS) < listing.snapshot
+            });
             existing.sort_by_key(|slot| slot.confirmed);
             for slot in existing {
                 // The journal is trimmed for all databases alike, so the later ones are complete too.

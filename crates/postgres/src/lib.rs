@@ -11,7 +11,7 @@
 //! | `server` | accepts connections, and bounds their number |
 //! | `logins` | bounds the connections that have not logged in |
 //! | `greeting` | encryption, login, first settings |
-//! | `connection` | takes the messages of a client, in the simple, the extended and the replication protocol |
+//! | `connection` | takes the messages of a client: simple, extended and replication protocol |
 //! | `statements` | prepared statements and portals by name |
 //! | `channel` | runs statements and carries rows and the data of COPY |
 //! | `interrupts` | cancelling, timeouts, the end of the server |

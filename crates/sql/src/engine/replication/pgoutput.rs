@@ -227,10 +227,10 @@ mod tests {
         encoder.progress(9);
         let shown = |step: &Wal| {
             let kind = step.data.as_ref().map_or('-', |data| char::from(data[0]));
-            format!("{kind}{}", step.position)
+            format!("{kind}@{}", step.position)
         };
         let shown: Vec<String> = steps(&mut encoder).iter().map(shown).collect();
-        assert_eq!(shown.join(" "), "B5 R5 I5 I5 C6 B8 R8 I8 -8 C9 -10");
+        assert_eq!(shown.join(" "), "B@5 R@5 I@5 I@5 C@6 B@8 R@8 I@8 -@8 C@9 -@10");
     }
 
     #[test]

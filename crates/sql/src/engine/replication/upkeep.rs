@@ -66,7 +66,7 @@ impl Engines {
             });
             existing.sort_by_key(|slot| slot.confirmed);
             for slot in existing {
-                // The journal is trimmed for all databases alike, so the later ones are complete too.
+                // All databases share the journal, so the later slots are complete too.
                 if !is_trimmed(store, &slot).await? {
                     break;
                 }

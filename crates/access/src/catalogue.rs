@@ -155,6 +155,11 @@ impl Account {
         self.write.iter().any(|range| range.contains(key))
     }
 
+    /// Whether the user may write any key.
+    pub fn writes_any(&self) -> bool {
+        !self.write.is_empty()
+    }
+
     /// Whether the user may read status and metrics.
     pub fn has_status(&self) -> bool {
         self.has_status || self.has_archive()

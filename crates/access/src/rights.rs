@@ -149,6 +149,36 @@ impl Rights {
         })
     }
 
+    /// Refuses users who have no use for a lease, because leases take space.
+    pub fn use_leases(&self) -> KvResult<()> {
+        self.check(&"write on some keys", |account| {
+            account.writes_any() || account.is_admin()
+        })
+    }
+
+    /// Whether the user may read a key. The audit log gets no line.
+    pub fn may_read(&self, key: &[u8]) -> bool {
+        self.allows(|account| account.may_read_key(key))
+    }
+
+    /// Whether the user may write a key. The audit log gets no line.
+    pub fn may_write(&self, key: &[u8]) -> bool {
+        self.allows(|account| account.may_write_key(key))
+    }
+
+    /// Whether the caller is an administrator, or need not log in. The audit log gets no line.
+    pub fn is_admin(&self) -> bool {
+        self.allows(Account::is_admin)
+    }
+
+    fn allows(&self, is_allowed: impl Fn(&Account) -> bool) -> bool {
+        match self.0.as_ref().map(|login| login.account()) {
+            None | Some(Ok(None)) => true,
+            Some(Ok(Some(account))) => is_allowed(&account),
+            Some(Err(_)) => false,
+        }
+    }
+
     /// Refuses callers who may not run an SQL engine. It changes tables of all users, so it has to
     /// be trusted with their privileges.
     pub fn change_tables(&self) -> KvResult<()> {

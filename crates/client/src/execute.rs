@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::client::Inner;
 use crate::error::{Error, Result};
+use crate::lease::{Expiry, expiry_unsupported};
 use crate::options::Isolation;
 use crate::outcome::{Outcome, resolve_commit};
 use crate::session::{Failure, Need};
@@ -30,6 +31,7 @@ pub struct Execute {
     writes: Vec<(Key, Option<Bytes>)>,
     /// Each with its position among the writes, where it has only its key.
     atomics: Vec<(usize, v1::AtomicRequest)>,
+    expiries: Vec<v1::ExpireRequest>,
     trace: bool,
 }
 
@@ -108,6 +110,14 @@ impl Execute {
         self
     }
 
+    /// Lets the last value expire that it sets for the key, like
+    /// [`Txn::expire`](crate::Txn::expire).
+    #[must_use]
+    pub fn expire(mut self, key: impl Into<Key>, expiry: Expiry) -> Self {
+        self.expiries.push(expiry.to_request(key.into()));
+        self
+    }
+
     /// Adds to a number, like [`Txn::add`](crate::Txn::add).
     #[must_use]
     pub fn add(self, key: impl Into<Key>, operand: i64) -> Self {
@@ -168,7 +178,8 @@ impl Execute {
             .iter()
             .map(|(key, value)| key.0.len() + value_of(value) + 8);
         let reads = self.reads.iter().map(|key| key.0.len() + 4);
-        writes.chain(reads).sum()
+        let expiries = self.expiries.iter().map(|expiry| expiry.key.len() + 16);
+        writes.chain(reads).chain(expiries).sum()
     }
 
     /// Whether it can be repeated without asking for the outcome first.
@@ -204,6 +215,7 @@ impl Execute {
             reads: self.reads.iter().map(|key| key.0.clone()).collect(),
             mutations,
             atomics: self.atomics.iter().map(|(_, atomic)| atomic.clone()).collect(),
+            expiries: self.expiries.clone(),
             trace: self.trace,
             // 0: as much as the session allows.
             max_answer_bytes: 0,
@@ -221,6 +233,9 @@ impl Execute {
         deadline: Instant,
     ) -> Result<Executed> {
         let session = client.pool.session(deadline).await?;
+        if !self.expiries.is_empty() && !session.hello.knows_expiries {
+            return Err(expiry_unsupported());
+        }
         let mut token = CommitToken {
             txn: session.new_txn_id(&client.random),
             start: session.lower_bound(),

@@ -35,6 +35,8 @@
 //! | do so in turn with others that want the same key | [`Txn::get_for_update`] |
 //! | count without conflicts | [`Client::add`], [`Txn::add`] |
 //! | check, read and write known keys in one round trip | [`Client::execute`] |
+//! | let a key expire | [`Client::put_expiring`], [`Txn::expire`], [`Client::grant_lease`] |
+//! | exclude other programs, or elect a leader | [`Client::fenced_lock`], [`Client::campaign`] |
 //! | read many rows | [`Txn::scan`], or [`Client::scan`] if they fit into memory |
 //! | read the past, or in a region that is cut off | [`TxnOptions::at`], [`TxnOptions::stale`] |
 //! | control commit and rollback yourself | [`Client::begin`] |
@@ -86,7 +88,9 @@ mod error;
 mod execute;
 #[cfg(feature = "fake")]
 pub mod fake;
+mod fenced_lock;
 mod health;
+mod lease;
 mod locker;
 mod login;
 mod members;
@@ -111,6 +115,8 @@ pub use builder::Builder;
 pub use client::{Client, password_verifier};
 pub use error::{Error, Result};
 pub use execute::{Execute, Executed};
+pub use fenced_lock::FencedLock;
+pub use lease::{ExpiringKey, Expiry, Lease, LeaseId};
 pub use locker::Locker;
 pub use options::{Isolation, Predicate, ScanOptions, TxnOptions};
 pub use outcome::Outcome;

@@ -2,6 +2,7 @@
 
 mod atomic;
 mod changes;
+mod expiry;
 mod locking;
 mod open;
 mod reads;

@@ -89,6 +89,8 @@ pub const OPERATIONS: &[&str] = &[
     "execute",
     "outcome",
     "atomic",
+    "expire",
+    "lease",
 ];
 
 macro_rules! families {
@@ -191,6 +193,8 @@ families! {
         "Committed transactions with writes.";
     QUERY_TOLD_EARLY: COUNTER "meridian_query_commits_told_by_journal_total" [] QUERY ALWAYS,
         "Commits that the region's journal node confirmed before the owner did.";
+    QUERY_EXPIRED: COUNTER "meridian_query_expired_total" ["what"] QUERY ALWAYS,
+        "Keys that the reaper has deleted after their own time to live (key), and leases that it has ended (lease).";
     QUERY_HEDGES: COUNTER "meridian_query_hedged_reads_total" ["result"] QUERY ALWAYS,
         "Reads that were slow and went to a second storage node too, by whether that one answered first (won) or \
          not (lost).";

@@ -52,8 +52,8 @@ use meridian_rpc::v1::hop::Kind;
 use meridian_rpc::write_set;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{
-    Attempt, CommitToken, Epoch, Key, KeyRange, NodeName, RangeMap, StreamId, TABLES_PREFIX, Timestamp,
-    Write, is_table_key,
+    Attempt, CommitToken, Epoch, Key, KeyRange, LEASES_PREFIX, NodeName, RangeMap, StreamId, TABLES_PREFIX,
+    Timestamp, Write, is_table_key,
 };
 use tokio::time::Instant;
 
@@ -264,8 +264,15 @@ impl Processor {
         }
         options.complete(txn, work.earlier, work.additions)?;
         options.fit(&write_set, &reads)?;
-        let plan = Plan::new(&self.owners.map(), &written, &deleted, &reads, true)?;
-        let home = plan.choose_home(|stream| self.round_trip(stream))?;
+        let map = self.owners.map();
+        let plan = Plan::new(&map, &written, &deleted, &reads, true)?;
+        // R22: copies of a transaction may write different records for its expiries, so only the
+        // ranges of its other keys can be the home.
+        let round_trip = |stream: StreamId| self.round_trip(stream);
+        let home = match written.partition_point(|key| key.as_ref() < LEASES_PREFIX) {
+            own if own == 0 || own == written.len() => plan.choose_home(round_trip)?,
+            own => Plan::new(&map, &written[..own], &deleted, &[], true)?.choose_home(round_trip)?,
+        };
         txn.set_home(home);
         if !plan.is_single_range(home) {
             self.measure_delays(&plan);

@@ -11,7 +11,7 @@ use meridian_rpc::v1::precondition::Test;
 use meridian_rpc::v1::{
     BeginRequest, ExecuteRequest, ExecuteResponse, GetResponse, Mutation, Precondition, Trace,
 };
-use meridian_types::{CommitToken, Key, KeyRange, Timestamp};
+use meridian_types::{CommitToken, Key, KeyRange, LEASES_PREFIX, Timestamp};
 use prost::{Message, length_delimiter_len};
 use tokio::time::Instant;
 
@@ -32,7 +32,7 @@ const ANSWER_OVERHEAD: usize = 1 << 10;
 const TRACE_OVERHEAD: usize = 256 << 10;
 
 /// Rolls the transaction back when the call ends early, unless its commit was requested.
-struct RollBack(Arc<Txn>);
+pub(crate) struct RollBack(pub(crate) Arc<Txn>);
 
 impl Drop for RollBack {
     fn drop(&mut self) {
@@ -58,7 +58,7 @@ impl Processor {
     /// A commit that is refused because its snapshot is too old is definitely aborted. The
     /// transaction then runs again under the same id with a later snapshot. This happens to every
     /// transaction that began just before its owner failed (R18). The same happens after a conflict
-    /// on the key of an atomic operation.
+    /// on the key of an atomic operation, or on the records of an expiry.
     ///
     /// `answer_bytes`: the largest answer that the client accepts, unless the request names another
     /// size. A transaction with writes is refused if its answer would be larger, because the client
@@ -108,6 +108,7 @@ impl Processor {
                     KvError::Conflict { key, with } if atomics.values().any(|atomic| atomic.key == *key) => {
                         (*with, error)
                     }
+                    KvError::Conflict { key, with } if key.0.starts_with(LEASES_PREFIX) => (*with, error),
                     _ => return Err(error),
                 },
             };
@@ -166,6 +167,9 @@ impl Processor {
                 Some(atomic) => txn.write_atomic(atomic, stored.next().flatten())?,
                 None => txn.write_shared(key.clone(), value.clone())?,
             }
+        }
+        if !request.expiries.is_empty() {
+            self.expire(&txn, &request.expiries, deadline).await?;
         }
         let ending = self
             .commit(&txn, CommitOptions::default().of(client), deadline)

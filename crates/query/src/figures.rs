@@ -16,6 +16,8 @@ pub(crate) struct Figures {
     pub(crate) begun: AtomicU64,
     pub(crate) refused: AtomicU64,
     pub(crate) sessions: AtomicU64,
+    pub(crate) keys_expired: AtomicU64,
+    pub(crate) leases_expired: AtomicU64,
     committed: AtomicU64,
     early: AtomicU64,
     conflicts: AtomicU64,
@@ -40,6 +42,8 @@ impl Default for Figures {
             begun: AtomicU64::default(),
             refused: AtomicU64::default(),
             sessions: AtomicU64::default(),
+            keys_expired: AtomicU64::default(),
+            leases_expired: AtomicU64::default(),
             committed: AtomicU64::default(),
             early: AtomicU64::default(),
             conflicts: AtomicU64::default(),
@@ -69,6 +73,8 @@ pub(crate) enum Operation {
     Execute,
     Outcome,
     Atomic,
+    Expire,
+    Lease,
 }
 
 impl Figures {
@@ -116,6 +122,8 @@ impl Figures {
             ("transactions_begun", &self.begun),
             ("refused_overloaded", &self.refused),
             ("sessions", &self.sessions),
+            ("keys_expired", &self.keys_expired),
+            ("leases_expired", &self.leases_expired),
             ("commits", &self.committed),
             ("commits_told_by_journal", &self.early),
             ("conflicts", &self.conflicts),
@@ -143,6 +151,8 @@ mod tests {
             (Operation::Execute, "execute"),
             (Operation::Outcome, "outcome"),
             (Operation::Atomic, "atomic"),
+            (Operation::Expire, "expire"),
+            (Operation::Lease, "lease"),
         ] {
             assert_eq!(names::OPERATIONS.get(operation as usize), Some(&name));
         }

@@ -10,6 +10,7 @@
 //! | `commit`, `outcome`, `execute` | commit attempts and their outcomes |
 //! | `locks` | passes requests for locks on to the owners, and finds deadlocks across ranges |
 //! | `atomic`, `earlier` | add, min and max; checks from earlier snapshots |
+//! | `leases` | times to live and leases, and the reaper that deletes expired keys |
 //! | `registry`, `budget`, `client` | open transactions and their memory, in total and per client |
 //! | `mux`, `storage`, `shards`, `adjudicators`, `delays` | calls to other nodes |
 //!
@@ -33,6 +34,7 @@ mod earlier;
 mod error;
 mod execute;
 mod figures;
+mod leases;
 mod locks;
 mod mux;
 mod outcome;
@@ -111,7 +113,8 @@ async fn launch(
     };
     let stopped = tokio::spawn(async move {
         let serve = async {
-            shutdown.run_until_cancelled(processor.reap()).await;
+            let upkeep = async { tokio::join!(processor.reap(), leases::reap(&processor)) };
+            shutdown.run_until_cancelled(upkeep).await;
             processor.drain().await;
         };
         tokio::select! {

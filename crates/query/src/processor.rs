@@ -24,6 +24,7 @@ use crate::client::Client;
 use crate::config::Config;
 use crate::copies::RetiredStreams;
 use crate::figures::Figures;
+use crate::leases::Wakers;
 use crate::locks::RecentWaits;
 use crate::mux::MuxLimits;
 use crate::registry::{IdPurpose, Registry};
@@ -65,6 +66,7 @@ pub(crate) struct Processor {
     /// Permits for commits that wait for locks. An `Execute` keeps its other permit meanwhile.
     pub(crate) commit_waits: Arc<Semaphore>,
     pub(crate) recent_waits: RecentWaits,
+    pub(crate) reapers: Wakers,
     pub(crate) sessions: Arc<Semaphore>,
 }
 
@@ -107,6 +109,7 @@ impl Processor {
             lock_waits: Arc::new(Semaphore::new(config.max_operations)),
             commit_waits: Arc::new(Semaphore::new(config.max_operations.div_ceil(2))),
             recent_waits: RecentWaits::default(),
+            reapers: Wakers::default(),
             sessions: Arc::new(Semaphore::new(config.max_sessions)),
             figures: Figures::default(),
             retry,
@@ -284,7 +287,7 @@ impl Processor {
             ..spec
         };
         let mut held = txn.reserve();
-        let mut scan: Scan = txn.issue_scan(spec)?;
+        let mut scan: Scan = txn.issue_scan(self.without_leases(spec))?;
         let mut keys = Vec::new();
         let mut bytes = 0;
         loop {

@@ -77,6 +77,7 @@ pub(crate) fn open(
         now: processor.env.clock.now().latest.0,
         format: FORMAT_VERSION,
         operations: u32::try_from(processor.config.session_operations).unwrap_or(u32::MAX),
+        knows_expiries: true,
     };
     // The queue is still empty, so this cannot fail.
     let _ = sender.try_send(Queued::new(0, Reply::Hello(hello)));

@@ -10,6 +10,7 @@
 
 mod atomic;
 mod changes;
+mod expiry;
 mod read;
 mod refresh;
 mod start;
@@ -23,7 +24,7 @@ use meridian_access::Rights;
 use meridian_protocol::events;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::{KvError, v1};
-use meridian_types::{CommitToken, Key, KeyRange, StreamId, Timestamp, TxnId};
+use meridian_types::{CommitToken, Key, KeyRange, LEASES_PREFIX, StreamId, Timestamp, TxnId};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
 
@@ -81,6 +82,8 @@ struct TxnState {
     snapshots: Snapshots,
     earlier: Option<Box<EarlierChecks>>,
     repeatable: Repeatable,
+    /// It has given a key an expiry, which a later write of the key must cancel.
+    has_expiries: bool,
     /// The first error of a write that was not answered.
     write_error: Option<KvError>,
     home: Option<StreamId>,
@@ -150,6 +153,7 @@ impl Txn {
                 snapshots,
                 earlier: None,
                 repeatable: Repeatable::default(),
+                has_expiries: false,
                 write_error: None,
                 home: None,
                 has_turn: false,
@@ -342,20 +346,7 @@ impl Txn {
     /// Deletes all of these keys, or none.
     pub(crate) fn delete_all(&self, keys: Vec<Bytes>) -> KvResult<()> {
         keys.iter().try_for_each(|key| self.rights.write(key))?;
-        self.change(|state| {
-            // Undo all deletions if one of them exceeds a limit.
-            state.buffer.savepoint(String::new())?;
-            let deleted = keys
-                .into_iter()
-                .try_for_each(|key| state.write(Key(compact(key)), None));
-            let undone = match &deleted {
-                Ok(()) => Ok(()),
-                Err(_) => state.buffer.rollback_to(""),
-            };
-            state.buffer.release_newest();
-            let accounted = state.account(0);
-            deleted.and(undone).and(accounted)
-        })
+        self.change(|state| state.write_all(keys.into_iter().map(|key| (Key(compact(key)), None))))
     }
 
     /// Requests the commit.
@@ -370,6 +361,7 @@ impl Txn {
         let still_allowed = state
             .buffer
             .keys()
+            .filter(|key| !key.starts_with(LEASES_PREFIX))
             .try_for_each(|key| self.rights.still_writes(key))
             .and_then(|()| {
                 let mut deleted = state.buffer.deleted().iter();
@@ -483,9 +475,24 @@ impl TxnState {
         let growth = self.buffer.growth(&key, &value);
         self.account(growth)?;
         self.repeatable.on_write(&key);
+        let expiry = self.own_expiry(&key);
         let written = self.buffer.write(key, value);
+        let written = written.and_then(|()| expiry.map_or(Ok(()), |record| self.cancel_expiry(record)));
         self.account(0)?;
         written
+    }
+
+    /// Buffers all of these writes, or none if one of them exceeds a limit.
+    fn write_all(&mut self, mut writes: impl Iterator<Item = (Key, Buffered)>) -> KvResult<()> {
+        self.buffer.savepoint(String::new())?;
+        let written = writes.try_for_each(|(key, value)| self.write(key, value));
+        let undone = match &written {
+            Ok(()) => Ok(()),
+            Err(_) => self.buffer.rollback_to(""),
+        };
+        self.buffer.release_newest();
+        let accounted = self.account(0);
+        written.and(undone).and(accounted)
     }
 
     /// Reserves memory for the transaction's current contents and `more` bytes.

@@ -10,9 +10,10 @@ use meridian_rpc::v1::kv_server::Kv;
 use meridian_rpc::v1::{
     AtomicRequest, AtomicResponse, BatchGetRequest, BatchGetResponse, BeginRequest, BeginResponse,
     ClearRangeRequest, ClearRangeResponse, CommitRequest, CommitResponse, DeleteRangeRequest,
-    DeleteRangeResponse, DeleteRequest, ExecuteRequest, ExecuteResponse, GetRequest, GetResponse, KeySpan,
-    OutcomeRequest, OutcomeResponse, PutRequest, RollbackRequest, RollbackResponse, SavepointRequest,
-    ScanPage, ScanRequest, SessionRequest, SessionResponse, WriteResponse,
+    DeleteRangeResponse, DeleteRequest, ExecuteRequest, ExecuteResponse, ExpireRequest, ExpireResponse,
+    GetRequest, GetResponse, KeySpan, LeaseRequest, LeaseResponse, OutcomeRequest, OutcomeResponse,
+    PutRequest, RollbackRequest, RollbackResponse, SavepointRequest, ScanPage, ScanRequest, SessionRequest,
+    SessionResponse, WriteResponse,
 };
 use meridian_rpc::{KvError, convert};
 use meridian_types::CommitToken;
@@ -187,7 +188,7 @@ impl Kv for KvService {
         let (_, extensions, request) = request.into_parts();
         let txn = self.0.find(&request.transaction, &extensions)?;
         let _permit = self.0.admit()?;
-        let scan = txn.issue_scan(ScanSpec::new(request)?)?;
+        let scan = txn.issue_scan(self.0.without_leases(ScanSpec::new(request)?))?;
         Ok(Response::new(pages(self.0.clone(), scan, named)))
     }
 
@@ -238,6 +239,24 @@ impl Kv for KvService {
         let _permit = self.0.admit()?;
         txn.run_atomic(&self.0, Atomic::new(request)?, deadline).await?;
         Ok(Response::new(AtomicResponse {}))
+    }
+
+    async fn expire(&self, request: Request<ExpireRequest>) -> Result<Response<ExpireResponse>, Status> {
+        let deadline = call_deadline(request.metadata());
+        let (_, extensions, request) = request.into_parts();
+        let txn = self.0.find(&request.transaction, &extensions)?;
+        let _permit = self.0.admit()?;
+        self.0.expire(&txn, &[request], deadline).await?;
+        Ok(Response::new(ExpireResponse {}))
+    }
+
+    async fn lease(&self, request: Request<LeaseRequest>) -> Result<Response<LeaseResponse>, Status> {
+        let deadline = call_deadline(request.metadata());
+        self.0.check_ready()?;
+        let _permit = self.0.admit()?;
+        let client = Client::of(request.extensions());
+        let answer = self.0.lease(request.into_inner(), &client, deadline).await?;
+        Ok(Response::new(answer))
     }
 
     async fn savepoint(&self, request: Request<SavepointRequest>) -> Result<Response<WriteResponse>, Status> {

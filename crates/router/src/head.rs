@@ -23,10 +23,10 @@ impl CallKind {
         Some(match path.rsplit('/').next()? {
             "Session" => Self::Session,
             "Begin" => Self::Begin,
-            "Execute" => Self::Execute,
+            "Execute" | "Lease" => Self::Execute,
             "Outcome" => Self::Outcome,
             "Get" | "BatchGet" | "Scan" | "Put" | "Delete" | "DeleteRange" | "ClearRange" | "Atomic"
-            | "Savepoint" | "RollbackTo" | "Commit" | "Rollback" => Self::InTransaction,
+            | "Expire" | "Savepoint" | "RollbackTo" | "Commit" | "Rollback" => Self::InTransaction,
             _ => return None,
         })
     }

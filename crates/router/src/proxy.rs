@@ -3,7 +3,7 @@
 //! | call | goes to |
 //! |---|---|
 //! | Session | the ready query processor with the fewest sessions, until the stream ends |
-//! | Begin, Execute, Outcome | the same choice, for one call |
+//! | Begin, Execute, Lease, Outcome | the same choice, for one call |
 //! | all others | the query processor that the transaction handle (field 1) names |
 //!
 //! If no part of a request was forwarded, the router tries another query processor, or refuses the

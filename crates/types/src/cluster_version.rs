@@ -29,7 +29,7 @@ impl ClusterVersion {
     /// SQL nodes know the stored objects and formats that came after [`Self::EXTENDED_SQL`].
     pub const FURTHER_SQL: Self = Self(7);
     /// Streams move between journal groups, shards between storage nodes, and tables span ranges.
-    /// Checkpoints are incremental.
+    /// Checkpoints are incremental. Keys can expire.
     pub const ELASTIC: Self = Self(8);
     /// The highest version that this program supports.
     pub const SUPPORTED: Self = Self::ELASTIC;

@@ -6,6 +6,11 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
+/// The keys from here on hold leases and times to live. They are the last of the reserved keys,
+/// which begin with 32 bytes 0xff.
+pub const LEASES_PREFIX: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\
+    \xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xfflease";
+
 /// A key: 1 to [`crate::limits::MAX_KEY_BYTES`] bytes where it names a value; also used, without
 /// that limit, for the bounds of ranges. Ordered bytewise.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]

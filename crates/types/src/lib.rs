@@ -27,7 +27,7 @@ pub use id::{
     ReplicaId, StreamId, TxnId,
 };
 pub use journal_groups::{GroupChange, JournalGroups, StreamGroup, StreamMove};
-pub use key::{Key, KeyRange, Write};
+pub use key::{Key, KeyRange, LEASES_PREFIX, Write};
 pub use lock::{
     Grant, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait,
     LockWaiting, LockerId,

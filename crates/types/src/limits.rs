@@ -47,3 +47,11 @@ pub const MAX_BATCH_KEYS: usize = 10_000;
 pub const MAX_SAVEPOINTS: usize = 1_000;
 /// Longest name of the holder of a pin, in bytes.
 pub const MAX_PIN_HOLDER_BYTES: usize = 100;
+/// Longest key that can expire, in bytes. Reserved keys contain it.
+pub const MAX_EXPIRING_KEY_BYTES: usize = 2_048;
+/// Most keys of a lease, because one commit deletes them all.
+pub const MAX_LEASE_KEYS: usize = 1_000;
+/// Shortest time to live of a lease.
+pub const MIN_LEASE_TTL: Duration = Duration::from_secs(1);
+/// Longest time to live of a key or lease: ten years.
+pub const MAX_TTL: Duration = Duration::from_secs(3_653 * 24 * 60 * 60);

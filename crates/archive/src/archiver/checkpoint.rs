@@ -7,7 +7,7 @@ use meridian_client::{Client, ScanOptions, TxnOptions};
 use meridian_protocol::deletions::Deleted;
 use meridian_rpc::Env;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyRange, NodeName, Role, Timestamp};
+use meridian_types::{Key, KeyRange, LEASES_PREFIX, NodeName, Role, Timestamp};
 use rand::Rng;
 use tokio::time::{Instant, sleep};
 
@@ -134,21 +134,33 @@ impl Copy<'_> {
     /// The first rows from `start` on, and whether these are all.
     async fn read(&self, start: Key, snapshot: Timestamp) -> meridian_client::Result<(Vec<Row>, bool)> {
         let txn = self.client.begin(TxnOptions::at(snapshot)).await?;
-        let mut scan = txn
-            .scan(KeyRange { start, end: None }, ScanOptions::default())
-            .await?;
+        // A scan shows the records of leases only if it begins among them.
+        let leases = Key::from_static(LEASES_PREFIX);
+        let parts = [
+            KeyRange::new(start.clone(), leases.clone()),
+            KeyRange {
+                start: start.max(leases),
+                end: None,
+            },
+        ];
         let wanted = self.session.archiver.config.sizes.part_bytes * PARTS_PER_READ;
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        while bytes < wanted
-            && let Some(row) = scan.next().await?
-        {
-            let row = Row {
-                key: row.key.0,
-                commit: row.timestamp.0,
-                value: Some(row.value),
-            };
-            bytes += row.bytes() + size_of::<Row>();
-            rows.push(row);
+        for part in parts {
+            if part.is_empty() || bytes >= wanted {
+                continue;
+            }
+            let mut scan = txn.scan(part, ScanOptions::default()).await?;
+            while bytes < wanted
+                && let Some(row) = scan.next().await?
+            {
+                let row = Row {
+                    key: row.key.0,
+                    commit: row.timestamp.0,
+                    value: Some(row.value),
+                };
+                bytes += row.bytes() + size_of::<Row>();
+                rows.push(row);
+            }
         }
         Ok((rows, bytes < wanted))
     }

@@ -108,6 +108,7 @@ impl Kv for FakeCluster {
                 now,
                 format: FORMAT_VERSION,
                 operations,
+                knows_expiries: false,
             })),
         };
         let greeting = SessionResponse { replies: vec![hello] };
@@ -148,6 +149,12 @@ impl Kv for FakeCluster {
         Err(only_sessions())
     }
     async fn atomic(&self, _: Request<AtomicRequest>) -> Result<Response<AtomicResponse>, Status> {
+        Err(only_sessions())
+    }
+    async fn expire(&self, _: Request<ExpireRequest>) -> Result<Response<ExpireResponse>, Status> {
+        Err(only_sessions())
+    }
+    async fn lease(&self, _: Request<LeaseRequest>) -> Result<Response<LeaseResponse>, Status> {
         Err(only_sessions())
     }
     async fn savepoint(&self, _: Request<SavepointRequest>) -> Result<Response<WriteResponse>, Status> {

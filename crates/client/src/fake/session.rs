@@ -142,6 +142,7 @@ impl Session {
                 Ok(Some(Reply::Locks(listed.unwrap_or_default())))
             }
             Op::Pin(request) => Ok(Some(Reply::Pinned(state.store.pin(&request)))),
+            Op::Lease(_) | Op::Expire(_) => Err(KvError::invalid("the fake has no leases and no expiry")),
             Op::Rollback(_) => {
                 self.txns.remove(&number);
                 Ok(Some(Reply::RolledBack(v1::RollbackResponse {})))

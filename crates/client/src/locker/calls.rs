@@ -75,7 +75,7 @@ impl<'a> CallRetries<'a> {
     }
 
     /// The deadline of the next try.
-    pub(super) fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.deadline.min(Instant::now() + ANSWER_TIMEOUT)
     }
 

@@ -137,6 +137,8 @@ fn size(op: &Op) -> usize {
         Op::ClearRange(clear) => clear.start.len() + clear.end.len(),
         Op::Savepoint(savepoint) | Op::RollbackTo(savepoint) => savepoint.name.len(),
         Op::Atomic(atomic) => atomic.key.len(),
+        Op::Expire(expire) => expire.key.len(),
+        Op::Lease(lease) => spans_size(lease.keys.as_slice()),
         Op::FirstChange(request) => keys_size(&request.keys) + spans_size(&request.spans),
         Op::Lock(request) => {
             let locks = request.locks.iter().map(|lock| lock.key.len() + 8);

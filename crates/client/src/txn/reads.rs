@@ -64,7 +64,7 @@ impl Txn {
         self.read(key.into(), false).await
     }
 
-    async fn read(&self, key: Key, for_update: bool) -> Result<Option<Versioned>> {
+    pub(super) async fn read(&self, key: Key, for_update: bool) -> Result<Option<Versioned>> {
         check_key(&key)?;
         let is_checked = for_update || self.open.is_serializable;
         let source = (!is_checked).then(|| self.read_ahead(|ahead| ahead.on_read(&key)));

@@ -62,6 +62,8 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("query", "refused_overloaded", &names::QUERY_REFUSED, &[]),
     ("query", "commits", &names::QUERY_COMMITS, &[]),
     ("query", "commits_told_by_journal", &names::QUERY_TOLD_EARLY, &[]),
+    ("query", "keys_expired", &names::QUERY_EXPIRED, &["key"]),
+    ("query", "leases_expired", &names::QUERY_EXPIRED, &["lease"]),
     ("query", "hedges_won", &names::QUERY_HEDGES, &["won"]),
     ("query", "hedges_lost", &names::QUERY_HEDGES, &["lost"]),
     ("sql", "garbage_failing_s", &names::SQL_FAILING, &["garbage"]),

@@ -9,8 +9,8 @@ use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{
-    AtomicResponse, BeginRequest, CommitRequest, DeleteRangeResponse, ExecuteRequest, OutcomeRequest,
-    RollbackResponse, ScanNext, SessionOp, Turn,
+    AtomicResponse, BeginRequest, CommitRequest, DeleteRangeResponse, ExecuteRequest, ExpireResponse,
+    LeaseRequest, OutcomeRequest, RollbackResponse, ScanNext, SessionOp, Turn,
 };
 use meridian_types::limits;
 use tokio::sync::OwnedSemaphorePermit;
@@ -30,7 +30,10 @@ use crate::unary::{clear_range, commit_response, delete_range_spec, outcome_toke
 
 /// Whether an operation waits for all earlier ones of its transaction, and later ones wait for it.
 fn is_exclusive(op: &SessionOp) -> bool {
-    matches!(op.op, Some(Op::Commit(_) | Op::DeleteRange(_) | Op::Atomic(_)))
+    matches!(
+        op.op,
+        Some(Op::Commit(_) | Op::DeleteRange(_) | Op::Atomic(_) | Op::Expire(_))
+    )
 }
 
 /// The part of an operation that runs asynchronously, including its reply.
@@ -68,6 +71,10 @@ impl Session {
             Some(Op::Pin(request)) => {
                 let pinning = self.pin(id, request, deadline_in_ms(timeout_ms));
                 self.launch(id, pinning);
+            }
+            Some(Op::Lease(request)) => {
+                let leasing = self.lease(id, request, deadline_in_ms(timeout_ms));
+                self.launch(id, leasing);
             }
             Some(Op::ScanNext(next)) => self.scan_next(id, timeout_ms, &next),
             Some(_) if self.table.may_start(txn, is_exclusive(&op)) => self.start(op),
@@ -150,6 +157,16 @@ impl Session {
         Ok(Box::pin(async move {
             let outcome = op.processor().outcome(token, deadline).await;
             op.finish(CompletedKind::Final, outcome.map(Reply::Outcome)).await
+        }))
+    }
+
+    fn lease(&self, id: u64, request: LeaseRequest, deadline: Instant) -> KvResult<Work> {
+        let permit = self.processor.admit()?;
+        let op = self.started(id, Place::NONE, Operation::Lease, Some(permit));
+        let client = self.client.clone();
+        Ok(Box::pin(async move {
+            let answer = op.processor().lease(request, &client, deadline).await;
+            op.finish(CompletedKind::Final, answer.map(Reply::Lease)).await
         }))
     }
 
@@ -313,6 +330,14 @@ impl Session {
                     op.finish(CompletedKind::Final, reply).await
                 })
             }
+            Op::Expire(request) => {
+                let op = start(self, Operation::Expire);
+                Box::pin(async move {
+                    let done = op.processor().expire(&txn, &[request], deadline).await;
+                    let reply = done.map(|()| Reply::Expiring(ExpireResponse {}));
+                    op.finish(CompletedKind::Final, reply).await
+                })
+            }
             _ => return Err(KvError::internal("not an operation of a transaction")),
         })
     }
@@ -357,7 +382,8 @@ impl Session {
                 "scan {id} of transaction {number} is open already"
             )));
         }
-        Ok(Box::new(txn.issue_scan(ScanSpec::new(request)?)?))
+        let spec = self.processor.without_leases(ScanSpec::new(request)?);
+        Ok(Box::new(txn.issue_scan(spec)?))
     }
 
     /// Reads the next page of a scan.

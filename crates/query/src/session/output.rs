@@ -114,6 +114,7 @@ pub(super) fn size(queued: &Queued) -> usize {
                 .sum()
         }
         Some(Reply::Locks(locks)) => prost::Message::encoded_len(locks),
+        Some(Reply::Lease(lease)) => prost::Message::encoded_len(lease),
         Some(Reply::Locked(locked)) => 3 * locked.taken.len(),
         Some(Reply::Error(_)) => 256,
         _ => 0,

@@ -404,6 +404,12 @@ impl Kv for Backend {
     async fn atomic(&self, _: Request<v1::AtomicRequest>) -> Answer<v1::AtomicResponse> {
         not_here()
     }
+    async fn expire(&self, _: Request<v1::ExpireRequest>) -> Answer<v1::ExpireResponse> {
+        not_here()
+    }
+    async fn lease(&self, _: Request<v1::LeaseRequest>) -> Answer<v1::LeaseResponse> {
+        not_here()
+    }
     async fn savepoint(&self, _: Request<v1::SavepointRequest>) -> Answer<v1::WriteResponse> {
         not_here()
     }

@@ -16,11 +16,11 @@ use meridian_client::proto::{
 };
 use meridian_client::{
     AccessChange, Addition, AtomicOperation, Builder, Client, CommitOptions, CommitToken, Committed, Error,
-    Execute, Executed, Grant, Hop, HopKind, Isolation, Key, KeyRange, KvError, Lock, LockEntry, LockMode,
-    LockOutcome, LockRequest, LockWait, LockWaiting, Locker, LockerId, NumberEncoding, Outcome, Predicate,
-    RangeChange, RangesPage, RangesRequest, RangesScan, Result, Resumable, ResumableScan, RetryBudget, Row,
-    Scan, ScanOptions, Snapshot, Timestamp, Trace, Transaction, Txn, TxnId, TxnOptions, Verification,
-    Versioned, password_verifier,
+    Execute, Executed, ExpiringKey, Expiry, FencedLock, Grant, Hop, HopKind, Isolation, Key, KeyRange,
+    KvError, Lease, LeaseId, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait, LockWaiting,
+    Locker, LockerId, NumberEncoding, Outcome, Predicate, RangeChange, RangesPage, RangesRequest, RangesScan,
+    Result, Resumable, ResumableScan, RetryBudget, Row, Scan, ScanOptions, Snapshot, Timestamp, Trace,
+    Transaction, Txn, TxnId, TxnOptions, Verification, Versioned, password_verifier,
 };
 
 fn builders(client: &Client, budget: RetryBudget) -> Result<Builder> {
@@ -72,6 +72,54 @@ async fn users(client: &Client) -> Result<()> {
 async fn verification(client: &Client, request: VerifyRequest) -> Result<Option<VerifyResponse>> {
     let mut verification: Verification = Client::verify(client, request).await?;
     Verification::step(&mut verification).await
+}
+
+async fn leases(client: &Client, txn: &Txn, ttl: Duration) -> Result<Error> {
+    let id: LeaseId = Client::grant_lease(client, ttl).await?;
+    let LeaseId(number) = id;
+    let _: (u64, Option<LeaseId>) = (number, id.to_string().parse().ok());
+    for expiry in [Expiry::Ttl(ttl), Expiry::Lease(id)] {
+        let _: Committed = Client::put_expiring(client, "key", "value", expiry).await?;
+        let _: Execute = Execute::expire(Execute::new(), "key", expiry);
+        Txn::expire(txn, "key", expiry).await?;
+    }
+    let _: Option<Lease> = Client::renew_lease(client, id).await?;
+    let _: Option<(Lease, Vec<Key>)> = Client::inspect_lease(client, id).await?;
+    for lease in Client::leases(client).await? {
+        let Lease {
+            id,
+            ttl,
+            remaining,
+            user,
+            ..
+        } = lease;
+        let _: (LeaseId, Duration, Duration, String) = (id, ttl, remaining, user);
+    }
+    for found in Client::expiring_keys(client, KeyRange::all(), 1_usize).await? {
+        let ExpiringKey {
+            key,
+            remaining,
+            lease,
+            ..
+        } = found;
+        let _: (Key, Duration, Option<LeaseId>) = (key, remaining, lease);
+    }
+    let _: bool = Client::revoke_lease(client, id).await?;
+    Ok(Client::keep_alive(client, id).await)
+}
+
+async fn fenced_locks(client: &Client, txn: &Txn, ttl: Duration) -> Result<()> {
+    let _: Option<FencedLock> = Client::try_fenced_lock(client, "key", ttl).await?;
+    let _: FencedLock = Client::fenced_lock(client, "key", ttl).await?;
+    let lock: FencedLock = Client::campaign(client, "key", "value", ttl).await?;
+    let (key, token): (&Key, Timestamp) = (FencedLock::key(&lock), FencedLock::token(&lock));
+    let _: (LeaseId, Execute) = (FencedLock::lease(&lock), FencedLock::guarded(&lock));
+    FencedLock::guard(&lock, txn).await?;
+    Txn::check_version(txn, key.clone(), token).await?;
+    let _: Option<Versioned> = Client::leader(client, "key").await?;
+    let _: Option<Versioned> = Client::leader_change(client, "key", Some(token)).await?;
+    FencedLock::lost(&lock).await;
+    FencedLock::release(lock).await
 }
 
 fn refusals() -> [KvError; 2] {

@@ -1,0 +1,302 @@
+//! Deletes keys and ends leases whose time is over.
+//!
+//! Every query processor does this, without an election. Of two that decide about the same entry,
+//! one loses a conflict; so does one whose key was written, or whose lease was renewed, meanwhile.
+//!
+//! ```text
+//! idle ── its queue has entries, or this node adds one ──> active: reads the entries that are due
+//!   ^──── the queue is empty, checked once a minute ─────────┘
+//! ```
+//! While idle, it reads only what storage has closed anyway, so an unused range stays unused. Only
+//! a rare review reads the present, because closed timestamps stand still after a restart.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use meridian_access::Rights;
+use meridian_rpc::error::KvResult;
+use meridian_rpc::v1::Row;
+use meridian_types::{Key, Timestamp};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::records::{self, Queue};
+use super::rules::{self, Uptime, Verdict};
+use super::stored::Stored;
+use super::{Update, VERSION, Writes};
+use crate::client::Client;
+use crate::processor::Processor;
+
+/// Between two passes of an active reaper.
+const TICK: Duration = Duration::from_millis(250);
+/// Between two looks of an idle one.
+const IDLE_TICK: Duration = Duration::from_secs(1);
+/// An idle reaper reads this far in the past. Storage reports more recent reads to the owner.
+const IDLE_LAG: Duration = Duration::from_millis(1_500);
+/// Until the first review of an idle reaper, and between the later ones.
+const REVIEWS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(5 * 60));
+/// A pass skips the tombstones of earlier ones, except for entries that were due this recently: an
+/// entry can be committed after it is due.
+const LOOKBACK: Duration = Duration::from_secs(2);
+/// This often a pass skips nothing.
+const FULL_PASS: Duration = Duration::from_secs(60);
+/// How long one read or transaction may take.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Most keys of one commit.
+const KEYS_PER_COMMIT: usize = 1_000;
+/// Most leases that are ended at a time. Each has its own commit, so that none holds up the others.
+const CONCURRENT_LEASES: usize = 32;
+
+/// Tells the reapers of this node about new entries, which they would otherwise notice late.
+#[derive(Default)]
+pub(crate) struct Wakers {
+    leases: Notify,
+    keys: Notify,
+}
+
+impl Wakers {
+    fn of(&self, queue: Queue) -> &Notify {
+        match queue {
+            Queue::Leases => &self.leases,
+            Queue::Keys => &self.keys,
+        }
+    }
+
+    pub(super) fn wake(&self, queue: Queue) {
+        self.of(queue).notify_one();
+    }
+}
+
+/// Runs until it is dropped.
+pub(crate) fn reap(processor: &Arc<Processor>) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let reaper = Reaper {
+            processor,
+            client: Client::default(),
+            has_leases: AtomicBool::new(false),
+            uptime: Mutex::default(),
+        };
+        tokio::join!(
+            reaper.run(Queue::Leases),
+            reaper.run(Queue::Keys),
+            reaper.track_uptime()
+        );
+    })
+}
+
+struct Reaper<'a> {
+    processor: &'a Arc<Processor>,
+    client: Client,
+    has_leases: AtomicBool,
+    uptime: Mutex<Uptime>,
+}
+
+impl Reaper<'_> {
+    fn latest(&self) -> Timestamp {
+        self.processor.env.clock.now().latest
+    }
+
+    fn uptime(&self) -> MutexGuard<'_, Uptime> {
+        self.uptime.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn read_at(&self, at: Timestamp) -> Stored<'_> {
+        Stored::new(self.processor, at, Instant::now() + PATIENCE)
+    }
+
+    async fn begin(&self) -> KvResult<Update<'_>> {
+        let deadline = Instant::now() + PATIENCE;
+        Update::begin(self.processor, &self.client, Timestamp::ZERO, deadline).await
+    }
+
+    /// Reads the present while there are leases. That works only while their range has an owner
+    /// with a quorum, as a renewal does. Passes cannot tell, because they may take long.
+    async fn track_uptime(&self) {
+        loop {
+            if self.has_leases.load(Ordering::Relaxed) {
+                let stored = self.read_at(self.latest());
+                if stored.records(vec![records::deadline_key(0)]).await.is_ok() {
+                    self.uptime().on_read(self.latest());
+                }
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    async fn run(&self, queue: Queue) {
+        let mut review = Instant::now() + REVIEWS.0;
+        loop {
+            self.wait_for_entries(queue, review).await;
+            self.set_active(queue, true);
+            loop {
+                self.reap_for_a_while(queue).await;
+                if self.has_entries(queue, Timestamp::ZERO, self.latest()).await == Ok(false) {
+                    break;
+                }
+            }
+            self.set_active(queue, false);
+            review = Instant::now() + REVIEWS.1;
+        }
+    }
+
+    fn set_active(&self, queue: Queue, is_active: bool) {
+        if queue == Queue::Leases {
+            self.has_leases.store(is_active, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether the snapshot `at` has entries that are due from `from` on.
+    async fn has_entries(&self, queue: Queue, from: Timestamp, at: Timestamp) -> KvResult<bool> {
+        let stored = self.read_at(at);
+        let first = stored.list(queue.between(from, Timestamp::MAX), 1).await?;
+        Ok(!first.is_empty())
+    }
+
+    async fn wait_for_entries(&self, queue: Queue, mut review: Instant) {
+        let processor = self.processor;
+        let all = queue.between(Timestamp::ZERO, Timestamp::MAX);
+        // The queue was empty in this snapshot.
+        let mut empty_at = Timestamp::ZERO;
+        while timeout(IDLE_TICK, processor.reapers.of(queue).notified())
+            .await
+            .is_err()
+        {
+            if processor.owners.map().cluster_version < VERSION || processor.check_ready().is_err() {
+                continue;
+            }
+            let is_review = Instant::now() >= review;
+            let (from, at) = if is_review {
+                (Timestamp::ZERO, self.latest())
+            } else {
+                let closed = processor.storage().closed(&all, Instant::now() + IDLE_TICK).await;
+                let at = closed
+                    .unwrap_or_default()
+                    .min(self.latest().saturating_sub(IDLE_LAG));
+                if at <= empty_at {
+                    continue;
+                }
+                (empty_at.saturating_sub(LOOKBACK), at)
+            };
+            match self.has_entries(queue, from, at).await {
+                Ok(true) => return,
+                Ok(false) => {
+                    empty_at = at;
+                    if is_review {
+                        review = Instant::now() + REVIEWS.1;
+                    }
+                }
+                Err(error) => tracing::debug!(?queue, %error, "the reaper cannot read its queue"),
+            }
+        }
+    }
+
+    /// Makes a full pass, and then short ones until the next full one is due.
+    async fn reap_for_a_while(&self, queue: Queue) {
+        let until = Instant::now() + FULL_PASS;
+        let (mut from, mut batch) = (Timestamp::ZERO, KEYS_PER_COMMIT);
+        while Instant::now() < until {
+            let passed = match queue {
+                Queue::Leases => self.reap_leases(&mut from).await,
+                Queue::Keys => self.reap_keys(&mut from, &mut batch).await,
+            };
+            if let Err(error) = passed {
+                tracing::debug!(?queue, %error, "a pass of the reaper has failed");
+            }
+            sleep(self.processor.retry.jitter(TICK)).await;
+        }
+    }
+
+    /// Handles the keys that are due, and advances `from` behind them. One written key fails a
+    /// whole commit, so `batch` shrinks after a failure.
+    async fn reap_keys(&self, from: &mut Timestamp, batch: &mut usize) -> KvResult<()> {
+        let now = self.processor.env.clock.now().earliest;
+        let mut due = Queue::Keys.between(*from, now);
+        loop {
+            let update = self.begin().await?;
+            let entries = update.stored.list(due.clone(), *batch).await?;
+            let Some(last) = entries.last() else { break };
+            let reaped = self.reap_batch(&update, &entries, now).await;
+            *batch = match reaped {
+                Ok(()) => KEYS_PER_COMMIT.min(*batch * 2),
+                Err(_) => batch.div_ceil(2),
+            };
+            reaped?;
+            due.start = Key(last.key.clone()).successor();
+            let (reached, _) = records::split_number(records::after_kind(&last.key));
+            *from = Timestamp(reached).saturating_sub(LOOKBACK);
+        }
+        *from = now.saturating_sub(LOOKBACK);
+        Ok(())
+    }
+
+    /// `entries` were read in `update`, and are due before `now`.
+    async fn reap_batch(&self, update: &Update<'_>, entries: &[Row], now: Timestamp) -> KvResult<()> {
+        let keys = entries.iter().map(|entry| records::key_of(&entry.key)).collect();
+        let states = update.stored.states(keys).await?;
+        let (mut writes, mut expired) = (Writes::new(), BTreeSet::new());
+        for (entry, state) in entries.iter().zip(states) {
+            let verdict = rules::judge(&state, Timestamp(entry.timestamp), now);
+            writes.push((Key(entry.key.clone()), None));
+            writes.extend(verdict.writes(&state.key));
+            if verdict == Verdict::Expired {
+                expired.insert(state.key);
+            }
+        }
+        update.commit(writes).await?;
+        let counter = &self.processor.figures.keys_expired;
+        counter.fetch_add(expired.len() as u64, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Handles the leases that are due, and advances `from` if none has failed.
+    async fn reap_leases(&self, from: &mut Timestamp) -> KvResult<()> {
+        let now = self.processor.env.clock.now().earliest;
+        let mut due = Queue::Leases.between(*from, now);
+        let mut result = Ok(());
+        loop {
+            let stored = self.read_at(self.latest());
+            let entries = stored.list(due.clone(), CONCURRENT_LEASES).await?;
+            let Some(last) = entries.last() else { break };
+            due.start = Key(last.key.clone()).successor();
+            let mut each = Vec::with_capacity(entries.len());
+            for entry in &entries {
+                each.push(self.reap_lease(Key(entry.key.clone())));
+            }
+            for reaped in join_all(each).await {
+                result = result.and(reaped);
+            }
+        }
+        result?;
+        *from = now.saturating_sub(LOOKBACK);
+        Ok(())
+    }
+
+    /// Ends the lease of an entry that is due, unless it was renewed or an outage was in the way.
+    async fn reap_lease(&self, entry: Key) -> KvResult<()> {
+        let (due, subject) = records::split_number(records::after_kind(entry.as_ref()));
+        let (id, _) = records::split_number(subject);
+        let update = self.begin().await?;
+        let found = update.stored.leases(&[id]).await;
+        // The records of this lease may lie in another range than the one that is tracked.
+        if found.is_err() || self.latest().since(update.stored.at) > rules::OUTAGE {
+            self.uptime().on_outage(self.latest());
+        }
+        let Some(lease) = found?.pop().filter(|lease| lease.due.0 == due) else {
+            return Ok(());
+        };
+        let now = self.processor.env.clock.now();
+        let recovered = self.uptime().recovered(now.latest);
+        let due = rules::deadline_after_outage(&lease, recovered);
+        if due > now.earliest {
+            return update.commit(rules::set_deadline(id, Some(lease.due), due)).await;
+        }
+        if update.end_lease(&lease, &Rights::default()).await? {
+            let counter = &self.processor.figures.leases_expired;
+            counter.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}

@@ -1,12 +1,16 @@
 //! The expressions that a table stores: defaults, generated columns, checks and those of indexes.
 
+use std::sync::Arc;
+
 use meridian_sql_ir::catalog::{Column, Index, Object, Table, is_legacy_definition};
+use meridian_sql_ir::events::Published;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::TableRules;
 use meridian_sql_parser::ast;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
+use crate::coerce::names_objects;
 use crate::definitions::styles;
 use crate::domains::Constraints;
 use crate::{BOOL, Binder, Clause};
@@ -41,6 +45,14 @@ impl Binder<'_> {
                     .push((rules.indexes.len(), self.conflict_rule(index, &keys)?));
             }
             rules.indexes.push((keys, predicate));
+        }
+        if let Some(mut published) = Published::of(self.catalog, table)? {
+            for column in &mut published.columns {
+                if names_objects(column.ty.oid) {
+                    column.shown = Some(self.shown(Expr::column(column.position, column.ty))?);
+                }
+            }
+            rules.published = Some(Arc::new(published));
         }
         Ok(rules)
     }

@@ -3,6 +3,7 @@
 //! The owner of the row can repeat them on a newer value instead of refusing the commit (R26). That
 //! must give what a replay would give. So nothing may depend on the number but its own bounds.
 
+use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::function::{Comparison, Volatility};
 use meridian_sql_ir::plan::{Modify, Plan};
@@ -104,6 +105,8 @@ impl Writer<'_> {
             && !indexes.any(|index| index.stored_columns().contains(&column.id))
             && !modify.returns_rows
             && self.triggers.is_none()
+            // Its event has the sum.
+            && !self.rules.publishes(Event::Update)
             && !self.is_disturbed()
             && modify.check_options.is_empty()
             && !indexed

@@ -34,6 +34,11 @@ struct Modifier<'a> {
 impl Run {
     pub(crate) fn modify<'a>(&'a self, modify: &'a Modify, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
+            if let Some(published) = &modify.rules.published {
+                for command in events(&modify.operation).0 {
+                    published.require_identity(&modify.table, command)?;
+                }
+            }
             let shown = env.context.progress.begin(activity(modify, &env));
             let writer = Writer::new(self, env.clone(), modify.table.clone(), modify.rules.clone()).await?;
             let mut modifier = Modifier {

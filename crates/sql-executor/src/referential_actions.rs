@@ -192,6 +192,10 @@ impl Writer<'_> {
             self.effect(child, key, action.is_update)?,
         );
         let (table, rules) = self.bind(child, bound)?;
+        if let Some(published) = &rules.published {
+            let command = effect.assigned().map_or(Event::Delete, |_| Event::Update);
+            published.require_identity(child, command)?;
+        }
         let large = rules.needed_columns(child, effect.assigned());
         let mut chunks = run.chunks_of(CHUNK_CHECKS, action.values.rows(), &env);
         let (mut writer, mut view, mut is_last) = (None, None, false);

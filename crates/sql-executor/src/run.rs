@@ -85,6 +85,8 @@ pub struct TransactionScope {
     pub signals: Mutex<crate::Signals>,
     /// What it has written, for the limits.
     pub written: Written,
+    /// The number of its next row event. Undone ones leave gaps.
+    pub(crate) next_event: AtomicU64,
     /// The file of checks, which may outlive their statements.
     pub(crate) spill: OnceLock<Arc<Spill>>,
 }
@@ -105,6 +107,7 @@ impl TransactionScope {
             additions: Mutex::default(),
             signals: Mutex::default(),
             written: Written::default(),
+            next_event: AtomicU64::new(0),
             spill: OnceLock::new(),
         }
     }

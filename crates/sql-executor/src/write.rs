@@ -1,6 +1,7 @@
 //! Writes the rows of a table: checks them, and maintains its indexes.
 
 mod change;
+mod events;
 mod insert;
 mod results;
 mod triggered;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use meridian_types::LockMode;
 use meridian_types::mutation::{Rule, is_broken};
 
+use self::events::Recorder;
 pub(crate) use self::results::Results;
 use super::access::{failing_row, may_read_columns};
 use super::duplicates::key_text;
@@ -48,6 +50,7 @@ pub struct Writer<'r> {
     waiting: Option<Box<Spool>>,
     /// Its number among the writers whose rows cursors follow.
     mover: Option<usize>,
+    recorder: Option<Box<Recorder>>,
 }
 
 /// A writer that has only its foreign keys left to do.
@@ -79,6 +82,7 @@ impl Unfinished {
             upserted: None,
             waiting: None,
             mover: None,
+            recorder: None,
         }
     }
 }
@@ -109,6 +113,7 @@ impl<'r> Writer<'r> {
             upserted: None,
             waiting: None,
             mover: None,
+            recorder: None,
         })
     }
 

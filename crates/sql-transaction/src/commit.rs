@@ -9,12 +9,13 @@
 //! | one of its tables has a layer | waits for the fold |
 //! | the store's transaction has ended, or the owners have forgotten its snapshot | has storage validate its keys |
 //! | it is read-only, and sends notifications | |
-//! | it has a bulk load | sees that its [lease](crate::lease) still holds |
+//! | it has a bulk load, or staged row events | sees that its [lease](crate::lease) still holds |
 //!
 //! A refusal that says nothing against the transaction is followed by another attempt. The others
 //! are for the engine to handle.
 
 mod divide;
+mod outbox;
 mod progress;
 mod validate;
 mod waits;
@@ -31,6 +32,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
 use self::divide::Divided;
+pub(crate) use self::outbox::OUTBOX;
 pub(crate) use self::progress::Progress;
 pub use self::progress::{CommitPhase, CommitProgress};
 use self::validate::{Footprint, Horizon};
@@ -95,7 +97,10 @@ pub(crate) fn unknown_version() -> SqlError {
 }
 
 pub(crate) async fn commit(workspace: &Workspace) -> SqlResult<()> {
-    let divided = Divided::of(workspace).await?;
+    let mut divided = Divided::of(workspace).await?;
+    if workspace.has_events.load(Relaxed) {
+        Box::pin(divided.pack_events(workspace)).await?;
+    }
     if !divided.writes.is_empty() || divided.staged.is_some() || !divided.leases.is_empty() {
         return Commit::new(workspace, divided).run().await;
     }
@@ -210,6 +215,10 @@ impl<'a> Commit<'a> {
 
     /// Whether another attempt may pass after a refusal that names this key, and prepares it.
     fn may_pass(&mut self, key: &Bytes, written_at: Option<u64>) -> bool {
+        // Garbage collection has emptied that part of the outbox since its snapshot.
+        if keys::is_outbox(key) {
+            return true;
+        }
         let storage = keys::storage(key);
         // A lock has the timestamp 0. An earlier write lies in a range that it has read.
         let is_recent = written_at.is_none_or(|at| at == 0 || Some(at) > self.snapshot.timestamp);

@@ -9,6 +9,7 @@ mod traits;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
@@ -39,6 +40,8 @@ pub struct Workspace {
     pub(crate) buffer: Arc<Buffer>,
     /// From the first bulk load on.
     pub(crate) chunks: futures::lock::Mutex<Option<Box<Chunks>>>,
+    /// Whether it has written row events, also undone ones. They do not count in its sizes.
+    pub(crate) has_events: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -176,6 +179,7 @@ impl Workspace {
             begin,
             buffer: Arc::new(Buffer::new(shared.clone())),
             chunks: futures::lock::Mutex::default(),
+            has_events: AtomicBool::new(false),
             state: Mutex::new(state),
         }))
     }

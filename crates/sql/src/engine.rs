@@ -23,6 +23,7 @@
 //! | `loaded` | bulk loads into empty tables; keeps their rows during a replay |
 //! | `notifications` | LISTEN and NOTIFY |
 //! | `replication` | replication connections: sends the changes of published tables |
+//! | `outbox` | deletes the row events that no replication slot needs |
 //! | `limits` | the limits of Aurora DSQL, for tests |
 //! | `build` | builds indexes while others write their tables |
 //! | `garbage` | deletes the rows of dropped tables |
@@ -60,6 +61,7 @@ mod locks;
 mod maintenance;
 mod modes;
 mod notifications;
+mod outbox;
 mod plans;
 mod point_query;
 mod portal;

@@ -11,6 +11,7 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::Event;
+use meridian_sql_ir::events::RowEvent;
 use meridian_sql_ir::expr::{Row, eval_all};
 use meridian_sql_types::encoding::row::large::Reference;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
@@ -77,10 +78,12 @@ impl Writer<'_> {
         let indexes = self.changed_indexes(assigned);
         let moves = self.rules.changes_entry(&self.table, assigned, 0);
         let is_followed = moves && self.is_followed();
-        let mut kept = Vec::new().into_iter();
+        let mut kept = Vec::<Vec<Reference>>::new().into_iter();
         if self.run.has_met_large() {
             kept = Box::pin(self.kept_values(changes, assigned)).await?.into_iter();
         }
+        let is_published = self.rules.publishes(Event::Update);
+        let unchanged = is_published.then(|| self.kept_positions(kept.as_slice()));
         let (mut difference, mut is_referenced) = (Difference::default(), None);
         for (position, (old, new)) in changes.iter().enumerate() {
             let old_key = self.key(old)?;
@@ -126,8 +129,12 @@ impl Writer<'_> {
                 false => self.run.change_row(&old_key, LockMode::ForNoKeyUpdate),
             }
         }
-        self.apply(difference, NewRows::Changed(changes), may_wait)
+        let waiting = self
+            .apply(difference, NewRows::Changed(changes), may_wait)
             .await?;
+        if let Some(unchanged) = unchanged {
+            Box::pin(self.record_updates(changes, assigned, &unchanged, &waiting)).await?;
+        }
         for (old, new) in changes {
             self.check_parents(Some(old), new);
             self.after_row(Event::Update, Some(old), Some(new)).await?;
@@ -247,8 +254,9 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Removes and adds entries, unless there are duplicates.
-    async fn apply(&mut self, difference: Difference, rows: NewRows<'_>, may_wait: bool) -> SqlResult<()> {
+    /// Removes and adds entries, unless there are duplicates. Returns the positions of the rows
+    /// that wait.
+    async fn apply(&mut self, difference: Difference, rows: NewRows<'_>, may_wait: bool) -> SqlResult<HashSet<usize>> {
         let Difference {
             mut removed,
             mut added,
@@ -263,9 +271,10 @@ impl Writer<'_> {
                     .filter_map(|(key, found)| found.map(|_| key)),
             );
         }
+        let mut blocked = HashSet::<usize>::new();
         if may_wait && !taken.is_empty() {
-            let blocked = added.iter().filter(|(_, entry)| taken.contains(&entry.key));
-            let blocked: HashSet<usize> = blocked.map(|(position, _)| *position).collect();
+            let colliding = added.iter().filter(|(_, entry)| taken.contains(&entry.key));
+            blocked.extend(colliding.map(|(position, _)| *position));
             let waiting: Vec<_> = added.extract_if(.., |(at, _)| blocked.contains(at)).collect();
             for entries in waiting.chunk_by(|a, b| a.0 == b.0) {
                 let position = entries.first().map_or(0, |(position, _)| *position);
@@ -293,7 +302,7 @@ impl Writer<'_> {
         for (_, entry) in added {
             self.put(entry, true).await?;
         }
-        Ok(())
+        Ok(blocked)
     }
 
     /// Those of the added unique keys that no row gives up in this chunk.
@@ -353,6 +362,11 @@ impl Writer<'_> {
                 }
             }
             self.apply(difference, NewRows::Waiting(&rows), false).await?;
+            if self.rules.publishes(Event::Update) {
+                for row in &rows {
+                    self.record(RowEvent::Reinsert(row)).await?;
+                }
+            }
             self.end_chunk().await?;
             pause().await;
         }
@@ -381,6 +395,9 @@ impl Writer<'_> {
                     .row_moved(&mut self.mover, key.clone(), None);
             }
             self.lose_key(&key, is_referenced).await?;
+            if self.rules.publishes(Event::Delete) {
+                Box::pin(self.record(RowEvent::Delete(row))).await?;
+            }
             self.after_row(Event::Delete, Some(row), None).await?;
             self.remove(self.row_entry(key.clone(), Bytes::new())).await?;
             for index in 1..self.table.indexes.len() {

@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use bytes::Bytes;
 use futures::future::try_join;
 use meridian_sql_ir::catalog::Event;
+use meridian_sql_ir::events::RowEvent;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::logical::PolicyStage;
 use meridian_sql_ir::plan::{ConflictUpdate, OnConflict};
@@ -130,6 +131,9 @@ impl Writer<'_> {
                         Box::pin(self.add_items(&row)).await?;
                     }
                     inserted += 1;
+                    if self.rules.publishes(Event::Insert) {
+                        Box::pin(self.record(RowEvent::Insert(&row))).await?;
+                    }
                     self.after_row(Event::Insert, None, Some(&row)).await?;
                     if conflict.is_some() {
                         self.check_parents(None, &row);

@@ -95,6 +95,8 @@ impl Divided {
                 };
                 stager.add(key, version).await?;
                 done.fetch_add(1, Relaxed);
+            } else if keys::is_event(&key) {
+                writes.seek(&keys::prefix_end(keys::EVENTS));
             } else if !keys::kept_storage(&key)
                 .and_then(|number| loads.get(&number))
                 .is_some_and(|load| load.lease.is_renewed)

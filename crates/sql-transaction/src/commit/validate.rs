@@ -127,7 +127,9 @@ impl Horizon {
 
     /// The snapshot from which a written key must still be checked, if it is before `now`.
     pub(super) fn of_write(&self, key: &Bytes, since: u64, now: u64) -> Option<u64> {
-        Some(self.of_key(key, since)).filter(|since| *since < now && !self.is_derived(key))
+        // Only garbage collection can have written its key of the outbox.
+        let is_exempt = || keys::is_outbox(key) || self.is_derived(key);
+        Some(self.of_key(key, since)).filter(|since| *since < now && !is_exempt())
     }
 
     pub(super) fn of_check(&self, checked: &Checked, since: u64) -> u64 {

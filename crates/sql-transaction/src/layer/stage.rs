@@ -1,4 +1,5 @@
 //! Writes the blocks and the directory of a layer, which no reader knows before it is published.
+//! The row events of a large transaction are staged in the same way, as plain parts.
 
 use std::sync::Arc;
 
@@ -50,6 +51,26 @@ impl Stager {
             return Ok(());
         };
         self.add_block(&info, &block);
+        self.send_if_full().await
+    }
+
+    /// Adds a part of row events. A stager takes these or writes, never both.
+    pub(crate) async fn add_events(&mut self, part: u32, bytes: Bytes) -> SqlResult<()> {
+        self.chunk_bytes += bytes.len();
+        self.chunk.push((keys::staged_events(self.lease.number, part), bytes));
+        self.send_if_full().await
+    }
+
+    /// Returns when all parts are known to be committed.
+    pub(crate) async fn finish_events(mut self) -> SqlResult<Arc<Lease>> {
+        if !self.chunk.is_empty() {
+            self.send().await?;
+        }
+        self.pipeline.finish().await?;
+        Ok(self.lease)
+    }
+
+    async fn send_if_full(&mut self) -> SqlResult<()> {
         let is_full = self.chunk.len() >= self.shared.resources.thresholds.chunk_keys();
         match is_full || self.chunk_bytes >= CHUNK_BYTES / 2 {
             true => self.send().await,

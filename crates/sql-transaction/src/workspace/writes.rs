@@ -1,6 +1,7 @@
 //! Sends the writes of a transaction to its buffer, or to a bulk load.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use super::sizes::{check_lengths, too_many_writes};
 use super::{Size, State, Workspace, is_row_key};
 use crate::buffer::ALL;
+use crate::commit::OUTBOX;
 use crate::lease::Lease;
 use crate::load::Chunks;
 use crate::overlay::Writes;
@@ -129,11 +131,14 @@ impl Workspace {
             keys::storage(&key).filter(|_| is_row_key(&key)),
             state.load_of(&key).is_some(),
         );
-        if storage.is_none() {
+        let is_event = storage.is_none() && keys::is_event(&key);
+        if is_event {
+            self.has_events.store(true, Relaxed);
+        } else if storage.is_none() {
             state.sizes.add_direct(&key, bytes, state.epoch())?;
         }
         let (is_new, must_settle) = self.buffer.write(key, since, value);
-        if !is_loaded {
+        if !is_loaded && !is_event {
             state.sizes.add(storage, bytes, is_new);
         }
         Ok(match must_settle {
@@ -148,11 +153,11 @@ impl Workspace {
         Writes::new(self.buffer.reading(&ALL, None), &[ALL], false)
     }
 
-    /// The exact size of the write set without its loads. `None`: it is beyond the limit.
+    /// The exact size of the write set without its loads and events. `None`: it is too large.
     pub(crate) async fn size_within(&self, limit: Size) -> SqlResult<Option<Size>> {
         let (mut writes, mut size) = (self.write_set(), Size::default());
         while let Some((key, version)) = writes.next().await? {
-            if self.state().load_of(&key).is_none() {
+            if !keys::is_event(&key) && self.state().load_of(&key).is_none() {
                 let bytes = self.write_bytes(&key, version.value.as_ref());
                 size.add(Size { keys: 1, bytes });
             }
@@ -253,9 +258,14 @@ impl Workspace {
     }
 
     pub(crate) fn commit_limit(&self) -> Size {
+        let reserved = match self.has_events.load(Relaxed) {
+            true => OUTBOX,
+            false => Size::default(),
+        };
+        let commit_keys = self.shared.resources.thresholds.commit_keys;
         Size {
-            keys: self.shared.resources.thresholds.commit_keys.min(Size::MAX.keys),
-            ..Size::MAX
+            keys: commit_keys.min(Size::MAX.keys - reserved.keys),
+            bytes: Size::MAX.bytes - reserved.bytes,
         }
     }
 

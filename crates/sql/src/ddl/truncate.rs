@@ -1,6 +1,7 @@
 //! TRUNCATE. A table gets new storage, and garbage collection removes the old rows.
 
-use meridian_sql_ir::catalog::{FIRST_OID, Object, Table, Timing};
+use meridian_sql_ir::catalog::{Event, FIRST_OID, Object, Table, Timing};
+use meridian_sql_ir::events::{Published, truncate_record};
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{self, ObjectKind};
 use meridian_sql_types::error::state;
@@ -45,11 +46,18 @@ impl Ddl<'_> {
             .filter(|table| !table.triggers.is_empty() && !is_on_commit);
         let triggered: Vec<Oid> = triggered.map(|table| table.oid).collect();
         self.fire_truncate(&triggered, Timing::Before).await?;
+        let mut published = Vec::new();
         for mut table in tables {
+            published.extend(Published::of(&self.catalog, &table)?);
             self.discard(table.storage).await?;
             table.storage = self.oid().await?.0;
             table.set_built(self.may_include());
             self.put(Object::Table(table));
+        }
+        published.retain(|table: &Published| table.includes(Event::Truncate));
+        if !published.is_empty() {
+            let record = truncate_record(&published, *cascade, *restart_identity)?;
+            self.run.append_events(&record).await?;
         }
         for sequence in sequences {
             self.restart(sequence, None).await?;

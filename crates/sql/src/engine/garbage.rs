@@ -27,6 +27,7 @@ impl Engine {
                 let dropped = self.drop_temporary(schema, None).await;
                 result = result.and(dropped.inspect_err(|_| self.end_temporary(schema)));
             }
+            result = result.and(self.trim_outbox().await);
             for marks in [keys::all_garbage(), keys::all_dropped_indexes()] {
                 result = result.and(self.collect_marked(marks).await);
             }

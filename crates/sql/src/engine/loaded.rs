@@ -41,6 +41,10 @@ impl Loaded {
         let Some(table) = found.cloned() else {
             return Ok(false);
         };
+        // The rows would lack their events.
+        if !open.catalog.publications_of(&table).is_empty() {
+            return Ok(false);
+        }
         // Later statements of the transaction may have changed the rows.
         if old.workspace.load_writes(self.table.storage).await? != Some(self.writes) {
             return Ok(false);

@@ -102,6 +102,11 @@ impl Ddl<'_> {
         if table.is_unlogged != is_logged {
             return Ok(());
         }
+        if !is_logged && self.catalog.publications().iter().any(|found| found.has(table.oid)) {
+            let what = format!("cannot change table \"{name}\" to unlogged because it is part of a publication");
+            return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+                .detail("Unlogged relations cannot be replicated."));
+        }
         let refers = |from: &Table, to: &Table| {
             from.oid != to.oid && from.foreign_keys.iter().any(|key| key.to == to.oid)
         };

@@ -1,0 +1,150 @@
+//! Records the [row events](meridian_sql_ir::events) of published tables.
+//!
+//! They are writes of the transaction under ascending numbers. So they spill, and savepoints,
+//! restarts and replays treat them like the rows that they describe.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::events::{Published, RowEvent};
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::encoding::row::large::Reference;
+
+use super::Writer;
+use crate::Run;
+
+/// A longer record takes several keys.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// What a writer keeps from its first event on.
+pub(super) struct Recorder {
+    /// Events must not depend on the settings of the session.
+    env: Env,
+    /// The number that follows its last event.
+    next: Option<u64>,
+    records: Vec<u8>,
+}
+
+impl Recorder {
+    fn new(published: &Published, env: &Env) -> SqlResult<Self> {
+        let mut context = env.context.with_default_styles();
+        if published.columns.iter().any(|column| column.shown.is_some()) {
+            // A subscriber has no search path, so it needs qualified names.
+            context.assign_setting("search_path", "", false)?;
+        }
+        let context = Arc::new(context);
+        Ok(Self {
+            env: Env {
+                context,
+                ..env.clone()
+            },
+            next: None,
+            records: Vec::new(),
+        })
+    }
+}
+
+impl Run {
+    /// Appends whole records to the events of the transaction. Returns the number after theirs.
+    pub async fn append_events(&self, records: &[u8]) -> SqlResult<u64> {
+        let count = records.len().div_ceil(PIECE_BYTES) as u64;
+        // All at once, because a WITH query may write while this one waits.
+        let mut number = self.transaction.next_event.fetch_add(count, Relaxed);
+        for piece in records.chunks(PIECE_BYTES) {
+            let value = Bytes::copy_from_slice(piece);
+            self.txn.put(keys::event(number), value).await?;
+            number += 1;
+        }
+        Ok(number)
+    }
+}
+
+impl Writer<'_> {
+    /// Records the change of a row, if the table is published.
+    pub(super) async fn record(&mut self, event: RowEvent<'_>) -> SqlResult<()> {
+        let Some(published) = &self.rules.published else {
+            return Ok(());
+        };
+        let mut recorder = match self.recorder.take() {
+            Some(recorder) => recorder,
+            None => Box::new(Recorder::new(published, &self.env)?),
+        };
+        recorder.records.clear();
+        // Otherwise the last description is still that of its table.
+        if recorder.next != Some(self.run.transaction.next_event.load(Relaxed)) {
+            recorder.records.extend_from_slice(&published.description);
+        }
+        published.encode(event, &recorder.env, &mut recorder.records)?;
+        recorder.next = Some(self.run.append_events(&recorder.records).await?);
+        self.recorder = Some(recorder);
+        Ok(())
+    }
+
+    /// For each row, the positions of the large values that an update keeps.
+    pub(super) fn kept_positions(&self, kept: &[Vec<Reference>]) -> Vec<Vec<usize>> {
+        let position = |large: &Reference| self.table.position(large.column);
+        kept.iter()
+            .map(|row| row.iter().filter_map(position).collect())
+            .collect()
+    }
+
+    /// Records a chunk of updates, in an order in which a subscriber meets no duplicate key.
+    /// `waiting`: the positions of the rows that get their keys only at the end of the statement.
+    pub(super) async fn record_updates(
+        &mut self,
+        changes: &[(Row, Row)],
+        assigned: &[usize],
+        unchanged: &[Vec<usize>],
+        waiting: &HashSet<usize>,
+    ) -> SqlResult<()> {
+        let early = self.early_rows(changes, assigned)?;
+        let mut reinserted = Vec::new();
+        for (position, (old, new)) in changes.iter().enumerate() {
+            let event = if waiting.contains(&position) {
+                RowEvent::Vacate(old)
+            } else if early.contains(&position) {
+                reinserted.push(RowEvent::Reinsert(new));
+                RowEvent::Vacate(old)
+            } else {
+                let unchanged = unchanged.get(position).map(Vec::as_slice).unwrap_or_default();
+                RowEvent::Update { old, new, unchanged }
+            };
+            self.record(event).await?;
+        }
+        for event in reinserted {
+            self.record(event).await?;
+        }
+        Ok(())
+    }
+
+    /// The positions of the rows that take a unique key from a later one.
+    fn early_rows(&self, changes: &[(Row, Row)], assigned: &[usize]) -> SqlResult<BTreeSet<usize>> {
+        let (mut early, mut held) = (BTreeSet::new(), HashSet::<Bytes>::new());
+        let indexes = self.rules.changed_unique_indexes(&self.table, assigned);
+        if indexes.is_empty() || changes.len() < 2 {
+            return Ok(early);
+        }
+        for (position, (old, new)) in changes.iter().enumerate().rev() {
+            if self.unique_keys(&indexes, new)?.iter().any(|key| held.contains(key)) {
+                early.insert(position);
+            }
+            held.extend(self.unique_keys(&indexes, old)?);
+        }
+        Ok(early)
+    }
+
+    /// The key of a row, and its unique keys in the secondary ones of these indexes.
+    fn unique_keys(&self, indexes: &[usize], row: &Row) -> SqlResult<Vec<Bytes>> {
+        let (key, mut all) = (self.key(row)?, Vec::new());
+        for index in indexes.iter().filter(|index| **index > 0) {
+            let entry = self.entry(*index, &key, row)?;
+            all.extend(entry.filter(|entry| entry.is_unique).map(|entry| entry.key));
+        }
+        all.push(key);
+        Ok(all)
+    }
+}

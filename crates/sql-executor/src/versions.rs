@@ -16,7 +16,8 @@ impl Run {
         self.require_version(ClusterVersion::FURTHER_SQL, feature)
     }
 
-    fn require_version(&self, needed: ClusterVersion, feature: &str) -> SqlResult<()> {
+    /// The same for any version.
+    pub fn require_version(&self, needed: ClusterVersion, feature: &str) -> SqlResult<()> {
         match self.txn.validation() {
             Some(cluster) if cluster.cluster_version() < needed => Err(SqlError::unsupported(format!(
                 "{feature} before cluster version {needed}"

@@ -19,6 +19,7 @@ mod plpgsql;
 mod policies;
 mod primary;
 mod privileges;
+mod publications;
 mod query;
 mod roles;
 mod routines;

@@ -23,6 +23,7 @@ mod owned;
 mod ownership;
 mod placement;
 mod policy;
+mod publication;
 mod relocate;
 mod role;
 mod routine;
@@ -197,6 +198,7 @@ impl<'a> Ddl<'a> {
             ast::Ddl::AlterDatabase(alter) => self.alter_database(alter).await,
             ast::Ddl::AlterRole(alter) => self.alter_role(alter).await,
             ast::Ddl::Policy(statement) => self.policy(statement).await,
+            ast::Ddl::Publication(statement) => Box::pin(self.publication(statement)).await,
             ast::Ddl::Role(statement) => Box::pin(self.change_roles(statement)).await,
             ast::Ddl::AlterDefaultPrivileges(alter) => self.alter_default_privileges(alter),
             ast::Ddl::Drop(drop) => self.drop(drop).await,

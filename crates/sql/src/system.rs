@@ -33,6 +33,7 @@ mod operators;
 pub(crate) mod policies;
 mod procedures;
 mod progress;
+mod publications;
 mod roles;
 pub(crate) mod routines;
 mod sequences;
@@ -80,6 +81,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         policies::RELATIONS,
         procedures::RELATIONS,
         progress::RELATIONS,
+        publications::RELATIONS,
         roles::RELATIONS,
         sequences::RELATIONS,
         server::RELATIONS,
@@ -116,6 +118,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         indexes::FUNCTIONS,
         policies::FUNCTIONS,
         procedures::FUNCTIONS,
+        publications::FUNCTIONS,
         roles::FUNCTIONS,
         sequences::FUNCTIONS,
         server::FUNCTIONS,

@@ -28,6 +28,7 @@ mod ordered_sequences;
 mod orphans;
 mod plpgsql;
 mod progress;
+mod publications;
 mod reference;
 mod round_trips;
 mod routines;

@@ -91,6 +91,7 @@ pub enum Ddl {
     AlterRole(AlterRole),
     Role(RoleStatement),
     Policy(PolicyStatement),
+    Publication(PublicationStatement),
     /// `ALTER EXTENSION name UPDATE [TO version]`
     UpdateExtension {
         name: Ident,

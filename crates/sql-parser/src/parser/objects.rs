@@ -206,6 +206,9 @@ impl Parser<'_> {
         if self.eat("policy") {
             return self.alter_policy();
         }
+        if self.eat("publication") {
+            return self.alter_publication();
+        }
         let Some(kind) = self.object_kind() else {
             return self.alter_unsupported();
         };
@@ -323,6 +326,9 @@ impl Parser<'_> {
         if self.eat("policy") {
             return self.drop_policy();
         }
+        if self.eat("publication") {
+            return self.drop_publications();
+        }
         if self.eat_phrase("owned by") {
             return Ok(ddl(Ddl::DropOwned {
                 roles: self.list(Self::role)?,
@@ -375,6 +381,9 @@ impl Parser<'_> {
         }
         if self.eat("policy") {
             return self.comment_on_policy();
+        }
+        if self.eat("publication") {
+            return self.comment_on_publication();
         }
         let target = if self.eat("column") {
             let (relation, name) = self.column_of_relation("column name must be qualified")?;

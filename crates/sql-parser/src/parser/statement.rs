@@ -120,6 +120,7 @@ impl Parser<'_> {
             "database" => self.create_database(),
             _ if self.at_notation() => self.create_notation(),
             _ if self.eat("policy") => self.create_policy(),
+            _ if self.eat("publication") => self.create_publication(),
             _ if self.at_role() => self.create_role(),
             _ => self.create_unsupported(),
         }

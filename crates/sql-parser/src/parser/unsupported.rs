@@ -33,7 +33,6 @@ const KINDS: &[(&str, Naming)] = &[
     ("large object", Naming::Unread),
     ("operator class", Naming::WithMethod),
     ("operator family", Naming::WithMethod),
-    ("publication", Naming::Plain),
     ("rule", Naming::OnTable),
     ("server", Naming::Plain),
     ("statistics", Naming::Qualified),

@@ -30,7 +30,11 @@ impl Ddl<'_> {
                     .then_some(Target::Extension(extension.oid)),
             );
         }
+        let publications = self.catalog.publications().iter();
+        let publications = publications.filter(|found| roles.contains(&found.owner));
+        let publications: BTreeSet<_> = publications.map(|found| found.oid).collect();
         self.drop_all(&targets, cascade).await?;
+        self.drop_publications(&publications).await?;
         self.give_up(&roles, None, &databases).await?;
         Ok("DROP OWNED")
     }

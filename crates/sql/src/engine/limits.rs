@@ -139,6 +139,7 @@ fn check_ddl(ddl: &Ddl) -> SqlResult<()> {
         Ddl::CreateTrigger(_) => Err(refused("triggers")),
         Ddl::CreateMaterializedView(_) => Err(refused("materialized views")),
         Ddl::CreateExtension(_) => Err(refused("extensions")),
+        Ddl::Publication(_) => Err(refused("publications")),
         Ddl::CreateEnum(_) => Err(refused("CREATE TYPE")),
         Ddl::Type(statement) if statement.command() == "CREATE TYPE" => Err(refused("CREATE TYPE")),
         Ddl::Drop(drop) if drop.kind == ast::ObjectKind::Type => Err(refused("DROP TYPE")),

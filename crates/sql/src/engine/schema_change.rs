@@ -350,6 +350,7 @@ pub(super) fn command_name(ddl: &ast::Ddl) -> String {
         ast::Ddl::AlterDatabase(_) => "ALTER DATABASE",
         ast::Ddl::AlterRole(_) => "ALTER ROLE",
         ast::Ddl::Policy(statement) => statement.tag(),
+        ast::Ddl::Publication(statement) => statement.tag(),
         ast::Ddl::Role(statement) => statement.tag(),
         ast::Ddl::UpdateExtension { .. } => "ALTER EXTENSION",
         ast::Ddl::Truncate(_) => "TRUNCATE TABLE",

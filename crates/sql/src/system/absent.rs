@@ -81,27 +81,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         transaction: text, gid: text, prepared: timestamptz, owner: name, database: name,
     },
     relation! {
-        PG_CATALOG.pg_publication = 6104;
-        empty;
-        oid: oid, pubname: name, pubowner: oid, puballtables: bool, pubinsert: bool,
-        pubupdate: bool, pubdelete: bool, pubtruncate: bool, pubviaroot: bool,
-    },
-    relation! {
-        PG_CATALOG.pg_publication_namespace = 6237;
-        empty;
-        oid: oid, pnpubid: oid, pnnspid: oid,
-    },
-    relation! {
-        PG_CATALOG.pg_publication_rel = 6106;
-        empty;
-        oid: oid, prpubid: oid, prrelid: oid, prqual: text, prattrs: int2vector,
-    },
-    relation! {
-        PG_CATALOG.pg_publication_tables = 12068;
-        empty;
-        pubname: name, schemaname: name, tablename: name, attnames: name_array, rowfilter: text,
-    },
-    relation! {
         PG_CATALOG.pg_rules = 12023;
         empty;
         schemaname: name, tablename: name, rulename: name, definition: text,

@@ -11,6 +11,7 @@ use crate::system::builtins;
 use crate::system::declare::relation;
 use crate::system::dependencies::{PG_CLASS, Target};
 use crate::system::keys;
+use crate::system::publications::PG_PUBLICATION;
 
 pub(super) static RELATIONS: &[Relation] = &[relation! {
     PG_CATALOG.pg_description = 2609, keys = &[keys::oid("objoid")];
@@ -89,6 +90,10 @@ fn within(env: &Env, object: &Object) -> Vec<((Oid, Oid, u32), String)> {
         .map(|_| super::extensions::installed(&env.catalog));
     for (_, extension) in extensions.iter().flatten().filter(|(schema, _)| *schema == oid) {
         add(Target::Extension(extension.oid), extension.comment.as_deref());
+    }
+    for publication in object.as_schema().into_iter().flat_map(|schema| &schema.publications) {
+        let address = (PG_PUBLICATION, publication.oid, 0);
+        all.extend(publication.comment.clone().map(|text| (address, text)));
     }
     all
 }

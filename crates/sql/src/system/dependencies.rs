@@ -82,6 +82,7 @@ fn listed(env: &Env, scope: &Scope) -> impl Iterator<Item = (Address, Address, &
                 .filter_map(|object| of_row_type(object)),
         )
         .chain(extension_types(env))
+        .chain(super::publications::dependencies(&env.catalog))
         .chain(super::text_search::members_of_unaccent(env))
 }
 

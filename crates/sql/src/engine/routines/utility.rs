@@ -108,14 +108,17 @@ impl Spi {
         let changing = level.host.begin_change();
         let done = Ddl::run(frame, &level.host.numbers, statement, tree, false).await?;
         drop(changing);
-        // Their writers would go on with the old indexes and constraints.
+        // Their writers would go on with the old indexes, constraints and publications.
         for old in level
             .run
             .busy_tables()
             .iter()
             .filter_map(|oid| frame.env.catalog.object(*oid))
         {
-            if done.catalog.object(old.oid()) != Some(old) {
+            let is_republished = old
+                .as_table()
+                .is_some_and(|table| !done.catalog.publishes_like(&frame.env.catalog, table));
+            if is_republished || done.catalog.object(old.oid()) != Some(old) {
                 let what = format!(
                     "cannot {name} \"{}\" because it is being used by active queries in this session",
                     old.name()

@@ -1,0 +1,245 @@
+//! The row events that commits leave in the outbox. Ordinary commits take 20 keys and 4 KiB of
+//! events here.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+
+use bytes::Bytes;
+use futures::SinkExt;
+use meridian_client::fake::FakeCluster;
+use meridian_client::{Builder, Key, KeyRange, ScanOptions};
+use meridian_sql::catalog::{FIRST_AHEAD, keys};
+use meridian_sql::engine::{Engine, Options};
+use meridian_sql::events::{Change, Decoder, Step, Value};
+use meridian_sql::execute::TempSpace;
+use meridian_sql::transaction::Thresholds;
+use meridian_sql_gateway::ClientStore;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+use tokio_util::sync::CancellationToken;
+
+use crate::limits::OpenGate;
+use crate::server::{Server, code, rows};
+
+struct Publisher {
+    engine: Arc<Engine>,
+    server: Server,
+    store: meridian_client::Client,
+    micros: Arc<AtomicI64>,
+    /// How many transactions with events were returned.
+    seen: usize,
+}
+
+fn shown_row(values: &[Value]) -> String {
+    let shown = |value: &Value| match value {
+        Value::Null => "-".to_owned(),
+        Value::Unchanged => "=".to_owned(),
+        Value::Text(text) if text.len() > 100 => format!("{} bytes", text.len()),
+        Value::Text(text) => String::from_utf8(text.to_vec()).unwrap(),
+    };
+    values.iter().map(shown).collect::<Vec<_>>().join("|")
+}
+
+fn shown(change: &Change) -> String {
+    match change {
+        Change::Insert { relation, new } => format!("I {} {}", relation.name, shown_row(new)),
+        Change::Update { relation, old, new } => {
+            let old = old.as_ref().map(|old| shown_row(old) + ">").unwrap_or_default();
+            format!("U {} {old}{}", relation.name, shown_row(new))
+        }
+        Change::Delete { relation, old } => format!("D {} {}", relation.name, shown_row(old)),
+        Change::Truncate { relations, .. } => {
+            let names: Vec<&str> = relations.iter().map(|table| table.name.as_str()).collect();
+            format!("T {}", names.join(" "))
+        }
+    }
+}
+
+impl Publisher {
+    /// With the table `t`, and a session.
+    async fn open(publication: &str) -> (Self, Client) {
+        let options = Options {
+            temp_space: Some(TempSpace::in_memory(64 << 20)),
+            transactions: Thresholds {
+                buffer_bytes: 4 << 10,
+                commit_keys: 20,
+                ..Thresholds::default()
+            },
+            load_rows: 10,
+            ..Options::default()
+        };
+        let (cluster, micros) = (FakeCluster::new(), Arc::new(AtomicI64::new(1)));
+        let store = cluster.client_with(Builder::default().changes_tables());
+        let now = micros.clone();
+        let clock = Arc::new(move || now.load(Relaxed));
+        let engine = Engine::new(Arc::new(ClientStore::new(store.clone())), clock, options);
+        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
+        let gate = Arc::new(OpenGate(engine.clone()));
+        tokio::spawn(meridian_postgres::serve(socket, gate, None, stop.clone()));
+        let server = Server::at(address, cluster, stop);
+        let session = server.connect().await;
+        rows(&session, "CREATE TABLE t (id int PRIMARY KEY, v text)").await;
+        rows(&session, &format!("CREATE PUBLICATION p {publication}")).await;
+        let publisher = Self {
+            engine,
+            server,
+            store,
+            micros,
+            seen: 0,
+        };
+        (publisher, session)
+    }
+
+    /// The values in a range, in the order of their commits.
+    async fn stored(&self, range: KeyRange) -> Vec<Bytes> {
+        let mut found = self.store.scan(range, ScanOptions::default()).await.unwrap();
+        found.sort_by_key(|row| row.timestamp);
+        found.into_iter().map(|row| row.value).collect()
+    }
+
+    async fn outbox(&self) -> Vec<Bytes> {
+        self.stored(KeyRange::prefix(Key(keys::outbox()))).await
+    }
+
+    /// The changes of each transaction since the last call.
+    async fn changes(&mut self) -> Vec<String> {
+        let mut transactions = Vec::new();
+        for value in self.outbox().await.into_iter().skip(self.seen) {
+            let mut decoder = Decoder::new(value, &["p".to_owned()]).unwrap();
+            let mut changes = Vec::new();
+            loop {
+                match decoder.step().unwrap() {
+                    Step::Change(change) => changes.push(shown(&change)),
+                    Step::Read(key) => {
+                        let part = self.store.get(Key(key)).await.unwrap();
+                        decoder.feed(part).unwrap();
+                    }
+                    Step::End => break,
+                }
+            }
+            transactions.push(changes.join(", "));
+        }
+        self.seen += transactions.len();
+        transactions
+    }
+
+    /// Runs lines of the form `statements => changes`.
+    async fn run(&mut self, session: &Client, script: &str) {
+        for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+            let (text, expected) = line.split_once(" => ").unwrap_or((line, ""));
+            rows(session, text).await;
+            assert_eq!(self.changes().await.join("; "), expected, "{text}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_kind_of_write_is_recorded_in_the_order_of_its_statements() {
+    let (mut publisher, a) = Publisher::open("FOR ALL TABLES").await;
+    let script = "
+        INSERT INTO t VALUES (2, 'b'), (1, NULL) => I t 2|b, I t 1|-
+        UPDATE t SET v = 'a' WHERE id = 1; UPDATE t SET id = 3 WHERE id = 2 => U t 1|a, U t 2|->3|b
+        INSERT INTO t VALUES (4, 'd'), (1, 'x') ON CONFLICT (id) DO UPDATE SET v = 'c' => I t 4|d, U t 1|c
+        INSERT INTO t VALUES (4, 'x') ON CONFLICT DO NOTHING; SELECT * FROM t FOR UPDATE
+        MERGE INTO t USING (VALUES (4), (5)) s (n) ON id = n WHEN MATCHED THEN DELETE WHEN NOT MATCHED THEN INSERT VALUES (n) => D t 4|-, I t 5|-
+        CREATE TABLE child (id int PRIMARY KEY REFERENCES t ON DELETE CASCADE, twice int GENERATED ALWAYS AS (id * 2) STORED)
+        INSERT INTO child VALUES (5); DELETE FROM t WHERE id = 5 => I child 5, D t 5|-, D child 5
+        BEGIN; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; UPDATE t SET v = 'e' WHERE id = 3; COMMIT => U t 3|e
+        BEGIN; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; COMMIT
+        CREATE TABLE log AS SELECT 0 AS id => I log 0
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO log VALUES (NEW.id); RETURN NEW; END'
+        CREATE TRIGGER note BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION note()
+        INSERT INTO t VALUES (6), (7) => I log 6, I t 6|-, I log 7, I t 7|-
+        ALTER TABLE log REPLICA IDENTITY FULL; UPDATE log SET id = 8 WHERE id = 7 => U log 7>8
+        ALTER TABLE log ALTER id TYPE bigint; CREATE INDEX ON log (id)
+        CREATE TEMP TABLE own AS SELECT 1; CREATE MATERIALIZED VIEW kept AS SELECT 1
+        TRUNCATE t CASCADE => T t child
+        ALTER PUBLICATION p SET (publish = 'delete'); INSERT INTO log VALUES (9); DELETE FROM log WHERE id = 9 => D log 9
+        DROP PUBLICATION p; DELETE FROM log";
+    publisher.run(&a, script).await;
+}
+
+#[tokio::test]
+async fn values_do_not_depend_on_the_session_and_large_ones_are_sent_once() {
+    let (mut publisher, a) = Publisher::open("FOR ALL TABLES").await;
+    let script = r"
+        CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE odd (at timestamptz, b bytea, m mood, r regclass)
+        SET TimeZone = 'Asia/Tokyo'; SET DateStyle = German; SET bytea_output = 'escape'
+        INSERT INTO odd VALUES ('2020-01-02 09:00', 'a', 'sad', 't') => I odd 2020-01-02 00:00:00+00|\x61|sad|public.t
+        ALTER TABLE t ADD n int
+        INSERT INTO t VALUES (1, repeat('x', 70000), 0), (2, 'b', 0) => I t 1|70000 bytes|0, I t 2|b|0
+        UPDATE t SET n = n + 1 WHERE id = 1 => U t 1|=|1
+        UPDATE t SET id = id + 1 => D t 1|-|-, U t 2|-|->3|b|0, I t 2|70000 bytes|1
+        ALTER TABLE t REPLICA IDENTITY FULL; DELETE FROM t WHERE id = 2 => D t 2|70000 bytes|1";
+    publisher.run(&a, script).await;
+}
+
+#[tokio::test]
+async fn a_row_that_waits_for_its_key_is_recorded_when_the_key_is_free() {
+    let (mut publisher, a) = Publisher::open("FOR TABLE t").await;
+    let script = "
+        INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c') => I t 1|a, I t 2|b, I t 3|c
+        SET meridian.spill_rows = 2
+        UPDATE t SET id = id + 1 => D t 1|-, D t 2|-, I t 2|a, U t 3|->4|c, I t 3|b
+        UPDATE t SET id = id - 1 => U t 2|->1|a, U t 3|->2|b, U t 4|->3|c";
+    publisher.run(&a, script).await;
+}
+
+#[tokio::test]
+async fn a_replay_records_what_is_committed() {
+    let (mut publisher, a) = Publisher::open("").await;
+    let b = publisher.server.connect().await;
+    rows(&a, "ALTER TABLE t ADD n int").await;
+    rows(&a, "BEGIN; INSERT INTO t VALUES (1, 'a', 0)").await;
+    rows(&b, "ALTER PUBLICATION p ADD TABLE t").await;
+    publisher.run(&a, "COMMIT => I t 1|a|0").await;
+
+    // Without the publication, the owner of the row would repeat the addition.
+    rows(&a, "BEGIN; UPDATE t SET n = n + 1 WHERE id = 1").await;
+    publisher
+        .run(&b, "UPDATE t SET n = n + 10 WHERE id = 1 => U t 1|a|10")
+        .await;
+    publisher.run(&a, "COMMIT => U t 1|a|11").await;
+
+    rows(&a, "BEGIN; CREATE TABLE new (id int); INSERT INTO new VALUES (1)").await;
+    rows(&b, "DROP PUBLICATION p; CREATE PUBLICATION p FOR ALL TABLES").await;
+    publisher.run(&a, "COMMIT => I new 1").await;
+    assert_eq!(
+        code(&a, "DELETE FROM new").await,
+        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE
+    );
+}
+
+#[tokio::test]
+async fn loads_and_layers_stage_their_events_until_no_slot_needs_them() {
+    let (mut publisher, a) = Publisher::open("FOR TABLE t").await;
+    let each = |shown: fn(i32) -> String| (1..=600).map(shown).collect::<Vec<_>>().join(", ");
+    rows(&a, "BEGIN; TRUNCATE t").await;
+    let sink = a.copy_in("COPY t (id) FROM STDIN").await.unwrap();
+    let mut sink = std::pin::pin!(sink);
+    let data: String = (1..=600).map(|id| format!("{id}\n")).collect();
+    sink.send(Bytes::from(data)).await.unwrap();
+    sink.finish().await.unwrap();
+    rows(&a, "COMMIT").await;
+    rows(&a, "UPDATE t SET v = 'v'").await;
+    let expected = [
+        format!("T t, {}", each(|id| format!("I t {id}|-"))),
+        each(|id| format!("U t {id}|v")),
+    ];
+    assert_eq!(publisher.changes().await, expected);
+
+    // Only staged events are left under leased numbers.
+    rows(&a, "DROP TABLE t").await;
+    let leased = KeyRange::new(Key(keys::table(FIRST_AHEAD).0), Key(keys::table(u32::MAX).0));
+    for (minutes, has_keys, has_parts) in [(0, true, true), (4, false, true), (11, false, false)] {
+        publisher.micros.store(1 + minutes * 60_000_000, Relaxed);
+        publisher.engine.collect_garbage().await.unwrap();
+        let (outbox, parts) = (publisher.outbox().await, publisher.stored(leased.clone()).await);
+        assert_eq!(
+            (!outbox.is_empty(), !parts.is_empty()),
+            (has_keys, has_parts),
+            "{minutes}"
+        );
+    }
+}

@@ -1,0 +1,343 @@
+//! CREATE, ALTER and DROP PUBLICATION.
+//!
+//! Invariant: a statement writes the version of every table whose events it changes. So no writer
+//! commits after it with the events of the publications before it.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, keys, unknown_publication};
+use meridian_sql_ir::privileges::{Privilege, Protected, refusal, require_member};
+use meridian_sql_parser::ast::{
+    MemberChange, Parameter, PublicationAction, PublicationObject, PublicationStatement, QualifiedName,
+    Relation, Role,
+};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_types::ClusterVersion;
+
+use super::Ddl;
+
+impl Ddl<'_> {
+    pub(super) async fn publication(&mut self, statement: &PublicationStatement) -> SqlResult<&'static str> {
+        match statement {
+            PublicationStatement::Create {
+                name,
+                has_all_tables,
+                objects,
+                options,
+            } => {
+                let mut new = self.new_publication(&name.value, *has_all_tables).await?;
+                set_options(&mut new, options)?;
+                if has_schemas(objects) {
+                    self.require_superuser_to("create FOR TABLES IN SCHEMA publication")?;
+                }
+                self.change_members(&mut new, MemberChange::Add, objects).await?;
+                self.put_publication(new).await?;
+            }
+            PublicationStatement::Alter { name, action } => {
+                let mut publication = self.owned_publication(&name.value)?;
+                self.alter_publication(&mut publication, action).await?;
+                self.put_publication(publication).await?;
+            }
+            PublicationStatement::Drop { names, if_exists } => {
+                let mut dropped = BTreeSet::new();
+                for name in names {
+                    match self.owned_publication(&name.value) {
+                        Ok(found) => _ = dropped.insert(found.oid),
+                        Err(error) => self.skip_missing(error, *if_exists)?,
+                    }
+                }
+                self.drop_publications(&dropped).await?;
+            }
+            PublicationStatement::Comment { name, text } => {
+                let mut publication = self.owned_publication(&name.value)?;
+                publication.comment = text.clone().filter(|text| !text.is_empty());
+                self.put_publication(publication).await?;
+            }
+        }
+        Ok(statement.tag())
+    }
+
+    async fn new_publication(&mut self, name: &str, has_all_tables: bool) -> SqlResult<Publication> {
+        // Older nodes would record no events.
+        self.run
+            .require_version(ClusterVersion::ELASTIC, "CREATE PUBLICATION")?;
+        self.require_on_database(Privilege::Create)?;
+        if has_all_tables {
+            self.require_superuser_to("create FOR ALL TABLES publication")?;
+        }
+        self.check_publication_name(name)?;
+        let oid = self.oid().await?;
+        Ok(Publication {
+            has_all_tables,
+            ..Publication::new(oid, name.to_owned(), self.context.user.clone())
+        })
+    }
+
+    async fn alter_publication(
+        &mut self,
+        publication: &mut Publication,
+        action: &PublicationAction,
+    ) -> SqlResult<()> {
+        let catalog = &self.catalog;
+        publication
+            .members
+            .retain(|(member, _)| catalog.object(*member).is_some());
+        match action {
+            PublicationAction::Options(options) => set_options(publication, options),
+            PublicationAction::Owner(role) => self.give_publication(publication, role),
+            PublicationAction::Rename(new) => {
+                self.check_publication_name(&new.value)?;
+                publication.name.clone_from(&new.value);
+                Ok(())
+            }
+            PublicationAction::Members(change, objects) => {
+                if has_schemas(objects) && *change != MemberChange::Drop {
+                    self.require_superuser_to("add or set schemas")?;
+                }
+                if publication.has_all_tables {
+                    let kind = if has_schemas(objects) { "Schemas" } else { "Tables" };
+                    let what = format!("publication \"{}\" is defined as FOR ALL TABLES", publication.name);
+                    let detail =
+                        format!("{kind} cannot be added to or dropped from FOR ALL TABLES publications.");
+                    return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what).detail(detail));
+                }
+                self.change_members(publication, *change, objects).await
+            }
+        }
+    }
+
+    async fn change_members(
+        &mut self,
+        publication: &mut Publication,
+        change: MemberChange,
+        objects: &[PublicationObject],
+    ) -> SqlResult<()> {
+        let mut named = BTreeSet::new();
+        for object in objects {
+            let (oid, name) = self.member_named(object, change != MemberChange::Drop)?;
+            if !named.insert(oid) {
+                continue;
+            }
+            let is_table = matches!(object, PublicationObject::Table(_));
+            match (change, publication.position(oid)) {
+                (MemberChange::Add | MemberChange::Set, Err(position)) => {
+                    let own = self.oid().await?;
+                    publication.members.insert(position, (oid, own));
+                }
+                (MemberChange::Set, Ok(_)) => {}
+                (MemberChange::Drop, Ok(position)) => _ = publication.members.remove(position),
+                (MemberChange::Add, Ok(_)) => {
+                    let kind = if is_table { "relation" } else { "schema" };
+                    let what = format!(
+                        "{kind} \"{name}\" is already member of publication \"{}\"",
+                        publication.name
+                    );
+                    return Err(SqlError::new(state::DUPLICATE_OBJECT, what));
+                }
+                (MemberChange::Drop, Err(_)) => {
+                    let what = match is_table {
+                        true => format!("relation \"{name}\" is not part of the publication"),
+                        false => format!("tables from schema \"{name}\" are not part of the publication"),
+                    };
+                    return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
+                }
+            }
+        }
+        if change == MemberChange::Set {
+            publication.members.retain(|(member, _)| named.contains(member));
+        }
+        Ok(())
+    }
+
+    /// The number and the name of a table or schema. `is_added`: it must be able to be a member.
+    fn member_named(&self, object: &PublicationObject, is_added: bool) -> SqlResult<(Oid, String)> {
+        let schema = match object {
+            // ONLY leaves out child tables, and there is no inheritance.
+            PublicationObject::Table(Relation { name, only: _ }) => {
+                let oid = self.relation_named(name)?;
+                if is_added {
+                    self.check_publishable(oid, name)?;
+                }
+                return Ok((oid, name.name.clone()));
+            }
+            PublicationObject::Schema(Some(name)) => {
+                Some(self.catalog.schema_for(&name.value, self.context)?)
+            }
+            PublicationObject::Schema(None) => self.default_schema()?,
+        };
+        let name = schema.map_or("pg_temp", |oid| self.catalog.schema_name(oid));
+        let kind = match schema {
+            Some(PG_CATALOG) if is_added => "This operation is not supported for system schemas.",
+            Some(oid) if !(is_added && self.catalog.is_temporary_schema(oid)) => {
+                return Ok((oid, name.to_owned()));
+            }
+            _ => "Temporary schemas cannot be replicated.",
+        };
+        let what = format!("cannot add schema \"{name}\" to publication");
+        Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what).detail(kind))
+    }
+
+    fn check_publishable(&self, oid: Oid, name: &QualifiedName) -> SqlResult<()> {
+        if self.catalog.index(oid).is_some() {
+            let what = format!("\"{}\" is an index", name.name);
+            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+        }
+        let kind = match self.catalog.object(oid) {
+            None => "system table",
+            Some(object) => {
+                self.require_owner(oid)?;
+                match object.as_table() {
+                    Some(table) if self.catalog.is_publishable(table) => return Ok(()),
+                    Some(table) if self.catalog.is_temporary_schema(table.schema) => "temporary table",
+                    Some(table) if table.is_unlogged => "unlogged table",
+                    _ => object.kind(),
+                }
+            }
+        };
+        let what = format!("cannot add relation \"{}\" to publication", name.name);
+        Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what)
+            .detail(format!("This operation is not supported for {kind}s.")))
+    }
+
+    /// Unless the user is a superuser, the new owner must be able to create the publication.
+    fn give_publication(&self, publication: &mut Publication, role: &Role) -> SqlResult<()> {
+        let (owner, roles) = (self.role_named(role)?, &self.context.roles);
+        if owner != publication.owner && !roles.is_superuser(&self.context.user) {
+            require_member(self.context, &owner)?;
+            if !roles.is_superuser(&owner) {
+                let database = Protected::database(&self.catalog.database);
+                if !database.held(roles, &owner).0.has(Privilege::Create) {
+                    return Err(database.denied(self.context, Privilege::Create));
+                }
+                let mut members = publication.members.iter();
+                let has_schema = members.any(|(member, _)| self.catalog.table(*member).is_none());
+                if publication.has_all_tables || has_schema {
+                    let what = format!(
+                        "permission denied to change owner of publication \"{}\"",
+                        publication.name
+                    );
+                    return Err(refusal(self.context, what)
+                        .hint("The owner of a publication of all tables or of schemas must be a superuser."));
+                }
+            }
+        }
+        publication.owner = owner;
+        Ok(())
+    }
+
+    fn require_superuser_to(&self, what: &str) -> SqlResult<()> {
+        match self.context.roles.is_superuser(&self.context.user) {
+            true => Ok(()),
+            false => Err(refusal(self.context, format!("must be superuser to {what}"))),
+        }
+    }
+
+    fn check_publication_name(&self, name: &str) -> SqlResult<()> {
+        if self.catalog.publication(name).is_none() {
+            return Ok(());
+        }
+        let what = format!("publication \"{name}\" already exists");
+        Err(SqlError::new(state::DUPLICATE_OBJECT, what))
+    }
+
+    /// The publication with this name, which the user must own.
+    fn owned_publication(&self, name: &str) -> SqlResult<Publication> {
+        let found = self.catalog.publication(name);
+        let found = found.ok_or_else(|| unknown_publication(name))?;
+        match self.has_privileges_of(&found.owner) {
+            true => Ok(found.clone()),
+            false => Err(refusal(self.context, format!("must be owner of publication {name}"))),
+        }
+    }
+
+    async fn put_publication(&mut self, publication: Publication) -> SqlResult<()> {
+        let mut all = self.catalog.publications().to_vec();
+        all.retain(|known| known.oid != publication.oid);
+        all.push(publication);
+        all.sort_by_key(|known| known.oid);
+        self.store_publications(all).await
+    }
+
+    pub(super) async fn drop_publications(&mut self, dropped: &BTreeSet<Oid>) -> SqlResult<()> {
+        let mut all = self.catalog.publications().to_vec();
+        all.retain(|known| !dropped.contains(&known.oid));
+        self.store_publications(all).await
+    }
+
+    async fn store_publications(&mut self, all: Vec<Publication>) -> SqlResult<()> {
+        if all == self.catalog.publications() {
+            return Ok(());
+        }
+        self.change(PG_CATALOG, |object| {
+            if let Object::Schema(schema) = object {
+                schema.publications = all;
+            }
+        });
+        for storage in self.republished_tables() {
+            self.run.txn.put(keys::table_version(storage), Bytes::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// The storage of the tables whose events the statement has changed.
+    fn republished_tables(&self) -> Vec<u32> {
+        let tables = self.catalog.tables();
+        let changed = tables.filter(|table| !self.catalog.publishes_like(&self.before, table));
+        changed.map(|table| table.storage).collect()
+    }
+}
+
+fn has_schemas(objects: &[PublicationObject]) -> bool {
+    let is_schema = |object: &PublicationObject| matches!(object, PublicationObject::Schema(_));
+    objects.iter().any(is_schema)
+}
+
+fn set_options(publication: &mut Publication, options: &[Parameter]) -> SqlResult<()> {
+    let mut seen = BTreeSet::new();
+    for option in options {
+        let name = option.name.value.as_str();
+        if !seen.insert(name) {
+            let what = "conflicting or redundant options";
+            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+        }
+        match (&option.namespace, name) {
+            (None, "publish") => publication.events = published_events(&option.text()?)?,
+            (None, "publish_via_partition_root") => publication.is_via_root = option.boolean()?,
+            _ => {
+                let what = format!("unrecognized publication parameter: \"{name}\"");
+                return Err(SqlError::new(state::SYNTAX_ERROR, what)
+                    .hint("The parameters are publish and publish_via_partition_root."));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Reads the value of the parameter `publish`.
+fn published_events(list: &str) -> SqlResult<Vec<Event>> {
+    if list.trim().is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut events = BTreeSet::new();
+    for item in list.split(',').map(str::trim) {
+        let quoted = item.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        let word = quoted.map_or_else(|| item.to_ascii_lowercase(), str::to_owned);
+        events.insert(match word.as_str() {
+            "insert" => Event::Insert,
+            "update" => Event::Update,
+            "delete" => Event::Delete,
+            "truncate" => Event::Truncate,
+            other => {
+                let what = match other {
+                    "" => "invalid list syntax in parameter \"publish\"".to_owned(),
+                    _ => format!("unrecognized value for publication option \"publish\": \"{other}\""),
+                };
+                return Err(SqlError::new(state::SYNTAX_ERROR, what)
+                    .hint("List any of insert, update, delete and truncate."));
+            }
+        });
+    }
+    Ok(events.into_iter().collect())
+}

@@ -256,7 +256,12 @@ impl Writer<'_> {
 
     /// Removes and adds entries, unless there are duplicates. Returns the positions of the rows
     /// that wait.
-    async fn apply(&mut self, difference: Difference, rows: NewRows<'_>, may_wait: bool) -> SqlResult<HashSet<usize>> {
+    async fn apply(
+        &mut self,
+        difference: Difference,
+        rows: NewRows<'_>,
+        may_wait: bool,
+    ) -> SqlResult<HashSet<usize>> {
         let Difference {
             mut removed,
             mut added,

@@ -129,7 +129,11 @@ impl Writer<'_> {
             return Ok(early);
         }
         for (position, (old, new)) in changes.iter().enumerate().rev() {
-            if self.unique_keys(&indexes, new)?.iter().any(|key| held.contains(key)) {
+            if self
+                .unique_keys(&indexes, new)?
+                .iter()
+                .any(|key| held.contains(key))
+            {
                 early.insert(position);
             }
             held.extend(self.unique_keys(&indexes, old)?);

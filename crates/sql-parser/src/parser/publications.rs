@@ -37,14 +37,20 @@ impl Parser<'_> {
                 false => PublicationAction::Members(change, self.publication_objects()?),
             }
         };
-        Ok(ddl(Ddl::Publication(PublicationStatement::Alter { name, action })))
+        Ok(ddl(Ddl::Publication(PublicationStatement::Alter {
+            name,
+            action,
+        })))
     }
 
     pub(super) fn drop_publications(&mut self) -> SqlResult<Statement> {
         let if_exists = self.eat_phrase("if exists");
         let names = self.list(Self::name)?;
         self.cascade();
-        Ok(ddl(Ddl::Publication(PublicationStatement::Drop { names, if_exists })))
+        Ok(ddl(Ddl::Publication(PublicationStatement::Drop {
+            names,
+            if_exists,
+        })))
     }
 
     pub(super) fn comment_on_publication(&mut self) -> SqlResult<Statement> {
@@ -84,7 +90,10 @@ impl Parser<'_> {
         if !self.optional_tuple(Self::name)?.is_empty() {
             self.unsupported = Some("a column list in a publication");
         }
-        if self.after("where", |parser| parser.enclosed(Self::expr))?.is_some() {
+        if self
+            .after("where", |parser| parser.enclosed(Self::expr))?
+            .is_some()
+        {
             self.unsupported = Some("a row filter in a publication");
         }
         Ok(table)

@@ -57,7 +57,8 @@ impl Stager {
     /// Adds a part of row events. A stager takes these or writes, never both.
     pub(crate) async fn add_events(&mut self, part: u32, bytes: Bytes) -> SqlResult<()> {
         self.chunk_bytes += bytes.len();
-        self.chunk.push((keys::staged_events(self.lease.number, part), bytes));
+        self.chunk
+            .push((keys::staged_events(self.lease.number, part), bytes));
         self.send_if_full().await
     }
 

@@ -98,7 +98,10 @@ impl Ddl<'_> {
                 }
                 if publication.has_all_tables {
                     let kind = if has_schemas(objects) { "Schemas" } else { "Tables" };
-                    let what = format!("publication \"{}\" is defined as FOR ALL TABLES", publication.name);
+                    let what = format!(
+                        "publication \"{}\" is defined as FOR ALL TABLES",
+                        publication.name
+                    );
                     let detail =
                         format!("{kind} cannot be added to or dropped from FOR ALL TABLES publications.");
                     return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what).detail(detail));
@@ -218,8 +221,9 @@ impl Ddl<'_> {
                         "permission denied to change owner of publication \"{}\"",
                         publication.name
                     );
-                    return Err(refusal(self.context, what)
-                        .hint("The owner of a publication of all tables or of schemas must be a superuser."));
+                    return Err(refusal(self.context, what).hint(
+                        "The owner of a publication of all tables or of schemas must be a superuser.",
+                    ));
                 }
             }
         }
@@ -248,7 +252,10 @@ impl Ddl<'_> {
         let found = found.ok_or_else(|| unknown_publication(name))?;
         match self.has_privileges_of(&found.owner) {
             true => Ok(found.clone()),
-            false => Err(refusal(self.context, format!("must be owner of publication {name}"))),
+            false => Err(refusal(
+                self.context,
+                format!("must be owner of publication {name}"),
+            )),
         }
     }
 
@@ -276,7 +283,10 @@ impl Ddl<'_> {
             }
         });
         for storage in self.republished_tables() {
-            self.run.txn.put(keys::table_version(storage), Bytes::new()).await?;
+            self.run
+                .txn
+                .put(keys::table_version(storage), Bytes::new())
+                .await?;
         }
         Ok(())
     }

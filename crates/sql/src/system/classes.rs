@@ -160,7 +160,11 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         |env, args| {
             let found = find(env, oid_at(args, 0));
             Ok(found.map_or(Datum::Null, |class| {
-                Datum::Bool(class.table().is_some_and(|table| env.catalog.is_publishable(table)))
+                Datum::Bool(
+                    class
+                        .table()
+                        .is_some_and(|table| env.catalog.is_publishable(table)),
+                )
             }))
         },
     ),

@@ -91,7 +91,11 @@ fn within(env: &Env, object: &Object) -> Vec<((Oid, Oid, u32), String)> {
     for (_, extension) in extensions.iter().flatten().filter(|(schema, _)| *schema == oid) {
         add(Target::Extension(extension.oid), extension.comment.as_deref());
     }
-    for publication in object.as_schema().into_iter().flat_map(|schema| &schema.publications) {
+    for publication in object
+        .as_schema()
+        .into_iter()
+        .flat_map(|schema| &schema.publications)
+    {
         let address = (PG_PUBLICATION, publication.oid, 0);
         all.extend(publication.comment.clone().map(|text| (address, text)));
     }

@@ -61,7 +61,11 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog_set(
         "pg_get_publication_tables",
         &[Oid::TEXT],
-        &[("relid", Oid::OID), ("attrs", Oid::INT2VECTOR), ("qual", Oid::TEXT)],
+        &[
+            ("relid", Oid::OID),
+            ("attrs", Oid::INT2VECTOR),
+            ("qual", Oid::TEXT),
+        ],
         tables,
     ),
     Descriptor::catalog(
@@ -88,7 +92,10 @@ fn members(catalog: &Catalog, class: Oid) -> Vec<Member> {
     let mut all = Vec::new();
     for publication in catalog.publications() {
         for (object, oid) in &publication.members {
-            if catalog.object(*object).is_some_and(|found| class_of(found) == class) {
+            if catalog
+                .object(*object)
+                .is_some_and(|found| class_of(found) == class)
+            {
                 all.push(Member {
                     oid: *oid,
                     publication: publication.oid,

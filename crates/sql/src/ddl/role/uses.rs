@@ -95,7 +95,10 @@ impl Ddl<'_> {
                 columns.map(|column| format!("privileges for column {} of {described}", column.name)),
             );
             lines.extend(policies);
-            let publications = object.as_schema().into_iter().flat_map(|schema| &schema.publications);
+            let publications = object
+                .as_schema()
+                .into_iter()
+                .flat_map(|schema| &schema.publications);
             let own = publications.filter(|found| found.owner == name);
             lines.extend(own.map(|found| format!("owner of publication {}", found.name)));
             if lines.len() == count {

@@ -102,8 +102,15 @@ impl Ddl<'_> {
         if table.is_unlogged != is_logged {
             return Ok(());
         }
-        if !is_logged && self.catalog.publications().iter().any(|found| found.has(table.oid)) {
-            let what = format!("cannot change table \"{name}\" to unlogged because it is part of a publication");
+        if !is_logged
+            && self
+                .catalog
+                .publications()
+                .iter()
+                .any(|found| found.has(table.oid))
+        {
+            let what =
+                format!("cannot change table \"{name}\" to unlogged because it is part of a publication");
             return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
                 .detail("Unlogged relations cannot be replicated."));
         }

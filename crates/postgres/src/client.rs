@@ -66,6 +66,7 @@ struct Reader {
     socket: ReadHalf<Box<dyn Socket>>,
     buffer: BytesMut,
     is_replicating: bool,
+    keeps_codes: bool,
 }
 
 impl Connection {
@@ -80,6 +81,14 @@ impl Connection {
         }
     }
 
+    /// Lets the errors of commands keep any SQLSTATE. Codes are static, so each error leaks five
+    /// bytes: this is not for servers.
+    #[must_use]
+    pub fn keeping_codes(mut self) -> Self {
+        self.reader.get_mut().keeps_codes = true;
+        self
+    }
+
     fn new(socket: Box<dyn Socket>) -> Self {
         let (socket, writer) = tokio::io::split(socket);
         Self {
@@ -87,6 +96,7 @@ impl Connection {
                 socket,
                 buffer: BytesMut::new(),
                 is_replicating: false,
+                keeps_codes: false,
             }),
             writer: Mutex::new(writer),
             version: 0,
@@ -144,7 +154,13 @@ impl Reader {
                 break;
             }
         }
-        reported(error)
+        let mut found = reported(error);
+        if self.keeps_codes
+            && let Ok(Some(field)) = error.fields().find(|field| Ok(field.type_() == b'C'))
+        {
+            found.code = String::from_utf8_lossy(field.value_bytes()).into_owned().leak();
+        }
+        found
     }
 }
 

@@ -15,6 +15,7 @@ pub use self::cluster::{Border, Dev, Fault, FaultAction, NodeAction, RegionActio
 pub use self::data::{Atomic, Bench, Put, RangeArgs, Trace, Traced};
 use crate::access::{RoleAction, UserAction};
 use crate::address;
+pub use crate::migrate::Migrate;
 use crate::output::Format;
 pub use crate::transfer::args::{Export, Import};
 
@@ -153,6 +154,12 @@ pub enum Action {
     Import(Import),
     /// Export the records of one snapshot to a file.
     Export(Export),
+    /// Move a database from PostgreSQL into the cluster while it is in use.
+    ///
+    /// It reports what is unsupported, copies schema and rows, and returns when the cluster has
+    /// caught up. The cluster keeps following the source until --cutover or --abandon. After ^C or
+    /// a crash, run it again. It needs pg_dump.
+    Migrate(Migrate),
     /// Archive the cluster continuously, check the archive, and restore any moment of it.
     #[cfg(feature = "embedded")]
     #[command(subcommand)]

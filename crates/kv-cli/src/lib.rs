@@ -24,6 +24,7 @@ mod journal_groups;
 pub mod key_names;
 pub mod login;
 mod manual;
+mod migrate;
 pub mod min_latency;
 pub mod output;
 mod postgres;
@@ -137,6 +138,10 @@ async fn act(cli: Cli) -> Result<(), Failure> {
             let builder = Client::builder().pin_holder("kv-cli export");
             let client = connect_with(builder, &global, &credentials).await?;
             or_interrupted(transfer::export(&client, &export, global.format)).await
+        }
+        Action::Migrate(args) => {
+            let printer = &mut printer(&global);
+            or_interrupted(migrate::migrate(&args, &global, &credentials, printer)).await
         }
         Action::Status { watch: Some(every) } => {
             let client = connect(&global, &credentials).await?;

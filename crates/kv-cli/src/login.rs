@@ -33,9 +33,11 @@ struct Profile {
 /// What a connection shows to the cluster.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    ca: Option<PathBuf>,
-    certificate: Option<(PathBuf, PathBuf)>,
-    login: Option<(String, String)>,
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) certificate: Option<(PathBuf, PathBuf)>,
+    pub(crate) login: Option<(String, String)>,
+    /// A client of SQL must name the user, even with a certificate.
+    pub(crate) user: Option<String>,
 }
 
 impl Credentials {
@@ -89,7 +91,7 @@ impl Global {
                     certificate.exists().then_some((certificate, key))
                 }),
         };
-        let login = match user {
+        let login = match user.clone() {
             Some(user) if certificate.is_none() => {
                 let known = std::env::var(PASSWORD_VARIABLE).ok().or(profile.password);
                 let password = match known {
@@ -104,6 +106,7 @@ impl Global {
             ca,
             certificate,
             login,
+            user,
         })
     }
 

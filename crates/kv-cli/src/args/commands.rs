@@ -74,6 +74,7 @@ impl Action {
             | Self::Man { .. }
             | Self::Import(_)
             | Self::Export(_)
+            | Self::Migrate(_)
             | Self::User(_)
             | Self::Role(_)
             | Self::Bench(_) => return Ok(None),

@@ -7,6 +7,8 @@ mod commands;
 #[cfg(feature = "embedded")]
 mod dev;
 mod files;
+#[cfg(feature = "embedded")]
+mod migrate;
 mod parser;
 mod printer;
 mod reader;

@@ -1,0 +1,292 @@
+//! The report: what is in the way of a migration, and what Meridian lacks.
+
+use meridian_sql_types::SqlError;
+use serde_json::{Map, Value};
+
+use super::dump::Statement;
+use super::relations::{self, Kind, Relation};
+use super::release;
+use super::server::Server;
+use crate::failure::{Code, Failure};
+use crate::output::{Format, Printer};
+
+const OLDEST_VERSION: u32 = 12;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Level {
+    /// The migration cannot begin.
+    Problem,
+    /// It can begin with `--skip-unsupported`.
+    Unsupported,
+    Note,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Finding {
+    level: Level,
+    what: String,
+    advice: String,
+}
+
+impl Finding {
+    fn new(level: Level, what: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self {
+            level,
+            what: what.into(),
+            advice: advice.into(),
+        }
+    }
+
+    pub fn problem(what: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self::new(Level::Problem, what, advice)
+    }
+
+    pub fn is_problem(&self) -> bool {
+        self.level == Level::Problem
+    }
+
+    fn fields(&self) -> [String; 3] {
+        let level = match self.level {
+            Level::Problem => "problem",
+            Level::Unsupported => "unsupported",
+            Level::Note => "note",
+        };
+        [level.to_owned(), self.what.clone(), self.advice.clone()]
+    }
+}
+
+/// Fails if the source's catalogs are too old for the other checks.
+pub(super) fn version(major: u32) -> Result<(), Failure> {
+    if major < OLDEST_VERSION {
+        let what = format!("the source is PostgreSQL {major}, but must be at least {OLDEST_VERSION}");
+        return Err(Failure::new(Code::Failed, what).advise("upgrade it, or move it with pg_dump and psql"));
+    }
+    Ok(())
+}
+
+pub(super) async fn source(source: &Server) -> Result<Vec<Finding>, Failure> {
+    let mut findings = Vec::new();
+    for row in source.query(include_str!("source.sql")).await? {
+        let level = match row.text(0) {
+            "problem" => Level::Problem,
+            "unsupported" => Level::Unsupported,
+            _ => Level::Note,
+        };
+        findings.push(Finding::new(level, row.text(1), row.text(2)));
+    }
+    for name in release::publications(source).await? {
+        findings.push(Finding::problem(
+            format!("another migration from this source has begun: {name}"),
+            "continue it with its own --to, or end it with --abandon",
+        ));
+    }
+    Ok(findings)
+}
+
+/// The problems of the target.
+pub(super) async fn target(target: &Server, is_data_only: bool) -> Result<Vec<Finding>, Failure> {
+    if target.row("SHOW is_superuser").await?.text(0) != "on" {
+        let what = "only administrators of Meridian can create a subscription";
+        return Ok(vec![Finding::problem(what, "name one with --user, or in --to")]);
+    }
+    for (name, is_table) in relations::of_target(target).await? {
+        if !is_data_only {
+            return Ok(vec![Finding::problem(
+                format!("the database in Meridian is not empty: it has {name}, and no migration in progress"),
+                "name a new database with --to, or fill empty tables with --data-only",
+            )]);
+        }
+        if is_table
+            && !target
+                .query(&format!("SELECT 1 FROM {name} LIMIT 1"))
+                .await?
+                .is_empty()
+        {
+            let what = format!("the table {name} in Meridian is not empty");
+            return Ok(vec![Finding::problem(what, "truncate it")]);
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// Runs the statements in the target's open transaction, and reports those that it refuses. So no
+/// list of missing features can become outdated.
+pub(super) async fn create(target: &Server, statements: &[Statement]) -> Result<Vec<Finding>, Failure> {
+    let mut findings = Vec::new();
+    let mut last_refused: Option<&String> = None;
+    target.run("SAVEPOINT statement").await?;
+    for Statement { object, text } in statements {
+        let step = format!("{text}RELEASE statement; SAVEPOINT statement");
+        let Err(error) = target.try_query(&step).await else {
+            continue;
+        };
+        let Some(finding) = refusal(object, &error) else {
+            return Err(target
+                .failure(&error)
+                .advise(format!("this was in {object}; nothing was changed"))
+                .advise(
+                    "a schema too large for one transaction can be loaded with psql, before --data-only",
+                ));
+        };
+        target.run("ROLLBACK TO statement").await?;
+        // An object's further statements fail only because it is missing.
+        if last_refused != Some(object) && !findings.contains(&finding) {
+            findings.push(finding);
+        }
+        last_refused = Some(object);
+    }
+    target.run("RELEASE statement").await?;
+    // The dump has changed some.
+    target.apply_settings().await?;
+    Ok(findings)
+}
+
+/// `None` if the error is not about the statement: an outage or a limit must not skip an object.
+fn refusal(object: &str, error: &SqlError) -> Option<Finding> {
+    if matches!(error.code, "42704" | "22023") && error.message.starts_with("role ") {
+        return Some(Finding::problem(
+            format!("in Meridian, {}", error.message),
+            "create it (pg_dumpall --roles-only prints the statements), or use --no-owner",
+        ));
+    }
+    let is_refusal = ["0A", "22", "3F", "42", "58P01"]
+        .iter()
+        .any(|class| error.code.starts_with(class));
+    let advice = error.hint.clone().unwrap_or_default();
+    is_refusal.then(|| Finding::new(Level::Unsupported, format!("{object}: {}", error.message), advice))
+}
+
+/// The problems of a table or sequence that is to be copied.
+pub(super) fn relation(relation: &Relation) -> Vec<Finding> {
+    let name = &relation.shown;
+    let mut findings = Vec::new();
+    if !relation.is_readable {
+        let advice = "grant SELECT on it, and USAGE on its schema";
+        findings.push(Finding::problem(format!("the user may not read {name}"), advice));
+    }
+    if !relation.is_table() {
+        return findings;
+    }
+    if !relation.is_owned {
+        let what = format!("only the owner of {name} may publish it");
+        findings.push(Finding::problem(what, "grant the owner's role to the user"));
+    }
+    if relation.hides_rows {
+        let what = format!("row-level security hides rows of {name}");
+        findings.push(Finding::problem(what, "give the user BYPASSRLS"));
+    }
+    if !relation.has_replica_identity {
+        findings.push(Finding::problem(
+            format!(
+                "{name} has no usable replica identity: once published, it would refuse UPDATE and DELETE"
+            ),
+            format!(
+                "add a primary key that is neither deferrable nor generated, or run in the source: \
+                 ALTER TABLE {name} REPLICA IDENTITY FULL"
+            ),
+        ));
+    }
+    findings
+}
+
+pub(super) fn left_out(relation: &Relation) -> Finding {
+    let (why, advice) = match relation.kind {
+        Kind::Unlogged => (
+            "it is unlogged",
+            "to copy it, run ALTER TABLE … SET LOGGED in the source",
+        ),
+        Kind::Partitioned => (
+            "it is partitioned",
+            "its partitions are copied as separate tables",
+        ),
+        Kind::Foreign => ("it is a foreign table", ""),
+        Kind::Table | Kind::Sequence => ("Meridian lacks it", ""),
+    };
+    let what = format!("the contents of {} are not copied, because {why}", relation.shown);
+    Finding::new(Level::Unsupported, what, advice)
+}
+
+/// Prints the findings, the worst first. Fails unless the migration may go on.
+pub(super) fn report(
+    findings: &[Finding],
+    skips_unsupported: bool,
+    printer: &mut Printer,
+) -> Result<(), Failure> {
+    // A closed pipe must not end the command as if it had succeeded.
+    print(findings, printer)
+        .map_err(|error| Failure::new(Code::Failed, format!("cannot print the report: {error}")))?;
+    verdict(findings, skips_unsupported)
+}
+
+fn print(findings: &[Finding], printer: &mut Printer) -> std::io::Result<()> {
+    const HEADER: [&str; 3] = ["level", "what", "advice"];
+    let mut sorted: Vec<_> = findings.iter().collect();
+    sorted.sort_by_key(|finding| finding.level);
+    let mut rows = sorted.into_iter().map(Finding::fields);
+    match printer.format() {
+        Format::Json => rows.try_for_each(|row| {
+            let fields = HEADER.map(str::to_owned).into_iter().zip(row.map(Value::String));
+            printer.object(Map::from_iter(fields))
+        }),
+        Format::Csv if findings.is_empty() => Ok(()),
+        Format::Csv => printer.columns(None, &HEADER, &rows.map(Vec::from).collect::<Vec<_>>()),
+        Format::Table | Format::Raw => rows.try_for_each(|[level, what, advice]| {
+            printer.text(format!("{level}: {what}\n  {advice}").trim_end())
+        }),
+    }
+}
+
+fn verdict(findings: &[Finding], skips_unsupported: bool) -> Result<(), Failure> {
+    match findings.iter().map(|finding| finding.level).min() {
+        Some(Level::Problem) => Err(Failure::new(Code::Failed, "the problems above are in the way")
+            .advise("nothing was changed; solve them, and run the command again")),
+        Some(Level::Unsupported) if !skips_unsupported => Err(Failure::new(
+            Code::Failed,
+            "Meridian does not support all of this database",
+        )
+        .advise("nothing was changed; to go on without those parts, add --skip-unsupported")
+        .advise("or load an adapted schema with psql, and add --data-only")),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unsupported_objects_can_be_skipped() {
+        let of = |code, message: &str| refusal("table t", &SqlError::new(code, message));
+        let lacking = [of("0A000", "xml is not supported").unwrap()];
+        assert!(verdict(&lacking, false).is_err());
+        assert!(verdict(&lacking, true).is_ok());
+        let role = [of("42704", "role \"ann\" does not exist").unwrap()];
+        assert!(verdict(&role, true).is_err());
+        for code in ["54000", "53200", "40001", "08006", "XX000"] {
+            assert_eq!(of(code, "failed"), None, "{code}");
+        }
+    }
+
+    #[test]
+    fn a_sequence_needs_only_to_be_readable() {
+        let of = |kind| Relation {
+            name: r#""public"."t""#.to_owned(),
+            shown: "public.t".to_owned(),
+            kind,
+            estimated_rows: 0,
+            is_owned: false,
+            is_readable: true,
+            hides_rows: false,
+            has_replica_identity: false,
+            columns: String::new(),
+        };
+        assert!(relation(&of(Kind::Sequence)).is_empty());
+        let findings = relation(&of(Kind::Table));
+        assert_eq!(findings.len(), 2);
+        assert!(
+            findings[1]
+                .advice
+                .ends_with("ALTER TABLE public.t REPLICA IDENTITY FULL")
+        );
+    }
+}

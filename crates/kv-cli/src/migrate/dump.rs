@@ -1,0 +1,212 @@
+//! Gets the source's schema from `pg_dump`, as single statements.
+
+use std::process::Stdio;
+
+use meridian_sql_types::conninfo::Conninfo;
+use tokio::process::Command;
+
+use super::check::Finding;
+
+#[derive(Debug)]
+pub(super) struct Statement {
+    /// What it belongs to, for people.
+    pub object: String,
+    /// With its semicolon and the end of its line.
+    pub text: String,
+}
+
+/// The statements that create the schema, or why `pg_dump` cannot give them. `needed` is the
+/// source's major version.
+pub(super) async fn schema(
+    address: &Conninfo,
+    needed: u32,
+    omits_owners: bool,
+) -> Result<Vec<Statement>, Finding> {
+    let install = format!(
+        "put pg_dump {needed} or later on the PATH (Debian: postgresql-client-{needed}), \
+         or create the tables yourself and use --data-only"
+    );
+    let version = output(Command::new("pg_dump").arg("--version")).await;
+    let version =
+        version.map_err(|why| Finding::problem(format!("pg_dump cannot be run: {why}"), &install))?;
+    if let Some(major) = major_version(&version)
+        && major < needed
+    {
+        let what = format!("pg_dump {major} is too old for the source, which is PostgreSQL {needed}");
+        return Err(Finding::problem(what, install));
+    }
+    let mut command = Command::new("pg_dump");
+    command
+        .args(["--schema-only", "--encoding=UTF8", "--no-password"])
+        .args(["--no-publications", "--no-subscriptions", "--no-tablespaces"])
+        .arg(format!("--dbname={address}"));
+    if omits_owners {
+        command.args(["--no-owner", "--no-privileges"]);
+    }
+    // Other users of this machine can see arguments.
+    if let Some(password) = &address.password {
+        command.env("PGPASSWORD", password);
+    }
+    output(&mut command)
+        .await
+        .map(|dump| split(&dump))
+        .map_err(|why| {
+            let advice = "it needs SELECT on all tables; or create the tables yourself and use --data-only";
+            Finding::problem(format!("pg_dump has failed: {why}"), advice)
+        })
+}
+
+async fn output(command: &mut Command) -> Result<String, String> {
+    let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
+    let output = output.map_err(|error| error.to_string())?;
+    if !output.status.success() {
+        let errors = String::from_utf8_lossy(&output.stderr);
+        return Err(errors
+            .lines()
+            .next()
+            .map_or_else(|| output.status.to_string(), str::to_owned));
+    }
+    String::from_utf8(output.stdout).map_err(|error| error.to_string())
+}
+
+/// Reads `pg_dump (PostgreSQL) 15.20 (Debian …)`.
+fn major_version(text: &str) -> Option<u32> {
+    let mut numbers = text.split(|letter: char| !letter.is_ascii_digit());
+    numbers.find_map(|digits| digits.parse().ok())
+}
+
+/// Relies on how `pg_dump` writes: a statement ends with its line, comments and the commands of
+/// `psql` stand between statements, and a quote within quotes is doubled.
+fn split(dump: &str) -> Vec<Statement> {
+    let mut statements = Vec::new();
+    let (mut object, mut text) = ("the dump's settings".to_owned(), String::new());
+    let mut nesting = Nesting::default();
+    for line in dump.split_inclusive('\n') {
+        let bare = line.trim_end();
+        if text.is_empty() && (bare.is_empty() || bare.starts_with("--") || bare.starts_with('\\')) {
+            object = object_of(bare).unwrap_or(object);
+            continue;
+        }
+        text.push_str(line);
+        if nesting.ends_statement(bare) {
+            statements.push(Statement {
+                object: object.clone(),
+                text: std::mem::take(&mut text),
+            });
+        }
+    }
+    // Nothing is lost silently: the target reports what is wrong with it.
+    if !text.is_empty() {
+        statements.push(Statement { object, text });
+    }
+    statements
+}
+
+/// Reads `-- Name: line; Type: TABLE; Schema: public; Owner: ann`.
+fn object_of(comment: &str) -> Option<String> {
+    let (name, rest) = comment.strip_prefix("-- Name: ")?.split_once("; Type: ")?;
+    let (kind, rest) = rest.split_once("; Schema: ")?;
+    let kind = kind.to_lowercase();
+    Some(match rest.split_once("; Owner:")?.0 {
+        "-" => format!("{kind} {name}"),
+        schema => format!("{kind} {name} in the schema {schema}"),
+    })
+}
+
+/// What is open at the end of a line.
+#[derive(Default)]
+struct Nesting<'a> {
+    /// `'`, `"` or a dollar quote.
+    quote: Option<&'a str>,
+    parentheses: usize,
+    is_in_atomic_body: bool,
+}
+
+impl<'a> Nesting<'a> {
+    fn ends_statement(&mut self, line: &'a str) -> bool {
+        match (self.quote, line.trim_start()) {
+            (None, "BEGIN ATOMIC") => self.is_in_atomic_body = true,
+            // The END of a CASE is indented.
+            (None, _) if line == "END;" => self.is_in_atomic_body = false,
+            _ => {}
+        }
+        let mut rest = line;
+        loop {
+            if let Some(quote) = self.quote {
+                let Some((_, after)) = rest.split_once(quote) else {
+                    return false;
+                };
+                (self.quote, rest) = (None, after);
+            }
+            let Some(at) = rest.find(['\'', '"', '$', '(', ')']) else {
+                return self.parentheses == 0 && !self.is_in_atomic_body && rest.ends_with(';');
+            };
+            rest = &rest[at..];
+            match &rest[..1] {
+                "(" => self.parentheses += 1,
+                ")" => self.parentheses = self.parentheses.saturating_sub(1),
+                "$" => self.quote = dollar_quote(rest),
+                quote => self.quote = Some(quote),
+            }
+            rest = &rest[self.quote.map_or(1, str::len)..];
+        }
+    }
+}
+
+/// The `$tag$` with which the text begins. `None` for a parameter such as `$1`.
+fn dollar_quote(text: &str) -> Option<&str> {
+    let after = text[1..].trim_start_matches(|letter: char| letter == '_' || letter.is_ascii_alphabetic());
+    let after = after.strip_prefix('$')?;
+    Some(&text[..text.len() - after.len()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn semicolons_within_quotes_bodies_and_rules_end_no_statement() {
+        let texts = [
+            "SET row_security = off;\n",
+            "CREATE FUNCTION f() RETURNS int\n    AS $_$\n-- it's $$;\n\\x;\nBEGIN ATOMIC\n$_$;\n",
+            "COMMENT ON TABLE \"é;\n(\" IS 'it''s;\n\n-- Name: no; Type: NO; Schema: -; Owner: -\n';\n",
+            "CREATE FUNCTION g(int) RETURNS int\n    BEGIN ATOMIC\n SELECT $1;\n SELECT\n  CASE\n  END;\nEND;\n",
+            "CREATE RULE r AS ON DELETE TO t DO ( NOTIFY a;\n NOTIFY b;\n);\n",
+        ];
+        let header = "--\n-- Name: f(); Type: FUNCTION; Schema: public; Owner: -\n--\n\n";
+        let dump = format!(
+            "\\restrict x\n\n{}{header}{}\\unrestrict x\n",
+            texts[0],
+            texts[1..].join("\n")
+        );
+        let statements = split(&dump);
+        let found: Vec<_> = statements
+            .iter()
+            .map(|statement| statement.text.as_str())
+            .collect();
+        assert_eq!(found, texts);
+        assert_eq!(statements[4].object, "function f() in the schema public");
+    }
+
+    #[test]
+    fn a_real_dump_loses_no_statement() {
+        let dump = include_str!("../../../../e2e/sql-clients/shop.dump.sql");
+        let schema = dump.split("-- Data for Name").next().unwrap();
+        let creations = |text: &str| text.lines().filter(|line| line.starts_with("CREATE ")).count();
+        let statements = split(schema);
+        let found = statements
+            .iter()
+            .filter(|statement| statement.text.starts_with("CREATE "));
+        assert_eq!(found.count(), creations(schema));
+        assert!(creations(schema) > 20);
+    }
+
+    #[test]
+    fn versions_of_releases_and_betas() {
+        assert_eq!(
+            major_version("pg_dump (PostgreSQL) 15.20 (Debian 15.20-0+deb12u1)\n"),
+            Some(15)
+        );
+        assert_eq!(major_version("pg_dump (PostgreSQL) 19beta1"), Some(19));
+    }
+}

@@ -3,6 +3,7 @@
 mod cluster;
 mod commands;
 mod data;
+mod leases;
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -13,6 +14,8 @@ use clap::{Args, Parser, Subcommand};
 
 pub use self::cluster::{Border, Dev, Fault, FaultAction, NodeAction, RegionAction, Wait};
 pub use self::data::{Atomic, Bench, Put, RangeArgs, Trace, Traced};
+pub use self::leases::{Elect, Holding, LeaseAction, Lock};
+pub(crate) use self::leases::{LOCK_TTL, lease_id, ttl};
 use crate::access::{RoleAction, UserAction};
 use crate::address;
 pub use crate::migrate::Migrate;
@@ -149,6 +152,26 @@ pub enum Action {
         /// Which keys.
         #[command(flatten)]
         range: RangeArgs,
+    },
+    /// Show when a key expires. Exit code 1 if it does not.
+    Ttl {
+        /// The key, taken literally.
+        key: OsString,
+    },
+    /// Create, renew and end leases. The keys of a lease are deleted when it ends.
+    #[command(subcommand)]
+    Lease(LeaseAction),
+    /// Wait for a lock with a fencing token, and hold it while a program runs or until ^C.
+    Lock(Lock),
+    /// Wait until this process is the leader, and stay so while a program runs or until ^C.
+    Elect(Elect),
+    /// Show the fencing token and the value of a leader, or of the holder of a lock.
+    Leader {
+        /// The key of the election, taken literally.
+        key: OsString,
+        /// Also show each later leader, until ^C.
+        #[arg(long)]
+        follow: bool,
     },
     /// Import records from CSV or JSON. After a failure it prints the command that continues.
     Import(Import),

@@ -1,5 +1,7 @@
 //! Parses the commands of the shell.
 
+mod leases;
+
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
@@ -7,6 +9,7 @@ use std::time::Duration;
 use meridian_client::proto::{AdoptAdjudicators, RangeMove};
 use meridian_client::{AtomicOperation, CommitToken, Key, KeyRange, RangeChange};
 
+pub use self::leases::{Claim, LeaseCommand};
 use crate::args::seconds;
 use crate::failure::Failure;
 pub use crate::help::HELP;
@@ -76,6 +79,8 @@ pub enum Command {
     Scan(Scan),
     /// Count the keys of a range.
     Count(KeyRange),
+    /// Use times to live, leases, locks and elections.
+    Lease(LeaseCommand),
     /// Find out whether a transaction has committed.
     Outcome(CommitToken),
     /// Show nodes, services, ranges and alarms.
@@ -157,12 +162,17 @@ pub const NAMES: &[&str] = &[
     "del",
     "delrange",
     "doctor",
+    "elect",
     "exit",
     "export",
     "fault",
     "get",
+    "guard",
     "help",
     "import",
+    "leader",
+    "lease",
+    "lock",
     "max",
     "merge",
     "min",
@@ -180,6 +190,8 @@ pub const NAMES: &[&str] = &[
     "split",
     "status",
     "trace",
+    "ttl",
+    "unlock",
     "unpin",
     "verify",
 ];
@@ -217,6 +229,9 @@ pub fn parse(words: &[Word]) -> Result<Command, Failure> {
         Some("delrange") => Command::DeleteRange(rest.range()),
         Some("scan") => scan(&mut rest)?,
         Some("count") => Command::Count(rest.range()),
+        Some(name @ ("ttl" | "lease" | "lock" | "elect" | "unlock" | "guard" | "leader")) => {
+            Command::Lease(leases::parse(name, &mut rest)?)
+        }
         Some("outcome") => {
             let text = rest.text("a token")?;
             let token = parse_token(&text);
@@ -333,6 +348,7 @@ pub fn traced(command: Command) -> Result<Command, Failure> {
         | Command::Get { .. }
         | Command::Put { .. }
         | Command::PutFrom { .. }
+        | Command::Lease(LeaseCommand::Put { .. })
         | Command::Atomic { .. }
         | Command::Delete(_)
         | Command::DeleteRange(_)

@@ -30,6 +30,18 @@ Transactions
   trace COMMAND                      show where the time of one transaction goes, step by step
   trace on | off                     show it for all transactions
 
+Expiry and locks
+  put KEY VALUE --ttl TIME           set a key that is deleted after seconds, or 5m, 2h, 30d
+  put KEY VALUE --lease ID           set a key that is deleted when a lease ends
+  ttl KEY                            show when a key expires
+  lease grant TIME | list            create a lease that must be renewed within TIME; list them
+  lease renew | keep-alive ID        renew a lease once, or until ^C
+  lease keys | revoke ID             list the keys of a lease; end it and delete them
+  lock KEY | elect KEY VALUE         wait for a lock or to be the leader; print the fencing token
+  unlock KEY                         release it; leaving the shell does so too
+  guard KEY [TOKEN]                  let the transaction commit only while the lock is held
+  leader KEY                         show the token and value of the holder
+
 Cluster
   doctor                             find problems and say what to do
   verify                             check journal, replicas, indexes and constraints

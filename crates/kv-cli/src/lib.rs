@@ -22,6 +22,7 @@ mod help;
 mod interrupt;
 mod journal_groups;
 pub mod key_names;
+mod lock;
 pub mod login;
 mod manual;
 mod migrate;
@@ -114,6 +115,10 @@ async fn act(cli: Cli) -> Result<(), Failure> {
         shell.set_timeout(global.timeout);
         return shell.run_all(commands, &mut Interrupt::listen()?).await;
     }
+    if let Some((claim, program)) = action.claim()? {
+        let client = connect(&global, &credentials).await?;
+        return lock::hold(&client, claim, program, &mut printer(&global)).await;
+    }
     match action {
         Action::Dev(dev) => run_dev(&dev, &global).await,
         Action::Postgres {
@@ -198,13 +203,13 @@ async fn run_dev(_: &args::Dev, _: &Global) -> Result<(), Failure> {
 /// Runs the shell with the commands of `-e`, of piped input, or of the user at the terminal.
 async fn shell_on(mut shell: Shell, global: &Global) -> Result<(), Failure> {
     shell.set_timeout(global.timeout);
-    if let Some(text) = &global.execute {
-        return script::run_text(&mut shell, text).await;
-    }
-    if interactive::wanted() {
-        return interactive::run(&mut shell).await;
-    }
-    script::run_lines(&mut shell).await
+    let result = match &global.execute {
+        Some(text) => script::run_text(&mut shell, text).await,
+        None if interactive::wanted() => interactive::run(&mut shell).await,
+        None => script::run_lines(&mut shell).await,
+    };
+    shell.unlock_all().await;
+    result
 }
 
 async fn or_interrupted(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {

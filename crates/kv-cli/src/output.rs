@@ -152,6 +152,16 @@ impl Printer {
         self.out.flush()
     }
 
+    /// Prints an id or a timestamp with its name. It needs no quotes in CSV.
+    pub(crate) fn word(&mut self, name: &str, word: &str) -> io::Result<()> {
+        match self.format {
+            Format::Table | Format::Raw => writeln!(self.out, "{word}")?,
+            Format::Json => writeln!(self.out, "{}", json!({ name: word }))?,
+            Format::Csv => writeln!(self.out, "{name}\n{word}")?,
+        }
+        self.out.flush()
+    }
+
     /// Prints that something was done to all keys, whose number is not known.
     pub fn all(&mut self, name: &str) -> io::Result<()> {
         match self.format {

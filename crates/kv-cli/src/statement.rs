@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::{CommandFactory, FromArgMatches, Subcommand, ValueEnum};
 
 use crate::args::{Action, Bench, Cli, Export, Import};
-use crate::command::{self, Command, NAMES, SCAN_KEYWORDS};
+use crate::command::{self, Command, LeaseCommand, NAMES, SCAN_KEYWORDS};
 use crate::failure::Failure;
 use crate::help;
 use crate::output::Format;
@@ -204,7 +204,18 @@ impl Arguments {
                 format,
             });
         }
-        let work = match self.action(name)? {
+        let value = self.operands.get(1);
+        let names_file = value.is_some_and(|word| word.starts_bare && word.bytes.starts_with(b"@"));
+        let mut action = self.action(name)?;
+        if let Action::Put(put) = &mut action {
+            // As without options: `-` and a quoted `@` are text.
+            put.literal |= !names_file;
+        }
+        if let Some((claim, [])) = action.claim()? {
+            let work = Work::Commands(vec![Command::Lease(LeaseCommand::Lock(claim))]);
+            return Ok(Statement { work, format });
+        }
+        let work = match action {
             Action::Import(import) => Work::Import(Box::new(import)),
             Action::Export(export) => Work::Export(export),
             Action::Bench(bench) if bench.by_region => Work::Commands(vec![Command::Bench(bench.time)]),

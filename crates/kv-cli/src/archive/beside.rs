@@ -8,7 +8,7 @@ use meridian_client::{Client, Key, KeyRange, ScanOptions};
 
 use super::args::Restore;
 use super::restore::RestoreProgress;
-use super::{failed, public, with_prefix};
+use super::{failed, public, warn_of_expiries, with_prefix};
 use crate::failure::Failure;
 use crate::shell::remark;
 
@@ -55,7 +55,7 @@ pub(super) async fn restore(client: &Client, archive: &Archive, args: &Restore) 
         }
     }
     progress.finish();
-    Ok(())
+    warn_of_expiries(&view).await
 }
 
 fn renamed(key: &[u8], old: &Key, new: &Key) -> Key {

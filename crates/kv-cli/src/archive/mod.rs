@@ -13,8 +13,9 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use meridian::archive::{self, Archive, Location, objects};
+use meridian::archive::{self, Archive, Location, View, objects};
 use meridian_client::{Client, KeyRange};
+use meridian_types::LEASES_PREFIX;
 
 use args::Source;
 pub use args::{ArchiveAction, Fork};
@@ -108,12 +109,23 @@ fn with_prefix(prefix: &OsStr) -> KeyRange {
     KeyRange::prefix(prefix.as_bytes().into())
 }
 
-/// The keys of the range that clients can read and write. The rest holds the users.
+/// The keys of the range that clients can read and write. The rest holds users and leases.
 fn public(range: &KeyRange) -> Option<KeyRange> {
     range.intersection(&KeyRange::new(
         Default::default(),
         meridian_access::catalogue::RESERVED.into(),
     ))
+}
+
+/// Warns that a partial restore leaves out leases and times to live, if the archive has any.
+async fn warn_of_expiries(view: &View) -> Result<(), Failure> {
+    let mut records = view.scan(KeyRange::prefix(LEASES_PREFIX.into()));
+    if records.next().await?.is_some() {
+        crate::shell::remark(
+            "leases and times to live come only with a complete restore: the restored keys never expire",
+        );
+    }
+    Ok(())
 }
 
 impl From<archive::Error> for Failure {

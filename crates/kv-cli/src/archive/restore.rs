@@ -7,7 +7,7 @@ use meridian_access::catalogue::RECORD_KEY;
 use meridian_client::KeyRange;
 
 use super::args::{Fork, Restore};
-use super::{Running, beside, failed, tables, with_prefix};
+use super::{Running, beside, failed, tables, warn_of_expiries, with_prefix};
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::shell::remark;
@@ -67,6 +67,9 @@ pub(super) async fn restore(cluster: &Running<'_>, args: &Restore) -> Result<(),
         .await
         .map_err(failed)?;
     progress.finish();
+    if !keys.contains(&KeyRange::all()) {
+        warn_of_expiries(&view).await?;
+    }
     let users = KeyRange::point(RECORD_KEY.into());
     let had_users = !view.scan(users.clone()).collect().await?.is_empty();
     if had_users && !keys.iter().any(|keys| keys.includes(&users)) {

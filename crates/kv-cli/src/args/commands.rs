@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-use meridian_client::{AtomicOperation, Key, RangeChange};
+use meridian_client::{AtomicOperation, Expiry, Key, RangeChange};
 
-use super::{Action, Atomic, Border, NodeAction, Put, RangeArgs, RegionAction, Traced, Wait};
-use crate::command::{self, Command, Scan};
+use super::{Action, Atomic, Border, LOCK_TTL, NodeAction, Put, RangeArgs, RegionAction, Traced, Wait};
+use crate::command::{self, Claim, Command, LeaseCommand, Scan};
 use crate::failure::Failure;
 use crate::key_names::TableRow;
 use crate::text::parse_token;
@@ -42,6 +42,12 @@ impl Action {
                 keys_only: *keys,
             })],
             Self::Count { range } => vec![Command::Count(range.to_range())],
+            Self::Ttl { key: name } => vec![Command::Lease(LeaseCommand::Ttl(key(name)?))],
+            Self::Lease(action) => vec![Command::Lease(LeaseCommand::Lease(action.clone()))],
+            Self::Leader { key: name, follow } => vec![Command::Lease(LeaseCommand::Leader {
+                key: key(name)?,
+                follows: *follow,
+            })],
             Self::Outcome { token } => vec![Command::Outcome(parse_token(token).ok_or_else(|| {
                 Failure::usage(format!(
                     "{token} is not a token; a token has the form TXN:START:HOME"
@@ -67,6 +73,8 @@ impl Action {
             Self::Trace(trace) => vec![trace.action.command()?],
             Self::Status { watch: Some(_) }
             | Self::Dev(_)
+            | Self::Lock(_)
+            | Self::Elect(_)
             | Self::Postgres { .. }
             | Self::Shell
             | Self::Verify(_)
@@ -82,6 +90,22 @@ impl Action {
             Self::Archive(_) | Self::Fork(_) => return Ok(None),
         };
         Ok(Some(commands))
+    }
+
+    /// For `lock` and `elect`: what to take, and the program to run meanwhile.
+    pub(crate) fn claim(&self) -> Result<Option<(Claim, &[OsString])>, Failure> {
+        let (name, value, waits, holding) = match self {
+            Self::Lock(lock) => (&lock.key, Vec::new(), !lock.no_wait, &lock.holding),
+            Self::Elect(elect) => (&elect.key, elect.value.as_bytes().to_vec(), true, &elect.holding),
+            _ => return Ok(None),
+        };
+        let claim = Claim {
+            key: key(name)?,
+            value,
+            ttl: holding.ttl.unwrap_or(LOCK_TTL),
+            waits,
+        };
+        Ok(Some((claim, holding.program.as_slice())))
     }
 }
 
@@ -107,9 +131,17 @@ impl Traced {
 impl Put {
     fn command(&self) -> Result<Command, Failure> {
         let (key, value) = (key(&self.key)?, self.value.as_bytes().to_vec());
-        Ok(match Source::of(&value).filter(|_| !self.literal) {
-            Some(source) => Command::PutFrom { key, source },
-            None => Command::Put { key, value },
+        let source = Source::of(&value).filter(|_| !self.literal);
+        let expiry = self.ttl.map(Expiry::Ttl).or(self.lease.map(Expiry::Lease));
+        Ok(match (source, expiry) {
+            (source, Some(expiry)) => Command::Lease(LeaseCommand::Put {
+                key,
+                value,
+                source,
+                expiry,
+            }),
+            (Some(source), None) => Command::PutFrom { key, source },
+            (None, None) => Command::Put { key, value },
         })
     }
 }

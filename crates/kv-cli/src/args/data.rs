@@ -4,8 +4,9 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use meridian_client::LeaseId;
 
-use super::seconds;
+use super::{lease_id, seconds, ttl};
 
 /// `put`.
 #[derive(Clone, Debug, Args)]
@@ -17,6 +18,12 @@ pub struct Put {
     /// Store the value as it is, even if it is `-` or begins with `@`.
     #[arg(long)]
     pub literal: bool,
+    /// Delete the key after this time, unless it is written again: seconds, or 500ms, 5m, 2h, 30d.
+    #[arg(long, value_parser = ttl, conflicts_with = "lease")]
+    pub ttl: Option<Duration>,
+    /// Delete the key when this lease ends, unless it is written again.
+    #[arg(long, value_parser = lease_id)]
+    pub lease: Option<LeaseId>,
 }
 
 /// `add`, `min` and `max`.

@@ -82,6 +82,7 @@ fn expected(before: &[Word], begun: &[u8]) -> Expected {
             "on", "off", "begin", "get", "put", "add", "min", "max", "del", "delrange", "scan", "count",
         ]),
         ("fault", 0) => words(&["cut", "heal", "kill", "restart", "show"]),
+        ("lease", 0) => words(&["grant", "renew", "keep-alive", "revoke", "keys", "list"]),
         ("region", 0) => words(&["drain", "undrain"]),
         ("get", 1) => Expected {
             keys: true,
@@ -93,6 +94,7 @@ fn expected(before: &[Word], begun: &[u8]) -> Expected {
         },
         ("get" | "del", _)
         | ("put" | "add" | "min" | "max" | "split" | "merge", 0)
+        | ("ttl" | "lock" | "elect" | "unlock" | "guard" | "leader", 0)
         | ("count" | "delrange", 0 | 1) => Expected {
             keys: true,
             ..words(&[])

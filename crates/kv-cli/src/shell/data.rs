@@ -204,7 +204,7 @@ impl Shell {
     }
 
     /// A transaction in one call, traced if tracing is on.
-    fn execute(&self) -> Execute {
+    pub(super) fn execute(&self) -> Execute {
         if self.traces {
             Execute::new().traced()
         } else {

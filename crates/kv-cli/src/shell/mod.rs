@@ -4,15 +4,17 @@ mod completion;
 mod data;
 mod editor;
 pub mod interactive;
+mod leases;
 pub mod regions;
 pub mod script;
 mod statements;
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
 use meridian_client::{
-    Client, Error, KvError, Outcome, RangeChange, Timestamp, Trace, Transaction, Txn, TxnOptions,
+    Client, Error, FencedLock, Key, KvError, Outcome, RangeChange, Timestamp, Trace, Transaction, Txn, TxnOptions,
 };
 
 use crate::command::{Command, HELP, Past, Tracing};
@@ -29,6 +31,8 @@ pub struct Shell {
     regions: Regions,
     printer: Printer,
     open: Option<OpenTxn>,
+    /// The locks that it has taken. Some may be lost.
+    locks: BTreeMap<Key, FencedLock>,
     /// Whether new transactions are traced.
     traces: bool,
     /// How long a change of ranges may take.
@@ -42,6 +46,8 @@ struct OpenTxn {
     read_only: bool,
     writes: u64,
     statements: u64,
+    /// Why it must not commit.
+    refusal: Option<&'static str>,
 }
 
 impl Shell {
@@ -52,6 +58,7 @@ impl Shell {
             regions,
             printer,
             open: None,
+            locks: BTreeMap::new(),
             traces: false,
             timeout: Duration::from_secs(10),
             reads_standard_input: false,
@@ -73,7 +80,7 @@ impl Shell {
             Some(open) => {
                 let kind = if open.read_only { " read" } else { " txn" };
                 let mark = match open {
-                    open if open.txn.failure().is_some() => "!",
+                    open if open.txn.failure().is_some() || open.refusal.is_some() => "!",
                     open if open.writes > 0 => "*",
                     _ => "",
                 };
@@ -118,6 +125,7 @@ impl Shell {
             Command::DeleteRange(range) => self.delete_range(range).await,
             Command::Scan(scan) => self.scan(scan).await,
             Command::Count(range) => self.count(range).await,
+            Command::Lease(command) => self.lease_command(command).await,
             Command::Outcome(token) => self.outcome(token).await,
             Command::Status => {
                 let status = self.client.cluster_status().await?;
@@ -260,6 +268,7 @@ impl Shell {
             read_only,
             writes: 0,
             statements: 0,
+            refusal: None,
         });
         Ok(())
     }
@@ -269,6 +278,10 @@ impl Shell {
         let Some(open) = self.open.take() else {
             return Ok(());
         };
+        if let Some(why) = open.refusal {
+            return Err(Failure::new(Code::Failed, format!("the transaction cannot commit: {why}"))
+                .advise("the transaction has ended and nothing of it was applied"));
+        }
         let statements = open.statements.saturating_sub(1);
         let traced = Txn::clone(&open.txn);
         match open.txn.commit().await {

@@ -29,7 +29,7 @@ pub async fn export(client: &Client, args: &Export, format: Option<Format>) -> R
     let range = KeyRange::prefix(args.prefix.as_bytes().into());
     let mut sink = Sink::open(&args.file, layout).await?;
     let mut progress = Progress::new("exported", None);
-    let result = copy(client, range, &mut sink, &mut progress).await;
+    let result = copy(client, range.clone(), &mut sink, &mut progress).await;
     progress.finish();
     match result {
         Ok(at) => {
@@ -44,6 +44,13 @@ pub async fn export(client: &Client, args: &Export, format: Option<Format>) -> R
                         "the file includes the SQL tables: import restores them into a cluster that has none"
                     }
                 });
+            }
+            // The file is complete without this, and older clusters refuse it.
+            if let Some(first) = client.expiring_keys(range, 1).await.unwrap_or_default().first() {
+                remark(&format!(
+                    "some keys expire, such as {}: the file has only their values, so an import keeps them for ever",
+                    first.key
+                ));
             }
             Ok(())
         }

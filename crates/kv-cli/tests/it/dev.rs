@@ -339,3 +339,30 @@ async fn the_command_that_is_suggested_without_a_cluster_starts_one() {
         .await
         .expect(0, "0\n");
 }
+
+#[tokio::test]
+async fn keys_expire_and_locks_guard_transactions() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_child, address) = serve(dir.path().join("data").to_str().unwrap(), &[]).await;
+    let script = r#"export MERIDIAN_ENDPOINT=ADDRESS
+        lease=$("$KV" lease grant 1h)
+        "$KV" put leased 1 --lease "$lease"
+        "$KV" -e "put timed '@text' --ttl 1h"
+        "$KV" ttl timed | grep -c timed
+        "$KV" lease keys "$lease"
+        "$KV" export all.jsonl; grep -c key all.jsonl
+        "$KV" lease revoke "$lease"
+        "$KV" lock job -- sh -ec '
+            "$KV" -e "begin; guard job $MERIDIAN_FENCING_TOKEN; put first 1; commit"
+            "$KV" lock job --no-wait true || echo "$?"
+            echo "$MERIDIAN_FENCING_TOKEN" >token'
+        "$KV" -e "begin; guard job $(cat token); put late 1; commit" || echo "$?"
+        "$KV" -e 'elect job me; begin; guard job; put second 1; commit' >/dev/null
+        "$KV" scan --keys --format csv | cut -d, -f1"#;
+    let run = sh(dir.path(), &script.replace("ADDRESS", &address)).await;
+    let stderr = run.expect(0, "1\nkey\nleased\n2\n3\n1\nkey\nfirst\nsecond\ntimed\n");
+    assert!(
+        stderr.contains("some keys expire, such as leased") && stderr.contains("the lock job is lost"),
+        "{stderr}"
+    );
+}

@@ -9,6 +9,7 @@ mod command;
 mod contention;
 mod embedded;
 mod init;
+mod leases;
 mod members;
 #[cfg(target_os = "linux")]
 mod memory;

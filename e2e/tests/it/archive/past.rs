@@ -138,3 +138,25 @@ async fn a_dropped_table_comes_back_with_the_tables_that_it_refers_to() {
         assert_eq!(restored.sql(database, counts), "4|2|5");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_complete_restore_keeps_leases() {
+    let _alone = meridian_e2e::alone().await;
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, dev) = (dir.path(), Dev::start(dir.path(), "dev --data live").await);
+    // Before the archive begins, so that only its checkpoint has the lease.
+    let lease = dev.client.grant_lease(Duration::from_secs(3_600)).await.unwrap();
+    let expiry = meridian_client::Expiry::Lease(lease);
+    dev.client.put_expiring("k", "1", expiry).await.unwrap();
+    expect(dir, &format!("{} archive start files", dev.here), true, "");
+    let (_, at) = everything(&dev.client).await;
+    until_archived(&dir.join("files"), at).await;
+
+    let restore = format!("archive restore --archive files --at {at}");
+    expect(dir, &format!("{restore} --data part --prefix k"), true, "never expire");
+    expect(dir, &format!("{restore} --data whole"), true, "");
+    let whole = Dev::start(dir, "dev --data whole").await;
+    assert_eq!(everything(&whole.client).await.0.len(), 1);
+    assert!(whole.client.revoke_lease(lease).await.unwrap());
+    assert_eq!(whole.client.get("k").await.unwrap(), None);
+}

@@ -3,6 +3,7 @@
 mod callers;
 mod changes;
 mod keys;
+mod leases;
 mod traffic;
 
 use meridian_client::proto::permission::Action;

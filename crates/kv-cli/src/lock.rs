@@ -20,8 +20,11 @@ pub(crate) async fn take(client: &Client, claim: Claim) -> Result<FencedLock, Fa
     }
     let taken = client.try_fenced_lock(claim.key.clone(), claim.ttl).await?;
     taken.ok_or_else(|| {
-        Failure::new(Code::Conflict, format!("the lock {} is held", escape(claim.key.as_ref())))
-            .advise("try again later, or wait for it without --no-wait")
+        Failure::new(
+            Code::Conflict,
+            format!("the lock {} is held", escape(claim.key.as_ref())),
+        )
+        .advise("try again later, or wait for it without --no-wait")
     })
 }
 
@@ -81,7 +84,12 @@ async fn wait(lock: &FencedLock, printer: &mut Printer, stop: &mut Stop) -> Resu
 }
 
 /// Returns only when the program has ended, so that it never outlasts the lock.
-async fn run(lock: &FencedLock, name: &OsString, arguments: &[OsString], stop: &mut Stop) -> Result<(), Failure> {
+async fn run(
+    lock: &FencedLock,
+    name: &OsString,
+    arguments: &[OsString],
+    stop: &mut Stop,
+) -> Result<(), Failure> {
     let shown = name.to_string_lossy();
     let mut child = Command::new(name)
         .args(arguments)
@@ -111,6 +119,9 @@ async fn run(lock: &FencedLock, name: &OsString, arguments: &[OsString], stop: &
     };
     match status.success() {
         true => Ok(()),
-        false => Err(Failure::new(Code::Failed, format!("{shown} has ended with {status}"))),
+        false => Err(Failure::new(
+            Code::Failed,
+            format!("{shown} has ended with {status}"),
+        )),
     }
 }

@@ -70,8 +70,8 @@ pub use error::Error;
 pub use meridian_archive as archive;
 pub use meridian_client as client;
 pub use meridian_client::{
-    Client, CommitToken, Committed, Error as ClientError, Execute, Executed, Expiry, FencedLock, Isolation, Key, KeyRange,
-    KvError, LeaseId, Outcome, Row, ScanOptions, Timestamp, Transaction, Txn, TxnOptions,
+    Client, CommitToken, Committed, Error as ClientError, Execute, Executed, Expiry, FencedLock, Isolation,
+    Key, KeyRange, KvError, LeaseId, Outcome, Row, ScanOptions, Timestamp, Transaction, Txn, TxnOptions,
 };
 
 /// Compiles the examples of the README.

@@ -85,7 +85,13 @@ pub struct Holding {
 
 /// A time to live: a number of seconds, or a number with a unit.
 pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
-    let units = [("ms", 0.001), ("s", 1.0), ("m", 60.0), ("h", 3_600.0), ("d", 86_400.0)];
+    let units = [
+        ("ms", 0.001),
+        ("s", 1.0),
+        ("m", 60.0),
+        ("h", 3_600.0),
+        ("d", 86_400.0),
+    ];
     let split = |(unit, seconds): (&str, f64)| Some((text.strip_suffix(unit)?.len(), seconds));
     let (digits, seconds) = units.into_iter().find_map(split).unwrap_or((text.len(), 1.0));
     let number = text[..digits].parse::<f64>().ok();
@@ -105,7 +111,13 @@ mod tests {
 
     #[test]
     fn times_have_units_and_are_above_zero() {
-        for (text, ms) in [("2", 2_000), ("0.5", 500), ("250ms", 250), ("3s", 3_000), ("2m", 120_000)] {
+        for (text, ms) in [
+            ("2", 2_000),
+            ("0.5", 500),
+            ("250ms", 250),
+            ("3s", 3_000),
+            ("2m", 120_000),
+        ] {
             assert_eq!(ttl(text), Ok(Duration::from_millis(ms)), "{text}");
         }
         assert_eq!(ttl("30d"), Ok(Duration::from_secs(30 * 86_400)));

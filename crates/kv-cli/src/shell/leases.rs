@@ -44,7 +44,10 @@ impl Shell {
     pub(crate) async fn unlock_all(&mut self) {
         for (key, held) in std::mem::take(&mut self.locks) {
             if let Err(error) = held.release().await {
-                remark(&format!("the lock {} stays until it expires: {error}", escape(key.as_ref())));
+                remark(&format!(
+                    "the lock {} stays until it expires: {error}",
+                    escape(key.as_ref())
+                ));
             }
         }
     }
@@ -88,13 +91,19 @@ impl Shell {
         };
         let lease = found.lease.map(|lease| lease.to_string()).unwrap_or_default();
         let row = vec![Cell::of(&key), Cell::Time(found.remaining), Cell::of(lease)];
-        Ok(print(&mut self.printer, &["key", "remaining_ms", "lease"], &[row])?)
+        Ok(print(
+            &mut self.printer,
+            &["key", "remaining_ms", "lease"],
+            &[row],
+        )?)
     }
 
     async fn lease(&mut self, action: LeaseAction) -> Result<(), Failure> {
         let (client, printer) = (&self.client, &mut self.printer);
         match action {
-            LeaseAction::Grant { ttl } => printer.word("lease", &client.grant_lease(ttl).await?.to_string())?,
+            LeaseAction::Grant { ttl } => {
+                printer.word("lease", &client.grant_lease(ttl).await?.to_string())?
+            }
             LeaseAction::Renew { id } => {
                 let lease = client.renew_lease(id).await?.ok_or_else(|| ended(id))?;
                 print_leases(printer, &[lease])?;
@@ -160,8 +169,11 @@ fn ended(lease: LeaseId) -> Failure {
 }
 
 fn not_held(key: &Key) -> Failure {
-    failed(format!("this shell has not taken the lock {}", escape(key.as_ref())))
-        .advise("take it with lock or elect")
+    failed(format!(
+        "this shell has not taken the lock {}",
+        escape(key.as_ref())
+    ))
+    .advise("take it with lock or elect")
 }
 
 /// A field of a result.
@@ -196,7 +208,10 @@ fn print_leases(printer: &mut Printer, leases: &[Lease]) -> io::Result<()> {
 
 fn print(printer: &mut Printer, header: &[&str], rows: &[Vec<Cell>]) -> io::Result<()> {
     if printer.format() != Format::Json {
-        let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(Cell::text).collect()).collect();
+        let rows: Vec<Vec<String>> = rows
+            .iter()
+            .map(|row| row.iter().map(Cell::text).collect())
+            .collect();
         return printer.columns(None, header, &rows);
     }
     for row in rows {

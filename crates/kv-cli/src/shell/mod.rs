@@ -14,7 +14,8 @@ use std::io::Write;
 use std::time::Duration;
 
 use meridian_client::{
-    Client, Error, FencedLock, Key, KvError, Outcome, RangeChange, Timestamp, Trace, Transaction, Txn, TxnOptions,
+    Client, Error, FencedLock, Key, KvError, Outcome, RangeChange, Timestamp, Trace, Transaction, Txn,
+    TxnOptions,
 };
 
 use crate::command::{Command, HELP, Past, Tracing};
@@ -279,8 +280,10 @@ impl Shell {
             return Ok(());
         };
         if let Some(why) = open.refusal {
-            return Err(Failure::new(Code::Failed, format!("the transaction cannot commit: {why}"))
-                .advise("the transaction has ended and nothing of it was applied"));
+            return Err(
+                Failure::new(Code::Failed, format!("the transaction cannot commit: {why}"))
+                    .advise("the transaction has ended and nothing of it was applied"),
+            );
         }
         let statements = open.statements.saturating_sub(1);
         let traced = Txn::clone(&open.txn);

@@ -22,7 +22,10 @@ async fn until_gone(client: &Client, key: &str) {
 }
 
 async fn keys(client: &Client) -> Vec<String> {
-    let rows = client.scan(KeyRange::all(), ScanOptions::default()).await.unwrap();
+    let rows = client
+        .scan(KeyRange::all(), ScanOptions::default())
+        .await
+        .unwrap();
     rows.iter().map(|row| row.key.to_string()).collect()
 }
 
@@ -33,14 +36,19 @@ fn reason<T>(result: meridian_client::Result<T>) -> &'static str {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_expires_unless_it_is_written_again() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(Options::new(dir.path()).split_at(["n"])).await.unwrap();
+    let cluster = Cluster::start(Options::new(dir.path()).split_at(["n"]))
+        .await
+        .unwrap();
     let client = cluster.client().unwrap();
     let ttl = Expiry::Ttl(SECOND);
     for key in ["overwritten", "renewed"] {
         client.put_expiring(key, "1", ttl).await.unwrap();
     }
     client.put("overwritten", "2").await.unwrap();
-    client.put_expiring("renewed", "2", Expiry::Ttl(HOUR)).await.unwrap();
+    client
+        .put_expiring("renewed", "2", Expiry::Ttl(HOUR))
+        .await
+        .unwrap();
     let written = client.transact(|txn| async move {
         for key in ["cancelled", "restored"] {
             txn.put(key, "1").await?;
@@ -60,13 +68,25 @@ async fn a_key_expires_unless_it_is_written_again() {
     assert_eq!(keys(&client).await, ["cancelled", "overwritten", "renewed"]);
     let expiring = client.expiring_keys(KeyRange::all(), 10).await.unwrap();
     assert!(matches!(&expiring[..], [only] if only.key == "renewed".into() && only.lease.is_none()));
-    let past = client.begin(TxnOptions::at(committed.saturating_add(SECOND))).await.unwrap();
+    let past = client
+        .begin(TxnOptions::at(committed.saturating_add(SECOND)))
+        .await
+        .unwrap();
     assert_eq!(past.get("counter").await.unwrap().unwrap(), "1", "never early");
 
-    assert_eq!(reason(client.execute(&Execute::new().expire("renewed", ttl)).await), "INVALID");
+    assert_eq!(
+        reason(client.execute(&Execute::new().expire("renewed", ttl)).await),
+        "INVALID"
+    );
     assert_eq!(reason(client.put_expiring(b"\xffSx", "1", ttl).await), "INVALID");
-    assert_eq!(reason(client.put_expiring("k", "1", Expiry::Ttl(Duration::ZERO)).await), "INVALID");
-    assert_eq!(reason(client.put_expiring(vec![1_u8; 2_049], "1", ttl).await), "LIMIT_EXCEEDED");
+    assert_eq!(
+        reason(client.put_expiring("k", "1", Expiry::Ttl(Duration::ZERO)).await),
+        "INVALID"
+    );
+    assert_eq!(
+        reason(client.put_expiring(vec![1_u8; 2_049], "1", ttl).await),
+        "LIMIT_EXCEEDED"
+    );
     drop(past);
     cluster.shutdown().await;
 }
@@ -83,7 +103,10 @@ async fn a_lease_takes_the_keys_that_it_still_holds() {
         full.put(key.as_str(), "1").expire(key, expiry)
     });
     client.execute(&full).await.unwrap();
-    assert_eq!(reason(client.put_expiring("more", "1", expiry).await), "LIMIT_EXCEEDED");
+    assert_eq!(
+        reason(client.put_expiring("more", "1", expiry).await),
+        "LIMIT_EXCEEDED"
+    );
     client.put("k/1", "2").await.unwrap();
     client.put_expiring("more", "1", expiry).await.unwrap();
     client.put("k/2", "2").await.unwrap();
@@ -116,7 +139,15 @@ async fn a_lease_gets_one_more_period_after_an_outage() {
     let cluster = Cluster::start(Options::new(dir.path())).await.unwrap();
     let client = cluster.client().unwrap();
     let extended = async {
-        while client.inspect_lease(lease).await.unwrap().unwrap().0.remaining.is_zero() {
+        while client
+            .inspect_lease(lease)
+            .await
+            .unwrap()
+            .unwrap()
+            .0
+            .remaining
+            .is_zero()
+        {
             sleep(Duration::from_millis(20)).await;
         }
     };
@@ -132,7 +163,10 @@ async fn a_lock_is_renewed_and_passes_on_with_a_higher_token() {
     let client = cluster.client().unwrap();
     let first = client.campaign("lock", "first", 2 * SECOND).await.unwrap();
     // This outlasts the first period of the lock.
-    client.put_expiring("timer", "", Expiry::Ttl(3 * SECOND)).await.unwrap();
+    client
+        .put_expiring("timer", "", Expiry::Ttl(3 * SECOND))
+        .await
+        .unwrap();
     until_gone(&client, "timer").await;
     assert!(client.try_fenced_lock("lock", HOUR).await.unwrap().is_none());
     let (token, write) = (first.token(), first.guarded().put("k", "first"));
@@ -155,7 +189,9 @@ async fn a_lock_is_renewed_and_passes_on_with_a_higher_token() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_paused_and_cut_off_cannot_commit_after_its_successor() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(Options::new(dir.path()).regions(3).split_at(["n"])).await.unwrap();
+    let cluster = Cluster::start(Options::new(dir.path()).regions(3).split_at(["n"]))
+        .await
+        .unwrap();
     let (a, b) = (cluster.client_in("a").unwrap(), cluster.client_in("b").unwrap());
     // The steps of a candidate, without the renewals.
     let lease = a.grant_lease(2 * SECOND).await.unwrap();
@@ -166,9 +202,14 @@ async fn a_leader_that_is_paused_and_cut_off_cannot_commit_after_its_successor()
 
     let place = cluster.place("a").unwrap();
     cluster.cut(&place).unwrap();
-    let successor = timeout(TIMEOUT, b.campaign("leader", "b", HOUR)).await.unwrap().unwrap();
+    let successor = timeout(TIMEOUT, b.campaign("leader", "b", HOUR))
+        .await
+        .unwrap()
+        .unwrap();
     assert!(successor.token() > elected.timestamp);
-    b.execute(&successor.guarded().put("written/by/b", "1")).await.unwrap();
+    b.execute(&successor.guarded().put("written/by/b", "1"))
+        .await
+        .unwrap();
     cluster.heal(&place).unwrap();
 
     assert!(paused.commit().await.is_err());

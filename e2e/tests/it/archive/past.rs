@@ -153,7 +153,12 @@ async fn only_a_complete_restore_keeps_leases() {
     until_archived(&dir.join("files"), at).await;
 
     let restore = format!("archive restore --archive files --at {at}");
-    expect(dir, &format!("{restore} --data part --prefix k"), true, "never expire");
+    expect(
+        dir,
+        &format!("{restore} --data part --prefix k"),
+        true,
+        "never expire",
+    );
     expect(dir, &format!("{restore} --data whole"), true, "");
     let whole = Dev::start(dir, "dev --data whole").await;
     assert_eq!(everything(&whole.client).await.0.len(), 1);

@@ -38,7 +38,10 @@ async fn a_lease_needs_its_user_and_the_permissions_on_its_keys() {
         alice.put_expiring(key, "1", expiry).await.unwrap();
     }
     assert_eq!(reason(&alice.put_expiring("x", "1", expiry).await), DENIED);
-    assert_eq!(alice.inspect_lease(lease).await.unwrap().unwrap().1, [Key::from("a/1")]);
+    assert_eq!(
+        alice.inspect_lease(lease).await.unwrap().unwrap().1,
+        [Key::from("a/1")]
+    );
     assert_eq!(reason(&alice.expiring_keys(KeyRange::all(), 1).await), DENIED);
     assert_eq!(reason(&reader.grant_lease(HOUR).await), DENIED);
 

@@ -162,7 +162,7 @@ impl Client {
         self.renew_from(lease, now, None, &watch::Sender::new(now)).await
     }
 
-    /// Renews at `next` and from then on, and reports the time before which the lease cannot expire.
+    /// Renews from `next` on, and reports the time before which the lease cannot expire.
     pub(crate) async fn renew_from(
         &self,
         lease: LeaseId,

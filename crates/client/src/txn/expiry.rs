@@ -19,7 +19,7 @@ impl Txn {
     /// # Errors
     /// [`KvError::Invalid`] if the transaction has not set the key, the lease has ended, or the
     /// cluster version is below 8. [`KvError::LimitExceeded`] if the key has more than 2,048 bytes,
-    /// or the lease would have more than 1,000 keys. The value stays written then, so do not commit.
+    /// or the lease would have more than 1,000 keys. The value stays written, so do not commit.
     pub async fn expire(&self, key: impl Into<Key>, expiry: Expiry) -> Result<()> {
         let key = key.into();
         self.check_write(&key, 0)?;

@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::records::{self, Queue};
-use super::rules::{self, Uptime, Verdict};
+use super::rules::{self, Batch, Uptime, Verdict};
 use super::stored::Stored;
 use super::{Update, VERSION, Writes};
 use crate::client::Client;
@@ -45,8 +45,6 @@ const LOOKBACK: Duration = Duration::from_secs(2);
 const FULL_PASS: Duration = Duration::from_secs(60);
 /// How long one read or transaction may take.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Most keys of one commit.
-const KEYS_PER_COMMIT: usize = 1_000;
 /// Most leases that are ended at a time. Each has its own commit, so that none holds up the others.
 const CONCURRENT_LEASES: usize = 32;
 
@@ -196,7 +194,7 @@ impl Reaper<'_> {
     /// Makes a full pass, and then short ones until the next full one is due.
     async fn reap_for_a_while(&self, queue: Queue) {
         let until = Instant::now() + FULL_PASS;
-        let (mut from, mut batch) = (Timestamp::ZERO, KEYS_PER_COMMIT);
+        let (mut from, mut batch) = (Timestamp::ZERO, Batch::default());
         while Instant::now() < until {
             let passed = match queue {
                 Queue::Leases => self.reap_leases(&mut from).await,
@@ -209,21 +207,21 @@ impl Reaper<'_> {
         }
     }
 
-    /// Handles the keys that are due, and advances `from` behind them. One written key fails a
-    /// whole commit, so `batch` shrinks after a failure.
-    async fn reap_keys(&self, from: &mut Timestamp, batch: &mut usize) -> KvResult<()> {
+    /// Handles the keys that are due, and advances `from` behind them.
+    async fn reap_keys(&self, from: &mut Timestamp, batch: &mut Batch) -> KvResult<()> {
         let now = self.processor.env.clock.now().earliest;
         let mut due = Queue::Keys.between(*from, now);
         loop {
             let update = self.begin().await?;
-            let entries = update.stored.list(due.clone(), *batch).await?;
-            let Some(last) = entries.last() else { break };
-            let reaped = self.reap_batch(&update, &entries, now).await;
-            *batch = match reaped {
-                Ok(()) => KEYS_PER_COMMIT.min(*batch * 2),
-                Err(_) => batch.div_ceil(2),
+            let entries = update.stored.list(due.clone(), batch.size()).await?;
+            let Some((first, last)) = entries.first().zip(entries.last()) else {
+                break;
             };
-            reaped?;
+            if let Err(error) = self.reap_batch(&update, &entries, now).await {
+                batch.on_failure(&first.key);
+                return Err(error);
+            }
+            batch.on_success();
             due.start = Key(last.key.clone()).successor();
             let (reached, _) = records::split_number(records::after_kind(&last.key));
             *from = Timestamp(reached).saturating_sub(LOOKBACK);

@@ -17,6 +17,8 @@ use crate::config::millis;
 /// Most keys that one commit removes from a lease. Each takes three deletions of about its size.
 /// Only transactions that attach keys concurrently can take a lease beyond its limit.
 pub(super) const KEYS_PER_ENDING: usize = limits::MAX_LEASE_KEYS * 3 / 2;
+/// Most keys with a time to live of their own that one commit handles.
+const KEYS_PER_COMMIT: usize = 1_000;
 /// Up to this time to live, every write of a key gets an entry of its own in the queue.
 const SHORT_TTL: Duration = Duration::from_secs(60);
 /// A longer time without a successful read is an outage.
@@ -155,6 +157,33 @@ impl Verdict {
             Self::Later(due) => vec![(Queue::Keys.entry(due, key.as_ref()), Some(Bytes::new()))],
             Self::Expired => vec![(expiry_key(key), None), (key.clone(), None)],
         }
+    }
+}
+
+/// How many entries of the queue of keys go into one commit. One key that is written meanwhile
+/// fails it, so the number shrinks after failures. Not if another reaper has taken the entries: all
+/// but one of them lose each race, so all would end up with single keys.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    halvings: u32,
+    /// The first entry of the last commit that failed.
+    failed_at: Bytes,
+}
+
+impl Batch {
+    pub(super) fn size(&self) -> usize {
+        KEYS_PER_COMMIT >> self.halvings
+    }
+
+    pub(super) fn on_success(&mut self) {
+        self.halvings = self.halvings.saturating_sub(1);
+    }
+
+    pub(super) fn on_failure(&mut self, first: &Bytes) {
+        if self.failed_at == *first && self.size() > 1 {
+            self.halvings += 1;
+        }
+        self.failed_at = first.clone();
     }
 }
 
@@ -312,6 +341,19 @@ mod tests {
             first_look(&key, ttl, at(0)),
             first_look(&"other".into(), ttl, at(0))
         );
+    }
+
+    #[test]
+    fn a_batch_shrinks_only_while_no_reaper_gets_on() {
+        let mut batch = Batch::default();
+        for first in ["a", "b", "c"] {
+            batch.on_failure(&first.into());
+        }
+        assert_eq!(batch.size(), KEYS_PER_COMMIT);
+        (0..100).for_each(|_| batch.on_failure(&"c".into()));
+        assert_eq!(batch.size(), 1);
+        (0..100).for_each(|_| batch.on_success());
+        assert_eq!(batch.size(), KEYS_PER_COMMIT);
     }
 
     #[test]

@@ -250,6 +250,8 @@ pub(crate) struct CloseQuestion {
     pub(crate) journal: NodeName,
     /// The last entry of the stream that the storage node has applied.
     pub(crate) applied: Lsn,
+    /// The journal node that watches follow, if the question is theirs.
+    pub(crate) follower: NodeName,
 }
 
 /// A question about the outcome of one attempt.

@@ -94,12 +94,14 @@ impl AdjudicatorService {
             timestamp,
             journal,
             applied,
+            follower,
         } = request;
         let handle = self.stream(stream)?;
         let question = CloseQuestion {
             at: Timestamp(timestamp),
             journal: NodeName(journal),
             applied: Lsn(applied),
+            follower: NodeName(follower),
         };
         let question = |reply| Question::CloseThrough(question, reply);
         match self.ask(&handle, question).await? {

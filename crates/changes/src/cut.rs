@@ -6,11 +6,12 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use meridian_rpc::Env;
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
-use meridian_rpc::internal::{CloseThroughRequest, Closure};
+use meridian_rpc::internal::{CloseThroughRequest, CloseThroughResponse, Closure};
 use meridian_rpc::owner::Owners;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Epoch, Lsn, StreamId, Timestamp};
+use meridian_types::{Epoch, Lsn, NodeName, StreamId, Timestamp};
 use tokio::time::timeout;
+use tonic::{Response, Status};
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -54,19 +55,37 @@ impl Cut {
 }
 
 async fn close(env: &Env, owners: &Owners, stream: StreamId) -> Result<Closure, String> {
-    let owner = owners.owner(stream).await.map_err(|error| error.to_string())?;
-    let request = CloseThroughRequest {
+    let request = request(stream, env.clock.now().earliest);
+    let call = |owner: NodeName| {
+        let mut client = AdjudicatorClient::new(env.network.transport(&owner));
+        async move { client.close_through(request).await.map(Response::into_inner) }
+    };
+    ask_owner(owners, stream, call).await
+}
+
+/// A request to close the range of a stream through a timestamp.
+pub(crate) fn request(stream: StreamId, through: Timestamp) -> CloseThroughRequest {
+    CloseThroughRequest {
         stream: stream.0,
-        timestamp: env.clock.now().earliest.0,
+        timestamp: through.0,
         // No read waits for this closure, so it must not influence the lead (R16).
         journal: String::new(),
         // Spares the owner the list of keys in flight.
         applied: u64::MAX,
-    };
-    let mut client = AdjudicatorClient::new(env.network.transport(&owner.node));
-    let why = match timeout(CLOSE_TIMEOUT, client.close_through(request)).await {
+        follower: String::new(),
+    }
+}
+
+/// Gets a closure from the stream's owner with `call`. After a failure the next one looks for the
+/// owner again.
+pub(crate) async fn ask_owner<F: Future<Output = Result<CloseThroughResponse, Status>>>(
+    owners: &Owners,
+    stream: StreamId,
+    call: impl FnOnce(NodeName) -> F,
+) -> Result<Closure, String> {
+    let owner = owners.owner(stream).await.map_err(|error| error.to_string())?;
+    let why = match timeout(CLOSE_TIMEOUT, call(owner.node.clone())).await {
         Ok(Ok(answer)) => {
-            let answer = answer.into_inner();
             if let Some(closure) = answer.closure {
                 return Ok(closure);
             }

@@ -7,11 +7,15 @@
 //! The position of a reader is one timestamp. It names no node, stream or epoch, so it stays valid
 //! through restarts, moves, splits and the loss of a region, and any node can continue from it.
 //!
+//! [`CommitReader`] fetches what is there. [`LiveReader`] is sent each commit as it happens.
+//!
 //! Caveats: a range that is read this way counts as in use, so its owner keeps renewing its lease.
 //! The journal keeps transactions only for a while: see [`ReadError::Trimmed`].
 #![forbid(unsafe_code)]
 
 mod cut;
+mod live;
+mod marks;
 mod merge;
 mod reader;
 
@@ -20,6 +24,7 @@ use meridian_rpc::write_set;
 use meridian_types::{KeyRange, Timestamp, TxnId, Write};
 
 pub use cut::Cut;
+pub use live::{IsAwaited, LiveReader};
 pub use reader::{CommitReader, ReadError};
 
 /// A committed transaction.

@@ -39,6 +39,28 @@ impl Merge {
         self.through
     }
 
+    /// The last entry of the stream that was added or skipped.
+    pub fn last(&self, stream: StreamId) -> Lsn {
+        self.streams.get(&stream).map_or(Lsn(0), |fetched| fetched.last)
+    }
+
+    /// The commit timestamp of the next transaction to be released.
+    pub fn first_waiting(&self) -> Option<Timestamp> {
+        let firsts = self
+            .streams
+            .values()
+            .filter_map(|fetched| fetched.waiting.front());
+        firsts.map(|txn| txn.commit).min()
+    }
+
+    /// The transactions of a stream that are not released, in commit order.
+    pub fn waiting(&self, stream: StreamId) -> impl DoubleEndedIterator<Item = &Transaction> {
+        self.streams
+            .get(&stream)
+            .into_iter()
+            .flat_map(|fetched| &fetched.waiting)
+    }
+
     /// The streams that are not fetched up to the cut: each with its last fetched entry, and the
     /// timestamp through which it is complete.
     fn unfinished(&self, cut: &Cut) -> impl Iterator<Item = (StreamId, Lsn, Timestamp)> {
@@ -59,7 +81,12 @@ impl Merge {
     }
 
     /// Adds the entries that follow `after`. Those before a faulty one stay valid.
-    pub fn add(&mut self, stream: StreamId, after: Lsn, entries: Vec<Entry>) -> Result<(), String> {
+    pub fn add(
+        &mut self,
+        stream: StreamId,
+        after: Lsn,
+        entries: impl IntoIterator<Item = Entry>,
+    ) -> Result<(), String> {
         let fetched = self.streams.entry(stream).or_default();
         fetched.last = fetched.last.max(after);
         for entry in entries {
@@ -116,7 +143,7 @@ mod tests {
             txn: TxnId::default().to_bytes(),
             ..Entry::default()
         });
-        merge.add(StreamId(stream), Lsn(after), entries.collect())
+        merge.add(StreamId(stream), Lsn(after), entries)
     }
 
     #[test]

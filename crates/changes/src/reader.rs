@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use meridian_rpc::Env;
 use meridian_rpc::internal::commit_log_client::CommitLogClient;
 use meridian_rpc::internal::{FetchRequest, FetchResponse};
 use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::owner::Owners;
+use meridian_rpc::{Env, Transport};
 use meridian_types::limits::MAX_MESSAGE_BYTES;
 use meridian_types::{Lsn, NodeName, StreamId, Timestamp};
 use tokio::time::{sleep, timeout};
@@ -38,12 +38,12 @@ pub enum ReadError {
 
 /// Reads all transactions that commit after a timestamp, each once.
 pub struct CommitReader {
-    env: Env,
-    owners: Owners,
-    journals: JournalNodes,
+    pub(crate) env: Env,
+    pub(crate) owners: Owners,
+    pub(crate) journals: JournalNodes,
     /// Those that are asked last, in this order, because they did not answer.
-    avoided: Vec<NodeName>,
-    merge: Merge,
+    pub(crate) avoided: Vec<NodeName>,
+    pub(crate) merge: Merge,
     /// The cut that the last batch did not reach.
     unfinished: Option<Cut>,
 }
@@ -102,8 +102,7 @@ impl CommitReader {
         let answers =
             join_all(fetches.map(|((stream, last), silent)| self.fetch(*stream, *last, silent))).await;
         for journal in silent.into_iter().flatten() {
-            self.avoided.retain(|avoided| *avoided != journal);
-            self.avoided.push(journal);
+            self.avoid(journal);
         }
         for ((stream, _), answer) in wanted.iter().zip(answers) {
             let answer = answer?;
@@ -111,6 +110,12 @@ impl CommitReader {
             added.map_err(ReadError::Unavailable)?;
         }
         Ok(!wanted.is_empty())
+    }
+
+    /// Asks this journal node last from now on.
+    pub(crate) fn avoid(&mut self, journal: NodeName) {
+        self.avoided.retain(|avoided| *avoided != journal);
+        self.avoided.push(journal);
     }
 
     /// An answer that leads past `last`. Adds journal nodes that do not answer to `silent`.
@@ -140,7 +145,7 @@ impl CommitReader {
             let voters = self.voters(stream);
             let answering = voters.iter().filter(|journal| !silent.contains(journal));
             for journal in answering.take(asked).collect::<Vec<_>>() {
-                match self.ask(journal, request).await {
+                match ask(self.env.network.transport(journal), request).await {
                     Ok(FetchResponse {
                         trimmed: Some(base), ..
                     }) => trimmed.push(Timestamp(base.last_commit)),
@@ -169,20 +174,10 @@ impl CommitReader {
     }
 
     /// The journal nodes of the stream, in the order in which they are asked.
-    fn voters(&self, stream: StreamId) -> Vec<NodeName> {
+    pub(crate) fn voters(&self, stream: StreamId) -> Vec<NodeName> {
         let mut voters = self.journals.voters(&self.owners.map(), stream);
         voters.sort_by_key(|voter| self.avoided.iter().position(|avoided| avoided == voter));
         voters
-    }
-
-    async fn ask(&self, journal: &NodeName, request: FetchRequest) -> Result<FetchResponse, String> {
-        let mut client = CommitLogClient::new(self.env.network.transport(journal))
-            .max_decoding_message_size(MAX_MESSAGE_BYTES);
-        match timeout(FETCH_TIMEOUT, client.fetch(request)).await {
-            Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(status)) => Err(format!("{}: {}", status.code(), status.message())),
-            Err(_) => Err(format!("no answer in {FETCH_TIMEOUT:?}")),
-        }
     }
 
     /// After a restart, journal nodes learn only from an owner what is committed. An ended stream
@@ -191,5 +186,15 @@ impl CommitReader {
         if let Err(error) = self.owners.find_again(stream).await {
             tracing::debug!(%stream, %error, "no owner found for a stream whose entries are missing");
         }
+    }
+}
+
+/// One request to one journal node.
+pub(crate) async fn ask(journal: Transport, request: FetchRequest) -> Result<FetchResponse, String> {
+    let mut client = CommitLogClient::new(journal).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    match timeout(FETCH_TIMEOUT, client.fetch(request)).await {
+        Ok(Ok(answer)) => Ok(answer.into_inner()),
+        Ok(Err(status)) => Err(format!("{}: {}", status.code(), status.message())),
+        Err(_) => Err(format!("no answer in {FETCH_TIMEOUT:?}")),
     }
 }

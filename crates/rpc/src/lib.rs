@@ -8,6 +8,7 @@
 pub mod backoff;
 pub mod batch;
 pub mod carry;
+pub mod closure_streams;
 pub mod committed;
 pub mod convert;
 pub mod descriptors;

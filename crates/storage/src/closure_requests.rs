@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_rpc::Env;
+use meridian_rpc::closure_streams::ClosureStreams;
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::{CloseThroughRequest, CloseThroughResponse, Closure};
 use meridian_rpc::running::Running;
@@ -19,7 +20,6 @@ use rand::rngs::StdRng;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::closure_streams::ClosureStreams;
 use crate::intake::{InFlight, OwnerAnswer};
 use crate::shared::{Figures, Shared};
 use crate::wanted_closures::WantedClosure;
@@ -154,6 +154,7 @@ impl ClosureRequester {
                 timestamp: want.at.0,
                 journal: journal.map(|journal| journal.0).unwrap_or_default(),
                 applied: applied.0,
+                follower: String::new(),
             };
             let limit = Duration::from_millis(shared.config.close_timeout_ms);
             let answer = match timeout(limit, streams.ask(&owner.node, request)).await {

@@ -26,7 +26,6 @@
 mod applier;
 mod checkpoint;
 mod closure_requests;
-mod closure_streams;
 mod config;
 mod disks;
 mod ended_streams;

@@ -7,6 +7,7 @@
 mod lead_meter;
 mod raises;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,12 +35,16 @@ use raises::FloorRaises;
 const MAX_WAITING_READS: usize = 1_024;
 /// How long they wait before the answer says how far the range is closed.
 const READ_PATIENCE: Duration = Duration::from_millis(100);
+/// How long a journal node counts as followed by watches after they have said so.
+const FOLLOWED_FOR: Duration = Duration::from_secs(3);
 
 /// The closures of one range.
 pub(super) struct Closing {
     ctx: Arc<Context>,
     stream: StreamId,
     lead_meter: LeadMeter,
+    /// Until when watches follow each journal node.
+    followed: BTreeMap<usize, Timestamp>,
     /// How far past the present to close on demand while the range is not written.
     idle_lead: IdleLead,
     /// How far ahead of the present the range was last closed.
@@ -77,6 +82,7 @@ impl Closing {
         let began = Instant::now();
         Self {
             lead_meter: LeadMeter::new(ctx.config.lead_policy()),
+            followed: BTreeMap::new(),
             ctx,
             stream,
             idle_lead: IdleLead::new(now),
@@ -155,10 +161,25 @@ impl Closing {
         }
     }
 
-    /// Whether this journal node may learn of commits late: no storage node reads the range through
-    /// it, and the lead does not depend on that time.
+    /// Watches follow this journal node. The lead stays as it is: no commit waits for a watch.
+    pub(super) fn on_followed(&mut self, journal: &NodeName) {
+        if !journal.0.is_empty()
+            && let Some(journal) = self.ctx.journals.find(&journal.0)
+        {
+            let until = self.ctx.now().latest.saturating_add(FOLLOWED_FOR);
+            self.followed.insert(journal, until);
+        }
+    }
+
+    /// Whether this journal node may learn of commits late: no storage node or watch reads the
+    /// range through it, and the lead does not depend on that time.
     pub(super) fn may_lag(&self, journal: usize, now: Interval) -> bool {
-        matches!(self.ctx.config.lead, config::Lead::Fixed { .. }) && !self.lead_meter.is_read(journal, now)
+        matches!(self.ctx.config.lead, config::Lead::Fixed { .. })
+            && !self.lead_meter.is_read(journal, now)
+            && self
+                .followed
+                .get(&journal)
+                .is_none_or(|until| *until < now.latest)
     }
 
     /// Something that held closures back is gone: the waiting reads are checked with the end of

@@ -405,7 +405,7 @@ impl Cluster {
             stream: STREAM,
             timestamp: timestamp.0,
             journal: journal.to_owned(),
-            applied: 0,
+            ..CloseThroughRequest::default()
         };
         self.close(name, request).await
     }

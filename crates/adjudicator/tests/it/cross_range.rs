@@ -172,7 +172,7 @@ impl World {
             stream: OTHER,
             timestamp: self.cluster.now().0,
             journal: "j1".to_owned(),
-            applied: 0,
+            ..CloseThroughRequest::default()
         };
         self.cluster.close(name, request).await
     }

@@ -137,8 +137,7 @@ async fn closed(cluster: &Cluster, node: &str, stream: u64) -> u64 {
     let request = CloseThroughRequest {
         stream,
         timestamp: cluster.now().0,
-        journal: String::new(),
-        applied: 0,
+        ..CloseThroughRequest::default()
     };
     let answer = cluster.client(node).close_through(request).await.unwrap();
     answer.into_inner().closed

@@ -113,7 +113,7 @@ impl Adjudicator for FakeOwner {
             stream,
             timestamp: asked,
             journal,
-            applied: _,
+            ..
         } = request.into_inner();
         self.asked.lock().unwrap().push(asked);
         *self.read_through.lock().unwrap() = journal;

@@ -28,6 +28,7 @@ impl Owner {
         reply: oneshot::Sender<CloseThroughResponse>,
     ) {
         self.closing.on_read_through(&question.journal);
+        self.closing.on_followed(&question.follower);
         if question.journal.0.is_empty() {
             self.log.watch_all();
         }

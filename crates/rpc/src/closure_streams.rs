@@ -2,22 +2,21 @@
 //! keeps a stream open: a message on it costs much less than a call.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use meridian_rpc::direct::{self, Messages};
-use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
-use meridian_rpc::internal::closures_client::ClosuresClient;
-use meridian_rpc::internal::{CloseThroughRequest, CloseThroughResponse};
-use meridian_rpc::{Network, Transport};
 use meridian_types::NodeName;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::shared::lock;
+use crate::direct::{self, Messages};
+use crate::internal::adjudicator_client::AdjudicatorClient;
+use crate::internal::closures_client::ClosuresClient;
+use crate::internal::{CloseThroughRequest, CloseThroughResponse};
+use crate::network::{Network, Transport};
 
 /// The most ranges with a stream. A connection carries a limited number of them.
 const MAX_STREAMS: usize = 256;
@@ -25,12 +24,13 @@ const MAX_STREAMS: usize = 256;
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
 /// The streams to owners.
-pub(crate) struct ClosureStreams {
+pub struct ClosureStreams {
     network: Network,
     kept: Mutex<KeptStreams>,
 }
 
 impl ClosureStreams {
+    /// Without streams: each opens with its first request.
     pub fn new(network: Network) -> Self {
         Self {
             network,
@@ -51,20 +51,24 @@ impl ClosureStreams {
         Ok(Box::pin(client.close_through(request)).await?.into_inner())
     }
 
+    fn kept(&self) -> MutexGuard<'_, KeptStreams> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     async fn ask_on_stream(
         &self,
         owner: &NodeName,
         request: CloseThroughRequest,
     ) -> Option<CloseThroughResponse> {
         let id = request.stream;
-        let way = lock(&self.kept).take(id, owner);
+        let way = self.kept().take(id, owner);
         let answered = match way {
             Way::Stream(stream) => stream.ask(request).await,
             Way::NewStream => Box::pin(ClosureStream::open(self.network.transport(owner), request)).await,
             Way::SingleCall => return None,
         };
         let (answer, stream) = answered.unzip();
-        lock(&self.kept).keep(id, owner, stream);
+        self.kept().keep(id, owner, stream);
         answer
     }
 }

@@ -23,7 +23,7 @@ use crate::password;
 /// nobody can lock everybody out.
 pub const ADMINISTRATOR: &str = "admin";
 /// Keys from here on are reserved for the system: 32 bytes 0xff.
-pub const RESERVED: &[u8] = &[0xff; 32];
+pub const RESERVED: &[u8] = meridian_types::RESERVED_KEYS;
 /// The key of the catalogue.
 pub const RECORD_KEY: &[u8] = &{
     let mut key = [0xff; 38];

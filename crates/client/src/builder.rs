@@ -284,6 +284,7 @@ impl Builder {
                 deadline: self.deadline,
                 changes_tables: self.changes_tables,
                 keeper: Keeper::new(self.pin_holder),
+                watches: Default::default(),
             }),
         })
     }

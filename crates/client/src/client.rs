@@ -36,6 +36,7 @@ use crate::session::describe;
 use crate::transaction::{Committed, Transaction};
 use crate::transport::BoxTransport;
 use crate::txn::{TimeLimit, Txn};
+use crate::watch::Connection;
 
 /// A client of one cluster. Cheap to clone: all clones share their sessions and the retry budget.
 ///
@@ -60,6 +61,7 @@ pub(crate) struct Inner {
     /// Whether its transactions may change the tables of SQL.
     pub(crate) changes_tables: bool,
     pub(crate) keeper: Keeper,
+    pub(crate) watches: Connection,
 }
 
 impl Inner {

@@ -38,6 +38,7 @@
 //! | let a key expire | [`Client::put_expiring`], [`Txn::expire`], [`Client::grant_lease`] |
 //! | exclude other programs, or elect a leader | [`Client::fenced_lock`], [`Client::campaign`] |
 //! | read many rows | [`Txn::scan`], or [`Client::scan`] if they fit into memory |
+//! | learn of changes as they commit | [`Client::watch`] |
 //! | read the past, or in a region that is cut off | [`TxnOptions::at`], [`TxnOptions::stale`] |
 //! | control commit and rollback yourself | [`Client::begin`] |
 //!
@@ -109,6 +110,7 @@ mod transaction;
 mod transport;
 mod txn;
 mod verify;
+mod watch;
 
 pub use budget::RetryBudget;
 pub use builder::Builder;
@@ -127,6 +129,7 @@ pub use trace::{Hop, HopKind, Trace};
 pub use transaction::{Committed, Transaction};
 pub use txn::{CommitOptions, Snapshot, Txn, Versioned};
 pub use verify::Verification;
+pub use watch::{Watch, WatchEvent, WatchOptions, WatchedTransaction};
 
 pub use meridian_rpc::KvError;
 /// The messages of `cluster_status`.
@@ -137,5 +140,5 @@ pub use meridian_rpc::v1::change_access_request::Change as AccessChange;
 pub use meridian_rpc::v1::change_ranges_request::Change as RangeChange;
 pub use meridian_types::{
     Addition, AtomicOperation, CommitToken, Grant, Key, KeyRange, Lock, LockEntry, LockMode, LockOutcome,
-    LockRequest, LockWait, LockWaiting, LockerId, NumberEncoding, Timestamp, TxnId,
+    LockRequest, LockWait, LockWaiting, LockerId, NumberEncoding, Timestamp, TxnId, Write,
 };

@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 pub use self::cluster::{Border, Dev, Fault, FaultAction, NodeAction, RegionAction, Wait};
-pub use self::data::{Atomic, Bench, Put, RangeArgs, Trace, Traced};
+pub use self::data::{Atomic, Bench, Put, RangeArgs, Trace, Traced, Watch};
 pub use self::leases::{Elect, Holding, LeaseAction, Lock};
 pub(crate) use self::leases::{LOCK_TTL, lease_id, ttl};
 use crate::access::{RoleAction, UserAction};
@@ -153,6 +153,8 @@ pub enum Action {
         #[command(flatten)]
         range: RangeArgs,
     },
+    /// Print the transactions that change the keys of a range, in commit order, until ^C.
+    Watch(Watch),
     /// Show when a key expires. Exit code 1 if it does not.
     Ttl {
         /// The key, taken literally.

@@ -194,6 +194,7 @@ pub const NAMES: &[&str] = &[
     "unlock",
     "unpin",
     "verify",
+    "watch",
 ];
 
 /// Parses one command that has no `--options`.

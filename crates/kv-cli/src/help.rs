@@ -17,6 +17,7 @@ Data
   scan [PREFIX | START END] [limit N] [reverse] [keys]
                                      read a range (keys: without the values)
   count [PREFIX | START END]         count the keys of a range
+  watch [PREFIX | START END]         print the changes of a range as they commit, until ^C
   import FILE                        load records from CSV or JSON
   export FILE                        save the records of one snapshot as CSV or JSON lines
 

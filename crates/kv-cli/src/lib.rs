@@ -11,6 +11,7 @@ mod address;
 pub mod archive;
 pub mod args;
 mod bench;
+mod changes;
 pub mod command;
 mod decommission;
 #[cfg(feature = "embedded")]
@@ -151,6 +152,10 @@ async fn act(cli: Cli) -> Result<(), Failure> {
         Action::Status { watch: Some(every) } => {
             let client = connect(&global, &credentials).await?;
             or_interrupted(watch::watch(&client, every, &mut printer(&global))).await
+        }
+        Action::Watch(args) => {
+            let client = connect(&global, &credentials).await?;
+            changes::watch(&client, &args, &mut printer(&global), &mut Interrupt::listen()?).await
         }
         Action::Verify(args) => {
             let client = connect(&global, &credentials).await?;

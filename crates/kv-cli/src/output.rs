@@ -98,6 +98,11 @@ impl Printer {
         self.format = format;
     }
 
+    /// For output that is formatted elsewhere. The caller flushes it.
+    pub(crate) fn out(&mut self) -> &mut (dyn Write + Send) {
+        &mut self.out
+    }
+
     /// Prints exactly these bytes. In a terminal it ends the line, or the prompt would erase it.
     pub fn raw(&mut self, value: &[u8]) -> io::Result<()> {
         self.out.separate()?;

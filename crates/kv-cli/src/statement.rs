@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches, Subcommand, ValueEnum};
 
-use crate::args::{Action, Bench, Cli, Export, Import};
+use crate::args::{Action, Bench, Cli, Export, Import, Watch};
 use crate::command::{self, Command, LeaseCommand, NAMES, SCAN_KEYWORDS};
 use crate::failure::Failure;
 use crate::help;
@@ -30,6 +30,7 @@ pub(crate) enum Work {
     Export(Export),
     Bench(Bench),
     Watch(Duration),
+    Changes(Watch),
     Print(String),
 }
 
@@ -197,7 +198,7 @@ impl Arguments {
         let format = self.format;
         let has_keys =
             name == "get" && self.operands.len() > 1 && !self.operands[1..].iter().any(|word| word.is("for"));
-        if self.options.is_empty() && !has_keys && !["import", "export"].contains(&name) {
+        if self.options.is_empty() && !has_keys && !["import", "export", "watch"].contains(&name) {
             self.operands.insert(0, first.clone());
             return Ok(Statement {
                 work: Work::Commands(vec![command::parse(&self.operands)?]),
@@ -218,6 +219,7 @@ impl Arguments {
         let work = match action {
             Action::Import(import) => Work::Import(Box::new(import)),
             Action::Export(export) => Work::Export(export),
+            Action::Watch(watch) => Work::Changes(watch),
             Action::Bench(bench) if bench.by_region => Work::Commands(vec![Command::Bench(bench.time)]),
             Action::Bench(bench) => Work::Bench(bench),
             Action::Status { watch: Some(every) } => Work::Watch(every),

@@ -72,6 +72,7 @@ pub use meridian_client as client;
 pub use meridian_client::{
     Client, CommitToken, Committed, Error as ClientError, Execute, Executed, Expiry, FencedLock, Isolation,
     Key, KeyRange, KvError, LeaseId, Outcome, Row, ScanOptions, Timestamp, Transaction, Txn, TxnOptions,
+    Watch, WatchEvent, WatchOptions,
 };
 
 /// Compiles the examples of the README.

@@ -8,7 +8,7 @@ use meridian_journal::files::{Files, RealFiles};
 use meridian_query::StorageNode;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{CommittedWatch, Env, ServiceFailure, Started};
-use meridian_types::{ClusterId, ClusterVersion, NodeName, RangeMap};
+use meridian_types::{ClusterId, ClusterVersion, NodeName, RangeMap, Timestamp};
 use meridian_verify::Verifier;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -146,6 +146,14 @@ async fn query(
     let config = meridian_query::Config {
         retention: node.file.cluster.settings.retention(),
         far_storage: all.filter(|name| !near.contains(name)).collect(),
+        journals: nearest(node, Role::Journal),
+        restored_at: Timestamp(
+            node.file
+                .cluster
+                .restored
+                .as_ref()
+                .map_or(0, |restored| restored.at),
+        ),
         ..node.node.settings.query.clone()
     };
     let storage = near.into_iter().map(|name| storage_node(node, name)).collect();

@@ -185,6 +185,8 @@ families! {
         "Sessions that were opened.";
     QUERY_OPEN_SESSIONS: GAUGE "meridian_query_open_sessions" [] QUERY ALWAYS,
         "Open sessions.";
+    QUERY_OPEN_WATCHES: GAUGE "meridian_query_open_watches" [] QUERY ALWAYS,
+        "Open watches. Each call that carries them counts as one more.";
     QUERY_BUFFERED: GAUGE "meridian_query_buffered_bytes" [] QUERY ALWAYS,
         "Memory used by open transactions.";
     QUERY_REFUSED: COUNTER "meridian_query_refused_total" [] QUERY ALWAYS,

@@ -27,6 +27,8 @@ pub(crate) struct ClientUsage {
     pub(crate) transactions: AtomicUsize,
     /// The bytes that those transactions hold.
     pub(crate) bytes: AtomicUsize,
+    /// Its watches, and the calls that carry them.
+    pub(crate) watches: AtomicUsize,
 }
 
 impl Client {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_types::{NodeName, limits};
+use meridian_types::{NodeName, Timestamp, limits};
 use serde::Deserialize;
 
 /// The configuration of a query processor. The defaults fit a small machine.
@@ -67,6 +67,13 @@ pub struct Config {
     /// configuration.
     #[serde(skip)]
     pub far_storage: Vec<NodeName>,
+    /// The journal nodes that the cluster was created with, the nearest first. Follows from the
+    /// cluster's configuration.
+    #[serde(skip)]
+    pub journals: Vec<NodeName>,
+    /// The moment that the cluster was restored to, or zero. Its journal has nothing before that.
+    #[serde(skip)]
+    pub restored_at: Timestamp,
 }
 
 impl Default for Config {
@@ -97,6 +104,8 @@ impl Default for Config {
             drain_ms: 3_000,
             retention: limits::DEFAULT_RETENTION,
             far_storage: Vec::new(),
+            journals: Vec::new(),
+            restored_at: Timestamp::ZERO,
         }
     }
 }

@@ -11,6 +11,7 @@
 //! | `locks` | passes requests for locks on to the owners, and finds deadlocks across ranges |
 //! | `atomic`, `earlier` | add, min and max; checks from earlier snapshots |
 //! | `leases` | times to live and leases, and the reaper that deletes expired keys |
+//! | `watch` | the change feed: one reader of the journal for all watches |
 //! | `registry`, `budget`, `client` | open transactions and their memory, in total and per client |
 //! | `mux`, `storage`, `shards`, `adjudicators`, `delays` | calls to other nodes |
 //!
@@ -52,6 +53,7 @@ mod tables;
 mod trace;
 mod txn;
 mod unary;
+mod watch;
 
 use std::sync::Arc;
 
@@ -206,6 +208,10 @@ impl Service for QueryService {
         );
         let sessions = self.processor.open_sessions();
         figures.insert("sessions_open".to_owned(), sessions as u64);
+        figures.insert(
+            "watches_open".to_owned(),
+            self.processor.feed.open_watches() as u64,
+        );
         figures.insert("bytes_held".to_owned(), self.processor.budget.used() as u64);
         figures.extend(self.processor.storage().figures());
         let state = match self.processor.check_ready() {

@@ -33,6 +33,7 @@ use crate::scan::{Scan, ScanSpec};
 use crate::shards::StorageNode;
 use crate::storage::StorageNodes;
 use crate::txn::Txn;
+use crate::watch::Feed;
 
 /// The retry delay in the error when too many operations are in progress.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -68,6 +69,7 @@ pub(crate) struct Processor {
     pub(crate) recent_waits: RecentWaits,
     pub(crate) reapers: Wakers,
     pub(crate) sessions: Arc<Semaphore>,
+    pub(crate) feed: Arc<Feed>,
 }
 
 impl Processor {
@@ -92,6 +94,7 @@ impl Processor {
         let network = env.network.clone();
         let storage = StorageNodes::new(&config, &env, storage, limits, &retry, &closed, spread);
         Self {
+            feed: Arc::new(Feed::new(env.clone(), owners.clone(), config.journals.clone())),
             owners,
             storage,
             adjudicators: Arc::new(Adjudicators::new(

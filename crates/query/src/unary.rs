@@ -13,7 +13,7 @@ use meridian_rpc::v1::{
     DeleteRangeResponse, DeleteRequest, ExecuteRequest, ExecuteResponse, ExpireRequest, ExpireResponse,
     GetRequest, GetResponse, KeySpan, LeaseRequest, LeaseResponse, OutcomeRequest, OutcomeResponse,
     PutRequest, RollbackRequest, RollbackResponse, SavepointRequest, ScanPage, ScanRequest, SessionRequest,
-    SessionResponse, WriteResponse,
+    SessionResponse, WatchRequest, WatchResponse, WriteResponse,
 };
 use meridian_rpc::{KvError, convert};
 use meridian_types::CommitToken;
@@ -134,6 +134,17 @@ fn pages(
 impl Kv for KvService {
     type SessionStream = BoxStream<'static, Result<SessionResponse, Status>>;
     type ScanStream = BoxStream<'static, Result<ScanPage, Status>>;
+    type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<Streaming<WatchRequest>>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let client = Client::of(request.extensions());
+        let (requests, responder) = meridian_rpc::direct::accept(request);
+        let opened = crate::watch::open(self.0.clone(), client, requests)?;
+        Ok(responder.respond(opened))
+    }
 
     async fn session(
         &self,

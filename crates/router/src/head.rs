@@ -8,6 +8,8 @@ use tonic::body::Body;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallKind {
     Session,
+    /// Goes to any query processor, and lasts like a session.
+    Watch,
     /// Goes to any query processor and begins a transaction.
     Begin,
     /// Goes to any query processor and runs a whole transaction.
@@ -22,6 +24,7 @@ impl CallKind {
     pub(crate) fn of(path: &str) -> Option<Self> {
         Some(match path.rsplit('/').next()? {
             "Session" => Self::Session,
+            "Watch" => Self::Watch,
             "Begin" => Self::Begin,
             "Execute" | "Lease" => Self::Execute,
             "Outcome" => Self::Outcome,
@@ -31,10 +34,15 @@ impl CallKind {
         })
     }
 
+    /// Whether the client may send requests for as long as it likes. Such calls count as sessions.
+    pub(crate) fn is_lasting(self) -> bool {
+        matches!(self, Self::Session | Self::Watch)
+    }
+
     /// Whether the call begins new work, which a stopping router refuses.
     pub(crate) fn begins_work(self) -> bool {
         match self {
-            Self::Session | Self::Begin | Self::Execute => true,
+            Self::Session | Self::Watch | Self::Begin | Self::Execute => true,
             Self::Outcome | Self::InTransaction => false,
         }
     }
@@ -43,7 +51,7 @@ impl CallKind {
     /// also need storage nodes or adjudicators, which may be the cause.
     pub(crate) fn shows_readiness(self) -> bool {
         match self {
-            Self::Session | Self::Begin => true,
+            Self::Session | Self::Watch | Self::Begin => true,
             Self::Execute | Self::Outcome | Self::InTransaction => false,
         }
     }

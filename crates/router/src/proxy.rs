@@ -2,7 +2,7 @@
 //!
 //! | call | goes to |
 //! |---|---|
-//! | Session | the ready query processor with the fewest sessions, until the stream ends |
+//! | Session, Watch | the ready query processor with the fewest sessions, until the stream ends |
 //! | Begin, Execute, Lease, Outcome | the same choice, for one call |
 //! | all others | the query processor that the transaction handle (field 1) names |
 //!
@@ -119,7 +119,11 @@ impl Proxy {
             .ok_or_else(|| Status::unimplemented(no_such_call(parts.uri.path())))?;
         let head = RequestHead::new(kind, parts);
         let permit = self.admit(&head)?;
-        let open = OpenCall::new(&router.cut);
+        let open = OpenCall::new(match kind {
+            // It never ends by itself, and loses nothing by continuing elsewhere.
+            CallKind::Watch => &router.shutdown,
+            _ => &router.cut,
+        });
         let upload = Upload::new(open.0.clone(), body);
         let (response, count) = tokio::select! {
             biased;
@@ -135,7 +139,7 @@ impl Proxy {
             }
         };
         let figures = &router.figures;
-        let served = if kind == CallKind::Session {
+        let served = if kind.is_lasting() {
             &figures.sessions_served
         } else {
             &figures.requests_served
@@ -170,7 +174,7 @@ impl Proxy {
                 retry_after: retry_after(),
             });
         }
-        let (what, most, semaphore): (_, _, &Arc<Semaphore>) = if kind == CallKind::Session {
+        let (what, most, semaphore): (_, _, &Arc<Semaphore>) = if kind.is_lasting() {
             ("sessions", router.config.max_sessions, &router.sessions)
         } else {
             ("requests", router.config.max_requests, &router.requests)
@@ -206,7 +210,7 @@ impl Proxy {
     /// Returns when the client has taken too long to send its request, so that it cannot occupy a
     /// place forever.
     async fn request_timeout(&self, kind: CallKind, upload: &Upload) -> Status {
-        if kind != CallKind::Session {
+        if !kind.is_lasting() {
             tokio::time::sleep(Duration::from_millis(self.0.config.request_timeout_ms)).await;
             if !upload.is_complete() {
                 return too_slow();
@@ -227,7 +231,7 @@ impl Proxy {
         }
         let mut last = KvError::unavailable("no query processor is configured");
         for backend in self.0.backends.by_preference() {
-            let count = (head.kind == CallKind::Session).then(|| SessionCount::new(&backend));
+            let count = head.kind.is_lasting().then(|| SessionCount::new(&backend));
             match self.send(&backend, head, upload).await {
                 Ok(response) => return Ok((response, count)),
                 Err(ForwardError::NotSent(error)) => last = error,

@@ -19,6 +19,7 @@ mod range_map;
 mod role;
 mod tables;
 mod time;
+mod watch;
 
 pub use addition::{Addition, AtomicOperation, NumberEncoding};
 pub use cluster_version::ClusterVersion;
@@ -44,3 +45,4 @@ pub use range_map::{
 pub use role::Role;
 pub use tables::{KnownKeys, Mirror, NumberedKey, TABLES_CATALOG, TABLES_PREFIX, TableKey, is_table_key};
 pub use time::{Interval, Timestamp, TimestampOverflow};
+pub use watch::{RESERVED_KEYS, table_keys, watched_spans};

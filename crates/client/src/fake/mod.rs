@@ -15,13 +15,14 @@
 //! assert_eq!(client.get("k").await?.as_deref(), Some(&b"v"[..]));
 //! # Ok(()) }
 //! ```
-// Of the protocol it serves only `Kv.Session` and `Admin.ClusterStatus`.
+// Of the protocol it serves only `Kv.Session`, `Kv.Watch` and `Admin.ClusterStatus`.
 
 mod locks;
 mod service;
 mod session;
 mod status;
 mod store;
+mod watch;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -213,7 +214,7 @@ impl FakeCluster {
         self.lock().locks = None;
     }
 
-    /// Refuses reads at timestamps before this one.
+    /// Refuses reads at timestamps before this one, and watches that begin there.
     pub fn set_horizon(&self, horizon: Timestamp) {
         self.lock().store.horizon = horizon.0;
     }

@@ -86,6 +86,23 @@ type PageStream = Pin<Box<dyn Stream<Item = Result<ScanPage, Status>> + Send>>;
 impl Kv for FakeCluster {
     type SessionStream = ReceiverStream<Result<SessionResponse, Status>>;
     type ScanStream = PageStream;
+    type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<Streaming<WatchRequest>>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let kill = {
+            let state = self.lock();
+            if let Some(error) = state.down.clone() {
+                return Err(error.into());
+            }
+            state.kill.clone()
+        };
+        let (responses, stream) = mpsc::channel(16);
+        tokio::spawn(self.clone().serve_watches(request.into_inner(), responses, kill));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
 
     async fn session(
         &self,

@@ -10,11 +10,15 @@ use meridian_rpc::v1::{
     AtomicRequest, BeginRequest, FirstChangeRequest, FirstChangeResponse, Isolation, PinRequest, PinResponse,
 };
 use meridian_types::{AtomicOperation, Key, KeyRange, Timestamp, TxnId, limits};
+use tokio::sync::watch;
 
 /// The fake's clock starts at `EPOCH` and advances by `TICK` each time it is read.
 const EPOCH: u64 = 1_700_000_000_000_000_000;
 const TICK: u64 = 1_000;
 const PIN_LEASE_MS: u64 = 300_000;
+
+/// The id, the commit timestamp and the writes of a transaction.
+type Logged = (TxnId, u64, BTreeMap<Key, Option<Bytes>>);
 
 pub(super) struct Store {
     versions: BTreeMap<Key, Vec<(u64, Option<Bytes>)>>,
@@ -24,6 +28,9 @@ pub(super) struct Store {
     pub(super) pins: BTreeMap<u64, u64>,
     /// The commit timestamp; `None` if the transaction must never commit.
     outcomes: BTreeMap<TxnId, Option<u64>>,
+    /// All commits, for watches.
+    pub(super) log: Vec<Logged>,
+    pub(super) committed: watch::Sender<()>,
 }
 
 impl Default for Store {
@@ -34,6 +41,8 @@ impl Default for Store {
             horizon: 0,
             pins: BTreeMap::new(),
             outcomes: BTreeMap::new(),
+            log: Vec::new(),
+            committed: watch::Sender::new(()),
         }
     }
 }
@@ -265,6 +274,8 @@ impl Store {
             return Ok(0);
         }
         let commit = self.now();
+        self.log.push((txn.id, commit, txn.writes.clone()));
+        self.committed.send_replace(());
         for (key, value) in txn.writes {
             self.versions.entry(key).or_default().push((commit, value));
         }

@@ -10,6 +10,7 @@ mod read_ahead;
 mod reconnect;
 mod resumable;
 mod retries;
+mod watches;
 
 use meridian_client::fake::FakeCluster;
 use meridian_client::{Client, Error, Txn};

@@ -80,6 +80,7 @@ impl Action {
             | Self::Verify(_)
             | Self::Completions { .. }
             | Self::Man { .. }
+            | Self::Watch(_)
             | Self::Import(_)
             | Self::Export(_)
             | Self::Migrate(_)

@@ -45,6 +45,27 @@ pub struct RangeArgs {
     pub end: Option<OsString>,
 }
 
+/// `watch`.
+#[derive(Clone, Debug, Args)]
+pub struct Watch {
+    /// Which keys.
+    #[command(flatten)]
+    pub range: RangeArgs,
+    /// Begin after this commit timestamp instead of now.
+    #[arg(long, value_name = "TIMESTAMP", conflicts_with = "snapshot")]
+    pub after: Option<u64>,
+    /// Print the present rows first.
+    #[arg(long)]
+    pub snapshot: bool,
+    /// Also print up to which timestamp the output is complete: after the snapshot, after
+    /// transactions, and every second.
+    #[arg(long)]
+    pub progress: bool,
+    /// End after this many transactions.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    pub limit: Option<u64>,
+}
+
 /// `trace`.
 #[derive(Clone, Debug, Args)]
 pub struct Trace {

@@ -95,7 +95,7 @@ fn expected(before: &[Word], begun: &[u8]) -> Expected {
         ("get" | "del", _)
         | ("put" | "add" | "min" | "max" | "split" | "merge", 0)
         | ("ttl" | "lock" | "elect" | "unlock" | "guard" | "leader", 0)
-        | ("count" | "delrange", 0 | 1) => Expected {
+        | ("count" | "delrange" | "watch", 0 | 1) => Expected {
             keys: true,
             ..words(&[])
         },

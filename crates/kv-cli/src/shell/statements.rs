@@ -6,7 +6,7 @@ use crate::failure::{Code, Failure};
 use crate::interrupt::Interrupt;
 use crate::statement::{Statement, Work};
 use crate::transfer::{self, Origin};
-use crate::{bench, watch};
+use crate::{bench, changes, watch};
 
 impl Shell {
     pub(super) async fn run_statement(
@@ -20,9 +20,10 @@ impl Shell {
         self.printer.set_format(format.unwrap_or(usual));
         let (client, printer) = (&self.client, &mut self.printer);
         let result = match work {
-            // These two notice ^C themselves, because they have more to do after it.
+            // These notice ^C themselves, because they have more to do after it.
             Work::Import(args) => transfer::import(client, &args, format, Origin::Shell).await,
             Work::Bench(args) => bench::bench(client, &args, printer).await,
+            Work::Changes(args) => changes::watch(client, &args, printer, interrupt).await,
             Work::Export(args) => interrupt.stops(transfer::export(client, &args, format)).await,
             Work::Watch(every) => interrupt.stops(watch::watch(client, every, printer)).await,
             Work::Print(text) => printer.text(&text).map_err(Failure::from),

@@ -261,3 +261,21 @@ async fn add_min_and_max_change_integers() {
         "{run:?}"
     );
 }
+
+#[tokio::test]
+async fn watch_prints_the_transactions_of_a_prefix() {
+    let server = Server::start().await;
+    let client = server.client();
+    let put = client.put("a/1", "x y").await.unwrap().timestamp;
+    client.put("b", "other").await.unwrap();
+    let del = client.delete("a/1").await.unwrap().timestamp;
+    let table = server.run(&["watch", "a/", "--after", "1", "--limit", "2"]).await;
+    table.expect(0, &format!("{put}  put  a/1  x y\n{del}  del  a/1\n"));
+    let script = format!("watch a/ --after {put} --limit 1 --format json");
+    let json = server.run(&["-e", &script]).await;
+    let line: serde_json::Value = serde_json::from_str(&json.stdout).unwrap();
+    assert_eq!(line["writes"], serde_json::json!([{"key": "a/1", "value": null}]));
+    server.cluster.set_horizon(del);
+    let late = server.run(&["watch", "--after", "1"]).await;
+    assert!(late.expect(1, "").contains("--snapshot"));
+}

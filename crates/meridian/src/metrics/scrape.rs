@@ -58,6 +58,7 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("query", "transactions_open", &names::QUERY_OPEN, &[]),
     ("query", "sessions", &names::QUERY_SESSIONS, &[]),
     ("query", "sessions_open", &names::QUERY_OPEN_SESSIONS, &[]),
+    ("query", "watches_open", &names::QUERY_OPEN_WATCHES, &[]),
     ("query", "bytes_held", &names::QUERY_BUFFERED, &[]),
     ("query", "refused_overloaded", &names::QUERY_REFUSED, &[]),
     ("query", "commits", &names::QUERY_COMMITS, &[]),

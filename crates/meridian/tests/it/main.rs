@@ -28,3 +28,4 @@ mod slots;
 mod sql_memory;
 mod sql_node;
 mod stale_reads;
+mod watches;

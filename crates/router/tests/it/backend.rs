@@ -289,6 +289,11 @@ impl Node for Backend {
 impl Kv for Backend {
     type SessionStream = BoxStream<'static, Result<v1::SessionResponse, Status>>;
     type ScanStream = BoxStream<'static, Result<v1::ScanPage, Status>>;
+    type WatchStream = BoxStream<'static, Result<v1::WatchResponse, Status>>;
+
+    async fn watch(&self, _: Request<Streaming<v1::WatchRequest>>) -> Answer<Self::WatchStream> {
+        not_here()
+    }
 
     /// Sends the greeting, and answers each get with its key.
     async fn session(&self, request: Request<Streaming<v1::SessionRequest>>) -> Answer<Self::SessionStream> {

@@ -20,7 +20,8 @@ use meridian_client::{
     KvError, Lease, LeaseId, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait, LockWaiting,
     Locker, LockerId, NumberEncoding, Outcome, Predicate, RangeChange, RangesPage, RangesRequest, RangesScan,
     Result, Resumable, ResumableScan, RetryBudget, Row, Scan, ScanOptions, Snapshot, Timestamp, Trace,
-    Transaction, Txn, TxnId, TxnOptions, Verification, Versioned, password_verifier,
+    Transaction, Txn, TxnId, TxnOptions, Verification, Versioned, Watch, WatchEvent, WatchOptions,
+    WatchedTransaction, Write, password_verifier,
 };
 
 fn builders(client: &Client, budget: RetryBudget) -> Result<Builder> {
@@ -557,6 +558,32 @@ fn keys() {
     let _: Option<Key> = KeyRange::first_outside(&range, vec![&range]);
     let _: Option<KeyRange> = KeyRange::intersection(&range, &KeyRange::all());
     let _: (std::ops::Bound<&[u8]>, std::ops::Bound<&[u8]>) = KeyRange::bounds(&range);
+}
+
+async fn watches(client: &Client) -> Result<Timestamp> {
+    let _: [WatchOptions; 2] = [WatchOptions::default(), WatchOptions::after(Timestamp::ZERO)];
+    let options = WatchOptions::with_tables(WatchOptions::snapshot());
+    let options = WatchOptions::progress_every(options, Duration::from_secs(1));
+    let mut watch: Watch = Client::watch(client, KeyRange::all(), options).await?;
+    match Watch::next(&mut watch).await? {
+        WatchEvent::Rows(rows) => drop::<Vec<Row>>(rows),
+        WatchEvent::Transaction(txn) => {
+            let WatchedTransaction {
+                id,
+                commit,
+                cleared,
+                writes,
+                ..
+            } = std::sync::Arc::unwrap_or_clone(txn);
+            let _: (TxnId, Timestamp, Vec<KeyRange>) = (id, commit, cleared);
+            for Write { key, value } in writes {
+                let _: (Key, Option<Bytes>) = (key, value);
+            }
+        }
+        WatchEvent::Progress(through) => return Ok(through),
+        _ => {}
+    }
+    Ok(Watch::position(&watch))
 }
 
 fn timestamps(later: Timestamp) {

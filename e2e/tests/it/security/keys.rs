@@ -6,7 +6,7 @@ use meridian_client::proto::NewPassword;
 use meridian_client::proto::permission::Action;
 use meridian_client::{
     AccessChange, Client, Execute, KeyRange, Lock, LockMode, LockRequest, LockWait, LockerId, ScanOptions,
-    TxnOptions, password_verifier,
+    TxnOptions, WatchEvent, WatchOptions, password_verifier,
 };
 use meridian_e2e::{Cluster, Layout};
 
@@ -205,4 +205,51 @@ async fn passwords_log_in_until_they_change() {
     for password in ["first", "second"] {
         assert!(!text.contains(password), "{text}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_needs_its_permission_for_as_long_as_it_lasts() {
+    use meridian_client::proto::{Grant, grant::To};
+
+    let cluster = Cluster::start_secure(Layout::one_of_each()).await;
+    let admin = cluster.client().await;
+    let mut all = admin
+        .watch(KeyRange::all(), WatchOptions::default())
+        .await
+        .unwrap();
+    cluster.meridian(&["cert", "client", "alice"]);
+    add_user(&admin, "alice").await;
+    grant(&admin, "alice", permission(Action::Read, "r/")).await;
+    tokio::time::sleep(EVERYWHERE).await;
+    let alice = cluster.with_routers(cluster.builder_as("alice"), "");
+    let alice = alice.connect().await.unwrap();
+    let (granted, now) = (KeyRange::prefix("r/".into()), WatchOptions::default());
+    assert_eq!(reason(&alice.watch(KeyRange::all(), now).await), DENIED);
+    assert_eq!(
+        reason(&alice.watch(granted.clone(), now.with_tables()).await),
+        DENIED
+    );
+    let mut watch = alice.watch(granted, now).await.unwrap();
+
+    let revoked = Grant {
+        to: Some(To::User("alice".to_owned())),
+        what: Some(permission(Action::Read, "r/")),
+    };
+    admin.change_access(AccessChange::Revoke(revoked)).await.unwrap();
+    tokio::time::sleep(EVERYWHERE).await;
+    let commit = admin.put("r/key", "secret").await.unwrap().timestamp;
+    let ended = loop {
+        match watch.next().await {
+            Ok(WatchEvent::Progress(_)) => {}
+            other => break other,
+        }
+    };
+    assert_eq!(reason(&ended), DENIED);
+    // The changes of users wrote only reserved keys, so this is the first transaction.
+    let first = loop {
+        if let WatchEvent::Transaction(txn) = all.next().await.unwrap() {
+            break txn;
+        }
+    };
+    assert_eq!(first.commit, commit);
 }

@@ -250,6 +250,10 @@ async fn sql(
     let temp_dir = data_dir.unwrap_or_else(std::env::temp_dir);
     let options = meridian_sql_gateway::Options::within(budget)
         .settings(node.file.cluster.sql.clone())
+        .subscriptions(
+            node.cluster.to_string(),
+            node.file.cluster.subscription_key_file.clone(),
+        )
         .journals(common.env.network.clone(), node.file.founders())
         .temp_files(&temp_dir, node.node.settings.sql_temp_bytes);
     let started = meridian_sql_gateway::start_with(

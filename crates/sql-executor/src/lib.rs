@@ -24,6 +24,7 @@
 //! | `routines` | calls of the functions and procedures of users |
 //! | `modify`, `chunks`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
 //! | `merge`, `triggers` | MERGE; when triggers fire, and the queues of their events |
+//! | `replica` | the changes that a subscription applies |
 //! | `large`, `limits` | values that are stored beside their rows; how much may be written |
 //! | `foreign_keys`, `referential_actions`, `deferrable` | constraints that are checked later |
 //! | `exclusion` | exclusion constraints |
@@ -73,6 +74,7 @@ mod prefetch;
 mod pushdown;
 mod referential_actions;
 mod referring;
+mod replica;
 mod routines;
 mod rows;
 mod run;
@@ -115,6 +117,7 @@ pub use locks::{
 pub use measure::key as measure_key;
 pub use measure::{Measure, Measures};
 pub use meridian_sql_types::memory::Memory;
+pub use replica::{Replica, RowChange, Tuple};
 pub use routines::Routines;
 pub use rows::{Entry, add_labels, entries, rest_of_key, row_key};
 pub use rows::{decode, encode_value};

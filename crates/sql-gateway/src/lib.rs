@@ -6,6 +6,7 @@
 //! | `gate` | lets clients in |
 //! | `login` | ends the sessions of removed users and of old passwords |
 //! | `tasks` | background work, and since when it fails |
+//! | `subscriptions` | their workers, and the key for their passwords |
 //! | `users` | the cluster's users and roles, for the engine |
 //! | `store`, `pages` | the cluster as the engine's store |
 //! | `changes` | the change feed, and what the journal keeps for replication slots |
@@ -21,6 +22,7 @@ mod pages;
 mod service;
 mod shared_reads;
 mod store;
+mod subscriptions;
 mod tasks;
 mod temp_files;
 mod token;
@@ -28,17 +30,18 @@ mod transaction;
 mod users;
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures::future::{BoxFuture, Either, select};
+use futures::future::{BoxFuture, Either, join, select};
 use meridian_access::Access;
 use meridian_client::Client;
 use meridian_rpc::Network;
 use meridian_sql::engine::{self, Clock, Engine, Engines};
 use meridian_sql::execute::TempSpace;
 use meridian_sql::memory::Budget;
+use meridian_sql::publisher::Subscriber;
 use meridian_sql::roles::SharedDirectory;
 use meridian_tls::NodeTls;
 use meridian_types::NodeName;
@@ -51,6 +54,7 @@ pub use meridian_sql::engine::check_default;
 pub use meridian_sql::pushdown::start as start_program;
 pub use service::{Config, start, start_with, start_within, verifying_engines};
 pub use store::ClientStore;
+use subscriptions::Node;
 use tasks::Tasks;
 pub use token::{parse_token, token_text};
 use users::Users;
@@ -69,6 +73,7 @@ pub struct Options {
     settings: Vec<(String, String)>,
     temp_space: Option<Arc<TempSpace>>,
     journals: Option<Journals>,
+    subscriber: Option<Arc<Node>>,
 }
 
 impl Options {
@@ -80,6 +85,7 @@ impl Options {
             settings: Vec::new(),
             temp_space: temp_files::space(std::env::temp_dir(), None).ok(),
             journals: None,
+            subscriber: None,
         }
     }
 
@@ -102,6 +108,14 @@ impl Options {
     #[must_use]
     pub fn journals(mut self, network: Network, founders: Vec<NodeName>) -> Self {
         self.journals = Some(Journals { network, founders });
+        self
+    }
+
+    /// The server runs subscriptions, and lets superusers change them. `cluster`: the cluster's id;
+    /// it disables the subscriptions of any other. `key_file`: has the key for their passwords.
+    #[must_use]
+    pub fn subscriptions(mut self, cluster: String, key_file: Option<PathBuf>) -> Self {
+        self.subscriber = Some(Arc::new(Node::new(cluster, key_file)));
         self
     }
 
@@ -172,9 +186,10 @@ pub fn serve_with(
 ) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
         let journals = options.journals.clone();
+        let subscriber = options.subscriber.clone();
         let engines = engines(client, access.as_ref(), Arc::new(now), options);
         let tasks = Tasks::new(engines.clone(), journals);
-        run(socket, engines, tasks, access, tls, shutdown).await
+        run(socket, engines, tasks, subscriber, access, tls, shutdown).await
     })
 }
 
@@ -185,6 +200,7 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
         settings,
         temp_space,
         journals: _,
+        subscriber,
     } = options;
     let users = SharedDirectory(Arc::new(Users::new(access.cloned())));
     Arc::new(Engines::new(Engine::with_budget(
@@ -194,6 +210,7 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
             memory: budget.statement_limit(),
             settings,
             temp_space,
+            subscriber: subscriber.map(|node| node as Arc<dyn Subscriber>),
             ..engine::Options::default()
         },
         users,
@@ -205,14 +222,23 @@ async fn run(
     socket: TcpListener,
     engines: Arc<Engines>,
     tasks: Arc<Tasks>,
+    subscriber: Option<Arc<Node>>,
     access: Option<Access>,
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
 ) -> io::Result<()> {
-    let gate = Arc::new(ClusterGate { engines, access });
+    let gate = Arc::new(ClusterGate {
+        engines: engines.clone(),
+        access,
+    });
+    let subscriptions = async move {
+        if let Some(node) = subscriber {
+            node.supervise(&engines).await;
+        }
+    };
     // Also during the drain: open transactions keep their advisory locks.
     let work = async move {
-        tasks.run().await;
+        join(tasks.run(), subscriptions).await;
     };
     let serving = meridian_postgres::serve_and_drain(Default::default(), DRAIN, socket, gate, tls, shutdown);
     match select(Box::pin(serving), Box::pin(work)).await {

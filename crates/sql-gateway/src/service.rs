@@ -128,6 +128,7 @@ async fn launch(
     let clock = env.clock.clone();
     let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
     let journals = options.journals.clone();
+    let subscriber = options.subscriber.clone();
     let engines = super::engines(client, access.as_ref(), Arc::new(clock), options);
     let tasks = Tasks::new(engines.clone(), journals);
     let service = SqlService {
@@ -135,7 +136,7 @@ async fn launch(
         tasks: tasks.clone(),
         shutdown: shutdown.clone(),
     };
-    let served = super::run(socket, engines, tasks, access, tls, shutdown);
+    let served = super::run(socket, engines, tasks, subscriber, access, tls, shutdown);
     Ok(Started {
         service: Arc::new(service),
         stopped: tokio::spawn(async move {
@@ -170,6 +171,7 @@ pub fn verifying_engines(env: &Env, queries: &[NodeName]) -> Result<Arc<Engines>
         budget: Arc::new(Budget::new(VERIFYING_BYTES)),
         settings: Vec::new(),
         temp_space: None,
+        subscriber: None,
         journals: None,
     };
     Ok(super::engines(

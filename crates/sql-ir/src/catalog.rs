@@ -26,6 +26,7 @@ pub mod role_settings;
 pub mod routine;
 mod sequence;
 mod stored;
+pub mod subscriptions;
 mod table;
 mod trigger;
 mod types;
@@ -91,6 +92,8 @@ pub struct Catalog {
     pub statistics: BTreeMap<Oid, Arc<crate::statistics::TableStatistics>>,
     /// What the sessions of the database are doing, likewise.
     pub progress: Vec<meridian_sql_types::progress::Report>,
+    /// The subscriptions of all databases, likewise.
+    pub subscriptions: Vec<subscriptions::SubscriptionState>,
     /// The groups of objects of which the open transaction has changed all.
     pub surveys: BTreeSet<Survey>,
     objects: BTreeMap<Oid, Arc<Object>>,

@@ -54,6 +54,8 @@ pub enum Needs {
     LastValues,
     /// The rows are the locks of the cluster.
     Locks,
+    /// `Catalog::subscriptions` is filled in.
+    Subscriptions,
     /// `Catalog::progress` is filled in.
     Progress,
     /// The rows are the replication slots of the cluster.

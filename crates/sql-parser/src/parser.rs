@@ -25,6 +25,7 @@ mod roles;
 mod routines;
 mod settings;
 mod statement;
+mod subscriptions;
 mod triggers;
 mod types;
 mod unsupported;

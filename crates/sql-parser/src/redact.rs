@@ -44,7 +44,8 @@ pub fn redact_with(text: &str, options: Options) -> String {
         let is_constant = matches!(token.kind, Kind::String | Kind::BitString | Kind::Number)
             || matches!(token.symbol, "true" | "false");
         let is_hidden = hidden.is_some() && is_constant || is_password && token.kind == Kind::String;
-        is_password = token.symbol == "password";
+        // A connection string may have one.
+        is_password = matches!(token.symbol, "password" | "connection");
         shown += if is_hidden { "?" } else { token.source(text) };
         if shown.len() > MAX_BYTES {
             let end = (0..=MAX_BYTES).rfind(|end| shown.is_char_boundary(*end));

@@ -24,6 +24,7 @@
 //! | `notifications` | LISTEN and NOTIFY |
 //! | `replication` | replication connections: sends the changes of published tables |
 //! | `outbox` | deletes the row events that no replication slot needs |
+//! | `subscriptions` | logical replication from a publisher |
 //! | `limits` | the limits of Aurora DSQL, for tests |
 //! | `build` | builds indexes while others write their tables |
 //! | `garbage` | deletes the rows of dropped tables |
@@ -78,6 +79,7 @@ mod snapshots;
 mod startup;
 mod statement;
 mod statistics;
+mod subscriptions;
 mod transaction;
 mod users;
 mod utility;
@@ -95,6 +97,7 @@ pub use meridian_sql_transaction::Clock;
 use meridian_sql_transaction::{Resources, Thresholds, Transactions};
 use meridian_sql_types::backends::Backends;
 use meridian_sql_types::memory::Budget;
+use meridian_sql_types::publisher::Subscriber;
 use meridian_sql_types::roles::SharedDirectory;
 pub use meridian_sql_types::settings::{SETTINGS, check_default};
 use meridian_sql_types::{Oid, SqlResult};
@@ -106,6 +109,7 @@ use removals::Removals;
 pub(crate) use removals::stored_time as applied_removals;
 pub use replication::SlotHold;
 pub(crate) use set::{setting_text, zone_of_interval};
+pub use subscriptions::DueSubscription;
 
 /// What the engine is told about itself.
 #[derive(Clone, Debug)]
@@ -132,6 +136,8 @@ pub struct Options {
     pub temp_space: Option<Arc<TempSpace>>,
     /// From which sizes on transactions spill, and commit as layers.
     pub transactions: Thresholds,
+    /// `None`: this process neither changes nor runs subscriptions.
+    pub subscriber: Option<Arc<dyn Subscriber>>,
 }
 
 impl Default for Options {
@@ -146,6 +152,7 @@ impl Default for Options {
             random_bytes: None,
             temp_space: None,
             transactions: Thresholds::default(),
+            subscriber: None,
         }
     }
 }

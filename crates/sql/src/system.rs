@@ -40,6 +40,7 @@ mod sequences;
 mod server;
 mod session;
 mod statistics;
+mod subscriptions;
 mod text_search;
 pub(crate) mod triggers;
 mod types;
@@ -87,6 +88,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         server::RELATIONS,
         session::RELATIONS,
         statistics::RELATIONS,
+        subscriptions::RELATIONS,
         text_search::RELATIONS,
         triggers::RELATIONS,
         types::RELATIONS,

@@ -78,6 +78,10 @@ pub struct ClusterSection {
     /// client gives other values: names and values as for `SET`.
     #[serde(default, deserialize_with = "sql::settings")]
     pub sql: Vec<(String, String)>,
+    /// The file with the key that encrypts the passwords of subscriptions. Only SQL nodes read it.
+    /// Default: the key follows from the cluster's id, which is no secret.
+    #[serde(default)]
+    pub subscription_key_file: Option<PathBuf>,
     /// Encrypted connections and logins. Default: none.
     #[serde(default)]
     pub tls: Option<TlsSection>,
@@ -256,6 +260,8 @@ impl Loaded {
             archive.url = meridian_archive::objects::resolve(&archive.url, base);
             archive.key_file = archive.key_file.take().map(|path| base.join(path));
         }
+        let key_file = &mut file.cluster.subscription_key_file;
+        *key_file = key_file.take().map(|path| base.join(path));
         if let Some(audit) = &mut file.cluster.audit {
             audit.dir = audit.dir.take().map(|dir| base.join(dir));
         }

@@ -247,6 +247,7 @@ fn configuration(options: &Options, state: &ClusterFile) -> File {
             ranges: state.ranges.clone(),
             settings: options.settings.clone(),
             sql: options.sql_settings.clone(),
+            subscription_key_file: None,
             tls: None,
             audit: None,
             archive: None,

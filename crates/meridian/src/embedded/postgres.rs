@@ -1,7 +1,7 @@
 //! Serves PostgreSQL clients from an embedded cluster: one address for each active region.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -10,6 +10,9 @@ use super::listen::{Listening, bind};
 use super::{Cluster, Security};
 use crate::config::Role;
 use crate::error::Error;
+use crate::files::write_durably;
+
+const KEY_FILE: &str = "subscription.key";
 
 /// A bound address for a region.
 pub(super) struct RegionSocket {
@@ -36,6 +39,16 @@ pub(super) async fn bind_all(
     Ok(sockets)
 }
 
+/// The file with the key for the passwords of subscriptions, which is created if it is missing.
+fn subscription_key(data_dir: &Path) -> Result<PathBuf, Error> {
+    let file = data_dir.join(KEY_FILE);
+    if !file.exists() {
+        let [high, low]: [u128; 2] = rand::random();
+        write_durably(&file, &format!("{high:032x}{low:032x}\n"))?;
+    }
+    Ok(file)
+}
+
 impl Cluster {
     /// Starts to serve PostgreSQL clients. Their statements spill to the disk of `data_dir`.
     pub(super) fn serve_postgres(
@@ -43,9 +56,13 @@ impl Cluster {
         sockets: Vec<RegionSocket>,
         data_dir: &Path,
     ) -> Result<(), Error> {
+        if sockets.is_empty() {
+            return Ok(());
+        }
         let budget = meridian_sql_gateway::budget(crate::memory::available());
         let options = meridian_sql_gateway::Options::within(budget)
             .settings(self.inner.file.cluster.sql.clone())
+            .subscriptions(self.id().to_string(), Some(subscription_key(data_dir)?))
             .temp_files(data_dir, None);
         for RegionSocket {
             region,

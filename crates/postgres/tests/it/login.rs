@@ -6,6 +6,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, SystemTime};
 
 use meridian_postgres::Limits;
+use meridian_postgres::client::Connection;
+use meridian_sql_types::conninfo::Conninfo;
 use meridian_tls::issue::{Authority, Issued, Validity};
 use meridian_tls::{NodeFiles, NodeTls};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -107,6 +109,33 @@ async fn tls_protects_the_connection_and_certificates_replace_passwords() {
     ] {
         let (out, errors) = psql(server.address, &format!("dbname=d {options}"), password, QUERY).await;
         assert_eq!(out, expected, "{options}: {errors}");
+    }
+    server.log.wrong_passwords.store(0, SeqCst);
+    // The crate's own client. The server's certificate is for localhost.
+    let verified =
+        |mode: &str, file: &str| format!("password=secret sslmode={mode} sslrootcert={path}/{file}");
+    for (options, is_in) in [
+        ("password=secret sslmode=disable".to_owned(), true),
+        ("password=secret sslmode=require".to_owned(), true),
+        (format!("sslmode=require {certificate}"), true),
+        (
+            format!("host=localhost {}", verified("verify-full", "ca.crt")),
+            true,
+        ),
+        (verified("verify-ca", "ca.crt"), true),
+        (
+            format!("host=other.invalid {}", verified("verify-full", "ca.crt")),
+            false,
+        ),
+        (verified("require", "alice.crt"), false),
+        ("password=wrong".to_owned(), false),
+    ] {
+        let port = server.address.port();
+        let to = Conninfo::parse(&format!(
+            "hostaddr=127.0.0.1 port={port} dbname=d user=alice {options}"
+        ));
+        let opened = Connection::open(&to.unwrap(), &[]).await.map(drop);
+        assert_eq!(opened.is_ok(), is_in, "{options}: {opened:?}");
     }
     server.log.needs_tls.store(true, SeqCst);
     let (_, errors) = psql(

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use meridian_sql_ir::catalog::role_settings::RoleSettings;
+use meridian_sql_ir::catalog::subscriptions::SubscriptionState;
 use meridian_sql_ir::catalog::{Database, Job, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::SystemScan;
@@ -64,6 +65,10 @@ impl Run {
             Needs::Locks => return self.lock_view(&self.databases(&env).await?, &env).await,
             Needs::Slots => return self.slot_view().await,
             Needs::Progress => Arc::make_mut(&mut env.catalog).progress = self.reports(&env).await?,
+            Needs::Subscriptions => {
+                let all = SubscriptionState::load_all(&*self.txn).await?;
+                Arc::make_mut(&mut env.catalog).subscriptions = all;
+            }
             Needs::Jobs => {
                 let mut jobs = Job::load_all(&*self.txn).await?;
                 jobs.retain(|job| job.is_visible(&env.catalog, &env.context));

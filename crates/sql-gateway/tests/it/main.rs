@@ -38,6 +38,7 @@ mod server;
 mod session_state;
 mod sessions;
 mod shortcuts;
+mod subscriptions;
 mod system_keys;
 mod time_zones;
 mod two_nodes;

@@ -105,7 +105,12 @@ impl Database {
 
     /// Its identifier in `pg_database`.
     pub fn oid(&self) -> Oid {
-        match self.number {
+        Self::oid_of(self.number)
+    }
+
+    /// That of the database with this number.
+    pub fn oid_of(number: u32) -> Oid {
+        match number {
             0 => Oid(5),
             number => Oid(super::FIRST_OID.saturating_add(number)),
         }

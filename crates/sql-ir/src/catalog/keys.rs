@@ -9,6 +9,10 @@
 //! PREFIX 'c' 0 0 (two bytes)              the layers: large transactions that are not folded yet
 //! PREFIX 'c' oid                          the descriptor of an object
 //! PREFIX 'd' number …                     everything in such a database: its keys without PREFIX
+//! PREFIX 'd' 0xfffffffc 0 database name   a subscription
+//! PREFIX 'd' 0xfffffffc 1 oid             the status and the lease of its worker
+//! PREFIX 'd' 0xfffffffc 2 oid             its position
+//! PREFIX 'd' 0xfffffffc 3 oid table       a table that it has copied
 //! PREFIX 'd' 0xfffffffd 0 name            a replication slot
 //! PREFIX 'd' 0xfffffffd 1 name            never written: locked while that slot is active
 //! PREFIX 'd' 0xfffffffd 2                 the identifier that replication connections are told
@@ -162,6 +166,57 @@ pub fn slot_lock(name: &str) -> Bytes {
 /// The identifier of the cluster in IDENTIFY_SYSTEM.
 pub fn system_identifier() -> Bytes {
     replication(2, "")
+}
+
+fn of_subscriptions(kind: u8, numbers: &[u32]) -> Vec<u8> {
+    let mut key = within_database(u32::MAX - 3);
+    key.put_u8(kind);
+    for number in numbers {
+        key.put_u32(*number);
+    }
+    key
+}
+
+fn with_end(start: Vec<u8>) -> (Bytes, Bytes) {
+    let end = prefix_end(&start);
+    (start.into(), end)
+}
+
+/// The definition of a subscription.
+pub fn subscription(database: u32, name: &str) -> Bytes {
+    [&of_subscriptions(0, &[database]), name.as_bytes()]
+        .concat()
+        .into()
+}
+
+/// The range of those of a database, or of all.
+pub fn subscriptions(database: Option<u32>) -> (Bytes, Bytes) {
+    with_end(of_subscriptions(0, database.as_slice()))
+}
+
+/// The status of a subscription's worker.
+pub fn subscription_status(oid: Oid) -> Bytes {
+    of_subscriptions(1, &[oid.0]).into()
+}
+
+/// The position of a subscription.
+pub fn subscription_position(oid: Oid) -> Bytes {
+    of_subscriptions(2, &[oid.0]).into()
+}
+
+/// The range of all positions.
+pub fn subscription_positions() -> (Bytes, Bytes) {
+    with_end(of_subscriptions(2, &[]))
+}
+
+/// The record of a table that a subscription has copied.
+pub fn subscription_copy(oid: Oid, table: Oid) -> Bytes {
+    of_subscriptions(3, &[oid.0, table.0]).into()
+}
+
+/// The range of these records.
+pub fn subscription_copies(oid: Oid) -> (Bytes, Bytes) {
+    with_end(of_subscriptions(3, &[oid.0]))
 }
 
 /// Whether a key belongs to no single database.

@@ -8,6 +8,7 @@ pub enum Statement {
     Ddl(Box<Ddl>),
     CreateDatabase(Box<CreateDatabase>),
     DropDatabase(Box<DropDatabase>),
+    Subscription(Box<SubscriptionStatement>),
     Transaction(Transaction),
     /// `SET [LOCAL | SESSION] …`
     Set {

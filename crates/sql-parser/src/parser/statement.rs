@@ -21,6 +21,7 @@ impl Parser<'_> {
             "set" => self.set(),
             "reset" => self.setting_or_all("reset").map(Statement::Reset),
             "show" => self.setting_or_all("show").map(Statement::Show),
+            "create" | "alter" | "drop" if self.peek(1) == "subscription" => self.subscription(),
             "create" => self.create(),
             "alter" => self.alter(),
             "drop" => self.drop_statement(),

@@ -36,7 +36,8 @@ const KINDS: &[(&str, Naming)] = &[
     ("rule", Naming::OnTable),
     ("server", Naming::Plain),
     ("statistics", Naming::Qualified),
-    ("subscription", Naming::Plain),
+    // Only COMMENT gets here.
+    ("subscription", Naming::Unread),
     ("tablespace", Naming::Unread),
     ("text search configuration", Naming::Qualified),
     ("text search dictionary", Naming::Qualified),

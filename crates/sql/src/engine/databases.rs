@@ -173,7 +173,10 @@ impl Change<'_> {
         let what = match name {
             _ if name == context.database => "cannot drop the currently open database",
             FIRST | MAINTENANCE => "cannot drop the first database of a cluster",
-            _ => return database.remove(txn).await.map(|()| true),
+            _ => {
+                super::subscriptions::refuse_subscribed(txn, &database).await?;
+                return database.remove(txn).await.map(|()| true);
+            }
         };
         Err(SqlError::new(state::OBJECT_IN_USE, what))
     }

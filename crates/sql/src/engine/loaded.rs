@@ -63,8 +63,8 @@ impl Loaded {
 impl TransactionState {
     /// Lets the rows of a table be committed ahead, instead of being buffered. Returns the table
     /// in this case. It must be one that this transaction has created or emptied. In a cluster
-    /// without layers, a large load also takes another one without rows, and then conflicts with
-    /// all its writers.
+    /// without layers, and for a subscription, a large load also takes another one without rows,
+    /// and then conflicts with all its writers.
     pub(super) async fn begin_bulk_load(
         &mut self,
         table: &Table,
@@ -72,10 +72,12 @@ impl TransactionState {
     ) -> SqlResult<Option<Arc<Table>>> {
         let is_written = lock(&self.scope.written_tables).contains(&table.storage);
         // Triggers may read the rows or undo their writes, and a replay would not fire them.
-        if is_written || !self.savepoints.is_empty() || !table.triggers.is_empty() {
+        let mut triggers = table.triggers.iter();
+        let has_triggers = triggers.any(|trigger| !self.is_subscriber || trigger.is_enabled(true));
+        if is_written || !self.savepoints.is_empty() || has_triggers {
             return Ok(None);
         }
-        let is_needed = is_large && !self.workspace.is_unlimited();
+        let is_needed = is_large && (self.is_subscriber || !self.workspace.is_unlimited());
         if self.is_shared(table) && !(is_needed && self.is_empty(table).await?) {
             return Ok(None);
         }

@@ -59,6 +59,8 @@ pub(super) struct TransactionState {
     pub(super) is_refreshing: bool,
     /// Its statements lock what they write.
     pub(super) locks_writes: bool,
+    /// It is that of the worker of a subscription.
+    pub(super) is_subscriber: bool,
     pub(super) savepoints: Vec<Savepoint>,
     /// Its changes of the schema and of privileges, for the audit log.
     pub(super) changes: Vec<String>,
@@ -166,6 +168,7 @@ impl Engine {
             is_read_committed: false,
             is_refreshing: false,
             locks_writes: false,
+            is_subscriber: false,
             savepoints: Vec::new(),
             changes: Vec::new(),
             dropped_on_commit: Vec::new(),

@@ -41,6 +41,7 @@ impl EngineSession {
                 Box::pin(self.drop_database(drop, statement)).await?;
                 "DROP DATABASE"
             }
+            Tree::Subscription(tree) => Box::pin(self.run_subscription(tree, statement)).await?,
             Tree::Transaction(control) => self.control(control).await?,
             Tree::Set {
                 local: false,
@@ -197,7 +198,7 @@ impl EngineSession {
     }
 
     /// Changes when constraints are checked. With IMMEDIATE, what waits is checked now.
-    async fn set_constraints(
+    pub(super) async fn set_constraints(
         &mut self,
         names: &[ast::QualifiedName],
         is_deferred: bool,

@@ -123,13 +123,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         stxdexpr: text,
     },
     relation! {
-        PG_CATALOG.pg_subscription = 6100;
-        empty;
-        oid: oid, subdbid: oid, subskiplsn: text, subname: name, subowner: oid, subenabled: bool,
-        subbinary: bool, substream: bool, subtwophasestate: char, subdisableonerr: bool,
-        subconninfo: text, subslotname: name, subsynccommit: text, subpublications: text_array,
-    },
-    relation! {
         PG_CATALOG.pg_transform = 3576;
         empty;
         oid: oid, trftype: oid, trflang: oid, trffromsql: regproc, trftosql: regproc,

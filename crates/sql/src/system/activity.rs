@@ -69,7 +69,13 @@ fn sessions(env: &Env) -> Vec<(BackendState, bool)> {
     let (roles, user) = (&env.context.roles, &env.context.user);
     let sees_all = roles.is_superuser(user) || roles.has(user, READ_ALL_STATS);
     let all = env.context.backend.all().into_iter().map(|backend| {
-        let session = backend.state();
+        let mut session = backend.state();
+        // Its connection string may have the password for another server.
+        let lower = session.query.to_ascii_lowercase();
+        let words = || lower.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        if words().any(|word| word == "subscription") && words().any(|word| word == "connection") {
+            session.query = meridian_sql_parser::redact(&session.query);
+        }
         let is_shown = sees_all || roles.has(user, &session.user);
         (session, is_shown)
     });

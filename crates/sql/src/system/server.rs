@@ -76,19 +76,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         client_serial: text, issuer_dn: text,
     },
     relation! {
-        PG_CATALOG.pg_stat_subscription = 12244;
-        empty;
-        subid: oid, subname: name, pid: int4, relid: oid, received_lsn: text,
-        last_msg_send_time: timestamptz, last_msg_receipt_time: timestamptz, latest_end_lsn: text,
-        latest_end_time: timestamptz,
-    },
-    relation! {
-        PG_CATALOG.pg_stat_subscription_stats = 12336;
-        empty;
-        subid: oid, subname: name, apply_error_count: int8, sync_error_count: int8,
-        stats_reset: timestamptz,
-    },
-    relation! {
         PG_CATALOG.pg_stat_sys_indexes = 12188;
         empty;
         relid: oid, indexrelid: oid, schemaname: name, relname: name, indexrelname: name,
@@ -142,11 +129,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         n_distinct: float4, most_common_vals: text, most_common_freqs: float4_array,
         histogram_bounds: text, correlation: float4, most_common_elems: text,
         most_common_elem_freqs: float4_array, elem_count_histogram: float4_array,
-    },
-    relation! {
-        PG_CATALOG.pg_subscription_rel = 6102;
-        empty;
-        srsubid: oid, srrelid: oid, srsubstate: char, srsublsn: text,
     },
     relation! {
         INFORMATION_SCHEMA.column_options = 13503;

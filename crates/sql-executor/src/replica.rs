@@ -1,0 +1,347 @@
+//! Applies a publisher's changes of rows to a table, by the rules of PostgreSQL's apply worker.
+//!
+//! Row triggers fire if they are enabled for replicas, and statement triggers never. A change of a
+//! row that does not exist is skipped. Consecutive changes of one kind that concern different rows
+//! form a *group*, whose rows are read in one round trip, or found by one scan.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use meridian_sql_ir::catalog::{Event, Index, Table, keys};
+use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::plan::{TableRules, TableScan};
+use meridian_sql_types::encoding::row;
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::size;
+use meridian_sql_types::{Datum, SqlError, SqlResult};
+
+use crate::batches::Fetch;
+use crate::chunks::CHUNK_BYTES;
+use crate::rows::{append, row_key_of};
+use crate::triggers::Triggers;
+use crate::{Run, Writer, pause};
+
+/// A value for each of the publisher's columns. `None`: a large value that has not changed.
+pub type Tuple = Vec<Option<Datum>>;
+
+/// A change of one row.
+#[derive(Debug)]
+pub enum RowChange {
+    /// The new row.
+    Insert(Tuple),
+    /// The old replica identity, unless the new row has it, and that row.
+    Update(Option<Tuple>, Tuple),
+    /// The replica identity.
+    Delete(Tuple),
+}
+
+/// A table as the target of a publisher's relation.
+pub struct Replica {
+    env: Arc<Env>,
+    table: Arc<Table>,
+    rules: Arc<TableRules>,
+    /// The position in the table of each of the publisher's columns.
+    positions: Vec<usize>,
+    /// The defaults of the other columns, with their positions.
+    defaults: Vec<(usize, Expr)>,
+    /// `None`: rows cannot be found.
+    identity: Option<Identity>,
+}
+
+/// How the row of a change is found.
+struct Identity {
+    /// The position of a unique index. `None`: a scan compares the columns.
+    index: Option<usize>,
+    /// The places of the columns in a tuple.
+    places: Vec<usize>,
+}
+
+/// Changes that are written together.
+#[derive(Default)]
+struct Group {
+    /// Their command, and the positions to which an UPDATE assigns.
+    kind: Option<(Event, Vec<usize>)>,
+    /// The identity of the old row, and the new values.
+    changes: Vec<(Bytes, Tuple)>,
+    /// The identities that would be looked up too early if a further change had them.
+    touched: HashSet<Bytes>,
+}
+
+impl Replica {
+    /// `columns`: for each of the publisher's, its position in the table, and whether it belongs to
+    /// the replica identity. `is_full`: REPLICA IDENTITY FULL.
+    pub fn new(
+        run: &Run,
+        env: &Arc<Env>,
+        table: &Table,
+        columns: &[(usize, bool)],
+        is_full: bool,
+    ) -> SqlResult<Self> {
+        let positions: Vec<usize> = columns.iter().map(|(position, _)| *position).collect();
+        let (definitions, mut defaults) = (run.session.definitions, Vec::new());
+        for (position, column) in table.columns.iter().enumerate() {
+            if !column.is_hidden && column.generated.is_none() && !positions.contains(&position) {
+                defaults.push((position, definitions.default(table, column, env)?));
+            }
+        }
+        let mut indexes = table.indexes.iter().enumerate();
+        let by_index = indexes.find_map(|(at, index)| {
+            Some(Identity {
+                index: Some(at),
+                places: key_places(table, index, columns)?,
+            })
+        });
+        let by_scan = is_full.then(|| Identity {
+            index: None,
+            places: (0..columns.len()).collect(),
+        });
+        Ok(Self {
+            env: env.clone(),
+            table: Arc::new(table.clone()),
+            rules: Arc::new(definitions.rules(table, env)?),
+            positions,
+            defaults,
+            identity: by_index.or(by_scan),
+        })
+    }
+
+    /// Whether triggers may fire, which see the order of all changes.
+    pub fn has_triggers(&self) -> bool {
+        self.table.triggers.iter().any(|trigger| trigger.is_enabled(true))
+    }
+
+    /// Applies changes, with the result that they would have one by one.
+    pub async fn apply(&self, run: &Run, changes: Vec<RowChange>) -> SqlResult<()> {
+        let mut group = Group::default();
+        let uses_index = self
+            .identity
+            .as_ref()
+            .is_some_and(|identity| identity.index.is_some());
+        for change in changes {
+            let (event, old, new, after) = match change {
+                RowChange::Insert(new) => (Event::Insert, Bytes::new(), new, None),
+                RowChange::Delete(old) => (Event::Delete, self.identify(&old, &old)?, Tuple::new(), None),
+                RowChange::Update(old, new) => {
+                    let old = old.as_ref().unwrap_or(&new);
+                    let (before, after) = (self.identify(old, old)?, self.identify(&new, old)?);
+                    (Event::Update, before, new, Some(after))
+                }
+            };
+            let assigned = self.positions.iter().zip(&new);
+            let assigned = assigned.filter(|(_, value)| event == Event::Update && value.is_some());
+            let kind: Option<(Event, Vec<usize>)> =
+                Some((event, assigned.map(|(position, _)| *position).collect()));
+            if group.kind != kind || group.touched.contains(&old) || self.has_triggers() {
+                self.write(run, std::mem::take(&mut group)).await?;
+                group.kind = kind;
+            }
+            group.touched.extend(after);
+            // Without an index, several rows may be equal, and each change takes another one.
+            if uses_index && event != Event::Insert {
+                group.touched.insert(old.clone());
+            }
+            group.changes.push((old, new));
+        }
+        self.write(run, group).await
+    }
+
+    fn identity(&self) -> SqlResult<&Identity> {
+        self.identity.as_ref().ok_or_else(|| {
+            let what = format!(
+                "logical replication target relation \"{}\" has no unique index within the publisher's \
+                 replica identity",
+                self.table.name
+            );
+            SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+                .hint("Give it the publisher's primary key, or use REPLICA IDENTITY FULL there.")
+        })
+    }
+
+    /// The key of a row in the index, or else its encoded values. `old` has the unchanged ones.
+    fn identify(&self, tuple: &Tuple, old: &Tuple) -> SqlResult<Bytes> {
+        let (identity, mut values) = (self.identity()?, Row::new());
+        for place in &identity.places {
+            let value = [tuple, old]
+                .into_iter()
+                .find_map(|from| from.get(*place)?.clone());
+            values.push(value.ok_or_else(|| {
+                let what = "the publisher has not sent a column of the replica identity";
+                SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+                    .hint("Upgrade the publisher to the latest minor release.")
+            })?);
+        }
+        let Some((at, index)) = identity
+            .index
+            .and_then(|at| Some((at, self.table.indexes.get(at)?)))
+        else {
+            return Ok(encoded(values.iter()));
+        };
+        let mut key = keys::index(self.table.storage, index.id);
+        append(&mut key, &self.table, at, &values);
+        Ok(key.into())
+    }
+
+    async fn write(&self, run: &Run, group: Group) -> SqlResult<()> {
+        let Some((event, assigned)) = group.kind else {
+            return Ok(());
+        };
+        if let Some(published) = &self.rules.published {
+            published.require_identity(&self.table, event)?;
+        }
+        let mut writer = Writer::new(run, self.env.clone(), self.table.clone(), self.rules.clone()).await?;
+        writer.triggers = Triggers::arm((&self.table, &self.rules), &[event], &assigned, &self.env);
+        let assigned = Some(assigned.as_slice()).filter(|_| event == Event::Update);
+        let (identities, tuples): (Vec<Bytes>, Vec<Tuple>) = group.changes.into_iter().unzip();
+        if event == Event::Insert {
+            let rows = self.new_rows(run, tuples).await?;
+            Box::pin(writer.load(rows)).await?;
+        } else if let Some(index) = self.identity()?.index {
+            Box::pin(self.change_by_keys(&mut writer, index, identities, tuples, assigned)).await?;
+        } else {
+            let rows = Box::pin(self.scan_for(run, identities)).await?;
+            let found = rows.into_iter().zip(tuples);
+            let found: Vec<(Row, Tuple)> = found.filter_map(|(row, tuple)| Some((row?, tuple))).collect();
+            Box::pin(self.change(&mut writer, found, assigned)).await?;
+        }
+        writer.finish().await?;
+        if !run.after_events.is_empty() {
+            Box::pin(run.fire_after(&self.env)).await?;
+        }
+        pause().await;
+        Ok(())
+    }
+
+    fn assign(&self, row: &mut Row, tuple: Tuple) {
+        for (position, value) in self.positions.iter().zip(tuple) {
+            if let (Some(slot), Some(value)) = (row.get_mut(*position), value) {
+                *slot = value;
+            }
+        }
+    }
+
+    async fn new_rows(&self, run: &Run, tuples: Vec<Tuple>) -> SqlResult<Vec<Row>> {
+        let mut rows = Vec::with_capacity(tuples.len());
+        for tuple in tuples {
+            let mut row = vec![Datum::Null; self.table.columns.len()];
+            self.assign(&mut row, tuple);
+            for (position, default) in &self.defaults {
+                let value = run.eval(default, &[], &self.env).await?;
+                if let Some(slot) = row.get_mut(*position) {
+                    *slot = value;
+                }
+            }
+            rows.push(row);
+        }
+        Ok(rows)
+    }
+
+    /// Updates or deletes the rows that have these keys in an index. `assigned`: `None` for DELETE.
+    async fn change_by_keys(
+        &self,
+        writer: &mut Writer<'_>,
+        index: usize,
+        mut keys: Vec<Bytes>,
+        mut tuples: Vec<Tuple>,
+        assigned: Option<&[usize]>,
+    ) -> SqlResult<()> {
+        let (run, table) = (writer.run, &*self.table);
+        if index > 0 {
+            let entries = run.txn.get(keys, false).await?;
+            (keys, tuples) = (entries.into_iter().zip(tuples))
+                .filter_map(|(entry, tuple)| Some((row_key_of(table, index, &entry?), tuple)))
+                .unzip();
+        }
+        let needed = self.rules.needed_columns(table, assigned);
+        let is_needed = |position| needed.contains(&position);
+        let (mut rest, mut tuples, mut fetch) = (keys.as_slice(), tuples.into_iter(), Fetch::new());
+        let (mut found, mut held) = (Vec::new(), run.memory.hold());
+        while let Some(keys) = fetch.next(&mut rest) {
+            let all = run.txn.get(keys.to_vec(), false).await?;
+            fetch.learn(all.iter().flatten());
+            for stored in all {
+                let (Some(stored), Some(tuple)) = (stored, tuples.next()) else {
+                    continue;
+                };
+                let old = run
+                    .read_row(&*run.txn, table, stored, &is_needed, &self.env)
+                    .await?;
+                held.add(size::owned_row(&old))?;
+                found.push((old, tuple));
+                if held.bytes() >= CHUNK_BYTES {
+                    self.change(writer, std::mem::take(&mut found), assigned).await?;
+                    held.clear();
+                }
+            }
+        }
+        self.change(writer, found, assigned).await
+    }
+
+    /// A row for each of these encoded values, if there is one. No row is returned twice.
+    async fn scan_for(&self, run: &Run, identities: Vec<Bytes>) -> SqlResult<Vec<Option<Row>>> {
+        let (mut rows, mut missing) = (vec![None; identities.len()], identities.len());
+        let mut wanted: HashMap<Bytes, VecDeque<usize>> = HashMap::new();
+        for (at, identity) in identities.into_iter().enumerate() {
+            wanted.entry(identity).or_default().push_back(at);
+        }
+        let (scan, mut held) = (TableScan::all(self.table.clone()), run.memory.hold());
+        let mut batches = run.scan(&scan, self.env.clone(), false);
+        while missing > 0
+            && let Some(batch) = batches.try_next().await?
+        {
+            for row in batch {
+                let identity = encoded(self.positions.iter().filter_map(|position| row.get(*position)));
+                let at = wanted.get_mut(&identity).and_then(VecDeque::pop_front);
+                if let Some(slot) = at.and_then(|at| rows.get_mut(at)) {
+                    held.add(size::owned_row(&row))?;
+                    (*slot, missing) = (Some(row), missing - 1);
+                }
+            }
+            pause().await;
+        }
+        Ok(rows)
+    }
+
+    /// Gives rows their new values, or without `assigned` deletes them.
+    async fn change(
+        &self,
+        writer: &mut Writer<'_>,
+        found: Vec<(Row, Tuple)>,
+        assigned: Option<&[usize]>,
+    ) -> SqlResult<()> {
+        let Some(assigned) = assigned else {
+            let rows: Vec<Row> = found.into_iter().map(|(old, _)| old).collect();
+            return Box::pin(writer.delete_unspared(rows)).await.map(drop);
+        };
+        let mut changes = Vec::with_capacity(found.len());
+        for (old, tuple) in found {
+            let mut new = old.clone();
+            self.assign(&mut new, tuple);
+            if let Some(new) = writer.updated_row(&old, new, None).await? {
+                changes.push((old, new));
+            }
+        }
+        Box::pin(writer.update(&changes, assigned, false)).await
+    }
+}
+
+/// The places of an index's columns in a tuple, if the replica identity finds rows through it.
+fn key_places(table: &Table, index: &Index, columns: &[(usize, bool)]) -> Option<Vec<usize>> {
+    if !index.is_unique || !index.has_all_rows() {
+        return None;
+    }
+    let places = index.columns.iter().map(|part| {
+        let is_usable = part.expression.is_none() && table.column(part.column)?.not_null;
+        let position = table.position(part.column).filter(|_| is_usable)?;
+        columns.iter().position(|column| *column == (position, true))
+    });
+    places.collect()
+}
+
+/// Stricter than equality, which some types lack: of 1.0 and 1.00, the right row is changed.
+fn encoded<'a>(values: impl Iterator<Item = &'a Datum>) -> Bytes {
+    let (numbered, mut out) = ((1..).zip(values).collect::<Vec<(u32, &Datum)>>(), Vec::new());
+    row::encode(&numbered, &mut out);
+    out.into()
+}

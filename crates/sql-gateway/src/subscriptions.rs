@@ -1,0 +1,189 @@
+//! Runs the workers of subscriptions, and encrypts their passwords.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures::future::BoxFuture;
+use meridian_postgres::client::Connection;
+use meridian_sql::conninfo::Conninfo;
+use meridian_sql::engine::{DueSubscription, Engines};
+use meridian_sql::error::state;
+use meridian_sql::publisher::{Publisher, Subscriber};
+use meridian_sql::{Oid, SqlError, SqlResult};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hkdf::{HKDF_SHA256, Salt};
+use ring::rand::{SecureRandom, SystemRandom};
+use tokio::sync::Notify;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::timeout;
+
+/// How often a node looks for subscriptions that lack a worker, and how often if there are none.
+const INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+const MIN_KEY_BYTES: usize = 32;
+
+/// This process as a subscriber.
+#[derive(Debug)]
+pub(crate) struct Node {
+    cluster: String,
+    key_file: Option<PathBuf>,
+    changed: Notify,
+}
+
+impl Node {
+    pub(crate) fn new(cluster: String, key_file: Option<PathBuf>) -> Self {
+        Self {
+            cluster,
+            key_file,
+            changed: Notify::new(),
+        }
+    }
+
+    /// Starts workers for ever. They end when this is dropped.
+    pub(crate) async fn supervise(&self, engines: &Engines) {
+        let (mut workers, mut running) = (JoinSet::new(), BTreeMap::<Oid, AbortHandle>::new());
+        let mut is_failing = false;
+        loop {
+            let due = engines.due_subscriptions().await;
+            let was_failing = std::mem::replace(&mut is_failing, due.is_err());
+            let due = due.unwrap_or_else(|error| {
+                if !was_failing {
+                    tracing::warn!(%error, "subscriptions cannot be read, and will be read again");
+                }
+                Some(Vec::new())
+            });
+            let has_any = due.is_some();
+            while workers.try_join_next().is_some() {}
+            running.retain(|_, worker| !worker.is_finished());
+            for DueSubscription { oid, name, work } in due.unwrap_or_default() {
+                running.entry(oid).or_insert_with(|| {
+                    workers.spawn(async move {
+                        if let Err(error) = work.await {
+                            tracing::warn!(subscription = %name, %error, "a subscription has failed: see pg_stat_subscription");
+                        }
+                    })
+                });
+            }
+            let _ = timeout(
+                if has_any { INTERVAL } else { IDLE_INTERVAL },
+                self.changed.notified(),
+            )
+            .await;
+        }
+    }
+
+    /// The key from the file, which is read each time, or else from the cluster's id.
+    fn key(&self, file: Option<&PathBuf>) -> SqlResult<LessSafeKey> {
+        let secret = match file {
+            Some(file) => {
+                let unusable = |why: String| {
+                    SqlError::new(state::IO_ERROR, format!("the key file {} {why}", file.display()))
+                        .hint("`openssl rand -hex 32` prints a key. All SQL nodes need the same.")
+                };
+                let text = std::fs::read_to_string(file)
+                    .map_err(|error| unusable(format!("cannot be read: {error}")))?;
+                if text.trim().len() < MIN_KEY_BYTES {
+                    return Err(unusable(format!("has fewer than {MIN_KEY_BYTES} characters")));
+                }
+                text.trim().to_owned()
+            }
+            None => self.cluster.clone(),
+        };
+        let secret = Salt::new(HKDF_SHA256, b"subscription password").extract(secret.as_bytes());
+        let key = secret.expand(&[], &AES_256_GCM).map(UnboundKey::from);
+        key.map(LessSafeKey::new)
+            .map_err(|_| SqlError::internal("no key can be derived"))
+    }
+}
+
+impl Subscriber for Node {
+    fn cluster(&self) -> &str {
+        &self.cluster
+    }
+
+    fn connect<'a>(
+        &'a self,
+        to: &'a Conninfo,
+        parameters: &'a [(&'a str, &'a str)],
+    ) -> BoxFuture<'a, SqlResult<Box<dyn Publisher>>> {
+        Box::pin(async move {
+            let connection: Box<dyn Publisher> = Box::new(Connection::open(to, parameters).await?);
+            Ok(connection)
+        })
+    }
+
+    fn has_secret_key(&self) -> bool {
+        self.key_file.is_some()
+    }
+
+    /// Base64 of a random nonce, and of the password under AES-256-GCM.
+    fn encrypt(&self, password: &str) -> SqlResult<String> {
+        let key = self.key(self.key_file.as_ref())?;
+        let (mut nonce, mut body) = ([0; NONCE_LEN], password.as_bytes().to_vec());
+        SystemRandom::new()
+            .fill(&mut nonce)
+            .and_then(|()| {
+                key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut body)
+            })
+            .map_err(|_| SqlError::internal("the password cannot be encrypted"))?;
+        Ok(STANDARD.encode([&nonce[..], &body[..]].concat()))
+    }
+
+    fn decrypt(&self, stored: &str) -> SqlResult<String> {
+        let stored = STANDARD.decode(stored).unwrap_or_default();
+        // It may be older than the key file.
+        for file in [self.key_file.as_ref(), None] {
+            let (key, Some((nonce, body))) = (self.key(file)?, stored.split_first_chunk::<NONCE_LEN>())
+            else {
+                break;
+            };
+            let mut body = body.to_vec();
+            if let Ok(password) =
+                key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut body)
+            {
+                return Ok(String::from_utf8_lossy(password).into_owned());
+            }
+        }
+        let what = "the subscription's password was encrypted with another key than this node has";
+        Err(
+            SqlError::new(state::SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION, what).hint(
+                "Give all SQL nodes the same subscription_key_file, or use ALTER SUBSCRIPTION … CONNECTION.",
+            ),
+        )
+    }
+
+    fn wake(&self) {
+        self.changed.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_needs_the_key_under_which_it_was_stored() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("key");
+        let keyed = Node::new("a".to_owned(), Some(file.clone()));
+        assert_eq!(keyed.encrypt("secret").unwrap_err().code, state::IO_ERROR);
+        std::fs::write(&file, format!("{}\n", "7".repeat(64))).unwrap();
+        let stored = keyed.encrypt("secret").unwrap();
+        assert_ne!(stored, keyed.encrypt("secret").unwrap());
+        assert_eq!(
+            Node::new("b".to_owned(), Some(file)).decrypt(&stored).unwrap(),
+            "secret"
+        );
+        assert!(Node::new("a".to_owned(), None).decrypt(&stored).is_err());
+        // The first format, from a cluster that had no key file yet.
+        assert_eq!(
+            keyed
+                .decrypt("AAECAwQFBgcICQoLpdfK4vCMDWr5qY5+DIWZwofGAqXp3w==")
+                .unwrap(),
+            "secret"
+        );
+    }
+}

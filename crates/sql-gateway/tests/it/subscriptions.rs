@@ -1,0 +1,331 @@
+//! Subscriptions to a scripted publisher.
+
+mod publisher;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use meridian_client::Builder;
+use meridian_client::fake::FakeCluster;
+use meridian_postgres::client::Connection;
+use meridian_sql::SqlResult;
+use meridian_sql::catalog::keys;
+use meridian_sql::conninfo::Conninfo;
+use meridian_sql::engine::{Engine, Engines, Options};
+use meridian_sql::execute::TempSpace;
+use meridian_sql::publisher::Subscriber;
+use meridian_sql::session::Session;
+use meridian_sql::store::{Begin, Store, read_range};
+use meridian_sql::transaction::Thresholds;
+use meridian_sql_gateway::ClientStore;
+use tokio::task::JoinHandle;
+use tokio_postgres::Client;
+use tokio_util::sync::CancellationToken;
+
+use self::publisher::{LATER, PASSWORD, Publisher};
+use crate::nodes::answer;
+use crate::server::{Server, rows};
+
+const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY, n numeric, big text, own int DEFAULT 5);
+    CREATE TABLE f (a int, j json);
+    CREATE TABLE p (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY)";
+const POSITION: &str = "SELECT latest_end_lsn FROM pg_stat_subscription";
+
+async fn eventually(client: &Client, query: &str, expected: &str) {
+    for _ in 0..1_200 {
+        if answer(client, query).await == expected {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let status = answer(client, "SELECT * FROM pg_stat_subscription").await;
+    assert_eq!(answer(client, query).await, expected, "{query}: {status}");
+}
+
+fn store(cluster: &FakeCluster) -> Arc<ClientStore> {
+    let client = cluster.client_with(Builder::default().changes_tables());
+    Arc::new(ClientStore::new(client))
+}
+
+/// A further node of the cluster, which runs subscriptions.
+async fn subscribing(cluster: &FakeCluster) -> Server {
+    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
+    let options = meridian_sql_gateway::Options::within(meridian_sql_gateway::budget(None));
+    tokio::spawn(meridian_sql_gateway::serve_with(
+        options.subscriptions("one".to_owned(), None),
+        socket,
+        cluster.client_with(Builder::default().changes_tables()),
+        None,
+        None,
+        stop.clone(),
+    ));
+    Server::at(address, cluster.clone(), stop)
+}
+
+#[tokio::test]
+async fn tables_are_copied_and_then_follow_what_postgresql_has_sent() {
+    let (server, publisher) = (Server::open().await, Publisher::start().await);
+    let node = subscribing(&server.cluster).await;
+    let (admin, other) = (node.connect().await, server.connect().await);
+    rows(&admin, TABLES).await;
+    let triggers = "ALTER TABLE p ADD FOREIGN KEY (id) REFERENCES t;
+        CREATE TABLE log (name text);
+        CREATE FUNCTION log() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN INSERT INTO public.log VALUES (tg_name); RETURN NULL; END';
+        CREATE TRIGGER origin AFTER INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION log();
+        CREATE TRIGGER rows AFTER UPDATE ON t FOR EACH ROW EXECUTE FUNCTION log();
+        CREATE TRIGGER statements AFTER UPDATE ON t EXECUTE FUNCTION log();
+        ALTER TABLE t ENABLE REPLICA TRIGGER rows, ENABLE ALWAYS TRIGGER statements";
+    rows(&admin, triggers).await;
+    rows(&admin, &publisher.subscription("copy_data")).await;
+    let copied = "SELECT srrelid::regclass, srsubstate, srrows FROM pg_subscription_rel ORDER BY srrelid";
+    eventually(&other, copied, "t|r|2 f|r|4 p|r|2").await;
+    assert_eq!(answer(&other, "SELECT id FROM p ORDER BY id").await, "1 11");
+
+    publisher.stream_recorded();
+    eventually(&other, "SELECT id FROM p ORDER BY id", "2 3").await;
+    let all = "SELECT id, n, length(big), own FROM t ORDER BY id; SELECT * FROM f ORDER BY a; TABLE log";
+    assert_eq!(
+        answer(&other, all).await,
+        "1|1.50|2040|5 2|0|3|5 3|3|3|5 1|{} 3|[] 6|{} 9|1 rows rows rows"
+    );
+    for _ in (0..1_200).take_while(|_| publisher.confirmed.load(SeqCst) < LATER) {
+        publisher.keepalive(LATER);
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert_eq!(answer(&other, POSITION).await, "1/0");
+    server.verify().await;
+
+    let txn = store(&server.cluster).begin(Begin::default()).await.unwrap();
+    let range = (Bytes::from_static(keys::PREFIX), keys::prefix_end(keys::PREFIX));
+    for (_, value) in read_range(&*txn, range).await.unwrap() {
+        assert!(!String::from_utf8_lossy(&value).contains(PASSWORD));
+    }
+    rows(&admin, "DROP SUBSCRIPTION s").await;
+    assert_eq!(publisher.count("DROP_REPLICATION_SLOT \"s\" WAIT"), 1);
+    assert_eq!(answer(&other, "SELECT count(*) FROM pg_subscription").await, "0");
+}
+
+#[tokio::test]
+async fn an_error_stops_before_its_transaction_which_can_be_skipped() {
+    let publisher = Publisher::start().await;
+    let node = subscribing(&FakeCluster::new()).await;
+    let admin = node.connect().await;
+    rows(&admin, TABLES).await;
+    rows(&admin, "INSERT INTO t VALUES (1, 0, repeat('x', 100000))").await;
+    let transactions = [
+        (1, [(b'U', ["1", "1", ""]), (b'U', ["1", "2", ""])]),
+        (3, [(b'I', ["2", "0", "lost"]), (b'I', ["1", "0", "twice"])]),
+        (5, [(b'I', ["3", "0", "new"]), (b'U', ["4", "0", "missing"])]),
+    ];
+    for (commit, changes) in transactions {
+        publisher.begin(LATER + commit, "t", &["id", "n", "big"]);
+        for (kind, values) in changes {
+            publisher.change(kind, &values);
+        }
+        publisher.commit(LATER + commit);
+    }
+    rows(
+        &admin,
+        &publisher.subscription("copy_data = false, disable_on_error"),
+    )
+    .await;
+    eventually(&admin, "SELECT subenabled FROM pg_subscription", "f").await;
+    let failure = "SELECT latest_end_lsn, last_error_code, last_error LIKE '%finished at 1/3%'
+        FROM pg_stat_subscription";
+    let all = "SELECT id, n, length(big) FROM t ORDER BY id";
+    assert_eq!(answer(&admin, failure).await, "1/2|23505|t");
+    assert_eq!(answer(&admin, all).await, "1|2|100000");
+
+    rows(
+        &admin,
+        "ALTER SUBSCRIPTION s SKIP (lsn = '1/3'); ALTER SUBSCRIPTION s ENABLE",
+    )
+    .await;
+    eventually(&admin, failure, "1/6|NULL|NULL").await;
+    assert_eq!(answer(&admin, all).await, "1|2|100000 3|0|3");
+    node.verify().await;
+}
+
+/// A process of the cluster with this id.
+#[derive(Debug)]
+struct Process(&'static str);
+
+impl Subscriber for Process {
+    fn cluster(&self) -> &str {
+        self.0
+    }
+
+    fn connect<'a>(
+        &'a self,
+        to: &'a Conninfo,
+        parameters: &'a [(&'a str, &'a str)],
+    ) -> BoxFuture<'a, SqlResult<Box<dyn meridian_sql::publisher::Publisher>>> {
+        Box::pin(async move {
+            let connection: Box<dyn meridian_sql::publisher::Publisher> =
+                Box::new(Connection::open(to, parameters).await?);
+            Ok(connection)
+        })
+    }
+
+    fn has_secret_key(&self) -> bool {
+        true
+    }
+
+    fn encrypt(&self, password: &str) -> SqlResult<String> {
+        Ok(password.to_owned())
+    }
+
+    fn decrypt(&self, stored: &str) -> SqlResult<String> {
+        Ok(stored.to_owned())
+    }
+
+    fn wake(&self) {}
+}
+
+/// An engine whose clock stands at this minute, so that the leases of earlier ones have ended.
+fn engine(cluster: &FakeCluster, id: &'static str, minute: i64) -> Arc<Engine> {
+    let options = Options {
+        subscriber: Some(Arc::new(Process(id))),
+        temp_space: Some(TempSpace::in_memory(16 << 20)),
+        transactions: Thresholds {
+            buffer_bytes: 16 << 10,
+            commit_keys: 400,
+            ..Thresholds::default()
+        },
+        load_rows: 2,
+        ..Options::default()
+    };
+    Engine::new(store(cluster), Arc::new(move || minute * 60_000_000), options)
+}
+
+async fn run(engine: &Arc<Engine>, text: &str) {
+    let mut session = engine.session("me", &[]).unwrap();
+    for statement in session.parse(text).unwrap() {
+        let prepared = session.prepare(&statement, &[]).await.unwrap();
+        session.execute(prepared, Vec::new()).await.map(drop).unwrap();
+    }
+    session.sync().await.unwrap();
+}
+
+async fn worker(engine: Arc<Engine>) -> Option<JoinHandle<SqlResult<()>>> {
+    let engines = Engines::new(engine);
+    let due = engines.due_subscriptions().await.unwrap().unwrap().pop();
+    due.map(|due| tokio::spawn(due.work))
+}
+
+#[tokio::test]
+async fn a_large_transaction_is_applied_once_despite_a_crash_and_two_workers() {
+    let (server, publisher) = (Server::open().await, Publisher::start().await);
+    let (cluster, client) = (&server.cluster, server.connect().await);
+    rows(&client, TABLES).await;
+    run(&engine(cluster, "one", 0), &publisher.subscription("copy_data")).await;
+    let first = worker(engine(cluster, "one", 0)).await.unwrap();
+    publisher.begin(LATER, "f", &["a"]);
+    for number in 0..2_500 {
+        publisher.change(b'I', &[&number.to_string()]);
+    }
+    publisher.keepalive(LATER + 1);
+    eventually(&client, "SELECT received_lsn FROM pg_stat_subscription", "1/1").await;
+    assert!(worker(engine(cluster, "one", 0)).await.is_none());
+    first.abort();
+    assert_eq!(answer(&client, "SELECT count(*) FROM f").await, "4");
+    assert!(publisher.confirmed.load(SeqCst) < LATER);
+
+    publisher.commit(LATER);
+    let second = worker(engine(cluster, "one", 1)).await.unwrap();
+    while publisher.count("START_REPLICATION") < 2 {
+        assert!(!second.is_finished());
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    let third = worker(engine(cluster, "one", 2)).await.unwrap();
+    eventually(&client, POSITION, "1/1").await;
+    run(&engine(cluster, "one", 2), "ALTER SUBSCRIPTION s DISABLE").await;
+    publisher.begin(LATER + 1, "f", &["a"]);
+    publisher.change(b'I', &["-1"]);
+    publisher.commit(LATER + 1);
+    for worker in [second, third] {
+        // One may lose its last conflict with the other.
+        let _ = worker.await.unwrap();
+    }
+    assert_eq!(answer(&client, "SELECT count(*) FROM f").await, "2504");
+    server.verify().await;
+}
+
+#[tokio::test]
+async fn a_restored_cluster_leaves_the_slot_to_the_original() {
+    let (server, publisher) = (Server::open().await, Publisher::start().await);
+    let (cluster, client) = (&server.cluster, server.connect().await);
+    rows(&client, TABLES).await;
+    let (original, restored) = (engine(cluster, "one", 0), engine(cluster, "two", 0));
+    run(&original, &publisher.subscription("copy_data = false")).await;
+    assert!(worker(restored.clone()).await.is_none());
+    assert_eq!(
+        answer(&client, "SELECT subenabled FROM pg_subscription").await,
+        "f"
+    );
+
+    publisher.confirmed.store(LATER, SeqCst);
+    run(&restored, "ALTER SUBSCRIPTION s ENABLE").await;
+    let ended = worker(restored).await.unwrap().await.unwrap();
+    assert_eq!(ended.unwrap_err().code, "55000");
+    run(&engine(cluster, "three", 0), "DROP SUBSCRIPTION s").await;
+    assert_eq!(
+        publisher.count("START_REPLICATION") + publisher.count("DROP_REPLICATION_SLOT"),
+        0
+    );
+}
+
+#[tokio::test]
+async fn statements_are_checked_and_transactional() {
+    let node = subscribing(&FakeCluster::new()).await;
+    let (client, other) = (node.connect().await, node.connect().await);
+    let create = "CREATE SUBSCRIPTION s CONNECTION 'host=127.0.0.1 password=s3cret' PUBLICATION p";
+    let script = format!(
+        "{create}, p WITH (connect = false) => error 42710
+        {create} WITH (connect = false, enabled) => error 42601
+        {create} WITH (slot_name = NONE) => error 42601
+        {create} WITH (connect = false, slot_name = 'A') => error 42602
+        {create} WITH (connect = false, binary) => error 0A000
+        SELECT 1; {create} => error 25001
+        BEGIN; {create} WITH (connect = false); ROLLBACK; SELECT count(*) FROM pg_subscription => 0
+        {create} WITH (connect = false, slot_name = NONE, streaming = off)
+        {create} WITH (connect = false) => error 42710
+        ALTER SUBSCRIPTION s ENABLE => error 55000
+        ALTER SUBSCRIPTION s REFRESH PUBLICATION => error 55000
+        ALTER SUBSCRIPTION s DROP PUBLICATION p WITH (refresh = false) => error 42P17
+        ALTER SUBSCRIPTION s SET (enabled = false) => error 42601
+        ALTER SUBSCRIPTION s SKIP (lsn = '0/0') => error 22023
+        COMMENT ON SUBSCRIPTION s IS 'x' => error 0A000
+        ALTER SUBSCRIPTION s ADD PUBLICATION q WITH (refresh = false)
+        ALTER SUBSCRIPTION s RENAME TO r
+        ALTER SUBSCRIPTION s DISABLE => error 42704
+        SELECT subname, subconninfo, subpublications FROM pg_subscription => r|host=127.0.0.1|{{p,q}}
+        CREATE ROLE dan
+        ALTER SUBSCRIPTION r OWNER TO dan => error 42501
+        SET ROLE dan
+        {create} WITH (connect = false) => error 42501
+        DROP SUBSCRIPTION r => error 42501
+        SELECT subname, subconninfo FROM pg_subscription => r|NULL
+        RESET ROLE
+        DROP SUBSCRIPTION IF EXISTS s
+        DROP SUBSCRIPTION r
+        CREATE DATABASE shop"
+    );
+    for line in script.lines().map(str::trim) {
+        let (text, expected) = line.split_once(" => ").unwrap_or((line, ""));
+        assert_eq!(answer(&client, text).await, expected, "{line}");
+    }
+    let shop = node.try_connect("shop").await.unwrap();
+    rows(&shop, &format!("{create} WITH (connect = false)")).await;
+    let shown = "SELECT query FROM pg_stat_activity WHERE datname = 'shop'";
+    assert_eq!(
+        answer(&other, shown).await,
+        "CREATE SUBSCRIPTION s CONNECTION ? PUBLICATION p WITH (connect = false)"
+    );
+    assert_eq!(answer(&client, "DROP DATABASE shop").await, "error 55006");
+}

@@ -1,0 +1,100 @@
+//! The initial copy of tables: the publisher's COPY TO feeds an ordinary COPY FROM.
+
+use std::sync::Arc;
+
+use meridian_sql_ir::catalog::subscriptions::{Copied, encode, load};
+use meridian_sql_ir::catalog::{Catalog, Table, keys};
+use meridian_sql_types::session::{Prepared, Session};
+use meridian_sql_types::{Oid, SqlResult};
+
+use super::source::{Source, failed, quoted};
+use super::worker::{Worker, overtaken};
+use crate::engine::client::EngineSession;
+use crate::engine::lock;
+use crate::syntax;
+
+/// Copies tables in one snapshot. `tables`: each with the number of its copy.
+pub(super) async fn copy_tables(
+    worker: &Worker,
+    session: &mut EngineSession,
+    source: &Source,
+    catalog: &Catalog,
+    tables: &[(Oid, u64)],
+) -> SqlResult<()> {
+    let found = tables.iter().filter_map(|(oid, _)| catalog.table(*oid));
+    let names: Vec<String> = found.map(|table| qualified(catalog, table)).collect();
+    let lsn = source.begin_snapshot(&names).await?;
+    for &(table, copy) in tables {
+        lock(&worker.status).copying = Some((table, 0));
+        let copied = Copied {
+            table,
+            copy,
+            lsn,
+            rows: 0,
+        };
+        copy_table(worker, session, source, copied).await?;
+        let mut status = lock(&worker.status);
+        status.copying = None;
+        status.failure.take_if(|failure| failure.lsn == 0);
+    }
+    Ok(())
+}
+
+fn qualified(catalog: &Catalog, table: &Table) -> String {
+    format!(
+        "{}.{}",
+        quoted(catalog.schema_name(table.schema)),
+        quoted(&table.name)
+    )
+}
+
+async fn copy_table(
+    worker: &Worker,
+    session: &mut EngineSession,
+    source: &Source,
+    mut copied: Copied,
+) -> SqlResult<()> {
+    let txn = worker.begin(session).await?;
+    let key = keys::subscription_copy(worker.subscription.oid, copied.table);
+    let stored: Option<Copied> = load(&*txn, key.clone()).await?;
+    if stored.is_some_and(|stored| stored.copy == copied.copy) {
+        return Err(overtaken());
+    }
+    let catalog = session.transaction().await?.catalog.clone();
+    let Some(table) = catalog.table(copied.table) else {
+        session.undo().await;
+        return Ok(());
+    };
+    let schema = catalog.schema_name(table.schema);
+    let columns = source.begin_copy(schema, &table.name).await?;
+    let list = if columns.is_empty() {
+        columns
+    } else {
+        format!("({columns})")
+    };
+    let text = format!("COPY {} {list} FROM STDIN", qualified(&catalog, table));
+    for statement in syntax::parse(&text)? {
+        let prepared = Prepared {
+            statement,
+            parameters: Vec::new(),
+            columns: None,
+        };
+        Box::pin(session.run_statement(Arc::new(prepared), Vec::new(), 0)).await?;
+    }
+    loop {
+        // Each message is one row.
+        let row = source.publisher.receive().await;
+        let Some(row) = row.map_err(|error| failed("copy a table from", error))? else {
+            break;
+        };
+        session.copy_data(row).await?;
+        session.take_notices();
+        copied.rows += 1;
+        let mut status = lock(&worker.status);
+        status.copying = Some((copied.table, copied.rows));
+        status.failure.take_if(|failure| failure.code.starts_with("08"));
+    }
+    Box::pin(session.copy_finish(None)).await?;
+    txn.put(key, encode(&copied)?).await?;
+    Box::pin(session.commit()).await
+}

@@ -1,0 +1,235 @@
+//! The commands that a subscription sends to its publisher.
+
+use meridian_sql_functions::quote::literal;
+use meridian_sql_ir::catalog::subscriptions::Subscription;
+use meridian_sql_types::conninfo::Conninfo;
+use meridian_sql_types::error::state;
+use meridian_sql_types::publisher::{Publisher, Subscriber, TextRows};
+use meridian_sql_types::random::identifier;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::pgoutput::{lsn_text, parse_lsn, violation};
+
+/// Values arrive in forms that lose nothing, whatever the publisher's defaults are.
+const PARAMETERS: [(&str, &str); 9] = [
+    ("replication", "database"),
+    ("DateStyle", "ISO"),
+    ("IntervalStyle", "postgres"),
+    ("extra_float_digits", "3"),
+    ("lc_monetary", "C"),
+    ("search_path", ""),
+    // A policy must fail a copy, not leave rows out of it.
+    ("row_security", "off"),
+    ("statement_timeout", "0"),
+    ("idle_in_transaction_session_timeout", "0"),
+];
+
+/// A replication connection for one subscription.
+pub(super) struct Source {
+    pub(super) publisher: Box<dyn Publisher>,
+    slot: String,
+    publications: Vec<String>,
+}
+
+/// A name in quotes: the publisher may reserve other words, and its replication commands do.
+pub(super) fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+fn field(row: &[Option<String>], column: usize) -> SqlResult<&str> {
+    let value = row.get(column).and_then(Option::as_deref);
+    value.ok_or_else(|| violation("a result lacks a value"))
+}
+
+/// Says that an error comes from the publisher.
+pub(super) fn failed(doing: &str, mut error: SqlError) -> SqlError {
+    error.message = format!("could not {doing} the publisher: {}", error.message);
+    error
+}
+
+impl Source {
+    pub(super) async fn connect(subscriber: &dyn Subscriber, subscription: &Subscription) -> SqlResult<Self> {
+        let mut to = Conninfo::parse(&subscription.connection)?;
+        if let Some(stored) = &subscription.password {
+            to.password = Some(subscriber.decrypt(stored)?);
+        }
+        to.application_name
+            .get_or_insert_with(|| subscription.name.clone());
+        let publisher = subscriber.connect(&to, &PARAMETERS).await;
+        Ok(Self {
+            publisher: publisher.map_err(|error| SqlError {
+                code: state::CONNECTION_FAILURE,
+                ..failed("connect to", error)
+            })?,
+            slot: subscription.slot.clone().unwrap_or_default(),
+            publications: subscription.publications.clone(),
+        })
+    }
+
+    async fn query(&self, doing: &str, text: String) -> SqlResult<TextRows> {
+        let rows = self.publisher.query(&text).await;
+        rows.map_err(|error| failed(doing, error))
+    }
+
+    fn is_subscribed(&self) -> String {
+        let names: Vec<String> = self.publications.iter().map(|name| literal(name)).collect();
+        format!("t.pubname IN ({})", names.join(", "))
+    }
+
+    /// Those of its publications that do not exist.
+    pub(super) async fn missing_publications(&self) -> SqlResult<Vec<String>> {
+        let text = format!(
+            "SELECT t.pubname FROM pg_catalog.pg_publication t WHERE {}",
+            self.is_subscribed()
+        );
+        let rows = self.query("list the publications of", text).await?;
+        let mut missing = self.publications.clone();
+        missing.retain(|name| !rows.iter().flatten().flatten().any(|found| found == name));
+        Ok(missing)
+    }
+
+    /// The schemas and names of the published tables.
+    pub(super) async fn tables(&self) -> SqlResult<Vec<(String, String)>> {
+        let text = format!(
+            "SELECT DISTINCT t.schemaname, t.tablename FROM pg_catalog.pg_publication_tables t WHERE {}",
+            self.is_subscribed()
+        );
+        let mut tables = Vec::new();
+        for row in self.query("list the tables of", text).await? {
+            tables.push((field(&row, 0)?.to_owned(), field(&row, 1)?.to_owned()));
+        }
+        Ok(tables)
+    }
+
+    /// Creates a slot, and returns the LSN from which it sends commits.
+    async fn create(&self, name: &str, how: &str) -> SqlResult<u64> {
+        let text = format!("CREATE_REPLICATION_SLOT {} {how}", quoted(name));
+        let rows = self.query("create a replication slot on", text).await?;
+        parse_lsn(field(rows.first().map(Vec::as_slice).unwrap_or_default(), 1)?)
+    }
+
+    pub(super) async fn create_slot(&self) -> SqlResult<u64> {
+        self.create(&self.slot, "LOGICAL pgoutput NOEXPORT_SNAPSHOT")
+            .await
+    }
+
+    /// Waits until no worker uses the slot. Returns whether there was one to drop.
+    pub(super) async fn drop_slot(&self) -> SqlResult<bool> {
+        let text = format!("DROP_REPLICATION_SLOT {} WAIT", quoted(&self.slot));
+        match self.query("drop the replication slot on", text).await {
+            Err(error) if error.code == state::UNDEFINED_OBJECT => Ok(false),
+            dropped => dropped.map(|_| true),
+        }
+    }
+
+    /// The LSN below which the slot sends no commit any more.
+    pub(super) async fn confirmed(&self) -> SqlResult<u64> {
+        let text = format!(
+            "SELECT confirmed_flush_lsn FROM pg_catalog.pg_replication_slots WHERE slot_name = {}",
+            literal(&self.slot)
+        );
+        let rows = self.query("read the replication slots of", text).await?;
+        let Some(lsn) = rows.iter().flatten().flatten().next() else {
+            let what = format!(
+                "replication slot \"{}\" does not exist on the publisher",
+                self.slot
+            );
+            return Err(SqlError::new(state::UNDEFINED_OBJECT, what)
+                .hint("Create it there, or drop the subscription and create it again."));
+        };
+        parse_lsn(lsn)
+    }
+
+    /// Lets the connection read one snapshot, which has the commits below the returned LSN.
+    /// `tables`: the quoted names of those that it will read.
+    pub(super) async fn begin_snapshot(&self, tables: &[String]) -> SqlResult<u64> {
+        let begin = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ";
+        self.query("begin a transaction on", begin.to_owned()).await?;
+        let name = format!("meridian_copy_{:x}", identifier());
+        let lsn = self
+            .create(&name, "TEMPORARY LOGICAL pgoutput USE_SNAPSHOT")
+            .await?;
+        // A table that is rewritten before its turn would look empty in the snapshot.
+        let text = format!("LOCK TABLE {} IN ACCESS SHARE MODE", tables.join(", "));
+        self.query("lock the tables of", text).await.map(|_| lsn)
+    }
+
+    /// Begins to receive the published rows of a table. Returns the list of its columns.
+    pub(super) async fn begin_copy(&self, schema: &str, table: &str) -> SqlResult<String> {
+        let version = self.publisher.version();
+        let published = format!(
+            "{} AND t.schemaname = {} AND t.tablename = {}",
+            self.is_subscribed(),
+            literal(schema),
+            literal(table)
+        );
+        let text = format!(
+            "SELECT c.oid, c.relkind, {} FROM pg_catalog.pg_publication_tables t \
+             JOIN pg_catalog.pg_namespace n ON n.nspname = t.schemaname \
+             JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid AND c.relname = t.tablename \
+             WHERE {published}",
+            if version >= 15 { "t.rowfilter" } else { "NULL" }
+        );
+        let rows = self.query("describe a table of", text).await?;
+        let Some(first) = rows.first() else {
+            let what = format!("table \"{schema}.{table}\" is not published");
+            return Err(SqlError::new(state::UNDEFINED_TABLE, what)
+                .hint("Use ALTER SUBSCRIPTION … REFRESH PUBLICATION."));
+        };
+        let mut text = format!(
+            "SELECT a.attname FROM pg_catalog.pg_attribute a \
+             WHERE a.attrelid = {} AND a.attnum > 0 AND NOT a.attisdropped",
+            literal(field(first, 0)?)
+        );
+        if version >= 12 {
+            text += " AND a.attgenerated = ''";
+        }
+        if version >= 15 {
+            text += " AND a.attname IN (SELECT pg_catalog.unnest(t.attnames) ";
+            text += &format!("FROM pg_catalog.pg_publication_tables t WHERE {published})");
+        }
+        text += " ORDER BY a.attnum";
+        let columns = self.query("describe a table of", text).await?;
+        let columns: Vec<String> = columns
+            .iter()
+            .flatten()
+            .flatten()
+            .map(|name| quoted(name))
+            .collect();
+        let columns = columns.join(", ");
+        // Child tables are published by themselves, but a partitioned table stands for its parts.
+        let only = if field(first, 1)? == "p" { "" } else { "ONLY " };
+        let text = format!(
+            "COPY (SELECT {columns} FROM {only}{}.{}{}) TO STDOUT",
+            quoted(schema),
+            quoted(table),
+            row_filter(&rows)
+        );
+        let begun = self.publisher.begin_copy(&text).await;
+        begun
+            .map(|()| columns)
+            .map_err(|error| failed("copy a table from", error))
+    }
+
+    /// Begins to receive the commits from this LSN on.
+    pub(super) async fn start(&self, position: u64) -> SqlResult<()> {
+        let names: Vec<String> = self.publications.iter().map(|name| quoted(name)).collect();
+        let text = format!(
+            "START_REPLICATION SLOT {} LOGICAL {} (proto_version '1', publication_names '{}')",
+            quoted(&self.slot),
+            lsn_text(position),
+            names.join(",").replace('\'', "''")
+        );
+        let started = self.publisher.begin_copy(&text).await;
+        started.map_err(|error| failed("start replication from", error))
+    }
+}
+
+/// WHERE for the rows that any of these publications sends. Their filters are in the last column.
+fn row_filter(publications: &TextRows) -> String {
+    let filters = publications.iter().map(|row| row.last()?.as_deref());
+    match filters.collect::<Option<Vec<&str>>>() {
+        Some(filters) => format!(" WHERE ({})", filters.join(") OR (")),
+        None => String::new(),
+    }
+}

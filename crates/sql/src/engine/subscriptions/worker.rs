@@ -1,0 +1,331 @@
+//! The worker of a subscription: its lease, the fence of its transactions, and its errors.
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use futures::future::{Either, select};
+use meridian_sql_ir::catalog::subscriptions::{
+    Failure, Position, Status, Subscription, decode, encode, load,
+};
+use meridian_sql_ir::catalog::{Database, keys};
+use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_types::error::state;
+use meridian_sql_types::random::identifier;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::pgoutput::lsn_text;
+use super::source::Source;
+use super::{copy, stream};
+use crate::engine::client::EngineSession;
+use crate::engine::startup::Startup;
+use crate::engine::{Engine, lock};
+
+/// After so long without a renewal, another process may begin a worker.
+const LEASE_MICROS: i64 = 10_000_000;
+/// After so long, a worker that is cut off from its cluster ends, and so frees the slot.
+const ISOLATION_MICROS: i64 = 30_000_000;
+/// The pause after an error: `wal_retrieve_retry_interval`.
+const RETRY_MICROS: i64 = 5_000_000;
+/// How often in a row it tries again after a conflict, or while the slot is still in use.
+const ATTEMPTS: u64 = 10;
+const PAUSE_MS: u64 = 50;
+/// How much of an error is stored.
+const MESSAGE_CHARS: usize = 4_000;
+
+pub(super) struct Worker {
+    pub(super) engine: Arc<Engine>,
+    pub(super) subscription: Subscription,
+    /// The stored form of that.
+    definition: Bytes,
+    id: u64,
+    /// What the next renewal stores.
+    pub(super) status: Mutex<Status>,
+    renewed: AtomicI64,
+    /// The committed position.
+    pub(super) position: AtomicU64,
+    /// The commits of the first and the last of the publisher's transactions that are not committed
+    /// here yet.
+    pub(super) applying: Mutex<Option<(u64, u64)>>,
+    /// Up to this commit, transactions are applied one by one, to find the one that fails.
+    pub(super) careful_until: AtomicU64,
+}
+
+/// Runs the subscription with this key, unless it has a worker or needs none.
+pub(super) async fn run(engine: Arc<Engine>, key: Bytes) -> SqlResult<()> {
+    let Some(worker) = Worker::claim(engine, key).await? else {
+        return Ok(());
+    };
+    let ending = select(Box::pin(worker.keep_lease()), Box::pin(worker.watch_lease()));
+    // The work comes last, because it may use up all that the runtime allows a task at once.
+    let error = match select(ending, Box::pin(worker.work())).await {
+        Either::Left(_) => None,
+        Either::Right((error, _)) => Some(error),
+    };
+    worker.release(error).await
+}
+
+/// Whether an error says nothing against the subscription or its rows.
+fn is_transient(error: &SqlError) -> bool {
+    let class = error.code.get(..2).unwrap_or_default();
+    ["08", "40", "53", "57", "72"].contains(&class) || error.code == state::OBJECT_IN_USE
+}
+
+/// The text of an error with all its parts.
+fn described(error: &SqlError) -> String {
+    let context = error.names.as_ref().and_then(|names| names.context.as_ref());
+    let mut text = error.message.clone();
+    for (label, part) in [
+        ("CONTEXT", context),
+        ("HINT", error.hint.as_ref()),
+        ("DETAIL", error.detail.as_ref()),
+    ] {
+        text.extend(part.map(|part| format!("\n{label}: {part}")));
+    }
+    text.chars().take(MESSAGE_CHARS).collect()
+}
+
+impl Worker {
+    async fn claim(engine: Arc<Engine>, key: Bytes) -> SqlResult<Option<Self>> {
+        let txn = engine.store.begin(Begin::default()).await?;
+        let Some(definition) = txn.get(vec![key], true).await?.pop().flatten() else {
+            return Ok(None);
+        };
+        let subscription: Subscription = decode(&definition)?;
+        let key = keys::subscription_status(subscription.oid);
+        let mut status = load::<Status>(&*txn, key.clone()).await?.unwrap_or_default();
+        let (now, id) = ((engine.clock)(), identifier().max(1));
+        let is_own = subscription.cluster == engine.subscriber()?.cluster();
+        if !subscription.is_enabled || !is_own || status.until > now {
+            return Ok(None);
+        }
+        (status.worker, status.until, status.copying) = (id, now + LEASE_MICROS, None);
+        txn.put(key, encode(&status)?).await?;
+        match txn.commit().await {
+            Err(error) if error.code == state::SERIALIZATION_FAILURE => return Ok(None),
+            committed => committed?,
+        }
+        Ok(Some(Self {
+            engine,
+            subscription,
+            definition,
+            id,
+            status: Mutex::new(status),
+            renewed: AtomicI64::new(now),
+            position: AtomicU64::new(0),
+            applying: Mutex::default(),
+            careful_until: AtomicU64::new(0),
+        }))
+    }
+
+    pub(super) fn now(&self) -> i64 {
+        (self.engine.clock)()
+    }
+
+    /// Whether the definition is still its own. If so, the commit checks that again.
+    async fn is_current(&self, txn: &dyn Transaction) -> SqlResult<bool> {
+        let found = txn
+            .get(vec![self.subscription.key()], true)
+            .await?
+            .pop()
+            .flatten();
+        Ok(found.as_ref() == Some(&self.definition))
+    }
+
+    async fn has_lease(&self, txn: &dyn Transaction) -> SqlResult<bool> {
+        let stored: Option<Status> = load(txn, keys::subscription_status(self.subscription.oid)).await?;
+        Ok(stored.is_some_and(|stored| stored.worker == self.id))
+    }
+
+    /// Returns whether the worker is to go on.
+    async fn renew(&self) -> SqlResult<bool> {
+        let (now, txn) = (self.now(), self.engine.store.begin(Begin::default()).await?);
+        if !self.is_current(&*txn).await? || !self.has_lease(&*txn).await? {
+            return Ok(false);
+        }
+        let status = Status {
+            until: now + LEASE_MICROS,
+            ..lock(&self.status).clone()
+        };
+        txn.put(keys::subscription_status(self.subscription.oid), encode(&status)?)
+            .await?;
+        txn.commit().await?;
+        self.renewed.store(now, Relaxed);
+        Ok(true)
+    }
+
+    async fn keep_lease(&self) {
+        self.engine.store.wait().await;
+        while self.renew().await != Ok(false) {
+            self.engine.store.wait().await;
+        }
+    }
+
+    /// Apart from the renewals, which may never get an answer.
+    async fn watch_lease(&self) {
+        while self.now() - self.renewed.load(Relaxed) < ISOLATION_MICROS {
+            self.engine.store.wait().await;
+        }
+    }
+
+    /// Ends the lease. After an error, any process may try again later. Returns that error.
+    async fn release(&self, error: Option<SqlError>) -> SqlResult<()> {
+        let txn = self.engine.store.begin(Begin::default()).await?;
+        if !self.has_lease(&*txn).await? {
+            return Ok(());
+        }
+        // That of an outdated definition says nothing about the new one.
+        let is_current = self.is_current(&*txn).await?;
+        let error = error.filter(|_| is_current);
+        let mut status = lock(&self.status).clone();
+        let was_copying = status.copying.take().is_some();
+        (status.worker, status.until) = (0, 0);
+        if let Some(error) = &error {
+            status.until = self.now() + RETRY_MICROS;
+            status.sync_errors += u64::from(was_copying);
+            status.apply_errors += u64::from(!was_copying);
+            status.failure = Some(Failure {
+                code: error.code.to_owned(),
+                message: described(error),
+                time: self.now(),
+                lsn: lock(&self.applying).map_or(0, |(_, last)| last),
+            });
+            if self.subscription.disables_on_error && !is_transient(error) {
+                let disabled = Subscription {
+                    is_enabled: false,
+                    ..self.subscription.clone()
+                };
+                txn.put(disabled.key(), encode(&disabled)?).await?;
+                status.until = 0;
+            }
+        }
+        txn.put(keys::subscription_status(self.subscription.oid), encode(&status)?)
+            .await?;
+        let committed = txn.commit().await;
+        error.map_or(committed, Err)
+    }
+
+    /// Works until an error that must be shown.
+    async fn work(&self) -> SqlError {
+        let mut attempts = 0;
+        loop {
+            let before = self.position.load(Relaxed);
+            *lock(&self.applying) = None;
+            let Err(error) = Box::pin(self.attempt()).await;
+            attempts = if self.position.load(Relaxed) > before {
+                1
+            } else {
+                attempts + 1
+            };
+            let applying = *lock(&self.applying);
+            let may_pass = error.code.starts_with("40") || error.code == state::OBJECT_IN_USE;
+            match applying {
+                _ if may_pass && attempts <= ATTEMPTS => {}
+                _ if error.code.starts_with("08") => return error,
+                Some((first, last)) if first < last => self.careful_until.store(last, Relaxed),
+                Some((_, lsn)) => {
+                    return error.within(&format!(
+                        "applying the transaction that finished at {}",
+                        lsn_text(lsn)
+                    ));
+                }
+                None => return error,
+            }
+            self.engine.store.sleep(attempts * PAUSE_MS).await;
+        }
+    }
+
+    async fn attempt(&self) -> SqlResult<Infallible> {
+        self.engine.read_roles().await?;
+        let (mut session, subscriber) = (self.session()?, self.engine.subscriber()?);
+        loop {
+            let source = Source::connect(&*subscriber, &self.subscription).await?;
+            // First, because another worker may still commit and confirm.
+            let confirmed = source.confirmed().await?;
+            let txn = self.begin(&mut session).await?;
+            let position = self.stored_position(&*txn).await?;
+            let copies = self.subscription.copies(&*txn).await?;
+            let catalog = session.transaction().await?.catalog.clone();
+            session.undo().await;
+            self.check_gap(&position, confirmed)?;
+            self.position.store(position.lsn, Relaxed);
+            let mut missing = self.subscription.tables.clone();
+            missing.retain(|(oid, copy)| {
+                *copy != 0 && !copies.contains_key(oid) && catalog.table(*oid).is_some()
+            });
+            if missing.is_empty() {
+                return Box::pin(stream::follow(self, &mut session, &source, &copies)).await;
+            }
+            // Its temporary slot ends with the connection.
+            Box::pin(copy::copy_tables(self, &mut session, &source, &catalog, &missing)).await?;
+        }
+    }
+
+    pub(super) async fn stored_position(&self, txn: &dyn Transaction) -> SqlResult<Position> {
+        let stored: Option<Position> = load(txn, keys::subscription_position(self.subscription.oid)).await?;
+        Ok(stored.unwrap_or_default())
+    }
+
+    /// The publisher would silently begin at the later LSN.
+    fn check_gap(&self, position: &Position, confirmed: u64) -> SqlResult<()> {
+        if position.slot != self.subscription.slot || !(1..confirmed).contains(&position.lsn) {
+            return Ok(());
+        }
+        let what = format!(
+            "the replication slot has advanced to {}, but changes are applied only up to {}",
+            lsn_text(confirmed),
+            lsn_text(position.lsn)
+        );
+        Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+            .hint("Drop the subscription, empty its tables and create it again."))
+    }
+
+    /// A session of the owner. Like PostgreSQL's, it has a search path that no user can add to. The
+    /// defaults of clients, such as read-only transactions, do not apply.
+    fn session(&self) -> SqlResult<EngineSession> {
+        let (engine, owner) = (self.engine.clone(), &self.subscription.owner);
+        let mut session = EngineSession::new(engine, &Database::default(), owner, "", &Startup::default())?;
+        self.check_owner(&session)?;
+        let context = Arc::make_mut(&mut session.context);
+        for (name, value) in [("session_replication_role", "replica"), ("search_path", "")] {
+            context.assign_setting(name, &context.check_setting(name, Some(value))?, false)?;
+        }
+        Ok(session)
+    }
+
+    fn check_owner(&self, session: &EngineSession) -> SqlResult<()> {
+        let owner = &self.subscription.owner;
+        if session.context.roles.is_superuser(owner) {
+            return Ok(());
+        }
+        let what = format!("the subscription's owner \"{owner}\" is no superuser");
+        Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, what).hint("Use ALTER SUBSCRIPTION … OWNER TO."))
+    }
+
+    /// Begins a transaction that can commit only while the definition is unchanged.
+    pub(super) async fn begin(&self, session: &mut EngineSession) -> SqlResult<Arc<dyn Transaction>> {
+        session.begin_statement().await?;
+        self.check_owner(session)?;
+        // The publisher's statements are not known, and between their rows a key may be duplicated.
+        session.constraints.set_all(true);
+        let open = session.transaction().await?;
+        (open.is_replayable, open.is_subscriber) = (false, true);
+        let txn = open.txn.clone();
+        match self.is_current(&*txn).await? {
+            true => Ok(txn),
+            false => Err(SqlError::new(
+                state::ADMIN_SHUTDOWN,
+                "the subscription has changed",
+            )),
+        }
+    }
+}
+
+/// The error for a worker that finds the work of another one.
+pub(super) fn overtaken() -> SqlError {
+    SqlError::new(
+        state::SERIALIZATION_FAILURE,
+        "another worker of the subscription has committed",
+    )
+}

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use meridian_client::{Client, Txn};
 use meridian_e2e::{Cluster, Layout, Replicas, key_in};
 use rand::rngs::StdRng;
@@ -18,11 +19,16 @@ const KEYS: usize = 8_000;
 /// The keys that one transaction per range fills.
 const BLOCK: usize = 1_600;
 const VALUE_BYTES: usize = 1_000;
-const PUTS_PER_S: u32 = 400;
+const COMMITS: usize = 4_000;
+const COMMITS_PER_S: u32 = 400;
+/// The puts of a larger transaction.
+const PUTS: usize = 20;
 /// A machine that is too busy for the rate takes longer.
 const MOST_IN_FLIGHT: usize = 32;
 /// Longer than a range stays awake after its last use.
 const REST: Duration = Duration::from_secs(5);
+/// A new replica counts as read for up to a minute, and its feeds gather nothing for so long.
+const NEW: Duration = Duration::from_secs(50);
 const IDLE: Duration = Duration::from_secs(10);
 /// The unit of processor times in `/proc`.
 const TICK_MS: f64 = 10.0;
@@ -117,25 +123,40 @@ async fn fill(client: &Client) {
     }
 }
 
-/// Overwrites every key once, at a fixed rate. `reads`: each put is followed by a get of its key.
-async fn overwrite(client: &Client, reads: bool) {
-    let mut numbers: Vec<usize> = (0..KEYS).collect();
-    numbers.shuffle(&mut StdRng::seed_from_u64(0));
-    let (mut ticks, mut puts) = (interval(Duration::from_secs(1) / PUTS_PER_S), JoinSet::new());
-    for number in numbers {
+/// Commits transactions at a fixed rate. Each overwrites `puts` keys of one range, and may then read
+/// the first.
+async fn overwrite(client: &Client, puts: usize, reads: bool) {
+    let mut firsts: Vec<usize> = (0..KEYS)
+        .filter(|number| (number / RANGES).is_multiple_of(puts))
+        .collect();
+    firsts.shuffle(&mut StdRng::seed_from_u64(0));
+    let values: Vec<Bytes> = (0..KEYS).map(|number| value(KEYS + number).into()).collect();
+    let (mut ticks, mut commits) = (interval(Duration::from_secs(1) / COMMITS_PER_S), JoinSet::new());
+    for first in firsts.into_iter().cycle().take(COMMITS) {
         ticks.tick().await;
-        if puts.len() == MOST_IN_FLIGHT {
-            puts.join_next().await.unwrap().unwrap();
+        if commits.len() == MOST_IN_FLIGHT {
+            commits.join_next().await.unwrap().unwrap();
         }
+        let numbers = (first..).step_by(RANGES).take(puts);
+        let writes: Vec<_> = numbers
+            .map(|number| (key(number), values[number].clone()))
+            .collect();
         let client = client.clone();
-        puts.spawn(async move {
-            client.put(key(number), value(KEYS + number)).await.unwrap();
+        commits.spawn(async move {
+            let writes = &writes;
+            let put = |txn: Txn| async move {
+                for (key, value) in writes {
+                    txn.put(key.clone(), value.clone()).await?;
+                }
+                Ok(())
+            };
+            client.transact(put).await.unwrap();
             if reads {
-                assert!(client.get(key(number)).await.unwrap().is_some());
+                assert!(client.get(key(first)).await.unwrap().is_some());
             }
         });
     }
-    puts.join_all().await;
+    commits.join_all().await;
 }
 
 /// Whether all keys have three replicas, and no node has much more than half of the keys.
@@ -157,7 +178,7 @@ fn is_halved(replicas: &Replicas) -> bool {
     held.iter().sum::<usize>() == 3 * keys.len() && held.iter().all(|held| held * 10 <= keys.len() * 6)
 }
 
-async fn measure(is_doubled: bool) -> [(&'static str, ByNode); 5] {
+async fn measure(is_doubled: bool) -> [(&'static str, ByNode); 6] {
     let layout = Layout {
         journals: 3,
         storages: 3,
@@ -181,14 +202,16 @@ async fn measure(is_doubled: bool) -> [(&'static str, ByNode); 5] {
         let storage = ["storage-4", "storage-5", "storage-6"];
         cluster.join_all(&storage.map(|name| (name, "", "storage"))).await;
         cluster.wait_until_placed(is_halved).await;
+        sleep(NEW).await;
     }
     sleep(REST).await;
     let ([_, mut idle], idle_seconds) = costs(&cluster, sleep(IDLE)).await;
-    let ([received, busy], seconds) = costs(&cluster, overwrite(&client, false)).await;
+    let ([received, single], seconds) = costs(&cluster, overwrite(&client, 1, false)).await;
     let stored = stored_kb(&client).await;
-    let ([_, with_reads], _) = costs(&cluster, overwrite(&client, true)).await;
+    let ([_, larger], _) = costs(&cluster, overwrite(&client, PUTS, false)).await;
+    let ([_, with_reads], _) = costs(&cluster, overwrite(&client, PUTS, true)).await;
     let replicas: usize = cluster.replicas().await.values().map(Vec::len).sum();
-    println!("{KEYS} puts in {seconds:.1} s; {replicas} replicas");
+    println!("{COMMITS} commits in {seconds:.1} s; {replicas} replicas");
     idle.values_mut().for_each(|idle| *idle *= seconds / idle_seconds);
     for number in (0..KEYS).step_by(97) {
         assert_eq!(
@@ -199,9 +222,10 @@ async fn measure(is_doubled: bool) -> [(&'static str, ByNode); 5] {
     [
         ("kB received", received),
         ("kB stored", stored),
-        ("processor ms", busy),
-        ("  of it idle", idle),
-        ("  with reads", with_reads),
+        ("ms, idle", idle),
+        ("ms, one put", single),
+        ("ms, 20 puts", larger),
+        ("ms, and a get", with_reads),
     ]
 }
 

@@ -29,7 +29,7 @@ pub enum Next<T> {
 pub struct Wait {
     /// When to go on without any.
     pub until: Option<Instant>,
-    /// Unless zero, the wait ends only at multiples of this time since the node's start. All callers
+    /// Unless zero, the wait ends only at multiples of this time since the node's start. Callers
     /// that gather are then served together: their batches share one wake-up and one packet.
     pub gather: Duration,
 }

@@ -85,16 +85,14 @@ impl Txn {
         !self.ops.iter().any(reads)
     }
 
-    /// Whether it read the key and found nothing. False if it writes the key itself.
+    /// Whether a read showed that its snapshot lacks the key. Reads under an own write or deletion
+    /// of the key show nothing of the snapshot.
     pub fn misses(&self, key: &str) -> bool {
-        let is_missed = self.ops.iter().any(|op| match op {
-            Op::Read { key: read, found, .. } => read == key && found.is_none(),
-            Op::Scan { prefix, rows, .. } => {
-                key.starts_with(prefix.as_str()) && !rows.iter().any(|(row, _)| row == key)
-            }
-            _ => false,
-        });
-        is_missed && !self.effects().contains_key(key)
+        let mut own = Buffer::default();
+        self.ops.iter().any(|op| {
+            own.apply(op);
+            own.get(key).is_none() && op.misses(key)
+        })
     }
 
     /// The last value that it wrote to each key, without writes that were rolled back or deleted.

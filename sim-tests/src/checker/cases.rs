@@ -10,7 +10,8 @@
 //! ```
 //! A line describes a transaction: its client, when it began and ended, its options and its
 //! operations. Without `commit` it committed at an unknown timestamp. It may also be `aborted` or
-//! `unknown`, or give the answer to a later question: `asked=10`, `asked=aborted`.
+//! `unknown`, or give the answer to a later question: `asked=10`, `asked=aborted`. With
+//! `start>=3`, only a lower bound of its snapshot is known.
 //!
 //! | operation | |
 //! |---|---|
@@ -86,6 +87,12 @@ fn txn(id: usize, head: &str, body: &str) -> Txn {
             "at" => txn.mode = Mode::at(timestamp(value)),
             "past" => txn.mode = Mode::not_older_than(1_000),
             "start" => txn.token = Some(token(timestamp(value))),
+            "start>" => {
+                txn.token = Some(CommitToken {
+                    home: None,
+                    ..token(timestamp(value))
+                });
+            }
             "commit" => txn.outcome = Outcome::Committed(timestamp(value)),
             "aborted" => txn.outcome = Outcome::Aborted("told so".to_owned()),
             "unknown" => txn.outcome = Outcome::Unknown,

@@ -80,6 +80,23 @@ pub enum Op {
     },
 }
 
+impl Op {
+    /// Whether it is a read that would have returned the key with any value, and did not.
+    pub(super) fn misses(&self, key: &str) -> bool {
+        let lacks = |prefix: &str, rows: &[(String, Found)]| {
+            key.starts_with(prefix) && rows.iter().all(|(row, _)| row != key)
+        };
+        match self {
+            Self::Read { key: read, found, .. } => read == key && found.is_none(),
+            Self::Scan { prefix, rows, .. } => lacks(prefix, rows),
+            Self::Part {
+                prefix, part, rows, ..
+            } => lacks(prefix, rows) && part.covers(key, rows),
+            _ => false,
+        }
+    }
+}
+
 /// Which part of a range is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Part {
@@ -93,6 +110,18 @@ pub struct Part {
     pub count_only: bool,
     /// Only rows whose value contains this.
     pub contains: Option<String>,
+}
+
+impl Part {
+    /// Whether a scan that returned these rows came past the key, without filtering by value.
+    fn covers(&self, key: &str, rows: &[(String, Found)]) -> bool {
+        let is_complete = self.limit.is_none_or(|limit| (rows.len() as u64) < limit);
+        let is_passed = rows.last().is_some_and(|(last, _)| match self.reverse {
+            true => last.as_str() < key,
+            false => key < last.as_str(),
+        });
+        !self.count_only && self.contains.is_none() && (is_complete || is_passed)
+    }
 }
 
 /// The options of a transaction.

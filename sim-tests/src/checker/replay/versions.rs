@@ -71,7 +71,8 @@ impl<'a> Versions<'a> {
                         }
                     };
                     let sees = self.get(key, at.max(start)).map(|(_, version)| version);
-                    is_later && sees == Some(deleted) && reader.misses(key)
+                    // A deletion cannot explain what its own transaction missed.
+                    reader.id != txn.id && is_later && sees == Some(deleted) && reader.misses(key)
                 };
                 // A transaction that read something deleted what its snapshot showed (I2). Without
                 // a read, it may have deleted a later version.

@@ -52,6 +52,21 @@ impl MapCheck {
         }
     }
 
+    /// Returns when the node has read every map that was committed before the call.
+    pub(crate) async fn caught_up(mut self) {
+        loop {
+            let map = self.map.borrow().clone();
+            if let Some(end) = self.end_of_log(&map).await {
+                // Not for ever: the last entries may never be committed.
+                let read = self.logged.wait_for(|logged| logged.lsn >= end);
+                if matches!(timeout(TIMEOUT, read).await, Ok(Ok(_))) {
+                    return;
+                }
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
     /// No entry that was committed before the call lies beyond this one. `None`: too few answer.
     async fn end_of_log(&self, map: &RangeMap) -> Option<Lsn> {
         let groups = map.journal.groups_of(StreamId::META);

@@ -243,6 +243,7 @@ impl Node {
                 named,
                 common.map.clone(),
                 health.clone(),
+                map_check.clone().caught_up(),
                 draining.clone(),
             ));
             health = health.behind(gate.clone());

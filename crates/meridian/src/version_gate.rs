@@ -20,8 +20,8 @@ use tower::Service;
 use crate::front::KV;
 use crate::health::NodeHealth;
 
-/// How long a node waits that is otherwise ready. Then it serves without the version, so that a
-/// mistake in the configuration stops nothing.
+/// How long a node waits that is otherwise ready. Then it serves without the version, if the
+/// journal lacks it too, so that a mistake in the configuration stops nothing.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 const READY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -35,12 +35,14 @@ impl VersionGate {
     }
 
     /// Opens when the map has the version `named`, when the node drains, or [`LONGEST_WAIT`]
-    /// after its services have become ready.
+    /// after its services have become ready. The last also needs `caught_up`: a node that is cut
+    /// off from the journal cannot tell whether the other nodes use the version.
     pub(crate) async fn open_in_time(
         self,
         named: ClusterVersion,
         mut map: watch::Receiver<Arc<RangeMap>>,
         services: NodeHealth,
+        caught_up: impl Future<Output = ()>,
         draining: CancellationToken,
     ) {
         let overdue = async {
@@ -48,6 +50,7 @@ impl VersionGate {
                 tokio::time::sleep(READY_INTERVAL).await;
             }
             tokio::time::sleep(LONGEST_WAIT).await;
+            caught_up.await;
         };
         tokio::select! {
             biased;
@@ -106,18 +109,22 @@ where
 
 #[cfg(test)]
 mod tests {
+    use std::future::{pending, ready};
+
     use futures::FutureExt;
 
     use super::*;
 
     /// A gate, its routes, and the map that it follows.
-    fn started() -> (VersionGate, Routes, watch::Sender<Arc<RangeMap>>) {
+    fn started(
+        caught_up: impl Future<Output = ()> + Send + 'static,
+    ) -> (VersionGate, Routes, watch::Sender<Arc<RangeMap>>) {
         let (gate, draining) = (VersionGate::default(), CancellationToken::new());
         let (sender, map) = watch::channel(Arc::new(RangeMap::single(vec!["a".into()])));
         let services = NodeHealth::new(Vec::new(), draining.clone());
         tokio::spawn(
             gate.clone()
-                .open_in_time(ClusterVersion::LOCKS, map, services, draining),
+                .open_in_time(ClusterVersion::LOCKS, map, services, caught_up, draining),
         );
         let routes = gate.hold(Routes::default());
         (gate, routes, sender)
@@ -132,7 +139,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_calls_for_data_wait_for_the_version() {
-        let (_, mut routes, map) = started();
+        let (_, mut routes, map) = started(ready(()));
         let mut held = Box::pin(routes.call(request("/meridian.v1.Kv/Get")));
         routes.call(request("/meridian.v1.Node/Status")).await.unwrap();
         tokio::time::sleep(LONGEST_WAIT / 2).await;
@@ -144,8 +151,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_version_that_never_comes_stops_nothing() {
-        let (gate, _, _map) = started();
+        let (gate, _, _map) = started(ready(()));
         tokio::time::sleep(LONGEST_WAIT * 2).await;
+        assert!(gate.is_open());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_cannot_read_the_journal_waits_for_the_version() {
+        let (gate, _, map) = started(pending());
+        tokio::time::sleep(LONGEST_WAIT * 10).await;
+        assert!(!gate.is_open());
+        map.send_modify(|map| *map = Arc::new(map.with_cluster_version(ClusterVersion::LOCKS).unwrap()));
+        tokio::time::sleep(READY_INTERVAL).await;
         assert!(gate.is_open());
     }
 }

@@ -123,8 +123,8 @@ async fn fill(client: &Client) {
     }
 }
 
-/// Commits transactions at a fixed rate. Each overwrites `puts` keys of one range, and may then read
-/// the first.
+/// Commits transactions at a fixed rate. Each overwrites `puts` keys of one range, and may then
+/// read the first.
 async fn overwrite(client: &Client, puts: usize, reads: bool) {
     let mut firsts: Vec<usize> = (0..KEYS)
         .filter(|number| (number / RANGES).is_multiple_of(puts))

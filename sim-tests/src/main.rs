@@ -29,6 +29,10 @@ use sim_tests::run::{self, Report};
 use sim_tests::{regressions, table, trace};
 use tracing::Level;
 
+// As in the server. A seed takes about a quarter less time than with the allocator of glibc.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Simulates whole clusters. Everything follows from a seed: the same seed gives the same run, byte
 /// for byte.
 #[derive(Parser)]

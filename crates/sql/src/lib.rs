@@ -19,6 +19,8 @@
 //! Invariant: nothing here knows the network, the clock or the wire format, so that the simulation
 //! can run it. Time and randomness come from [`context::Context`].
 #![forbid(unsafe_code)]
+// The future of an apply worker contains that of every statement.
+#![recursion_limit = "256"]
 
 mod ddl;
 pub mod engine;

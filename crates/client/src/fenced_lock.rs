@@ -185,13 +185,15 @@ impl Client {
             Ok(taken) => taken.committed.timestamp,
             Err(error) => {
                 // This also releases a lock whose commit has an unknown outcome.
-                let has_expired = self.revoke_lease(lease).await == Ok(false);
+                let revoked = self.revoke_lease(lease).await;
                 let is_held = matches!(error, Error::Kv(KvError::PreconditionFailed { .. }));
-                return match (is_held, has_expired) {
+                return match (is_held, revoked) {
                     (true, _) => Ok(None),
-                    (_, true) => {
+                    (_, Ok(false)) => {
                         Err(KvError::unavailable("the lease ended before the lock was taken").into())
                     }
+                    // The lease may have ended too, so the refusal need not be final.
+                    (_, Err(outage)) if error.is_definite() && is_temporary(&outage) => Err(outage),
                     _ => Err(error),
                 };
             }

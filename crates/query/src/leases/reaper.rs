@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use meridian_access::Rights;
+use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::Row;
 use meridian_types::{Key, Timestamp};
@@ -41,6 +42,8 @@ const REVIEWS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_se
 /// A pass skips the tombstones of earlier ones, except for entries that were due this recently: an
 /// entry can be committed after it is due.
 const LOOKBACK: Duration = Duration::from_secs(2);
+/// This often a pass goes back this much further, for commits that an outage has delayed.
+const REWIND: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(15));
 /// This often a pass skips nothing.
 const FULL_PASS: Duration = Duration::from_secs(60);
 /// How long one read or transaction may take.
@@ -186,6 +189,8 @@ impl Reaper<'_> {
                         review = Instant::now() + REVIEWS.1;
                     }
                 }
+                // Storage keeps too little of the past, so only the present shows the entries.
+                Err(KvError::SnapshotTooOld { .. }) => review = Instant::now(),
                 Err(error) => tracing::debug!(?queue, %error, "the reaper cannot read its queue"),
             }
         }
@@ -195,7 +200,12 @@ impl Reaper<'_> {
     async fn reap_for_a_while(&self, queue: Queue) {
         let until = Instant::now() + FULL_PASS;
         let (mut from, mut batch) = (Timestamp::ZERO, Batch::default());
+        let mut rewind_at = Instant::now() + REWIND.0;
         while Instant::now() < until {
+            if Instant::now() >= rewind_at {
+                from = from.saturating_sub(REWIND.1);
+                rewind_at = Instant::now() + REWIND.0;
+            }
             let passed = match queue {
                 Queue::Leases => self.reap_leases(&mut from).await,
                 Queue::Keys => self.reap_keys(&mut from, &mut batch).await,

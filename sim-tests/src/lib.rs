@@ -16,6 +16,7 @@
 //! | `faults` | injects faults and repairs them |
 //! | `workload`, `history` | run clients, and record what they saw |
 //! | `sql` | runs SQL clients, and checks what they see |
+//! | `coordination` | runs watches, an election and keys that expire |
 //! | `events` | reads the protocol events that services log |
 //! | `invariants` | check a run; one file each, headed by its formal statement |
 //! | `checker` | checks what clients saw: dependency graphs, replay by timestamps |
@@ -29,6 +30,7 @@
 
 pub mod checker;
 pub mod cluster;
+pub mod coordination;
 pub mod driver;
 pub mod events;
 pub mod faults;

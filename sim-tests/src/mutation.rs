@@ -247,6 +247,11 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::DeferredUnique => "SQL: a deferrable unique constraint misses concurrent writers",
         Rule::ExclusionCheck => "SQL: an exclusion constraint misses concurrent writers",
         Rule::NotifyOrder => "SQL: notifications are delivered lane by lane",
+        Rule::WatchMark => "R21: a watch gets a progress mark as soon as any one range is complete",
+        Rule::WatchWait => "R3: a watch gets transactions before their commit wait",
+        Rule::LockGuard => "locks: the commit does not check a guard again",
+        Rule::LeaseRenewal => "leases: a renewal leaves the deadline as it was",
+        Rule::ExpiryOverwrite => "expiry: the reaper deletes a key that was overwritten",
     }
 }
 

@@ -13,6 +13,7 @@ use turmoil::Sim;
 
 use crate::cluster::time::{SimTime, TICK};
 use crate::cluster::{Cluster, Shared, contents, distances};
+use crate::coordination::END_LIMIT;
 use crate::faults::{FARTHEST, Faults};
 use crate::history::{Outcome, Txn};
 use crate::invariants::clients::convergence::agree;
@@ -251,6 +252,11 @@ impl Simulation {
                 || false,
             )?;
         }
+        let coordination = self.workload.coordination.clone();
+        coordination.begin_end();
+        if !self.until(END_LIMIT, || coordination.is_done())? {
+            return Err(liveness(coordination.unfinished()));
+        }
         tracing::info!("phase: audit");
         // The auditor reads everything in one snapshot, which a short retention would overtake.
         self.sim
@@ -375,6 +381,10 @@ impl Simulation {
         self.violations.extend(invariants::check(&evidence));
         let additions = self.workload.additions.check(&stores);
         self.violations.extend(additions);
+        if is_done && self.shared.plan.coordination.is_used() {
+            let log = Log::new(&events, &map);
+            self.violations.extend(self.workload.coordination.check_simulated(&log, &values));
+        }
         if is_done && self.shared.plan.has_archive() {
             let log = Log::new(&events, &map);
             for files in [&self.archive_in_chaos, &self.shared.archived] {

@@ -27,6 +27,7 @@ use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{CloseThroughRequest, Closure, FeedBatch, FeedRequest, FeedStart, FetchRequest};
 use meridian_rpc::{Env, direct};
 use meridian_types::limits::MAX_MESSAGE_BYTES;
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{Lsn, NodeName, RangeId, RangeMap, StreamId, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -84,6 +85,7 @@ impl LiveReader {
             let batch = self.reader.read().await?;
             wait_until_past(&*self.reader.env.clock, batch.through).await;
             if !batch.has_more {
+                tracing::trace!(target: PATHS, path = "watch-live");
                 self.following = Some(Following::open(&self.reader));
             }
             Ok(batch)
@@ -178,7 +180,10 @@ impl Following {
             let wake_at = self.ask(reader, now);
             let earliest = reader.env.clock.now().earliest;
             let complete = self.marks.complete();
-            let through = complete.min(Timestamp(earliest.0.saturating_sub(1)));
+            let through = match is_broken(Rule::WatchWait) {
+                true => complete,
+                false => complete.min(Timestamp(earliest.0.saturating_sub(1))),
+            };
             let first = reader.merge.first_waiting().filter(|commit| *commit <= complete);
             // Ranges may be closed far ahead. The clock alone must not cause a batch each time.
             let is_due = match first {

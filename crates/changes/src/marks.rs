@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Lsn, StreamId, Timestamp};
 
 /// The most closed timestamps of a stream that wait for their entries. A further one replaces the
@@ -70,6 +71,9 @@ impl Marks {
     /// All transactions up to here have arrived.
     pub fn complete(&self) -> Timestamp {
         let each = self.0.values().map(|mark| mark.complete);
+        if is_broken(Rule::WatchMark) {
+            return each.max().unwrap_or_default();
+        }
         each.min().unwrap_or_default()
     }
 

@@ -286,11 +286,21 @@ pub enum Rule {
     ExclusionCheck,
     /// SQL: notifications are delivered in the order of their commits.
     NotifyOrder,
+    /// R21: a progress mark waits for all streams (broken: for any one).
+    WatchMark,
+    /// R3: a watch gets a transaction only when its timestamp has passed.
+    WatchWait,
+    /// The commit checks the key of a guard again.
+    LockGuard,
+    /// A renewal moves the deadline of its lease.
+    LeaseRenewal,
+    /// A later write of a key cancels its expiry.
+    ExpiryOverwrite,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 126] = [
+    pub const ALL: [Self; 131] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -417,6 +427,11 @@ impl Rule {
         Self::DeferredUnique,
         Self::ExclusionCheck,
         Self::NotifyOrder,
+        Self::WatchMark,
+        Self::WatchWait,
+        Self::LockGuard,
+        Self::LeaseRenewal,
+        Self::ExpiryOverwrite,
     ];
 
     /// Its name on the command line.
@@ -548,6 +563,11 @@ impl Rule {
             Self::DeferredUnique => "deferred-unique",
             Self::ExclusionCheck => "exclusion-check",
             Self::NotifyOrder => "notify-order",
+            Self::WatchMark => "watch-mark",
+            Self::WatchWait => "watch-wait",
+            Self::LockGuard => "lock-guard",
+            Self::LeaseRenewal => "lease-renewal",
+            Self::ExpiryOverwrite => "expiry-overwrite",
         }
     }
 }

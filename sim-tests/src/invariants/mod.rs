@@ -1,14 +1,18 @@
 //! The invariants of a run, one file each. Each file begins with the formal statement; those named
 //! after a rule or invariant check it as docs/protocol.md defines it.
 //!
-//! `clients` checks what clients saw. All other modules check the protocol events that services
-//! logged ([`crate::events`]). They find a broken rule even if no client noticed, and show the
-//! events that prove it.
+//! `clients` checks what clients saw; `watches`, `elections` and `expiries` compare that with the
+//! [`commits`]. All other modules check the protocol events that services logged
+//! ([`crate::events`]). They find a broken rule even if no client noticed, and show the events that
+//! prove it.
 
 pub mod balancer;
 pub mod checkpoint_horizon;
 pub mod clients;
+pub mod commits;
 pub mod coverage;
+pub mod elections;
+pub mod expiries;
 pub mod i10_archive;
 pub mod i1_recency;
 pub mod i2_first_committer_wins;
@@ -45,6 +49,7 @@ pub mod replica_removal;
 mod stream_log;
 #[cfg(test)]
 mod testing;
+pub mod watches;
 
 use std::collections::BTreeMap;
 

@@ -11,6 +11,7 @@ use meridian_client::Client;
 
 use super::board::Board;
 use super::{AUDIT_LIMIT, CALM_LIMIT, FINISH_LIMIT, LOOK_AGAIN, Options, WORKERS};
+use crate::coordination::{self, END_LIMIT};
 use crate::history::History;
 use crate::plan::Plan;
 use crate::seams::derive;
@@ -79,6 +80,8 @@ pub struct Live {
     pub control: Rc<Control>,
     /// What they saw.
     pub history: History,
+    /// What the clients of watches and leases saw.
+    pub coordination: Rc<coordination::Notes>,
 }
 
 impl Live {
@@ -117,10 +120,28 @@ impl Live {
                 }
             });
         }
-        let live = Self { control, history };
+        let live = Self {
+            control,
+            history,
+            coordination: Rc::new(coordination::Notes::new(plan, None)),
+        };
+        live.start_coordination(options, plan);
         live.start_probes(options, board);
         live.start_auditor(options, plan);
         live
+    }
+
+    fn start_coordination(&self, options: &Options, plan: &Plan) {
+        for (place, (region, _)) in options.routers.iter().enumerate() {
+            let connector = Connector::new(options, region, "coordination", plan.deadline);
+            let (control, notes) = (self.control.clone(), self.coordination.clone());
+            tokio::task::spawn_local(async move {
+                match connector.client() {
+                    Ok(client) => coordination::run(place, &client, &control, &notes).await,
+                    Err(error) => eprintln!("watches and leases: {error}"),
+                }
+            });
+        }
     }
 
     fn start_probes(&self, options: &Options, board: &Arc<Board>) {
@@ -190,6 +211,10 @@ impl Live {
             return Err(format!(
                 "liveness: clients do not know all outcomes within {FINISH_LIMIT:?}"
             ));
+        }
+        self.coordination.begin_end();
+        if !self.until(END_LIMIT, || self.coordination.is_done()).await {
+            return Err(format!("liveness: {}", self.coordination.unfinished()));
         }
         control.phase.set(Phase::Audit);
         if !self

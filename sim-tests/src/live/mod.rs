@@ -26,7 +26,7 @@ use tokio::task::LocalSet;
 
 use crate::history::Txn;
 use crate::invariants::{self, Evidence};
-use crate::plan::{Plan, WorkloadKind};
+use crate::plan::{Coordination, Plan, WorkloadKind};
 use crate::workload::{AUDITOR, Phase};
 
 use board::Board;
@@ -112,6 +112,10 @@ async fn whole_run(options: &Options) -> Result<Verdict, String> {
     let is_done = live.control.phase.get() == Phase::Done;
     eprintln!("checking {} transactions", txns.len());
     wrong.extend(judge(&plan, &txns, is_done));
+    if is_done {
+        let violations = live.coordination.check_live(&txns).into_iter();
+        wrong.extend(violations.map(|violation| format!("{}: {}", violation.invariant, violation.what)));
+    }
     wrong.extend(faults.iter().filter_map(faults::PastFault::remaining_problem));
     if let Some(file) = options.history.as_ref().filter(|_| !wrong.is_empty()) {
         report::write_history(file, &txns)?;
@@ -127,6 +131,13 @@ fn plan(options: &Options) -> Plan {
     plan.deadline = Duration::from_secs(10);
     plan.clocks_beyond_bound = false;
     plan.mutation = None;
+    plan.coordination = Coordination {
+        has_watches: true,
+        has_election: true,
+        has_expiries: true,
+        ttl: Duration::from_secs(2),
+        hosts: Vec::new(),
+    };
     plan
 }
 

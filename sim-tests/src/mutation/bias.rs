@@ -1,5 +1,6 @@
 //! Changes the plans of mutated runs, so that the faults occur that the broken rule guards against.
 
+mod coordination;
 mod journal;
 mod owners;
 mod ranges;
@@ -220,6 +221,11 @@ impl Mutation {
             }
             Self::Rule(Rule::DeferredUnique | Rule::ExclusionCheck) => {
                 ("SQL clients with constraints, no faults", sql::seating)
+            }
+            Self::Rule(Rule::WatchMark) => ("watches, many ranges", coordination::watching_ranges),
+            Self::Rule(Rule::WatchWait) => ("watches, a wide clock bound, a lead", coordination::watching_clocks),
+            Self::Rule(Rule::LockGuard | Rule::LeaseRenewal | Rule::ExpiryOverwrite) => {
+                ("elections and keys that expire, no faults", coordination::leasing)
             }
             _ => return None,
         };

@@ -13,6 +13,7 @@
 //! | 3 in 4 | checkpoints every few seconds | `increment`, `increment-replayed` from the journal, `partial-merge`, `complete-merge`, `restore-of-parts` |
 //! | 1 in 4 | tiny queues, batches and tails | overload, and reads of the log from the disk |
 //! | 1 in 8 | only the faults that lead to one rare recovery, some in a cluster that is 11 minutes old | `log-cut`, `log-restart`, `base-recovered`, `older-positions`; a store's `restore`, also from an `other-history` |
+//! | a third each | watches; an election; keys that expire | `watch-live`, `watch-catch-up`, `watch-trimmed`, `watch-scanned`; `guard-conflict`; `key-expired`, `lease-expired`, `lease-prolonged` |
 //! | 1 in 32 | accounts in two ranges | `deadlock-across` |
 //!
 //! These changes are no faults, but happen among them:
@@ -28,6 +29,7 @@
 mod archive;
 mod changes;
 mod clients;
+mod coordination;
 mod faults;
 mod growth;
 mod joins;
@@ -59,6 +61,7 @@ use crate::workload::OPERATOR;
 pub use archive::ArchivePlan;
 pub use changes::RangeChanges;
 pub use clients::{ClientHost, Clients, WorkloadKind};
+pub use coordination::Coordination;
 pub use faults::{Faults, MessageFaults};
 pub use growth::Growth;
 pub use joins::Joins;
@@ -169,6 +172,8 @@ pub struct Plan {
     pub sql: Option<SqlClients>,
     /// The hosts of the clients that add to numbers.
     pub adders: Vec<ClientHost>,
+    /// The clients that use watches and leases.
+    pub coordination: Coordination,
     /// Whether the cluster version is raised to one with locks before the clients begin.
     pub has_locks: bool,
     /// Nothing disturbs the run, so no lock is lost, and READ COMMITTED never fails with 40001.
@@ -255,6 +260,7 @@ impl Plan {
             clients: Clients::new(&mut part("clients")),
             sql: SqlClients::new(&mut part("sql")),
             adders: Vec::new(),
+            coordination: Coordination::default(),
             has_locks: false,
             is_quiet: false,
             resends: part("resends").random_bool(0.5),
@@ -312,6 +318,7 @@ impl Plan {
             (bias.apply)(&mut plan);
         } else {
             plan.vary(&part);
+            plan.coordination = Coordination::new(&mut part("coordination"));
             plan.choose_table_splits(&mut part("table splits"));
             plan.joins = Joins::new(&mut part("joins")).filter(|_| plan.has_locks && !plan.is_quiet);
             plan.growth = Growth::new(seed, &mut part("growth")).filter(|_| plan.has_locks);
@@ -330,6 +337,7 @@ impl Plan {
         if let Some(growth) = plan.growth {
             plan.grow(growth, &mut part("growing nodes"));
         }
+        plan.fit_coordination();
         plan
     }
 
@@ -431,7 +439,10 @@ impl Plan {
             .and_then(|number| number.parse().ok());
         let adder = adder.and_then(|number: usize| self.adders.get(number.checked_sub(1)?));
         let operator = self.changes.as_ref().filter(|_| host == OPERATOR);
-        let client = client.or(sql).or(adder).or(operator.map(|changes| &changes.host));
+        let mut coordinating = self.coordination.named_hosts();
+        let coordinating = coordinating.find_map(|(name, found)| (name == host).then_some(found));
+        let client = client.or(sql).or(adder).or(coordinating);
+        let client = client.or(operator.map(|changes| &changes.host));
         client.map_or_else(|| self.regions.of_node(host), |client| client.region)
     }
 }

@@ -9,7 +9,7 @@ use meridian::config::PlacementSettings;
 use meridian_adjudicator::Balance;
 
 use super::{
-    ClientHost, Clients, Faults, Growth, Joins, NodeCounts, Placing, Plan, Ranges, Region, Regions, Shards,
+    ClientHost, Clients, Coordination, Faults, Growth, Joins, NodeCounts, Placing, Plan, Ranges, Region, Regions, Shards,
     WorkloadKind,
 };
 use crate::cluster::Role;
@@ -128,6 +128,7 @@ fn undisturbed(seed: u64) -> Plan {
         deadline: Duration::from_secs(10),
         sql: None,
         adders: Vec::new(),
+        coordination: Coordination::default(),
         has_locks: true,
         is_quiet: false,
         resends: false,

@@ -25,7 +25,7 @@ use crate::plan::{ADDER_HOST, Plan};
 use crate::seams::derive;
 
 /// The first byte of the keys.
-pub(super) const PREFIX: u8 = 0xfe;
+const PREFIX: u8 = 0xfe;
 const NAME: &str = "R26 numbers equal their committed operations";
 /// Each has a key of its own.
 const OPERATIONS: [AtomicOperation; 3] = [Add, Min, Max];

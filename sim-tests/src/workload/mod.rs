@@ -33,6 +33,7 @@ use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
 use crate::cluster::Shared;
+use crate::coordination;
 use crate::history::History;
 use crate::plan::{CLIENT_HOST, ClientHost, Plan, SQL_HOST, WorkloadKind};
 use crate::seams::derive;
@@ -154,6 +155,8 @@ pub struct Workload {
     pub sql: Rc<sql::Notes>,
     /// What the clients that add did and saw.
     pub additions: Rc<Additions>,
+    /// What the clients of watches and leases saw.
+    pub coordination: Rc<coordination::Notes>,
     /// The names of their hosts.
     pub names: Vec<String>,
 }
@@ -187,6 +190,7 @@ impl Workload {
         names.extend(resender);
         names.extend(adders);
         names.extend(shared.plan.random_joins().map(|_| members::NAME.to_owned()));
+        names.extend(shared.plan.coordination.named_hosts().map(|(name, _)| name));
         Self {
             control: Rc::new(control),
             history: History::new({
@@ -195,6 +199,7 @@ impl Workload {
             }),
             sql: Rc::default(),
             additions: Rc::default(),
+            coordination: Rc::new(coordination::Notes::new(&shared.plan, Some(shared.time.clone()))),
             names,
         }
     }
@@ -249,6 +254,15 @@ impl Workload {
             sim.client(resends::RESENDER, run);
         }
         additions::start(sim, shared, &self.control, &self.additions);
+        for (place, (name, host)) in shared.plan.coordination.named_hosts().enumerate() {
+            let connector = Connector::new(&name, shared, host);
+            let (control, notes) = (self.control.clone(), self.coordination.clone());
+            sim.client(name, async move {
+                let client = connector.client()?;
+                coordination::run(place, &client, &control, &notes).await;
+                Ok(())
+            });
+        }
         let auditor = ClientHost::plain();
         let connector = Connector::new(AUDITOR, shared, &auditor);
         let (history, control) = (self.history.clone(), self.control.clone());

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use meridian_client::{Error, Key, KeyRange, Predicate, Row, ScanOptions, Timestamp, Txn};
 
+use crate::coordination::{HIGH, LOW};
 use crate::history::{Found, History, Op, Part};
 
 /// An open transaction. A failed operation ends it.
@@ -206,11 +207,11 @@ impl Handle {
     }
 }
 
-/// The keys with a prefix. Those of SQL and of additions begin with bytes that no text contains,
-/// and belong to clients that record nothing.
+/// The keys with a prefix. Those of SQL, of additions and of leases begin with bytes that no text
+/// contains, and belong to clients that record nothing.
 fn range(prefix: &str) -> KeyRange {
     match prefix {
-        "" => KeyRange::new(Key::default(), Key::from_static(&[super::additions::PREFIX])),
+        "" => KeyRange::new(Key::from_static(&[LOW + 1]), Key::from_static(&[HIGH])),
         _ => KeyRange::prefix(Key::from(prefix.as_bytes())),
     }
 }

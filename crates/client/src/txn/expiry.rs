@@ -3,6 +3,7 @@
 use meridian_rpc::KvError;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
+use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, Timestamp};
 
 use super::Txn;
@@ -42,7 +43,8 @@ impl Txn {
     /// [`KvError::PreconditionFailed`] if the key has another version, or none. Do not commit then.
     pub async fn check_version(&self, key: impl Into<Key>, timestamp: Timestamp) -> Result<()> {
         let key = key.into();
-        let found = self.read(key.clone(), !self.open.read_only).await?;
+        let is_checked = !self.open.read_only && !is_broken(Rule::LockGuard);
+        let found = self.read(key.clone(), is_checked).await?;
         // The transaction's own writes have the timestamp zero.
         if timestamp != Timestamp::ZERO && found.is_some_and(|found| found.timestamp == timestamp) {
             return Ok(());

@@ -9,6 +9,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::lease_request::Action;
 use meridian_rpc::v1::{ExpiringKey, LeaseInfo, LeaseRequest, LeaseResponse};
+use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, Timestamp, limits};
 use rand::RngCore;
 use tokio::time::Instant;
@@ -140,6 +141,9 @@ impl Call<'_> {
         let ttl = Duration::from_millis(lease.grant.as_ref().map_or(0, |grant| grant.ttl_ms));
         // The snapshot is later than the request, from which the client counts.
         let due = self.update.stored.at.saturating_add(ttl).max(lease.due);
+        if is_broken(Rule::LeaseRenewal) {
+            return Ok(());
+        }
         let writes = rules::set_deadline(lease.id, Some(lease.due), due);
         lease.due = due;
         self.update.commit(writes).await

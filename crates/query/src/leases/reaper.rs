@@ -20,6 +20,7 @@ use meridian_access::Rights;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::Row;
+use meridian_types::mutation::PATHS;
 use meridian_types::{Key, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -254,6 +255,9 @@ impl Reaper<'_> {
             }
         }
         update.commit(writes).await?;
+        if !expired.is_empty() {
+            tracing::trace!(target: PATHS, path = "key-expired");
+        }
         let counter = &self.processor.figures.keys_expired;
         counter.fetch_add(expired.len() as u64, Ordering::Relaxed);
         Ok(())
@@ -299,9 +303,11 @@ impl Reaper<'_> {
         let recovered = self.uptime().recovered(now.latest);
         let due = rules::deadline_after_outage(&lease, recovered);
         if due > now.earliest {
+            tracing::trace!(target: PATHS, path = "lease-prolonged");
             return update.commit(rules::set_deadline(id, Some(lease.due), due)).await;
         }
         if update.end_lease(&lease, &Rights::default()).await? {
+            tracing::trace!(target: PATHS, path = "lease-expired");
             let counter = &self.processor.figures.leases_expired;
             counter.fetch_add(1, Ordering::Relaxed);
         }

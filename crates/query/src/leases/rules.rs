@@ -7,6 +7,7 @@ use bytes::Bytes;
 use meridian_access::catalogue::RESERVED;
 use meridian_rpc::KvError;
 use meridian_rpc::error::{KvResult, check_limit};
+use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, Timestamp, is_table_key, limits};
 
 use super::Writes;
@@ -64,7 +65,7 @@ impl KeyState {
     /// Its expiry, unless the key was written since.
     pub(super) fn current(&self) -> Option<&(Record, Timestamp)> {
         let expiry = self.expiry.as_ref();
-        expiry.filter(|(_, written)| self.version == Some(*written))
+        expiry.filter(|(_, written)| self.version == Some(*written) || is_broken(Rule::ExpiryOverwrite))
     }
 
     /// Whether its expiry names this lease, current or not.

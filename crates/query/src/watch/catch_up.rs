@@ -11,6 +11,7 @@ use meridian_changes::{ReadError, Transaction};
 use meridian_clock::wait_until_past;
 use meridian_rpc::KvError;
 use meridian_types::Timestamp;
+use meridian_types::mutation::PATHS;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -39,6 +40,7 @@ pub(super) struct CatchUp {
 
 impl CatchUp {
     pub fn start(feed: Arc<Feed>, position: Timestamp) -> Self {
+        tracing::trace!(target: PATHS, path = "watch-catch-up");
         let (sender, chunks) = mpsc::channel(1);
         tokio::spawn(async move {
             let mut reading = Reading {
@@ -104,6 +106,7 @@ impl Reading<'_> {
             let batch = match reader.read().await {
                 Ok(batch) => batch,
                 Err(ReadError::Trimmed { through }) => {
+                    tracing::trace!(target: PATHS, path = "watch-trimmed");
                     let error = KvError::SnapshotTooOld { min_start: through };
                     return Err(Gap { through, error });
                 }

@@ -383,7 +383,8 @@ impl Simulation {
         self.violations.extend(additions);
         if is_done && self.shared.plan.coordination.is_used() {
             let log = Log::new(&events, &map);
-            self.violations.extend(self.workload.coordination.check_simulated(&log, &values));
+            self.violations
+                .extend(self.workload.coordination.check_simulated(&log, &values));
         }
         if is_done && self.shared.plan.has_archive() {
             let log = Log::new(&events, &map);

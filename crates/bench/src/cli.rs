@@ -9,6 +9,7 @@ use crate::command::minimum::{self, MinimumArgs};
 use crate::command::overload::{self, OverloadArgs};
 use crate::command::scale::{self, ScaleArgs};
 use crate::command::sql::{self, SqlArgs};
+use crate::command::watch::{self, WatchArgs};
 use crate::error::Result;
 use crate::output::{note, print};
 use crate::procfs::MachineCpu;
@@ -35,6 +36,8 @@ pub enum Action {
     Compare(CompareArgs),
     /// Run the same SQL statements on Meridian and PostgreSQL, in turns.
     Sql(SqlArgs),
+    /// Measure how soon watchers get a put, and how much they slow puts down, beside etcd.
+    Watch(WatchArgs),
     /// Offer a system up to ten times its peak load, and measure how it recovers.
     Overload(OverloadArgs),
     /// Measure one client of Meridian, beside the least time that the disk and the network allow.
@@ -88,6 +91,7 @@ async fn run_action(action: Action) -> Result<()> {
         Action::Run(args) => compare::run(&[args.system], &args.load, &args.common).await,
         Action::Compare(args) => compare::run(&args.systems, &args.load, &args.common).await,
         Action::Sql(args) => sql::run(&args).await,
+        Action::Watch(args) => watch::run(&args).await,
         Action::Overload(args) => overload::run(&args).await,
         Action::Floors(args) => minimum::run(&args).await,
         Action::Scale(args) => scale::run(&args).await,

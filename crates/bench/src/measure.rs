@@ -2,6 +2,7 @@
 //! the servers are measured.
 
 pub mod sql;
+pub mod watch;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -55,7 +55,8 @@ impl Actor<'_> {
         // The second write must cancel the first expiry, although both get the same timestamp.
         let txn = self.client.begin(TxnOptions::default()).await?;
         txn.put(key.clone(), "replaced").await?;
-        txn.expire(key.clone(), Expiry::Ttl(Duration::from_millis(1))).await?;
+        txn.expire(key.clone(), Expiry::Ttl(Duration::from_millis(1)))
+            .await?;
         txn.put(key.clone(), value).await?;
         if let Some(expiry) = expiry {
             txn.expire(key, expiry).await?;
@@ -91,7 +92,9 @@ impl Actor<'_> {
         let (name, expiry) = (format!("{EXPIRING}{lease}"), Expiry::Lease(lease));
         let mut attach = Execute::new();
         for key in [low(&name), high(&name)] {
-            attach = attach.put(key.clone(), value_of(Some(expiry))).expire(key, expiry);
+            attach = attach
+                .put(key.clone(), value_of(Some(expiry)))
+                .expire(key, expiry);
         }
         self.client.execute(&attach).await?;
         Ok(lease)

@@ -192,11 +192,20 @@ pub async fn run(place: usize, client: &Client, control: &Control, notes: &Notes
         control,
         notes,
     };
-    let [watcher, candidate, expirer] = ["watcher", "candidate", "expirer"].map(|kind| format!("{kind}-{}", place + 1));
+    let [watcher, candidate, expirer] =
+        ["watcher", "candidate", "expirer"].map(|kind| format!("{kind}-{}", place + 1));
     let (plan, is_first) = (&notes.plan, place == 0);
-    let (watching, campaigning, expiring) = (actor(&watcher).watch(), actor(&candidate).campaign(), actor(&expirer).expire());
+    let (watching, campaigning, expiring) = (
+        actor(&watcher).watch(),
+        actor(&candidate).campaign(),
+        actor(&expirer).expire(),
+    );
     tokio::join!(
-        notes.track(plan.has_watches && is_first, ALL_KEYS.to_owned(), actor(ALL_KEYS).watch_all()),
+        notes.track(
+            plan.has_watches && is_first,
+            ALL_KEYS.to_owned(),
+            actor(ALL_KEYS).watch_all()
+        ),
         notes.track(plan.has_watches, watcher, watching),
         notes.track_writer(plan.has_election, candidate, campaigning),
         notes.track_writer(plan.has_expiries, expirer, expiring),

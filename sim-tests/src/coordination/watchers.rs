@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use meridian_client::{
-    Error, Execute, Key, KeyRange, KvError, Row, ScanOptions, Timestamp, TxnOptions, Watch, WatchEvent, WatchOptions,
+    Error, Execute, Key, KeyRange, KvError, Row, ScanOptions, Timestamp, TxnOptions, Watch, WatchEvent,
+    WatchOptions,
 };
 use meridian_types::mutation::PATHS;
 use rand::Rng;
@@ -145,7 +146,10 @@ impl<'a> Actor<'a> {
 
     async fn record(&self, keys: KeyRange, options: WatchOptions) -> Result<Recording<'a>, Error> {
         let has_snapshot = options == WatchOptions::snapshot();
-        let watch = self.client.watch(keys.clone(), options.progress_every(PAUSE)).await?;
+        let watch = self
+            .client
+            .watch(keys.clone(), options.progress_every(PAUSE))
+            .await?;
         let mut all = self.notes.watches.borrow_mut();
         all.push(Watched {
             name: self.name.clone(),

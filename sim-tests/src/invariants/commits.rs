@@ -61,7 +61,10 @@ pub fn of_log(log: &Log<'_>, values: &Values) -> Result<Vec<Commit>, String> {
         let mut writes = Vec::new();
         for key in decided.written.iter().filter(|key| visible.contains(&key.0)) {
             let Some(value) = values.get(&(key.clone(), decided.commit)).cloned() else {
-                return Err(format!("no storage node has applied {key} as of {}", decided.commit));
+                return Err(format!(
+                    "no storage node has applied {key} as of {}",
+                    decided.commit
+                ));
             };
             let key = key.clone();
             writes.push(Write { key, value });

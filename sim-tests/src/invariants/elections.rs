@@ -27,7 +27,9 @@ pub fn check(commits: &[Commit]) -> Option<Violation> {
     for Commit { at, writes, .. } in commits {
         for write in writes {
             let what = match &write.value {
-                Some(_) if write.key == lock && ended > *at => format!("the lock of {token} is taken again at {at}"),
+                Some(_) if write.key == lock && ended > *at => {
+                    format!("the lock of {token} is taken again at {at}")
+                }
                 Some(_) if write.key == lock => {
                     (token, ended) = (*at, Timestamp::MAX);
                     continue;
@@ -37,7 +39,9 @@ pub fn check(commits: &[Commit]) -> Option<Violation> {
                     continue;
                 }
                 // Another range may commit the write with the timestamp at which the term ends.
-                Some(value) if is_named(&write.key, GUARDED) && (*value != token.0.to_string() || ended < *at) => {
+                Some(value)
+                    if is_named(&write.key, GUARDED) && (*value != token.0.to_string() || ended < *at) =>
+                {
                     format!("token {value:?} commits at {at}, but the last term is from {token} to {ended}")
                 }
                 _ => continue,

@@ -69,11 +69,15 @@ fn replay(commits: &[Commit], promised: &BTreeMap<LeaseId, Timestamp>) -> Result
             }
         }
         if let Some((key, _)) = expiring.iter().find(|(_, (expiry, _))| Some(*expiry) == ended) {
-            return Err(format!("{key} outlasts the other keys of its lease, which end at {at}"));
+            return Err(format!(
+                "{key} outlasts the other keys of its lease, which end at {at}"
+            ));
         }
     }
     match expiring.first_key_value() {
-        Some((key, (expiry, written))) => Err(format!("{key} of {written} never expires, despite {expiry:?}")),
+        Some((key, (expiry, written))) => {
+            Err(format!("{key} of {written} never expires, despite {expiry:?}"))
+        }
         None => Ok(()),
     }
 }
@@ -105,12 +109,18 @@ mod tests {
             (vec![put(1, TTL), put(2, None)], ""),
             (vec![put(1, TTL), put(5, TTL), delete(11)], "must last"),
             (vec![put(1, LEASE), delete(49)], "must last"),
-            (vec![put(1, TTL), put(2, None), delete(11)], "no value that expires"),
+            (
+                vec![put(1, TTL), put(2, None), delete(11)],
+                "no value that expires",
+            ),
             (vec![put(1, LEASE), other, delete(50)], "outlasts"),
             (vec![put(1, TTL)], "never expires"),
         ] {
             let what = replay(&commits, &promised).err().unwrap_or_default();
-            assert!(what.contains(expected) && what.is_empty() == expected.is_empty(), "{expected}: {what}");
+            assert!(
+                what.contains(expected) && what.is_empty() == expected.is_empty(),
+                "{expected}: {what}"
+            );
         }
     }
 }

@@ -67,13 +67,27 @@ impl Watched {
 }
 
 /// Compares a watch with `commits`, which are in commit order and complete up to `through`.
-pub fn check(watched: &Watched, commits: &[Commit], through: Timestamp, has_good_clocks: bool) -> Option<Violation> {
+pub fn check(
+    watched: &Watched,
+    commits: &[Commit],
+    through: Timestamp,
+    has_good_clocks: bool,
+) -> Option<Violation> {
     let what = replay(watched, commits, through, has_good_clocks).err()?;
     let (name, keys, after) = (&watched.name, &watched.keys, watched.after);
-    Some(Violation::new(NAME, format!("{name}, on {keys:?} after {after}: {what}"), []))
+    Some(Violation::new(
+        NAME,
+        format!("{name}, on {keys:?} after {after}: {what}"),
+        [],
+    ))
 }
 
-fn replay(watched: &Watched, commits: &[Commit], through: Timestamp, has_good_clocks: bool) -> Result<(), String> {
+fn replay(
+    watched: &Watched,
+    commits: &[Commit],
+    through: Timestamp,
+    has_good_clocks: bool,
+) -> Result<(), String> {
     let within = |commit: &Commit| commit.within(&watched.keys);
     let (before, later) = commits.split_at(commits.partition_point(|commit| commit.at <= watched.after));
     let mut expected = later.iter().filter_map(within).peekable();
@@ -84,7 +98,9 @@ fn replay(watched: &Watched, commits: &[Commit], through: Timestamp, has_good_cl
     for (now, seen) in &watched.seen {
         match seen {
             Seen::Commit(Commit { at, .. }) | Seen::Mark(at) if has_good_clocks && now <= at => {
-                return Err(format!("an event of {at} has arrived at {now}, before its commit wait"));
+                return Err(format!(
+                    "an event of {at} has arrived at {now}, before its commit wait"
+                ));
             }
             Seen::Commit(Commit { at, .. }) if *at <= mark => {
                 return Err(format!("a transaction of {at} follows the mark {mark}"));
@@ -108,14 +124,18 @@ fn replay(watched: &Watched, commits: &[Commit], through: Timestamp, has_good_cl
                     same_rows(&copy, &rows).map_err(|what| format!("its snapshot {what}"))?;
                 }
                 let due = std::iter::from_fn(|| expected.next_if(|commit| commit.at <= *at)).collect();
-                same_commits(std::mem::take(&mut arrived), due).map_err(|what| format!("at the mark {at}, {what}"))?;
+                same_commits(std::mem::take(&mut arrived), due)
+                    .map_err(|what| format!("at the mark {at}, {what}"))?;
                 (mark, last) = (*at, *at);
             }
             Seen::Scan(rows) => {
-                same_rows(&copy, &rows_of(rows)).map_err(|what| format!("beside a scan at {mark}, its copy {what}"))?;
+                same_rows(&copy, &rows_of(rows))
+                    .map_err(|what| format!("beside a scan at {mark}, its copy {what}"))?;
             }
             Seen::Read(key, version) if has_good_clocks && !is_recent(later, key, *version, last) => {
-                return Err(format!("after the event of {last}, a read of {key} has found {version:?}"));
+                return Err(format!(
+                    "after the event of {last}, a read of {key} has found {version:?}"
+                ));
             }
             Seen::Read(..) => {}
             Seen::Failure(error) => return Err(format!("it has ended with {error}")),
@@ -128,11 +148,16 @@ fn replay(watched: &Watched, commits: &[Commit], through: Timestamp, has_good_cl
 fn is_recent(commits: &[Commit], key: &Key, version: Option<Timestamp>, written: Timestamp) -> bool {
     let deletes = |commit: &Commit| {
         commit.cleared.iter().any(|range| range.contains(&key.0))
-            || commit.writes.iter().any(|write| write.key == *key && write.value.is_none())
+            || commit
+                .writes
+                .iter()
+                .any(|write| write.key == *key && write.value.is_none())
     };
     match version {
         Some(version) => version >= written,
-        None => commits.iter().any(|commit| commit.at > written && deletes(commit)),
+        None => commits
+            .iter()
+            .any(|commit| commit.at > written && deletes(commit)),
     }
 }
 
@@ -171,7 +196,11 @@ pub fn check_acknowledged(txns: &[Txn], commits: &[Commit], through: Timestamp) 
     let mut violations = Vec::new();
     for txn in txns {
         if txn.is_aborted() && txn.token.is_some_and(|token| ids.contains(&token.txn)) {
-            violations.push(Violation::new(NAME, format!("it has T{}, which was aborted", txn.id), [txn.id]));
+            violations.push(Violation::new(
+                NAME,
+                format!("it has T{}, which was aborted", txn.id),
+                [txn.id],
+            ));
         }
         let Some(at) = txn.commit().filter(|at| *at <= through) else {
             continue;
@@ -182,8 +211,15 @@ pub fn check_acknowledged(txns: &[Txn], commits: &[Commit], through: Timestamp) 
             commit.apply(&mut rows);
         }
         for (key, value) in txn.writes() {
-            if rows.get(key.as_bytes()).is_none_or(|(_, found)| found[..] != *value.as_bytes()) {
-                violations.push(Violation::new(NAME, format!("it lacks {key} of T{}", txn.id), [txn.id]));
+            if rows
+                .get(key.as_bytes())
+                .is_none_or(|(_, found)| found[..] != *value.as_bytes())
+            {
+                violations.push(Violation::new(
+                    NAME,
+                    format!("it lacks {key} of T{}", txn.id),
+                    [txn.id],
+                ));
             }
         }
     }
@@ -276,7 +312,10 @@ mod tests {
                 outcome: Outcome::Committed(Timestamp(at)),
                 ..Txn::default()
             };
-            assert_eq!(check_acknowledged(&[txn], &commits(), Timestamp(40)).len(), violations);
+            assert_eq!(
+                check_acknowledged(&[txn], &commits(), Timestamp(40)).len(),
+                violations
+            );
         }
     }
 }

@@ -223,7 +223,10 @@ impl Mutation {
                 ("SQL clients with constraints, no faults", sql::seating)
             }
             Self::Rule(Rule::WatchMark) => ("watches, many ranges", coordination::watching_ranges),
-            Self::Rule(Rule::WatchWait) => ("watches, a wide clock bound, a lead", coordination::watching_clocks),
+            Self::Rule(Rule::WatchWait) => (
+                "watches, a wide clock bound, a lead",
+                coordination::watching_clocks,
+            ),
             Self::Rule(Rule::LockGuard | Rule::LeaseRenewal | Rule::ExpiryOverwrite) => {
                 ("elections and keys that expire, no faults", coordination::leasing)
             }

@@ -61,7 +61,10 @@ impl Plan {
             return;
         }
         // A lease must outlast its grant, the commit that takes a lock, and a renewal.
-        let round_trip = self.regions.distances.map_or(Duration::ZERO, |far| far.round_trip());
+        let round_trip = self
+            .regions
+            .distances
+            .map_or(Duration::ZERO, |far| far.round_trip());
         let ttl = MIN_LEASE_TTL + self.latency.1 * 30 + (self.clock_bound + round_trip) * 10;
         coordination.ttl = ttl.min(MAX_TTL);
         // The endpoints of other clients are known to work. Two regions, if these have them.

@@ -9,8 +9,8 @@ use meridian::config::PlacementSettings;
 use meridian_adjudicator::Balance;
 
 use super::{
-    ClientHost, Clients, Coordination, Faults, Growth, Joins, NodeCounts, Placing, Plan, Ranges, Region, Regions, Shards,
-    WorkloadKind,
+    ClientHost, Clients, Coordination, Faults, Growth, Joins, NodeCounts, Placing, Plan, Ranges, Region,
+    Regions, Shards, WorkloadKind,
 };
 use crate::cluster::Role;
 use crate::workload::accounts;

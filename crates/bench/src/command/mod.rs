@@ -10,3 +10,4 @@ pub mod running;
 pub mod scale;
 pub mod sql;
 mod turns;
+pub mod watch;

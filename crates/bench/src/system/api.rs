@@ -1,11 +1,13 @@
 //! What the benchmark needs of a system: clients to connect, process ids to measure, a way to stop.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 
 use super::kind::SystemKind;
 use super::programs::Programs;
@@ -95,6 +97,9 @@ pub type ComputeValues = dyn Fn(&[Option<Bytes>]) -> Option<Vec<Bytes>> + Send +
 /// A key and its value.
 pub type Row = (Bytes, Bytes);
 
+/// The values that are written to watched keys. Dropping it ends the watches.
+pub type WatchedValues = BoxStream<'static, Result<Bytes, Failure>>;
+
 /// A client of a system. A majority of the nodes has a write on disk before it is acknowledged, and
 /// reads see everything that was acknowledged before they began.
 pub trait Client: Send + Sync {
@@ -117,6 +122,13 @@ pub trait Client: Send + Sync {
 
     /// Writes many rows, in large batches.
     fn load(&self, rows: Vec<Row>) -> BoxFuture<'_, Result<(), Failure>>;
+
+    /// Starts one watch for each range, and returns when all have begun. Watches may share a
+    /// stream.
+    fn watch(&self, _ranges: Vec<Range<Bytes>>) -> BoxFuture<'_, Result<Vec<WatchedValues>, Failure>> {
+        let failure = Failure::Failed("it has no watches: choose Meridian or etcd".to_owned());
+        Box::pin(std::future::ready(Err(failure)))
+    }
 }
 
 /// The failure of a transaction that read values which the workload did not write.

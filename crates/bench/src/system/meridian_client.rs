@@ -1,14 +1,17 @@
 //! Clients of Meridian: its client library, used as programs use it.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian_client::{Client, Error, Execute, Key, KeyRange, KvError, RetryBudget, ScanOptions};
+use futures::{FutureExt, StreamExt, stream};
+use meridian_client::{
+    Client, Error, Execute, Key, KeyRange, KvError, RetryBudget, ScanOptions, Watch, WatchEvent, WatchOptions,
+};
 
-use super::api::{self, ClientOptions, ComputeValues, Row, wrong_values};
+use super::api::{self, ClientOptions, ComputeValues, Row, WatchedValues, wrong_values};
 use crate::load::Failure;
 
 /// Clients that share a session, or a connection of etcd.
@@ -58,6 +61,21 @@ fn failure(error: Error) -> Failure {
         Some(KvError::OutcomeUnknown { .. }) => Failure::Failed("outcome unknown at the deadline".to_owned()),
         _ => Failure::Failed(error.to_string()),
     }
+}
+
+/// The values of the next event, and the watch again.
+async fn next_values(mut watch: Watch) -> Option<(Vec<Result<Bytes, Failure>>, Watch)> {
+    let mut values = Vec::new();
+    match watch.next().await {
+        Ok(WatchEvent::Transaction(txn)) => {
+            for write in &txn.writes {
+                values.extend(write.value.clone().map(Ok));
+            }
+        }
+        Ok(_) => {}
+        Err(error) => values.push(Err(failure(error))),
+    }
+    Some((values, watch))
 }
 
 /// Why a transaction failed.
@@ -135,6 +153,23 @@ impl api::Client for MeridianClient {
                 self.0.execute(&execute).await.map_err(failure)?;
             }
             Ok(())
+        }
+        .boxed()
+    }
+
+    fn watch(&self, ranges: Vec<Range<Bytes>>) -> BoxFuture<'_, Result<Vec<WatchedValues>, Failure>> {
+        async move {
+            let mut all: Vec<WatchedValues> = Vec::new();
+            for range in ranges {
+                let keys = KeyRange::new(Key(range.start), Key(range.end));
+                let watch = self
+                    .0
+                    .watch(keys, WatchOptions::default())
+                    .await
+                    .map_err(failure)?;
+                all.push(stream::unfold(watch, next_values).flat_map(stream::iter).boxed());
+            }
+            Ok(all)
         }
         .boxed()
     }

@@ -16,7 +16,9 @@ mod region;
 mod routes;
 mod sql_session;
 
-pub use api::{Client, ClientOptions, ComputeValues, MeridianOptions, Row, StartOptions, System};
+pub use api::{
+    Client, ClientOptions, ComputeValues, MeridianOptions, Row, StartOptions, System, WatchedValues,
+};
 pub use kind::SystemKind;
 pub use process::{Process, output_of, wait_until_ready};
 pub use programs::{Programs, default_dir};

@@ -7,7 +7,7 @@ use kv_bench::cli::{Action, Cli};
 use kv_bench::command::compare::{RunArgs, measure_all};
 use kv_bench::command::overload::{OverloadArgs, overload};
 use kv_bench::command::running::RunningSystems;
-use kv_bench::command::sql;
+use kv_bench::command::{sql, watch};
 use kv_bench::measure::sql::scripts::connect;
 use kv_bench::system::SystemKind;
 use kv_bench::workload::Workload;
@@ -103,6 +103,28 @@ async fn regions_are_measured_separately_and_the_rate_is_kept() {
         assert!(result.ops_per_s > 5.0 && result.ops_per_s <= 40.0, "{result:?}");
         // A commit needs the other region or the witness: 5 ms there and 5 ms back.
         assert!(result.p50_ms >= 10.0, "{result:?}");
+    }
+}
+
+/// The tool itself fails if an acknowledged put has no event.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_put_reaches_one_of_the_watchers() {
+    let dir = tempfile::tempdir().unwrap();
+    let line = "kv-bench watch --systems dev --watchers 0,1,7 --clients 3 --seconds 0.3 --warm-up 0 --rounds 1 --keys 100";
+    let Action::Watch(args) = parsed(line, dir.path()) else {
+        panic!("{line}");
+    };
+    let running = RunningSystems::start(&args.systems, &args.common, 3)
+        .await
+        .unwrap();
+    let results = watch::measure_all(&running, &args).await.unwrap();
+    running.stop().await;
+    let watchers: Vec<u32> = results.iter().map(|result| result.watchers).collect();
+    assert_eq!(watchers, [0, 1, 7]);
+    for result in results {
+        assert!(result.puts_per_s > 0.0 && result.errors == 0, "{result:?}");
+        assert_eq!(result.sent_to_event_p99_ms.is_some(), result.watchers > 0);
+        assert!(result.ack_to_event_p99_ms <= result.sent_to_event_p99_ms);
     }
 }
 

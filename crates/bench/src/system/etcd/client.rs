@@ -1,20 +1,22 @@
-//! A client of etcd, by its KV service.
+//! A client of etcd, by its services KV and Watch.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use super::super::api::{Client, ComputeValues, Row, wrong_values};
+use super::super::api::{Client, ComputeValues, Row, WatchedValues, wrong_values};
 use super::super::conflicts::ConflictRetries;
 use crate::load::Failure;
 use proto::kv_client::KvClient;
+use proto::watch_client::WatchClient;
 use proto::{
-    Compare, KeyValue, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, compare, request_op,
-    response_op,
+    Compare, KeyValue, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest,
+    WatchRequest, WatchResponse, compare, request_op, response_op,
 };
 
 /// How long a call may take. The same as Meridian's default.
@@ -31,6 +33,7 @@ pub mod proto {
 /// A client. Several may share a connection.
 pub struct EtcdClient {
     kv: KvClient<Channel>,
+    watches: WatchClient<Channel>,
 }
 
 /// A value and the revision that wrote it, or 0 if there is no value.
@@ -58,7 +61,8 @@ impl EtcdClient {
     /// A client on this connection.
     pub fn new(channel: Channel) -> Self {
         Self {
-            kv: KvClient::new(channel),
+            kv: KvClient::new(channel.clone()),
+            watches: WatchClient::new(channel),
         }
     }
 
@@ -133,6 +137,27 @@ fn values_read_again(answer: TxnResponse) -> Vec<Versioned> {
         Some(response_op::Response::ResponsePut(_)) | None => Vec::new(),
     });
     ranges.map(Versioned::first_of).collect()
+}
+
+fn watch_request(range: Range<Bytes>) -> WatchRequest {
+    let create = WatchCreateRequest {
+        key: range.start,
+        range_end: range.end,
+    };
+    WatchRequest {
+        create_request: Some(create),
+    }
+}
+
+fn watched_values(response: Result<WatchResponse, Status>) -> Vec<Result<Bytes, Failure>> {
+    match response {
+        Ok(response) if response.canceled => vec![Err(Failure::Failed(response.cancel_reason))],
+        Ok(response) => {
+            let written = response.events.into_iter().filter_map(|event| event.kv);
+            written.map(|written| Ok(written.value)).collect()
+        }
+        Err(status) => vec![Err(failure(status))],
+    }
 }
 
 impl Client for EtcdClient {
@@ -214,6 +239,26 @@ impl Client for EtcdClient {
                     .map_err(failure)?;
             }
             Ok(())
+        }
+        .boxed()
+    }
+
+    /// All watches share one call, as with etcd's own client library.
+    fn watch(&self, ranges: Vec<Range<Bytes>>) -> BoxFuture<'_, Result<Vec<WatchedValues>, Failure>> {
+        let requests: Vec<WatchRequest> = ranges.into_iter().map(watch_request).collect();
+        let mut watches = self.watches.clone();
+        async move {
+            let count = requests.len();
+            let requests = stream::iter(requests).chain(stream::pending());
+            let mut responses = watches.watch(requests).await.map_err(failure)?.into_inner();
+            for _ in 0..count {
+                match responses.message().await.map_err(failure)? {
+                    Some(response) if response.created && !response.canceled => {}
+                    other => return Err(Failure::Failed(format!("a watch was answered with {other:?}"))),
+                }
+            }
+            let values: WatchedValues = responses.map(watched_values).flat_map(stream::iter).boxed();
+            Ok(vec![values])
         }
         .boxed()
     }

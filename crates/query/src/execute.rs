@@ -142,10 +142,8 @@ impl Processor {
         let checked = self
             .check_preconditions(&txn, &request.preconditions, deadline)
             .await;
-        if matches!(checked, Err(KvError::PreconditionFailed { .. }))
-            && txn.options.may_have_copies
-            && !request.is_first_copy
-        {
+        let may_follow_copy = txn.options.may_have_copies && !request.is_first_copy;
+        if may_follow_copy && matches!(checked, Err(KvError::PreconditionFailed { .. })) {
             Box::pin(self.check_no_copy_committed(txn.token(), &request.mutations, deadline)).await?;
         }
         checked?;
@@ -169,7 +167,11 @@ impl Processor {
             }
         }
         if !request.expiries.is_empty() {
-            self.expire(&txn, &request.expiries, deadline).await?;
+            let buffered = self.expire(&txn, &request.expiries, deadline).await;
+            if may_follow_copy && buffered.is_err() {
+                Box::pin(self.check_no_copy_committed(txn.token(), &request.mutations, deadline)).await?;
+            }
+            buffered?;
         }
         let ending = self
             .commit(&txn, CommitOptions::default().of(client), deadline)
@@ -221,8 +223,8 @@ impl Processor {
         found.is_ok_and(|found| found.iter().map(|found| &found.value).eq(seen))
     }
 
-    /// A precondition may fail only because an earlier copy of the request has committed (R22). The
-    /// client must not be told then that nothing was written.
+    /// A precondition may fail only because an earlier copy of the request has committed (R22), and
+    /// a lease may have ended since. The client must not be told then that nothing was written.
     async fn check_no_copy_committed(
         &self,
         token: CommitToken,

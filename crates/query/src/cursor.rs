@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::buffer::Buffered;
 use crate::deleted::{DeletedRanges, ScanPart};
+use crate::leases::skip_records;
 use crate::overlay::Overlay;
 use crate::processor::Processor;
 use crate::scan::ScanSpec;
@@ -142,7 +143,7 @@ impl Cursor {
     pub(crate) async fn read(&mut self, reading: &Reading<'_>) -> KvResult<()> {
         let Reading { spec, processor, .. } = reading;
         let mut part = reading.deleted.next_part(&self.rest, spec.reverse);
-        let page = if part.is_deleted {
+        let mut page = if part.is_deleted {
             ScannedPage::default()
         } else {
             let request = self.request(&mut part.keys, reading);
@@ -150,6 +151,9 @@ impl Cursor {
             let page = storage.scan(reading.at, request, reading.deadline, reading.span);
             page.await.map_err(|error| reading.txn.explain_staleness(error))?
         };
+        if spec.skips_leases {
+            skip_records(&mut page, spec.reverse);
+        }
         self.page_rows = self.page_rows.saturating_mul(PAGE_GROWTH);
         let page = self.continue_after(part, page, spec.reverse);
         self.absorb(page, reading)
@@ -299,7 +303,7 @@ impl Cursor {
 impl Reading<'_> {
     fn note_read(&self, keys: KeyRange) -> KvResult<()> {
         match self.checked {
-            true => self.txn.note_read(keys),
+            true => self.spec.note_read(self.txn, keys),
             false => Ok(()),
         }
     }

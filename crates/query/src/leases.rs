@@ -17,11 +17,13 @@
 //! | `records` | the reserved keys and their values |
 //! | `rules` | all decisions, without I/O |
 //! | `stored` | reads the records at a snapshot |
+//! | `hidden` | keeps them out of scans |
 //! | `expire`, `calls` | the operations `Expire` and `Lease` |
 //! | `reaper` | deletes what has expired |
 
 mod calls;
 mod expire;
+mod hidden;
 mod reaper;
 mod records;
 mod rules;
@@ -32,7 +34,7 @@ use std::sync::Arc;
 use meridian_access::Rights;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::BeginRequest;
-use meridian_types::{ClusterVersion, Key, LEASES_PREFIX, Timestamp};
+use meridian_types::{ClusterVersion, Key, Timestamp};
 use tokio::time::Instant;
 
 use crate::buffer::Buffered;
@@ -41,8 +43,8 @@ use crate::commit::CommitOptions;
 use crate::execute::RollBack;
 use crate::processor::Processor;
 use crate::registry::IdPurpose;
-use crate::scan::ScanSpec;
 
+pub(crate) use hidden::{all_records, around_records, skip_records};
 pub(crate) use reaper::{Wakers, reap};
 pub(crate) use records::expiry_key;
 use rules::Lease;
@@ -53,22 +55,6 @@ const VERSION: ClusterVersion = ClusterVersion::ELASTIC;
 
 /// Writes in their order.
 pub(crate) type Writes = Vec<(Key, Buffered)>;
-
-impl Processor {
-    /// Ends a scan before the records, unless it begins among them. Clusters without users refuse
-    /// no reserved key, and their exports must not contain the records.
-    pub(crate) fn without_leases(&self, mut spec: ScanSpec) -> ScanSpec {
-        for range in [&mut spec.range].into_iter().chain(&mut spec.further) {
-            if range.end.as_ref().is_none_or(|end| end.as_ref() > LEASES_PREFIX)
-                && range.start.as_ref() < LEASES_PREFIX
-                && self.owners.map().cluster_version >= VERSION
-            {
-                range.end = Some(Key::from_static(LEASES_PREFIX));
-            }
-        }
-        spec
-    }
-}
 
 /// Whether the caller may know of a lease of this user.
 fn is_own(rights: &Rights, user: &str) -> bool {

@@ -12,13 +12,14 @@ use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::v1::hop::Kind;
 use meridian_rpc::v1::{Predicate, ScanPage, ScanRequest};
 use meridian_rpc::{KvError, convert, predicate};
-use meridian_types::{Key, KeyRange, limits};
+use meridian_types::{Key, KeyRange, LEASES_PREFIX, limits};
 use tokio::time::Instant;
 
 use crate::budget::Reservation;
 use crate::buffer::{Buffered, ENTRY_OVERHEAD, check_bound};
 use crate::cursor::{Cursor, Reading};
 use crate::deleted::DeletedRanges;
+use crate::leases::{all_records, around_records};
 use crate::processor::Processor;
 use crate::txn::{SnapshotRef, Txn};
 
@@ -46,6 +47,8 @@ pub(crate) struct ScanSpec {
     pub(crate) program: Bytes,
     /// How many rows the first page needs; 0: as many as fit.
     pub(crate) first_page_rows: u64,
+    /// It leaves out the records of leases.
+    pub(crate) skips_leases: bool,
 }
 
 impl ScanSpec {
@@ -74,12 +77,22 @@ impl ScanSpec {
             predicates: request.predicates,
             for_update: request.for_update,
             check_only: request.check_only,
+            skips_leases: false,
         })
     }
 
     /// All its ranges, in ascending order.
     pub(crate) fn ranges(&self) -> impl Iterator<Item = &KeyRange> {
         [&self.range].into_iter().chain(&self.further)
+    }
+
+    /// Has the commit check keys that it has read.
+    pub(crate) fn note_read(&self, txn: &Txn, keys: KeyRange) -> KvResult<()> {
+        match self.skips_leases {
+            // Otherwise every renewal of a lease would be a conflict.
+            true => around_records(keys).try_for_each(|part| txn.note_read(part)),
+            false => txn.note_read(keys),
+        }
     }
 
     /// The smallest range with all its keys.
@@ -154,8 +167,15 @@ impl Scan {
         snapshot: SnapshotRef,
         spec: ScanSpec,
         checked: bool,
-        (own, deleted): (Vec<(Key, Buffered)>, DeletedRanges),
+        (mut own, mut deleted): (Vec<(Key, Buffered)>, DeletedRanges),
     ) -> KvResult<Self> {
+        if spec.skips_leases {
+            own.retain(|(key, _)| !key.0.starts_with(LEASES_PREFIX));
+            // A count does not show whether it has met records, so storage is not asked for them.
+            if spec.count_only {
+                deleted = deleted.with(all_records());
+            }
+        }
         // It shares the payloads of the own writes with the transaction.
         let bounds = spec
             .further
@@ -191,7 +211,7 @@ impl Scan {
             .start(&self.snapshot, processor, keys, deadline, &span)
             .await?;
         if self.spec.check_only && !self.cursor.read_all {
-            self.txn.note_read(self.spec.range.clone())?;
+            self.spec.note_read(&self.txn, self.spec.range.clone())?;
             self.cursor.read_all = true;
         }
         loop {

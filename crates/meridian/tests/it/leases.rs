@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian::embedded::{Cluster, Options};
-use meridian_client::{Client, Execute, Expiry, KeyRange, ScanOptions, TxnOptions};
+use meridian_client::{Client, Execute, Expiry, Key, KeyRange, ScanOptions, TxnOptions};
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -123,6 +123,35 @@ async fn a_lease_takes_the_keys_that_it_still_holds() {
     assert_eq!(client.renew_lease(lease).await.unwrap(), None);
     assert_eq!(reason(client.put_expiring("more", "1", expiry).await), "INVALID");
     assert!(client.leases().await.unwrap().is_empty());
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scans_skip_the_records_of_leases_and_no_other_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(Options::new(dir.path())).await.unwrap();
+    let client = cluster.client().unwrap();
+    let lease = client.grant_lease(HOUR).await.unwrap();
+    let (first, last) = (Key::from("a"), Key::from(vec![0xff_u8; 64]));
+    client.put(last.clone(), "1").await.unwrap();
+    let txn = client.begin(TxnOptions::default()).await.unwrap();
+    txn.put(first.clone(), "1").await.unwrap();
+    txn.expire(first.clone(), Expiry::Lease(lease)).await.unwrap();
+    let checked = ScanOptions {
+        for_update: true,
+        ..ScanOptions::default()
+    };
+    for (options, expected) in [
+        (checked, [&first, &last]),
+        (ScanOptions::default().reverse().limit(2), [&last, &first]),
+    ] {
+        let rows = txn.scan(KeyRange::all(), options).await.unwrap().collect().await.unwrap();
+        assert_eq!(rows.iter().map(|row| &row.key).collect::<Vec<_>>(), expected);
+    }
+    // This is no conflict with the checked scan.
+    client.renew_lease(lease).await.unwrap().unwrap();
+    txn.commit().await.unwrap();
+    assert_eq!(client.count(KeyRange::all()).await.unwrap(), 2);
     cluster.shutdown().await;
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian::embedded::{Cluster, Options};
 use meridian_client::{
-    Client, Execute, Key, KeyRange, RangeChange, ScanOptions, Timestamp, TxnOptions, Watch, WatchEvent,
+    Client, Execute, Expiry, Key, KeyRange, RangeChange, ScanOptions, Timestamp, TxnOptions, Watch, WatchEvent,
     WatchOptions,
 };
 use tokio::time::{sleep, timeout};
@@ -181,6 +181,45 @@ async fn each_of_a_thousand_watches_gets_only_its_own_keys() {
     let refused = client.watch(tables, WatchOptions::default()).await.unwrap_err();
     assert!(refused.to_string().contains("keys of SQL"), "{refused}");
     drop(client);
+    cluster.shutdown().await;
+}
+
+/// The writes of the next transaction: `key=value`, or only the key of a deletion.
+async fn next_writes(watch: &mut Watch) -> Vec<String> {
+    let next = async {
+        loop {
+            if let WatchEvent::Transaction(txn) = watch.next().await.unwrap() {
+                break txn;
+            }
+        }
+    };
+    let txn = timeout(PATIENCE, next).await.unwrap();
+    let shown = txn.writes.iter().map(|write| match &write.value {
+        Some(value) => format!("{}={}", write.key, value.escape_ascii()),
+        None => write.key.to_string(),
+    });
+    shown.collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_expiry_is_a_deletion_and_its_records_are_not_shown() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(Options::new(dir.path()).split_at(["n"])).await.unwrap();
+    let client = cluster.client().unwrap();
+    let mut watch = client.watch(KeyRange::all(), WatchOptions::default()).await.unwrap();
+    let ttl = Expiry::Ttl(Duration::from_millis(100));
+    client.put_expiring("k", "1", ttl).await.unwrap();
+    assert_eq!(next_writes(&mut watch).await, ["k=1"]);
+    assert_eq!(next_writes(&mut watch).await, ["k"]);
+
+    let lease = client.grant_lease(Duration::from_secs(3)).await.unwrap();
+    let both = ["a", "z"].into_iter().fold(Execute::new(), |both, key| {
+        both.put(key, "2").expire(key, Expiry::Lease(lease))
+    });
+    client.execute(&both).await.unwrap();
+    assert_eq!(next_writes(&mut watch).await, ["a=2", "z=2"]);
+    assert_eq!(next_writes(&mut watch).await, ["a", "z"]);
+    drop((watch, client));
     cluster.shutdown().await;
 }
 

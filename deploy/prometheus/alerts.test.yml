@@ -435,3 +435,23 @@ tests:
         eval_time: 45m
         exp_samples:
           - {labels: '{alertname="MeridianVerifyIncomplete", check="storage"}', value: 1}
+
+  - name: a range that is not closed matters only once there are watches
+    interval: 1m
+    input_series:
+      - series: 'meridian_query_open_watches{node="q1"}'
+        values: '0x9 2x10'
+      - series: 'meridian_storage_closed_lag_seconds{node="s1", stream="1"}'
+        values: '0+60x20'
+      - series: 'meridian_storage_closed_lag_seconds{node="s1", stream="2"}'
+        values: '0+60x20'
+      - series: 'meridian_storage_closed_lag_seconds{node="s2", stream="2"}'
+        values: '0x20'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 13m
+        exp_samples:
+          - {labels: '{alertname="MeridianWatchesStalled", stream="1"}', value: 1}

@@ -153,6 +153,15 @@ groups:
           summary: '{{ $labels.node }} refuses requests because too many are in progress'
           cause: 'More load than this node is configured for, or slow services behind it.'
           remedy: 'If commits are fast, add query processors and routers or raise their limits. Otherwise find the slow step first.'
+      - alert: MeridianWatchesStalled
+        # Watches keep every range in use. Storage reports a range even while it has no owner.
+        expr: 'min by (stream) (meridian_storage_closed_lag_seconds) > 30 and on () sum(meridian_query_open_watches) > 0'
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'all watches wait for the range of stream {{ $labels.stream }}'
+          cause: 'Its closed timestamp does not advance: it has no owner, or no majority of its journal nodes.'
+          remedy: 'Run `kv-cli doctor` and bring back journal nodes and adjudicators. The watches then continue without a gap.'
   - name: meridian-ranges
     rules:
       - alert: MeridianOwnersChangeOften

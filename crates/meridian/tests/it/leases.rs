@@ -145,7 +145,13 @@ async fn scans_skip_the_records_of_leases_and_no_other_key() {
         (checked, [&first, &last]),
         (ScanOptions::default().reverse().limit(2), [&last, &first]),
     ] {
-        let rows = txn.scan(KeyRange::all(), options).await.unwrap().collect().await.unwrap();
+        let rows = txn
+            .scan(KeyRange::all(), options)
+            .await
+            .unwrap()
+            .collect()
+            .await
+            .unwrap();
         assert_eq!(rows.iter().map(|row| &row.key).collect::<Vec<_>>(), expected);
     }
     // This is no conflict with the checked scan.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian::embedded::{Cluster, Options};
 use meridian_client::{
-    Client, Execute, Expiry, Key, KeyRange, RangeChange, ScanOptions, Timestamp, TxnOptions, Watch, WatchEvent,
-    WatchOptions,
+    Client, Execute, Expiry, Key, KeyRange, RangeChange, ScanOptions, Timestamp, TxnOptions, Watch,
+    WatchEvent, WatchOptions,
 };
 use tokio::time::{sleep, timeout};
 
@@ -204,9 +204,14 @@ async fn next_writes(watch: &mut Watch) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expiry_is_a_deletion_and_its_records_are_not_shown() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(Options::new(dir.path()).split_at(["n"])).await.unwrap();
+    let cluster = Cluster::start(Options::new(dir.path()).split_at(["n"]))
+        .await
+        .unwrap();
     let client = cluster.client().unwrap();
-    let mut watch = client.watch(KeyRange::all(), WatchOptions::default()).await.unwrap();
+    let mut watch = client
+        .watch(KeyRange::all(), WatchOptions::default())
+        .await
+        .unwrap();
     let ttl = Expiry::Ttl(Duration::from_millis(100));
     client.put_expiring("k", "1", ttl).await.unwrap();
     assert_eq!(next_writes(&mut watch).await, ["k=1"]);

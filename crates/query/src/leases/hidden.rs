@@ -45,7 +45,10 @@ impl Processor {
 
 /// Ends a page before its first record, and lets the scan resume beyond the last one.
 pub(crate) fn skip_records(page: &mut ScannedPage, reverse: bool) {
-    let first = page.rows.iter().position(|row| row.key.starts_with(LEASES_PREFIX));
+    let first = page
+        .rows
+        .iter()
+        .position(|row| row.key.starts_with(LEASES_PREFIX));
     if first.is_some() || (page.more && page.resume.starts_with(LEASES_PREFIX)) {
         page.rows.truncate(first.unwrap_or(usize::MAX));
         page.more = true;
@@ -60,7 +63,9 @@ pub(crate) fn around_records(keys: KeyRange) -> impl Iterator<Item = KeyRange> {
         start: Key::from_static(END),
         end: None,
     };
-    [before, after].into_iter().filter_map(move |side| side.intersection(&keys))
+    [before, after]
+        .into_iter()
+        .filter_map(move |side| side.intersection(&keys))
 }
 
 #[cfg(test)]

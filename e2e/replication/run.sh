@@ -110,6 +110,9 @@ part_refusals() {
     sql "$from" -c 'ALTER TABLE keyless REPLICA IDENTITY FULL' -c 'ALTER ROLE shop REPLICATION' \
         -c 'ALTER TABLE others OWNER TO shop'
     refused '' skip-unsupported
+    mv "$dir"/subscription.{key,away}
+    refused --skip-unsupported 'problem: .*key file'
+    mv "$dir"/subscription.{away,key}
     migrate --check --skip-unsupported
     expect "$through" "SELECT to_regclass('item') IS NULL" t
     nothing_is_left

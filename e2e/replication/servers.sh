@@ -76,8 +76,10 @@ print(*(one.getsockname()[1] for one in sockets))')
     sink_server=postgres://postgres@127.0.0.1:$sink_port
     start_database source "$source_port"
     start_database sink "$sink_port"
+    python3 -c 'import secrets; print(secrets.token_hex(32))' >"$dir/subscription.key"
     cat >"$dir/cluster.toml" <<TOML
 [cluster]
+subscription_key_file = "subscription.key"
 [[node]]
 name = "store"
 address = "127.0.0.1:$store_port"

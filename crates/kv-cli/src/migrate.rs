@@ -113,6 +113,7 @@ impl<'a> Migration<'a> {
     async fn begin(&self, printer: &mut Printer) -> Result<Option<State>, Failure> {
         let relations = Relation::of_source(&self.source).await?;
         let mut findings = check::source(&self.source).await?;
+        findings.extend(check::subscription(&self.target, &self.addresses.for_subscription).await?);
         self.target.run("BEGIN").await?;
         let of_target = check::target(&self.target, self.args.data_only).await?;
         let mut has_schema = of_target.is_empty();

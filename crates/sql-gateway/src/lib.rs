@@ -112,7 +112,7 @@ impl Options {
     }
 
     /// The server runs subscriptions, and lets superusers change them. `cluster`: the cluster's id;
-    /// it disables the subscriptions of any other. `key_file`: has the key for their passwords.
+    /// it disables the subscriptions of any other. `key_file`: without it, passwords are refused.
     #[must_use]
     pub fn subscriptions(mut self, cluster: String, key_file: Option<PathBuf>) -> Self {
         self.subscriber = Some(Arc::new(Node::new(cluster, key_file)));

@@ -75,28 +75,31 @@ impl Node {
         }
     }
 
-    /// The key from the file, which is read each time, or else from the cluster's id.
-    fn key(&self, file: Option<&PathBuf>) -> SqlResult<LessSafeKey> {
-        let secret = match file {
-            Some(file) => {
-                let unusable = |why: String| {
-                    SqlError::new(state::IO_ERROR, format!("the key file {} {why}", file.display()))
-                        .hint("`openssl rand -hex 32` prints a key. All SQL nodes need the same.")
-                };
-                let text = std::fs::read_to_string(file)
-                    .map_err(|error| unusable(format!("cannot be read: {error}")))?;
-                if text.trim().len() < MIN_KEY_BYTES {
-                    return Err(unusable(format!("has fewer than {MIN_KEY_BYTES} characters")));
-                }
-                text.trim().to_owned()
-            }
-            None => self.cluster.clone(),
+    /// The key from the file, which is read each time.
+    fn key(&self) -> SqlResult<LessSafeKey> {
+        let Some(file) = &self.key_file else {
+            return Err(other_key());
         };
-        let secret = Salt::new(HKDF_SHA256, b"subscription password").extract(secret.as_bytes());
+        let unusable = |why: String| {
+            SqlError::new(state::IO_ERROR, format!("the key file {} {why}", file.display()))
+                .hint("`openssl rand -hex 32` prints a key. All SQL nodes need the same.")
+        };
+        let text =
+            std::fs::read_to_string(file).map_err(|error| unusable(format!("cannot be read: {error}")))?;
+        if text.trim().len() < MIN_KEY_BYTES {
+            return Err(unusable(format!("has fewer than {MIN_KEY_BYTES} characters")));
+        }
+        let secret = Salt::new(HKDF_SHA256, b"subscription password").extract(text.trim().as_bytes());
         let key = secret.expand(&[], &AES_256_GCM).map(UnboundKey::from);
         key.map(LessSafeKey::new)
             .map_err(|_| SqlError::internal("no key can be derived"))
     }
+}
+
+fn other_key() -> SqlError {
+    let what = "this node lacks the key with which the subscription's password was encrypted";
+    SqlError::new(state::SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION, what)
+        .hint("Give all SQL nodes the same subscription_key_file, or use ALTER SUBSCRIPTION … CONNECTION.")
 }
 
 impl Subscriber for Node {
@@ -121,7 +124,7 @@ impl Subscriber for Node {
 
     /// Base64 of a random nonce, and of the password under AES-256-GCM.
     fn encrypt(&self, password: &str) -> SqlResult<String> {
-        let key = self.key(self.key_file.as_ref())?;
+        let key = self.key()?;
         let (mut nonce, mut body) = ([0; NONCE_LEN], password.as_bytes().to_vec());
         SystemRandom::new()
             .fill(&mut nonce)
@@ -134,25 +137,11 @@ impl Subscriber for Node {
 
     fn decrypt(&self, stored: &str) -> SqlResult<String> {
         let stored = STANDARD.decode(stored).unwrap_or_default();
-        // It may be older than the key file.
-        for file in [self.key_file.as_ref(), None] {
-            let (key, Some((nonce, body))) = (self.key(file)?, stored.split_first_chunk::<NONCE_LEN>())
-            else {
-                break;
-            };
-            let mut body = body.to_vec();
-            if let Ok(password) =
-                key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut body)
-            {
-                return Ok(String::from_utf8_lossy(password).into_owned());
-            }
-        }
-        let what = "the subscription's password was encrypted with another key than this node has";
-        Err(
-            SqlError::new(state::SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION, what).hint(
-                "Give all SQL nodes the same subscription_key_file, or use ALTER SUBSCRIPTION … CONNECTION.",
-            ),
-        )
+        let (nonce, body) = stored.split_first_chunk::<NONCE_LEN>().ok_or_else(other_key)?;
+        let (key, mut body) = (self.key()?, body.to_vec());
+        let opened = key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut body);
+        let password = opened.map_err(|_| other_key())?;
+        Ok(String::from_utf8_lossy(password).into_owned())
     }
 
     fn wake(&self) {
@@ -178,10 +167,10 @@ mod tests {
             "secret"
         );
         assert!(Node::new("a".to_owned(), None).decrypt(&stored).is_err());
-        // The first format, from a cluster that had no key file yet.
+        // The first format.
         assert_eq!(
             keyed
-                .decrypt("AAECAwQFBgcICQoLpdfK4vCMDWr5qY5+DIWZwofGAqXp3w==")
+                .decrypt("AAECAwQFBgcICQoLcHHTb8jxXPBNKP4G1mIcmokrOi9NwA==")
                 .unwrap(),
             "secret"
         );

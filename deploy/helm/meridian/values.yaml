@@ -46,6 +46,10 @@ configuration: ""
 # A UUID. Default: one that follows from the namespace and the release's name. It never changes.
 clusterId: ""
 
+# A Secret whose entry `key` encrypts the passwords of subscriptions: `openssl rand -hex 32`.
+# Default: none, and such passwords are refused.
+subscriptionSecret: ""
+
 tls:
   # Without TLS, everyone who reaches a pod can read and change everything.
   enabled: true

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use super::dump::Statement;
 use super::relations::{self, Kind, Relation};
 use super::release;
-use super::server::Server;
+use super::server::{Server, literal};
 use crate::failure::{Code, Failure};
 use crate::output::{Format, Printer};
 
@@ -81,6 +81,26 @@ pub(super) async fn source(source: &Server) -> Result<Vec<Finding>, Failure> {
         ));
     }
     Ok(findings)
+}
+
+/// Tries whether the target takes a subscription with this connection string, and undoes it.
+pub(super) async fn subscription(target: &Server, connection: &str) -> Result<Option<Finding>, Failure> {
+    let statement = format!(
+        "CREATE SUBSCRIPTION meridian_migrate CONNECTION {} PUBLICATION p WITH (connect = false)",
+        literal(connection)
+    );
+    target.run("BEGIN").await?;
+    let refused = target.try_query(&statement).await.err();
+    target.run("ROLLBACK").await?;
+    // Another check reports a user who is no superuser.
+    let Some(error) = refused.filter(|error| error.code != "42501") else {
+        return Ok(None);
+    };
+    if !matches!(error.code, "0A000" | "55000" | "58030") {
+        return Err(target.failure(&error));
+    }
+    let advice = error.hint.clone().unwrap_or_default();
+    Ok(Some(Finding::problem(format!("in Meridian, {}", error.message), advice)))
 }
 
 /// The problems of the target.

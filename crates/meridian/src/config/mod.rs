@@ -79,7 +79,7 @@ pub struct ClusterSection {
     #[serde(default, deserialize_with = "sql::settings")]
     pub sql: Vec<(String, String)>,
     /// The file with the key that encrypts the passwords of subscriptions. Only SQL nodes read it.
-    /// Default: the key follows from the cluster's id, which is no secret.
+    /// Default: none, and such passwords are refused.
     #[serde(default)]
     pub subscription_key_file: Option<PathBuf>,
     /// Encrypted connections and logins. Default: none.

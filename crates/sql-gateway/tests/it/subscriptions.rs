@@ -2,6 +2,7 @@
 
 mod publisher;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -52,11 +53,16 @@ fn store(cluster: &FakeCluster) -> Arc<ClientStore> {
 
 /// A further node of the cluster, which runs subscriptions.
 async fn subscribing(cluster: &FakeCluster) -> Server {
+    let key_file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/subscriptions/key.txt");
+    subscribing_with(cluster, Some(key_file.into())).await
+}
+
+async fn subscribing_with(cluster: &FakeCluster, key_file: Option<PathBuf>) -> Server {
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
     let options = meridian_sql_gateway::Options::within(meridian_sql_gateway::budget(None));
     tokio::spawn(meridian_sql_gateway::serve_with(
-        options.subscriptions("one".to_owned(), None),
+        options.subscriptions("one".to_owned(), key_file),
         socket,
         cluster.client_with(Builder::default().changes_tables()),
         None,
@@ -278,6 +284,17 @@ async fn a_restored_cluster_leaves_the_slot_to_the_original() {
         publisher.count("START_REPLICATION") + publisher.count("DROP_REPLICATION_SLOT"),
         0
     );
+}
+
+#[tokio::test]
+async fn a_password_is_refused_without_a_key_file() {
+    let node = subscribing_with(&FakeCluster::new(), None).await;
+    let client = node.connect().await;
+    let create = |to: &str| format!("CREATE SUBSCRIPTION s CONNECTION '{to}' PUBLICATION p WITH (connect = false)");
+    assert_eq!(answer(&client, &create("password=s3cret")).await, "error 55000");
+    rows(&client, &create("host=127.0.0.1")).await;
+    let alter = "ALTER SUBSCRIPTION s CONNECTION 'postgres://me:s3cret@127.0.0.1'";
+    assert_eq!(answer(&client, alter).await, "error 55000");
 }
 
 #[tokio::test]

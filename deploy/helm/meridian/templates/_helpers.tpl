@@ -87,6 +87,9 @@ id = {{ include "meridian.id" $root | quote }}
 {{- if $root.Values.tls.enabled }}
 tls = { mode = "required" }
 {{- end }}
+{{- if $root.Values.subscriptionSecret }}
+subscription_key_file = "/run/secrets/subscription/key"
+{{- end }}
 {{ $root.Values.configuration }}
 [[node]]
 region = {{ $pool.region | quote }}

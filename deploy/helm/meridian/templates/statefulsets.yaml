@@ -107,7 +107,14 @@ spec:
             {{- if $.Values.tls.enabled }}
             - {name: node, mountPath: /run/secrets/node, readOnly: true}
             {{- end }}
+            {{- if and $.Values.subscriptionSecret (has "sql" $pool.roles) }}
+            - {name: subscription, mountPath: /run/secrets/subscription, readOnly: true}
+            {{- end }}
       volumes:
+        {{- if and $.Values.subscriptionSecret (has "sql" $pool.roles) }}
+        - name: subscription
+          secret: {secretName: {{ $.Values.subscriptionSecret | quote }}, defaultMode: 288}
+        {{- end }}
         - {name: templates, configMap: {name: {{ $.Release.Name | quote }}}}
         {{- if $.Values.tls.enabled }}
         - name: node

@@ -67,7 +67,7 @@ impl EngineSession {
                 None,
             ) => {
                 let mut new = self.new_subscription(&*subscriber, name, publications).await?;
-                self.set_connection(&*subscriber, &mut new, connection)?;
+                set_connection(&*subscriber, &mut new, connection)?;
                 self.create_subscription(&*subscriber, new, options, audited)
                     .await?;
             }
@@ -165,30 +165,6 @@ impl EngineSession {
             publications: options::publications(&[], SubscriptionEdit::Set, publications)?,
             ..Subscription::default()
         })
-    }
-
-    fn set_connection(
-        &mut self,
-        subscriber: &dyn Subscriber,
-        subscription: &mut Subscription,
-        text: &str,
-    ) -> SqlResult<()> {
-        let parsed = Conninfo::parse(text)?;
-        let encrypted = parsed
-            .password
-            .as_deref()
-            .map(|password| subscriber.encrypt(password));
-        (subscription.connection, subscription.password) = (parsed.to_string(), encrypted.transpose()?);
-        if subscription.password.is_some() && !subscriber.has_secret_key() {
-            let what = "readers of the archive or of all keys can decrypt the password";
-            self.notices.push(Notice {
-                severity: "WARNING",
-                error: SqlError::new(state::WARNING, what).hint(
-                    "Set subscription_key_file under [cluster], then use ALTER SUBSCRIPTION … CONNECTION.",
-                ),
-            });
-        }
-        Ok(())
     }
 
     async fn create_subscription(
@@ -309,7 +285,7 @@ impl EngineSession {
             SubscriptionChange::Enable(true) => {
                 (new.is_enabled, new.cluster) = (true, subscriber.cluster().to_owned());
             }
-            SubscriptionChange::Connection(text) => self.set_connection(subscriber, &mut new, text)?,
+            SubscriptionChange::Connection(text) => set_connection(subscriber, &mut new, text)?,
             SubscriptionChange::Publications {
                 edit,
                 names,
@@ -414,6 +390,23 @@ impl EngineSession {
         }
         self.commit().await
     }
+}
+
+fn set_connection(subscriber: &dyn Subscriber, subscription: &mut Subscription, text: &str) -> SqlResult<()> {
+    let parsed = Conninfo::parse(text)?;
+    subscription.password = match &parsed.password {
+        // Readers of the archive would get it.
+        Some(_) if !subscriber.has_secret_key() => {
+            return Err(not_allowed("this node has no key to encrypt a subscription's password").hint(
+                "Give all SQL nodes one file from `openssl rand -hex 32` as subscription_key_file under \
+                 [cluster], and restart them. Or log in with sslcert and sslkey instead of a password.",
+            ));
+        }
+        Some(password) => Some(subscriber.encrypt(password)?),
+        None => None,
+    };
+    subscription.connection = parsed.to_string();
+    Ok(())
 }
 
 fn exists(name: &str) -> SqlError {

@@ -329,6 +329,15 @@ async fn statements_are_checked_and_transactional() {
         DROP SUBSCRIPTION r => error 42501
         SELECT subname, subconninfo FROM pg_subscription => r|NULL
         RESET ROLE
+        CREATE ROLE ann SUPERUSER
+        ALTER SUBSCRIPTION r OWNER TO ann
+        ALTER ROLE ann RENAME TO eve
+        SELECT subowner::regrole FROM pg_subscription => eve
+        DROP ROLE eve => error 2BP01
+        REASSIGN OWNED BY eve TO dan => error 42501
+        REASSIGN OWNED BY eve TO stranger
+        SELECT count(*) FROM pg_subscription JOIN pg_roles r ON r.oid = subowner => 1
+        DROP ROLE eve
         DROP SUBSCRIPTION IF EXISTS s
         DROP SUBSCRIPTION r
         CREATE DATABASE shop"

@@ -44,6 +44,14 @@ impl Ddl<'_> {
         let heir = self.role_named(to)?;
         self.require_privileges_of(&heir, "reassign")?;
         self.give_up(&roles, Some(&heir), &databases).await?;
+        for role in &roles {
+            let had_any = self.reassign_subscriptions(role, &heir).await?;
+            if had_any && !self.context.roles.is_superuser(&heir) {
+                let what = "the owner of a subscription must be a superuser";
+                return Err(refusal(self.context, what.to_owned()));
+            }
+            self.has_changed_database |= had_any;
+        }
         Ok("REASSIGN OWNED")
     }
 

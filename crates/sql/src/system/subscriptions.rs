@@ -3,7 +3,7 @@
 use meridian_sql_ir::catalog::subscriptions::{Failure, Status, SubscriptionState};
 use meridian_sql_ir::catalog::{Database, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::privileges::inquiry::role_oid;
+use meridian_sql_ir::privileges::inquiry::{bootstrap_user, role_oid};
 use meridian_sql_ir::system::{Needs, Relation};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::{Datum, Oid};
@@ -18,7 +18,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         subdbid: oid = Database::oid_of(subscription.database),
         subskiplsn: pg_lsn = lsn(if subscription.skip < position.lsn { 0 } else { subscription.skip }),
         subname: name = &subscription.name,
-        subowner: oid = role_oid(&env.context, &subscription.owner),
+        subowner: oid = owner(env, &subscription.owner),
         subenabled: bool = subscription.is_enabled,
         subbinary: bool = false,
         substream: bool = false,
@@ -103,6 +103,15 @@ fn tables(env: &Env) -> Vec<SubscribedTable> {
 
 fn running<'a>(env: &Env, status: &'a Status) -> Option<&'a Status> {
     (status.worker != 0 && status.until > env.context.clock_time()).then_some(status)
+}
+
+/// `pg_dump` refuses an owner that `pg_roles` lacks: a removed user, or without TLS most names.
+fn owner(env: &Env, name: &str) -> Oid {
+    let context = &env.context;
+    match context.roles.exists(name) {
+        true => role_oid(context, name),
+        false => role_oid(context, bootstrap_user(context)),
+    }
 }
 
 fn is_superuser(env: &Env) -> bool {

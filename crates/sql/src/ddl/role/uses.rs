@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::role_settings::RoleSettings;
+use meridian_sql_ir::catalog::subscriptions::{Subscription, encode, load_range};
 use meridian_sql_ir::catalog::{self, Database, Object, Survey, keys};
 use meridian_sql_ir::privileges::Acl;
 use meridian_sql_ir::store::read_range;
@@ -24,12 +25,15 @@ impl Ddl<'_> {
             return Ok(());
         }
         let databases = self.all_databases().await?;
+        let subscriptions = self.all_subscriptions().await?;
         // The changes of this database are merged at the commit, which must look for new uses.
         self.touch().await?;
         self.database(&self.catalog.database.name).await?;
         for name in names {
             self.catalog.surveys.insert(Survey::Role(name.clone()));
             let mut lines = self.uses_here(name);
+            let own = subscriptions.iter().filter(|found| found.owner == *name);
+            lines.extend(own.map(|found| format!("owner of subscription {}", found.name)));
             for (database, objects) in &databases {
                 if database.names(name) {
                     let how = if database.owner == *name {
@@ -142,10 +146,30 @@ impl Ddl<'_> {
                 catalog::touch_at(&*run.txn, keys::across(current, number, &keys::catalog_version())).await?;
             }
         }
+        self.reassign_subscriptions(old, new).await?;
         let mut settings = RoleSettings::for_update(&*run.txn, old, roles).await?;
         run.txn.delete(keys::role_settings(old)).await?;
         new.clone_into(&mut settings.role);
         settings.store(&*run.txn).await
+    }
+
+    /// Gives a role's subscriptions in all databases to another. Returns whether it had any.
+    pub(in crate::ddl) async fn reassign_subscriptions(&self, old: &str, new: &str) -> SqlResult<bool> {
+        let mut own = self.all_subscriptions().await?;
+        own.retain(|found| found.owner == old);
+        for subscription in &mut own {
+            new.clone_into(&mut subscription.owner);
+            let (key, value) = (subscription.key(), encode(&*subscription)?);
+            self.run.txn.put(key, value).await?;
+        }
+        Ok(!own.is_empty())
+    }
+
+    /// Those of all databases. The commit fails if others change one meanwhile.
+    async fn all_subscriptions(&self) -> SqlResult<Vec<Subscription>> {
+        let (txn, (start, end)) = (&*self.run.txn, keys::subscriptions(None));
+        txn.check_range(start.clone(), end.clone()).await?;
+        load_range(txn, (start, end)).await
     }
 
     /// All databases, and the objects of those other than the current one. The commit fails if

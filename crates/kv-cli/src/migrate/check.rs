@@ -100,7 +100,10 @@ pub(super) async fn subscription(target: &Server, connection: &str) -> Result<Op
         return Err(target.failure(&error));
     }
     let advice = error.hint.clone().unwrap_or_default();
-    Ok(Some(Finding::problem(format!("in Meridian, {}", error.message), advice)))
+    Ok(Some(Finding::problem(
+        format!("in Meridian, {}", error.message),
+        advice,
+    )))
 }
 
 /// The problems of the target.

@@ -290,7 +290,8 @@ async fn a_restored_cluster_leaves_the_slot_to_the_original() {
 async fn a_password_is_refused_without_a_key_file() {
     let node = subscribing_with(&FakeCluster::new(), None).await;
     let client = node.connect().await;
-    let create = |to: &str| format!("CREATE SUBSCRIPTION s CONNECTION '{to}' PUBLICATION p WITH (connect = false)");
+    let create =
+        |to: &str| format!("CREATE SUBSCRIPTION s CONNECTION '{to}' PUBLICATION p WITH (connect = false)");
     assert_eq!(answer(&client, &create("password=s3cret")).await, "error 55000");
     rows(&client, &create("host=127.0.0.1")).await;
     let alter = "ALTER SUBSCRIPTION s CONNECTION 'postgres://me:s3cret@127.0.0.1'";

@@ -4,13 +4,13 @@ use meridian_sql_functions::Rows;
 use meridian_sql_ir::catalog::{Catalog, Event, Object, PG_CATALOG, Publication, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_ir::privileges::inquiry::role_oid;
 use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::arguments::{oid_at, rows_of, text_at};
 use super::declare::{NULL, relation};
 use super::dependencies::{Address, Target};
+use super::roles::owner_oid;
 
 pub(super) const PG_PUBLICATION: Oid = Oid(6104);
 const PG_PUBLICATION_REL: Oid = Oid(6106);
@@ -22,7 +22,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         |env| for publication in env.catalog.publications();
         oid: oid = publication.oid,
         pubname: name = &publication.name,
-        pubowner: oid = role_oid(&env.context, &publication.owner),
+        pubowner: oid = owner_oid(env, &publication.owner),
         puballtables: bool = publication.has_all_tables,
         pubinsert: bool = publication.events.contains(&Event::Insert),
         pubupdate: bool = publication.events.contains(&Event::Update),

@@ -394,17 +394,18 @@ impl EngineSession {
 
 fn set_connection(subscriber: &dyn Subscriber, subscription: &mut Subscription, text: &str) -> SqlResult<()> {
     let parsed = Conninfo::parse(text)?;
-    subscription.password = match &parsed.password {
-        // Readers of the archive would get it.
-        Some(_) if !subscriber.has_secret_key() => {
-            return Err(not_allowed("this node has no key to encrypt a subscription's password").hint(
+    subscription.password =
+        match &parsed.password {
+            // Readers of the archive would get it.
+            Some(_) if !subscriber.has_secret_key() => {
+                return Err(not_allowed("this node has no key to encrypt a subscription's password").hint(
                 "Give all SQL nodes one file from `openssl rand -hex 32` as subscription_key_file under \
                  [cluster], and restart them. Or log in with sslcert and sslkey instead of a password.",
             ));
-        }
-        Some(password) => Some(subscriber.encrypt(password)?),
-        None => None,
-    };
+            }
+            Some(password) => Some(subscriber.encrypt(password)?),
+            None => None,
+        };
     subscription.connection = parsed.to_string();
     Ok(())
 }

@@ -147,13 +147,11 @@ async fn query(
         retention: node.file.cluster.settings.retention(),
         far_storage: all.filter(|name| !near.contains(name)).collect(),
         journals: nearest(node, Role::Journal),
-        restored_at: Timestamp(
-            node.file
-                .cluster
-                .restored
-                .as_ref()
-                .map_or(0, |restored| restored.at),
-        ),
+        restored_at: match &node.file.cluster.restored {
+            Some(restored) => Timestamp(restored.at),
+            // A fork has no such section.
+            None => node.node.settings.query.restored_at,
+        },
         ..node.node.settings.query.clone()
     };
     let storage = near.into_iter().map(|name| storage_node(node, name)).collect();

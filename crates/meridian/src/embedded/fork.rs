@@ -30,7 +30,7 @@ pub async fn fork(options: &Options, location: Location, view: &View) -> Result<
     Ok(file.cluster.id.unwrap_or_default().to_string())
 }
 
-/// Gives the storage nodes of a fork their past.
+/// Gives the storage nodes of a fork their past, and keeps watches from beginning in it.
 pub(super) async fn attach(options: &Options, file: &mut File) -> Result<(), Error> {
     let Some(Past {
         restored,
@@ -49,6 +49,7 @@ pub(super) async fn attach(options: &Options, file: &mut File) -> Result<(), Err
     }
     for node in &mut file.nodes {
         node.settings.storage.origin = Origin::Fork(base.clone());
+        node.settings.query.restored_at = Timestamp(restored.at);
     }
     Ok(())
 }

@@ -249,9 +249,11 @@ impl Call {
     /// Starts or stops the reader, and gives back the quota of watches that have ended.
     fn tidy(&mut self) {
         self.quota.shrink_to(self.count());
-        if self.behind.count() == 0 {
-            self.catch_up = None;
-        } else if self.catch_up.is_none() {
+        // When the oldest watch ends, the others must not wait for commits that only it needed.
+        let behind = &self.behind;
+        self.catch_up
+            .take_if(|reader| behind.iter().all(|watch| watch.position > reader.position));
+        if self.catch_up.is_none() {
             let oldest = self.behind.iter().map(|watch| watch.position).min();
             self.catch_up = oldest.map(|position| CatchUp::start(self.feed.clone(), position));
         }

@@ -145,6 +145,8 @@ impl Connection {
             self.interrupts.forget();
             self.deadline = match self.channel.session.timeout_ms("transaction_timeout") {
                 0 => None,
+                // START_REPLICATION is no transaction, and does not end by itself.
+                _ if self.channel.session.is_replication() && self.channel.is_idle() => None,
                 ms => self
                     .deadline
                     .or_else(|| Some(Instant::now() + Duration::from_millis(ms))),

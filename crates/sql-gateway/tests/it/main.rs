@@ -38,6 +38,7 @@ mod server;
 mod session_state;
 mod sessions;
 mod shortcuts;
+mod slots;
 mod subscriptions;
 mod system_keys;
 mod time_zones;

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use meridian_sql_executor::slots::Listing;
 use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, keys, unknown_publication};
 use meridian_sql_ir::privileges::{Privilege, Protected, refusal, require_member};
 use meridian_sql_parser::ast::{
@@ -89,6 +90,7 @@ impl Ddl<'_> {
             PublicationAction::Owner(role) => self.give_publication(publication, role),
             PublicationAction::Rename(new) => {
                 self.check_publication_name(&new.value)?;
+                Box::pin(self.require_no_slot(&publication.name)).await?;
                 publication.name.clone_from(&new.value);
                 Ok(())
             }
@@ -109,6 +111,28 @@ impl Ddl<'_> {
                 self.change_members(publication, *change, objects).await
             }
         }
+    }
+
+    /// Events name their publications, so a consumer would silently miss those that were recorded
+    /// under the other name.
+    async fn require_no_slot(&self, renamed: &str) -> SqlResult<()> {
+        let Some(listing) = Listing::with_users(&*self.run.session.store).await? else {
+            return Ok(());
+        };
+        let database = self.catalog.database.number;
+        let mut slots = listing.slots.iter();
+        let Some(slot) =
+            slots.find(|slot| slot.database == database && !slot.is_lost && listing.exists(slot))
+        else {
+            return Ok(());
+        };
+        let what = format!(
+            "cannot rename publication \"{renamed}\" while replication slot \"{}\" exists",
+            slot.name
+        );
+        Err(SqlError::new(state::OBJECT_IN_USE, what).hint(
+            "Create a publication with the new name, and let consumers read both until they have caught up.",
+        ))
     }
 
     async fn change_members(

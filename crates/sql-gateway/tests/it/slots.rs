@@ -1,0 +1,87 @@
+//! Replication slots whose lock or whose changes are gone.
+
+use std::sync::Arc;
+
+use meridian_client::Builder;
+use meridian_client::fake::FakeCluster;
+use meridian_postgres::client::Connection;
+use meridian_sql::Context;
+use meridian_sql::conninfo::Conninfo;
+use meridian_sql::execute::SessionLocks;
+use meridian_sql::execute::slots::{NewSlot, PLUGIN};
+use meridian_sql::publisher::Publisher;
+use meridian_sql_gateway::ClientStore;
+use tokio_postgres::error::SqlState;
+
+use crate::server::{Server, code, rows};
+
+const SETUP: &str = "CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t";
+const CREATE: &str = "SELECT slot_name FROM pg_create_logical_replication_slot('s', 'pgoutput')";
+const START: &str = "START_REPLICATION SLOT s LOGICAL 0/0 (proto_version '1', publication_names 'p')";
+
+async fn consumer(server: &Server) -> Connection {
+    let port = server.address.port();
+    let target = format!("host=127.0.0.1 port={port} user=me dbname=meridian sslmode=disable");
+    let target = Conninfo::parse(&target).unwrap();
+    Connection::open(&target, &[("replication", "database")])
+        .await
+        .unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_that_has_lost_its_lock_to_another_confirms_nothing() {
+    let cluster = FakeCluster::new();
+    let client = cluster.client_with(Builder::default().changes_tables());
+    let store = Arc::new(ClientStore::new(client));
+    let [a, b] = [1, 2].map(|session| SessionLocks::new(store.clone(), session, Arc::default()));
+    let new = NewSlot {
+        name: "s",
+        plugin: PLUGIN,
+        database: 0,
+        is_temporary: false,
+        position: 10,
+    };
+    a.slots.create(new, &Context::default()).await.unwrap();
+    let first = a.slots.acquire("s", 0).await.unwrap();
+    assert_eq!(first.confirm(20).await.unwrap(), 20);
+
+    cluster.forget_locks();
+    let second = b.slots.acquire("s", 0).await.unwrap();
+    assert_eq!(first.confirm(30).await.unwrap_err().code, "55006");
+    assert_eq!(second.confirm(15).await.unwrap(), 20);
+}
+
+#[tokio::test]
+async fn a_slot_whose_changes_are_trimmed_is_lost_instead_of_skipping_them() {
+    let server = Server::open().await;
+    let sql = server.connect().await;
+    for text in [SETUP, CREATE, "INSERT INTO t VALUES (1)"] {
+        rows(&sql, text).await;
+    }
+    server.cluster.expire_snapshots();
+    let first = consumer(&server).await;
+    first.begin_copy(START).await.unwrap();
+    let error = loop {
+        match first.receive().await {
+            Ok(message) => assert_eq!(message.unwrap()[0], b'k', "only keepalives come"),
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(error.code, "55000");
+    let status = "SELECT wal_status FROM pg_replication_slots";
+    assert_eq!(rows(&sql, status).await, ["lost"]);
+    let second = consumer(&server).await;
+    assert_eq!(second.begin_copy(START).await.unwrap_err().code, "55000");
+}
+
+#[tokio::test]
+async fn a_publication_keeps_its_name_while_a_slot_may_read_it() {
+    let server = Server::open().await;
+    let sql = server.connect().await;
+    rows(&sql, SETUP).await;
+    rows(&sql, CREATE).await;
+    let rename = "ALTER PUBLICATION p RENAME TO q";
+    assert_eq!(code(&sql, rename).await, SqlState::OBJECT_IN_USE);
+    rows(&sql, "SELECT pg_drop_replication_slot('s')").await;
+    rows(&sql, rename).await;
+}

@@ -170,8 +170,27 @@ pub(crate) fn storage_hops(node: &str, took: Duration, beside: bool, trace: Opti
     hops
 }
 
+/// A request for the vote of another range. It is recorded when dropped, because the home's answer
+/// may overtake the voter's.
+pub(crate) struct VoteCall<'a> {
+    pub(crate) span: &'a Span,
+    pub(crate) node: &'a str,
+    pub(crate) stream: u64,
+    pub(crate) asked: Instant,
+    /// The measurements of the voter, if it has answered.
+    pub(crate) trace: Option<VoterTrace>,
+}
+
+impl Drop for VoteCall<'_> {
+    fn drop(&mut self) {
+        let trace = self.trace.take();
+        self.span
+            .add(|| prepare_hops(self.node, self.stream, self.asked.elapsed(), trace));
+    }
+}
+
 /// The vote of another range, as measured by the query processor.
-pub(crate) fn prepare_hops(node: &str, stream: u64, took: Duration, trace: Option<VoterTrace>) -> Vec<Hop> {
+fn prepare_hops(node: &str, stream: u64, took: Duration, trace: Option<VoterTrace>) -> Vec<Hop> {
     let mut hops = vec![Hop {
         node: node.to_owned(),
         stream,

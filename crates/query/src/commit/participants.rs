@@ -28,7 +28,7 @@ use super::verdict::VoteRefusal;
 use crate::plan::RangePart;
 use crate::processor::Processor;
 use crate::retry::remaining_ms;
-use crate::trace::prepare_hops;
+use crate::trace::VoteCall;
 
 /// The owners of the ranges besides the home.
 pub(super) type Voters = BTreeMap<StreamId, Owner>;
@@ -89,18 +89,21 @@ impl Processor {
                 timeout_ms: remaining_ms(deadlines.last_attempt),
                 ..request.clone()
             };
-            let asked = Instant::now();
+            let mut call = VoteCall {
+                span: &prepared.span,
+                node: &owner.node.0,
+                stream: stream.0,
+                asked: Instant::now(),
+                trace: None,
+            };
             let answer = self
                 .adjudicators
                 .prepare(&owner.node, request, deadlines.last_attempt)
                 .await;
-            prepared.span.add(|| {
-                let trace = match &answer {
-                    Ok(Some(decision::Result::Voted(voted))) => voted.trace.clone(),
-                    _ => None,
-                };
-                prepare_hops(&owner.node.0, stream.0, asked.elapsed(), trace)
-            });
+            if let Ok(Some(decision::Result::Voted(voted))) = &answer {
+                call.trace.clone_from(&voted.trace);
+            }
+            drop(call);
             let (error, pause) = match answer {
                 Ok(Some(decision::Result::Voted(_))) => return Ok(()),
                 Ok(Some(decision::Result::Refused(refused))) => {

@@ -222,7 +222,7 @@ families! {
          dropped and temporary tables (garbage), continue index builds (indexes), fold the large \
          transactions of dead processes (layers), renew advisory locks and leases (locks), \
          take the privileges of removed users away (removals), read the roles of a cluster \
-         without TLS (roles), and sample tables (statistics).";
+         without TLS (roles), look after replication slots (slots), and sample tables (statistics).";
 
     ADJUDICATOR_ANSWERS: COUNTER "meridian_adjudicator_answers_total" ["answer"] ADJUDICATOR ALWAYS,
         "Answered commit requests by answer: committed, voted (this range's vote on a commit of another range), \

@@ -35,7 +35,7 @@ impl Processor {
     ) -> BoxFuture<'a, KvResult<LeaseResponse>> {
         Box::pin(async move {
             self.check_version("a lease", VERSION)?;
-            if request.action() != Action::FindKeys {
+            if !matches!(request.action(), Action::FindKeys | Action::Unspecified) {
                 client.rights.use_leases()?;
             }
             let (mut backoff, mut min_start) = (self.retry.backoff(), Timestamp::ZERO);

@@ -20,6 +20,7 @@ pub use spreading::Replicas;
 
 use crate::Tap;
 use crate::layout::{Configured, Layout, Node, RegionLayout, one_region, readdressed, regions, section};
+use crate::ports::free_socket;
 
 /// A cluster of real processes. Dropping it kills them and removes their files; if the test failed,
 /// the files stay and their path is printed.
@@ -91,7 +92,7 @@ impl Cluster {
         cluster.is_secure = is_secure;
         init(None, &cluster.config, if is_secure { &["--secure"] } else { &[] });
         for node in cluster.nodes.clone() {
-            let behind = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
+            let behind = free_socket("127.0.0.1").local_addr();
             let behind = behind.expect("a free port").to_string();
             let socket = TcpListener::bind(&node.address).expect("the node's address is free");
             tap.listen(socket, behind.clone()).expect("the tap listens");
@@ -417,7 +418,7 @@ impl Cluster {
     /// Adds a node to the configuration. Running nodes keep using the configuration that they have
     /// read.
     pub fn add_node(&mut self, name: &str, region: &str, role: &'static str) {
-        let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let socket = free_socket("127.0.0.1");
         let node = Node {
             name: name.to_owned(),
             region: region.to_owned(),

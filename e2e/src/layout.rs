@@ -1,8 +1,9 @@
 //! The processes of a test cluster, and its configuration.
 
 use std::fmt::Write as _;
-use std::net::TcpListener;
 use std::path::Path;
+
+use crate::ports::free_socket;
 
 /// The number of nodes of each role. Each node is a separate process.
 #[derive(Clone, Copy, Debug)]
@@ -202,7 +203,7 @@ fn configured(
     for (name, region, role) in wanted {
         // Keep all sockets bound until all ports are chosen, so that no port is chosen twice.
         let mut free_address = || {
-            let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
+            let socket = free_socket("127.0.0.1");
             let address = socket.local_addr().expect("its address").to_string();
             sockets.push(socket);
             address
@@ -253,7 +254,7 @@ pub(crate) fn readdressed(directory: &Path, keep: &[&str]) -> Configured {
                 if !keep.contains(&node.name.as_str()) {
                     // Keep the socket bound until all ports are chosen, so that no port is chosen
                     // twice.
-                    let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
+                    let socket = free_socket("127.0.0.1");
                     node.address = socket.local_addr().expect("its address").to_string();
                     sockets.push(socket);
                 }

@@ -9,6 +9,7 @@ pub mod ledger;
 pub mod load;
 mod owners;
 pub mod pgbench;
+mod ports;
 pub mod region_loss;
 mod tap;
 

@@ -2,10 +2,10 @@
 //! no other node.
 
 use std::fs;
-use std::net::TcpListener;
 
 use super::Cluster;
 use crate::layout::{Configured, Node};
+use crate::ports::free_socket;
 
 const TEMPLATE: &str = include_str!("../../../deploy/debian/cluster.toml");
 /// Every certificate is valid for 127.0.0.1. With this host, the nodes that join have to learn the
@@ -14,7 +14,7 @@ const FIRST_HOST: &str = "127.0.0.2";
 
 /// A section like the template's, and its node. A witness has only the role journal.
 fn section(name: &str, region: &str, host: &str, is_witness: bool) -> (String, Node) {
-    let sockets = [host, "127.0.0.1"].map(|host| TcpListener::bind((host, 0)).expect("a free port"));
+    let sockets = [host, "127.0.0.1"].map(free_socket);
     let [address, postgres] = sockets.map(|socket| socket.local_addr().expect("its address").to_string());
     let (_, template) = TEMPLATE.split_once("[[node]]").expect("a node");
     let lines = template.lines().filter_map(|line| match line.split(' ').next() {

@@ -1,13 +1,13 @@
 //! Nodes that join a running cluster. No other node's configuration names them.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::{Cluster, START_TIMEOUT};
 use crate::layout::{Layout, Node, one_region, section};
+use crate::ports::free_socket;
 
 /// The host of the first nodes. Every certificate is valid for 127.0.0.1, so with that address a
 /// node that joins would count as one of them.
@@ -44,7 +44,7 @@ impl Cluster {
     /// Writes the configuration of a node that joins through `router` when it is started. `lines`
     /// are added to its section.
     pub fn prepare_to_join(&mut self, name: &str, role: &'static str, router: &str, lines: &str) {
-        let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let socket = free_socket("127.0.0.1");
         let through = self
             .nodes
             .iter()

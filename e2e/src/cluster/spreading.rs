@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use meridian_client::proto::ReplicaStatus;
@@ -10,6 +9,7 @@ use tokio::time::sleep;
 
 use super::Cluster;
 use crate::layout::{Node, section};
+use crate::ports::free_socket;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(500);
@@ -25,7 +25,7 @@ impl Cluster {
     pub async fn join_all(&mut self, nodes: &[(&str, &str, &'static str)]) {
         let first = fs::read_to_string(&self.config).expect("the configuration");
         let (shared, _) = first.split_once("[[node]]").expect("a node");
-        let free = |_| TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let free = |_| free_socket("127.0.0.1");
         let sockets: Vec<_> = nodes.iter().map(free).collect();
         for (&(name, region, role), socket) in nodes.iter().zip(sockets) {
             let node = Node {

@@ -29,7 +29,9 @@ new_databases() {
 
 # Runs kv-cli migrate, and kills it after some seconds: migrate_for SECONDS OPTION...
 migrate_for() {
-    timeout --foreground --signal KILL "$1" "$kv_cli" migrate "$owner" --to "$through" --no-owner "${@:2}" \
+    local options=("${@:2}")
+    [[ $* == *--data-only* ]] || options+=(--no-owner)
+    timeout --foreground --signal KILL "$1" "$kv_cli" migrate "$owner" --to "$through" "${options[@]}" \
         &>"$dir/migrate.log"
 }
 

@@ -274,7 +274,7 @@ fn every_finding_is_in_docs_alarms() {
     let is_word =
         |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
     // In the sources each name is an argument on its own line.
-    let kinds: std::collections::BTreeSet<&str> = sources
+    let kinds: BTreeSet<&str> = sources
         .iter()
         .flat_map(|source| source.lines())
         .filter_map(|line| line.trim().strip_prefix('"')?.strip_suffix("\","))

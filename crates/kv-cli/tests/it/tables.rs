@@ -55,7 +55,8 @@ async fn answer(client: &Client, text: &str) -> String {
 async fn ranges_of(client: &Client, statement: &str) -> usize {
     let plan = answer(client, &format!("EXPLAIN ANALYZE {statement}")).await;
     assert!(plan.contains("home at "), "{plan}");
-    1 + plan.matches("vote at ").count()
+    // The home lists only the votes that it has waited for.
+    1 + plan.matches("prepare at ").count()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

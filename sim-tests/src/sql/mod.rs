@@ -101,6 +101,9 @@ const LOCK_NOT_AVAILABLE: &str = "55P03";
 /// From how many rows on a COPY is a large load.
 const LOAD_ROWS: usize = 5;
 
+/// How long after the faults the sessions of `lots` compete before they yield to a starved one.
+const CONTENTION: Duration = Duration::from_secs(10);
+
 /// What a session does again and again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Work {
@@ -402,11 +405,32 @@ impl Process {
         self.notes.judge(&session.name, error, &expected);
     }
 
+    /// Whether this session has committed since the faults, and an optimistic one of its workload
+    /// has not. On hot rows, that one can lose every conflict against nearer or locking sessions.
+    fn starves_another(&self, work: Work, name: &str) -> bool {
+        let progress = self.control.progress.borrow();
+        let is_behind = |name: &str| progress.get(name).is_some_and(Option::is_none);
+        let mut all = (1..=self.plan.hosts.len()).flat_map(|host| workers_of(&self.plan, host));
+        !is_behind(name)
+            && all.any(|(other, its_work, level)| {
+                its_work == work && level == Level::Snapshot && is_behind(&other)
+            })
+    }
+
     /// Runs transactions until the run ends.
     async fn work(&self, work: Work, mut session: Session, mut rng: StdRng) {
         self.notes.ready().await;
+        let mut calm_since: Option<Duration> = None;
         while self.control.phase.get() < Phase::Finish {
             let is_calm = self.control.phase.get() >= Phase::Calm;
+            if is_calm && work == Work::Lots {
+                let now = self.time.elapsed();
+                let since = *calm_since.get_or_insert(now);
+                if now >= since + CONTENTION && self.starves_another(work, &session.name) {
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                    continue;
+                }
+            }
             let result = work.step(&mut session, &mut rng, &self.notes).await;
             if let Err(error) = &result {
                 self.judge(work, &session, error);

@@ -35,7 +35,7 @@ pub trait Subscriber: Debug + Send + Sync {
         to: &'a Conninfo,
         parameters: &'a [(&'a str, &'a str)],
     ) -> BoxFuture<'a, SqlResult<Box<dyn Publisher>>>;
-    /// Whether the key of [`Self::encrypt`] is a secret. If not, the cluster's id gives it.
+    /// Whether the key of [`Self::encrypt`] is a secret.
     fn has_secret_key(&self) -> bool;
     /// The form in which a password is stored.
     fn encrypt(&self, password: &str) -> SqlResult<String>;

@@ -28,6 +28,9 @@ use crate::workload::{AUDITOR, Phase, Workload};
 const SETUP_LIMIT: Duration = Duration::from_secs(30);
 /// Every client must commit again within this time after the last fault.
 const CALM_LIMIT: Duration = Duration::from_secs(30);
+/// Sessions of `lots` get this much more where layers cross distant regions. Tiny thresholds make a
+/// round trip of every few keys, so one commit can keep the others from the table for over 10 s.
+const DISTANT_LAYERS: Duration = Duration::from_secs(30);
 /// Then every outcome must be known within this time, which is longer than the longest deadline.
 const FINISH_LIMIT: Duration = Duration::from_secs(30);
 /// Then the auditor must have read everything within this time.
@@ -196,12 +199,25 @@ impl Simulation {
         let shared = self.shared.clone();
         let is_reshaped = || !control.is_operating.get() && shared.newest_map().reshaping.pending.is_empty();
         let all_got_on = || control.progress.borrow().values().all(Option::is_some);
-        if !self.until(CALM_LIMIT, || all_got_on() && is_reshaped())? {
+        let only_lots_remain = || {
+            let progress = control.progress.borrow();
+            progress
+                .iter()
+                .all(|(name, at)| at.is_some() || name.contains("-lots"))
+        };
+        let has_distant_layers = shared.plan.large.is_some() && shared.plan.regions.distances.is_some();
+        let mut waited = CALM_LIMIT;
+        let mut is_live = self.until(CALM_LIMIT, || all_got_on() && is_reshaped())?;
+        if !is_live && has_distant_layers && is_reshaped() && only_lots_remain() {
+            waited += DISTANT_LAYERS;
+            is_live = self.until(DISTANT_LAYERS, || all_got_on() && is_reshaped())?;
+        }
+        if !is_live {
             if all_got_on() {
                 let map = shared.newest_map();
                 let pending = &map.reshaping.pending;
                 let what = format!(
-                    "{CALM_LIMIT:?} after the last fault the ranges are still being changed: {pending:?}"
+                    "{waited:?} after the last fault the ranges are still being changed: {pending:?}"
                 );
                 return Err(liveness(what));
             }
@@ -213,7 +229,7 @@ impl Simulation {
                 .map(|(name, _)| name.clone())
                 .collect();
             let what = format!(
-                "{CALM_LIMIT:?} after the last fault, nothing committed: {}",
+                "{waited:?} after the last fault, nothing committed: {}",
                 stuck.join(", ")
             );
             return Err(liveness(what));

@@ -11,6 +11,16 @@ use crate::plan::Plan;
 /// Its name.
 pub const AUDITOR: &str = "auditor";
 const PAUSE: Duration = Duration::from_millis(50);
+/// How often it tries to read in all ways in one snapshot.
+const ATTEMPTS: usize = 4;
+
+/// The ways to read everything, which must show the same.
+#[derive(Clone, Copy)]
+enum Way {
+    Rows,
+    Count,
+    KeysInReverse,
+}
 
 /// Prepares the data, waits until all clients have finished, and reads everything. A real cluster
 /// has no `time` to skip.
@@ -24,9 +34,7 @@ pub async fn run(mut recorder: Recorder, control: &Control, plan: &Plan, time: O
     control.phase.set(Phase::Chaos);
     control.reached(Phase::Audit).await;
     recorder.settle().await;
-    while !read_all(&mut recorder).await {
-        tokio::time::sleep(PAUSE).await;
-    }
+    audit(&mut recorder).await;
     control.phase.set(Phase::Done);
 }
 
@@ -45,29 +53,47 @@ async fn prepare(recorder: &mut Recorder, plan: &Plan) -> bool {
     txn.commit().await
 }
 
-async fn read_all(recorder: &mut Recorder) -> bool {
+/// Its last transaction begins with all rows, which the checkers take as the final state.
+async fn audit(recorder: &mut Recorder) {
+    for _ in 0..ATTEMPTS {
+        if read_all(recorder, &[Way::Rows, Way::Count, Way::KeysInReverse]).await {
+            return;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    // With tiny pages, several scans of many rows outlast a short retention.
+    for way in [Way::Count, Way::KeysInReverse, Way::Rows] {
+        while !read_all(recorder, &[way]).await {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+async fn read_all(recorder: &mut Recorder, ways: &[Way]) -> bool {
     let Some(txn) = recorder.begin(Mode::read_only()).await else {
         return false;
     };
-    let done = read_parts(&txn).await;
+    let done = read_in(&txn, ways).await;
     txn.finish(done).await
 }
 
-/// Reads everything again in other ways, which must show the same.
-async fn read_parts(txn: &Handle) -> Result<(), meridian_client::Error> {
-    txn.scan("", false).await?;
-    let parts = [
-        Part {
-            count_only: true,
-            ..Part::default()
-        },
-        Part {
-            reverse: true,
-            keys_only: true,
-            ..Part::default()
-        },
-    ];
-    for part in parts {
+async fn read_in(txn: &Handle, ways: &[Way]) -> Result<(), meridian_client::Error> {
+    for way in ways {
+        let part = match way {
+            Way::Rows => {
+                txn.scan("", false).await?;
+                continue;
+            }
+            Way::Count => Part {
+                count_only: true,
+                ..Part::default()
+            },
+            Way::KeysInReverse => Part {
+                reverse: true,
+                keys_only: true,
+                ..Part::default()
+            },
+        };
         txn.part("", part, Duration::ZERO).await?;
     }
     Ok(())

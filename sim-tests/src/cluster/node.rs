@@ -257,9 +257,12 @@ impl Node {
         streams.map(|stream| (stream.stream, stream)).collect()
     }
 
-    /// The streams in which a journal node has promised an epoch; none while it is down.
+    /// The streams in which a journal node has promised an epoch; none while it is down or being
+    /// rebuilt. A replaced disk promises with its first append, long before it may vote.
     pub fn votes_in(&self) -> BTreeSet<u64> {
-        let streams = self.streams().into_values();
+        let status = self.journal.borrow().as_ref().map(|journal| journal.status());
+        let rebuilt = status.into_iter().filter(|status| status.state != "rejoining");
+        let streams = rebuilt.flat_map(|status| status.streams);
         let promised = streams.filter(|stream| stream.promised_epoch > 0);
         promised.map(|stream| stream.stream).collect()
     }

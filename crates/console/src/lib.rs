@@ -1,0 +1,2 @@
+//! The web console.
+#![forbid(unsafe_code)]

@@ -6,7 +6,7 @@
 //! | [`requirement`] | what each RPC requires of its caller |
 //! | `protect` | finds out who calls, and refuses calls without the required permission |
 //! | `rights` | checks the keys of a caller's operations, at the query processor |
-//! | `password`, `token`, `throttle` | logins |
+//! | `password`, `token`, `throttle`, `logged_in` | logins |
 //! | `follow`, `store` | keep each node's copy of the catalogue current, and change it |
 //! | `service` | the RPCs for logins and changes |
 //! | [`audit`] | the audit log |
@@ -22,6 +22,7 @@
 pub mod audit;
 pub mod catalogue;
 mod follow;
+mod logged_in;
 pub mod password;
 mod protect;
 pub mod requirement;
@@ -48,6 +49,7 @@ use tokio::sync::{Semaphore, watch};
 pub use audit::Audit;
 pub use catalogue::{ADMINISTRATOR, Catalogue};
 pub use follow::follow;
+pub use logged_in::LoggedIn;
 pub use protect::{as_open_client, protect};
 pub use rights::Rights;
 pub use service::AccessService;
@@ -220,6 +222,25 @@ impl Access {
         password: String,
         address: Option<IpAddr>,
     ) -> KvResult<LoginResponse> {
+        let (catalogue, account) = self.check_password(user, password, address).await?;
+        let token = Token {
+            user: user.to_owned(),
+            password_version: account.password_version,
+            expires: self.now().saturating_add(TOKEN_LIFETIME),
+        };
+        Ok(LoginResponse {
+            token: token.sign(catalogue.token_key()),
+            valid_ms: u64::try_from(TOKEN_LIFETIME.as_millis()).unwrap_or(u64::MAX),
+        })
+    }
+
+    /// Checks a password. Returns the account that it belongs to, and the catalogue of that.
+    async fn check_password(
+        &self,
+        user: &str,
+        password: String,
+        address: Option<IpAddr>,
+    ) -> KvResult<(Arc<Catalogue>, Arc<Account>)> {
         check_limit(
             "length of the user's name in bytes",
             user.len(),
@@ -261,15 +282,7 @@ impl Access {
             )));
         };
         self.0.throttle.succeeded(user, address);
-        let token = Token {
-            user: user.to_owned(),
-            password_version: account.password_version,
-            expires: now.saturating_add(TOKEN_LIFETIME),
-        };
-        Ok(LoginResponse {
-            token: token.sign(catalogue.token_key()),
-            valid_ms: u64::try_from(TOKEN_LIFETIME.as_millis()).unwrap_or(u64::MAX),
-        })
+        Ok((catalogue, account))
     }
 
     fn check_throttle(&self, user: &str, address: Option<IpAddr>) -> KvResult<()> {

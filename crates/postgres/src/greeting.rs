@@ -121,7 +121,8 @@ async fn encrypt(
         .accept_postgres(stream)
         .await
         .inspect_err(|error| tracing::info!(%error, "a TLS handshake failed"))?;
-    Ok((Io::new(Either::Right(Box::new(stream))), peer, certificate))
+    let socket = Either::Right(Either::Left(Box::new(stream)));
+    Ok((Io::new(socket), peer, certificate))
 }
 
 /// Tells a client why it gets no session.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use futures::FutureExt;
 use meridian_sql_types::memory::{Budget, Held};
-use tokio::io::{AsyncWrite, AsyncWriteExt, Interest};
+use tokio::io::{AsyncWrite, AsyncWriteExt, DuplexStream, Interest};
 use tokio::net::TcpStream;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 use tokio_rustls::server::TlsStream;
@@ -26,8 +26,8 @@ use crate::wire::opening::{self, Opening};
 use crate::wire::request::{self, Request};
 use crate::wire::response::Responses;
 
-/// A connection with or without TLS.
-pub(crate) type Socket = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+/// A connection without TLS, with TLS, or within the process.
+pub(crate) type Socket = Either<TcpStream, Either<Box<TlsStream<TcpStream>>, DuplexStream>>;
 
 const READ_BYTES: usize = 16 << 10;
 /// How much is read before it is needed.
@@ -85,7 +85,7 @@ impl Io {
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
-        matches!(self.socket, Either::Right(_))
+        matches!(self.socket, Either::Right(Either::Left(_)))
     }
 
     /// The next message of a client without a session.
@@ -231,7 +231,8 @@ impl Io {
             ready!(check.poll_tick(cx));
             let stream = match &self.socket {
                 Either::Left(stream) => stream,
-                Either::Right(stream) => stream.get_ref().0,
+                Either::Right(Either::Left(stream)) => stream.get_ref().0,
+                Either::Right(Either::Right(_)) => continue,
             };
             match stream.ready(Interest::READABLE).now_or_never() {
                 Some(Ok(ready)) if !ready.is_read_closed() => {}

@@ -18,6 +18,7 @@
 //! | `io` | reads and writes the socket |
 //! | `values` | values and texts in the client's formats |
 //! | `wire` | the messages. Only this module uses the crate `pgwire` |
+//! | [`local`] | connections within the process |
 //! | [`client`] | the other side: connects to a publisher |
 //!
 //! Invariants: nothing here knows how a statement is executed, only the trait
@@ -31,6 +32,7 @@ mod connection;
 mod greeting;
 mod interrupts;
 mod io;
+pub mod local;
 mod logins;
 mod server;
 mod statements;

@@ -4,6 +4,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `gate` | lets clients in |
+//! | `entrance` | gives the gate to the web console |
 //! | `login` | ends the sessions of removed users and of old passwords |
 //! | `tasks` | background work, and since when it fails |
 //! | `subscriptions` | their workers, and the key for their passwords |
@@ -16,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 mod changes;
+mod entrance;
 mod gate;
 mod login;
 mod pages;
@@ -49,6 +51,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use changes::Journals;
+pub use entrance::Entrance;
 use gate::ClusterGate;
 pub use meridian_sql::engine::check_default;
 pub use meridian_sql::pushdown::start as start_program;
@@ -70,6 +73,7 @@ const EPOCH: i64 = 946_684_800;
 #[derive(Clone, Debug)]
 pub struct Options {
     budget: Arc<Budget>,
+    entrance: Entrance,
     settings: Vec<(String, String)>,
     temp_space: Option<Arc<TempSpace>>,
     journals: Option<Journals>,
@@ -82,6 +86,7 @@ impl Options {
     pub fn within(budget: Arc<Budget>) -> Self {
         Self {
             budget,
+            entrance: Entrance::default(),
             settings: Vec::new(),
             temp_space: temp_files::space(std::env::temp_dir(), None).ok(),
             journals: None,
@@ -100,6 +105,13 @@ impl Options {
             tracing::warn!(%directory, %error, "SQL cannot spill to disk: set data_dir or TMPDIR to a writable directory");
             None
         });
+        self
+    }
+
+    /// Other parts of the process can open sessions of this server through `entrance`.
+    #[must_use]
+    pub fn entrance(mut self, entrance: Entrance) -> Self {
+        self.entrance = entrance;
         self
     }
 
@@ -197,13 +209,14 @@ pub fn serve_with(
 fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Options) -> Arc<Engines> {
     let Options {
         budget,
+        entrance,
         settings,
         temp_space,
         journals: _,
         subscriber,
     } = options;
     let users = SharedDirectory(Arc::new(Users::new(access.cloned())));
-    Arc::new(Engines::new(Engine::with_budget(
+    let engines = Arc::new(Engines::new(Engine::with_budget(
         Arc::new(ClientStore::new(client)),
         clock,
         engine::Options {
@@ -215,7 +228,12 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
         },
         users,
         budget,
-    )))
+    )));
+    entrance.open(Arc::new(ClusterGate {
+        engines: engines.clone(),
+        access: access.cloned(),
+    }));
+    engines
 }
 
 async fn run(

@@ -169,6 +169,7 @@ pub fn verifying_engines(env: &Env, queries: &[NodeName]) -> Result<Arc<Engines>
     let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
     let options = Options {
         budget: Arc::new(Budget::new(VERIFYING_BYTES)),
+        entrance: crate::Entrance::default(),
         settings: Vec::new(),
         temp_space: None,
         subscriber: None,

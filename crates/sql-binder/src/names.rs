@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Object, PG_CATALOG, Table};
-use meridian_sql_ir::system::{Relation, SYS, missing_relation};
+use meridian_sql_ir::system::{Relation, missing_relation};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -38,10 +38,10 @@ impl Binder<'_> {
     fn schema_with(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Oid>> {
         let is_system = |schema: Oid| self.builtins.relation(schema, name).is_some();
         let has_it = |schema: &Oid| is_system(*schema) || self.catalog.relation_in(*schema, name).is_some();
-        if schema == Some("sys") && is_system(SYS) {
-            return Ok(Some(SYS));
-        }
         if let Some(schema) = schema {
+            if let Some(found) = self.builtins.unlisted_relation(self.catalog, schema, name) {
+                return Ok(Some(found.schema));
+            }
             let schema = self.catalog.schema_for(schema, self.context)?;
             self.require_schema(schema)?;
             return Ok(Some(schema).filter(has_it));

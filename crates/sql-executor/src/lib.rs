@@ -34,6 +34,7 @@
 //! | `additions` | finds updates that commute |
 //! | `claims` | unique indexes while they are built |
 //! | `measure` | EXPLAIN ANALYZE |
+//! | `monitoring` | the statistics that a statement has read; its signals and resets |
 //! | `versions` | features that need a raised cluster version |
 #![forbid(unsafe_code)]
 
@@ -66,6 +67,7 @@ mod lookup_join;
 mod measure;
 mod merge;
 mod modify;
+mod monitoring;
 mod operators;
 mod parents;
 mod passwords;
@@ -117,6 +119,7 @@ pub use locks::{
 pub use measure::key as measure_key;
 pub use measure::{Measure, Measures};
 pub use meridian_sql_types::memory::Memory;
+pub use monitoring::StatisticsSnapshot;
 pub use replica::{Replica, RowChange, Tuple};
 pub use routines::Routines;
 pub use rows::{Entry, add_labels, entries, rest_of_key, row_key};
@@ -131,4 +134,4 @@ pub use write::Writer;
 pub use meridian_sql_ir::store::pause;
 pub use run::{Definitions, Effects, Run, SessionScope, TransactionScope};
 pub use stream::{BATCH, Output, Rows, produce};
-pub use waiting::waiting_functions;
+pub use waiting::{EngineFunctions, WaitingFunction, declare, void, waiting_functions};

@@ -10,7 +10,7 @@ use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::statistics::Changes;
 use meridian_sql_ir::store::{Store, Transaction};
 use meridian_sql_types::memory::Memory;
-use meridian_sql_types::{Oid, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlResult};
 use meridian_types::Addition;
 
 use crate::advisory::{AdvisoryCall, AdvisoryCalls};
@@ -18,6 +18,7 @@ use crate::cache::ResultCache;
 use crate::checks::PostponedChecks;
 use crate::cte::Ctes;
 use crate::locks::WriteLocks;
+use crate::monitoring::{Commands, StatisticsSnapshot};
 use crate::prefetch::Prefetched;
 use crate::routines::{Nesting, Routines, Targets};
 use crate::snapshot::Snapshot;
@@ -56,6 +57,10 @@ pub struct SessionScope {
     pub definitions: &'static dyn Definitions,
     /// Runs the bodies of routines.
     pub routines: Arc<dyn Routines>,
+    /// The waiting functions of the engine, as the registry has them.
+    pub functions: crate::EngineFunctions,
+    /// The engine's means by which those, and system relations, reach all SQL nodes.
+    pub monitor: Arc<dyn std::any::Any + Send + Sync>,
 }
 
 /// What the statements of a transaction share.
@@ -129,6 +134,7 @@ impl TransactionScope {
 pub struct Effects {
     sequences: Vec<SequenceCall>,
     advisory: Vec<AdvisoryCall>,
+    commands: Vec<(String, Datum)>,
 }
 
 impl Effects {
@@ -136,6 +142,7 @@ impl Effects {
     pub fn append(&mut self, mut later: Self) {
         self.sequences.append(&mut later.sequences);
         self.advisory.append(&mut later.advisory);
+        self.commands.append(&mut later.commands);
     }
 }
 
@@ -147,6 +154,8 @@ pub(crate) struct StatementScope {
     pub(crate) next_row: AtomicU32,
     /// What it has done with the advisory locks of its session.
     pub(crate) advisory_calls: Mutex<AdvisoryCalls>,
+    pub(crate) commands: Mutex<Commands>,
+    pub(crate) statistics: Mutex<StatisticsSnapshot>,
     pub(crate) write_locks: Mutex<WriteLocks>,
     /// How many runs it has had.
     runs: AtomicU64,
@@ -220,6 +229,11 @@ impl Run {
             sequence_calls: Mutex::new(SequenceCalls::after(earlier.sequences)),
             next_row: AtomicU32::new(0),
             advisory_calls: Mutex::new(AdvisoryCalls::after(earlier.advisory)),
+            commands: Mutex::new(Commands {
+                earlier: earlier.commands.into(),
+                made: Vec::new(),
+            }),
+            statistics: Mutex::default(),
             write_locks: Mutex::default(),
             runs: AtomicU64::new(0),
             nested_writers: Mutex::default(),
@@ -311,6 +325,7 @@ impl Run {
         Effects {
             sequences: std::mem::take(&mut self.sequence_calls().made),
             advisory: std::mem::take(&mut lock(&self.statement.advisory_calls).made),
+            commands: std::mem::take(&mut lock(&self.statement.commands).made),
         }
     }
 

@@ -17,17 +17,22 @@ use crate::{Run, access, advisory, sequence};
 type Call = for<'a> fn(&'a Run, &'a Env, &'a [Datum]) -> BoxFuture<'a, SqlResult<Datum>>;
 
 /// A waiting function with its implementation.
-pub(crate) struct WaitingFunction {
-    pub(crate) descriptor: Descriptor,
-    pub(crate) call: Call,
+pub struct WaitingFunction {
+    /// What [`declare`] returns.
+    pub descriptor: Descriptor,
+    /// Computes its result.
+    pub call: Call,
 }
 
+/// The tables of the waiting functions that the engine implements.
+pub type EngineFunctions = &'static [&'static [WaitingFunction]];
+
 /// Describes a strict, volatile function. [`waiting_functions`] fills in its index.
-pub(crate) const fn declare(name: &'static str, args: &'static [Oid], result: Oid) -> Descriptor {
+pub const fn declare(name: &'static str, args: &'static [Oid], result: Oid) -> Descriptor {
     Descriptor::new(name, args, result, Implementation::Waiting(usize::MAX)).volatile()
 }
 
-fn all() -> impl Iterator<Item = &'static WaitingFunction> {
+fn all(of_engine: EngineFunctions) -> impl Iterator<Item = &'static WaitingFunction> {
     [
         sequence::FUNCTIONS,
         sequence::transaction_ids::FUNCTIONS,
@@ -43,12 +48,13 @@ fn all() -> impl Iterator<Item = &'static WaitingFunction> {
         FUNCTIONS,
     ]
     .into_iter()
+    .chain(of_engine.iter().copied())
     .flatten()
 }
 
-/// The functions that the executor implements, for the registry.
-pub fn waiting_functions() -> Vec<Descriptor> {
-    let numbered = all().enumerate();
+/// The functions that the executor and the engine implement, for the registry.
+pub fn waiting_functions(of_engine: EngineFunctions) -> Vec<Descriptor> {
+    let numbered = all(of_engine).enumerate();
     numbered
         .map(|(index, function)| Descriptor {
             implementation: Implementation::Waiting(index),
@@ -58,7 +64,7 @@ pub fn waiting_functions() -> Vec<Descriptor> {
 }
 
 pub(crate) async fn call(index: usize, run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    let function = all()
+    let function = all(run.session.functions)
         .nth(index)
         .ok_or_else(|| SqlError::internal("a call of an unknown waiting function"))?;
     match function.descriptor.is_strict && args.iter().any(Datum::is_null) {
@@ -68,7 +74,7 @@ pub(crate) async fn call(index: usize, run: &Run, env: &Env, args: &[Datum]) -> 
 }
 
 /// The only value of the type `void`.
-pub(crate) fn void() -> Datum {
+pub fn void() -> Datum {
     Datum::text("")
 }
 

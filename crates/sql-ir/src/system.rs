@@ -5,9 +5,11 @@
 mod keys;
 mod missing;
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 pub use self::keys::{Key, Scope, Wanted};
@@ -18,12 +20,20 @@ use crate::function::Registry;
 
 /// The schema of `sys.jobs`. It is not in the catalog, so that users may have one of that name.
 pub const SYS: Oid = Oid(12_999);
+/// The schema of the statistics views that PostgreSQL does not have. It is not in the catalog either.
+/// `meridian` names it unless a user's relation has the same name, and [`MERIDIAN_ALIAS`] always.
+pub const MERIDIAN: Oid = Oid(12_998);
+/// No schema of a user can have this name.
+pub const MERIDIAN_ALIAS: &str = "pg_meridian";
+
+/// Computes rows that take waiting. The first argument is the executor's `Run`.
+pub type WaitingRows = for<'a> fn(&'a (dyn Any + Send + Sync), &'a Env) -> BoxFuture<'a, SqlResult<Vec<Row>>>;
 
 /// A relation whose rows are computed from the catalog.
 pub struct Relation {
     /// Its object identifier.
     pub oid: u32,
-    /// `pg_catalog`, `information_schema` or [`SYS`].
+    /// `pg_catalog`, `information_schema`, [`SYS`] or [`MERIDIAN`].
     pub schema: Oid,
     /// Its name.
     pub name: &'static str,
@@ -39,6 +49,8 @@ pub struct Relation {
     pub keys: &'static [Key],
     /// Computes its rows: at least those that belong to the objects of the scope.
     pub rows: fn(&Env, &Scope) -> SqlResult<Vec<Row>>,
+    /// Computes them instead, for [`Needs::Waiting`].
+    pub waiting_rows: Option<WaitingRows>,
 }
 
 /// Records that a system relation shows, and that a cached catalog does not hold.
@@ -60,6 +72,24 @@ pub enum Needs {
     Progress,
     /// The rows are the replication slots of the cluster.
     Slots,
+    /// [`Relation::waiting_rows`] fetches what it needs, for example from all SQL nodes.
+    Waiting,
+}
+
+/// The name by which a relation of [`SYS`] or [`MERIDIAN`] is found. `None` for other schemas.
+pub fn unlisted_schema_name(catalog: &Catalog, schema: Oid, relation: &str) -> Option<&'static str> {
+    match schema {
+        SYS => Some("sys"),
+        MERIDIAN if is_shadowed(catalog, relation) => Some(MERIDIAN_ALIAS),
+        MERIDIAN => Some("meridian"),
+        _ => None,
+    }
+}
+
+/// Whether a user's schema `meridian` has a relation of this name.
+fn is_shadowed(catalog: &Catalog, relation: &str) -> bool {
+    let schema = catalog.schema("meridian");
+    schema.is_ok_and(|schema| catalog.relation_in(schema, relation).is_some())
 }
 
 impl Relation {
@@ -144,6 +174,21 @@ impl Builtins {
     /// The system relation with this name in a schema.
     pub fn relation(&self, schema: Oid, name: &str) -> Option<&'static Relation> {
         self.relations.get(&schema)?.get(name).copied()
+    }
+
+    /// The relation of [`SYS`] or [`MERIDIAN`] that a qualified name means.
+    pub fn unlisted_relation(
+        &self,
+        catalog: &Catalog,
+        schema: &str,
+        name: &str,
+    ) -> Option<&'static Relation> {
+        match schema {
+            "sys" => self.relation(SYS, name),
+            "meridian" if is_shadowed(catalog, name) => None,
+            "meridian" | MERIDIAN_ALIAS => self.relation(MERIDIAN, name),
+            _ => None,
+        }
     }
 
     /// The system relation with this identifier.

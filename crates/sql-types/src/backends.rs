@@ -19,6 +19,13 @@ const QUERY_BYTES: usize = 1_023;
 #[derive(Debug, Default)]
 pub struct Backends(Mutex<BTreeMap<u64, Weak<Backend>>>);
 
+impl Backends {
+    /// The listed sessions.
+    pub fn all(&self) -> Vec<Arc<Backend>> {
+        lock(&self.0).values().filter_map(Weak::upgrade).collect()
+    }
+}
+
 /// One session, as the others see it.
 #[derive(Default)]
 pub struct Backend {
@@ -101,7 +108,7 @@ impl Backend {
 
     /// The listed sessions of its process.
     pub fn all(&self) -> Vec<Arc<Self>> {
-        lock(&self.all.0).values().filter_map(Weak::upgrade).collect()
+        self.all.all()
     }
 
     /// What it is doing now.

@@ -7,6 +7,7 @@ use jiff::tz::TimeZone;
 
 use crate::backends::Backend;
 use crate::charset::Charset;
+use crate::counters::Counters;
 use crate::memory::Budget;
 use crate::progress::Progress;
 use crate::random::Random;
@@ -101,6 +102,8 @@ pub struct Context {
     pub progress: Arc<Progress>,
     /// What other sessions see of this one.
     pub backend: Arc<Backend>,
+    /// The cumulative statistics of the node.
+    pub counters: Arc<Counters>,
     /// Whether the client wants to cancel the statement. It is for functions, which cannot yield.
     pub is_cancelled: Arc<AtomicBool>,
 }
@@ -175,6 +178,7 @@ impl Default for Context {
             memory: Arc::default(),
             progress: Arc::default(),
             backend: Arc::default(),
+            counters: Arc::default(),
             is_cancelled: Arc::default(),
         }
     }

@@ -29,6 +29,7 @@
 //! | `build` | builds indexes while others write their tables |
 //! | `garbage` | deletes the rows of dropped tables |
 //! | `presence` | shows progress to other processes; finds temporary tables of dead ones |
+//! | `monitor` | the sessions and statistics of all SQL nodes |
 //! | `retained` | counts the memory that a session keeps between statements |
 //! | `databases`, `admission` | an engine for each database; who may connect to it |
 //! | `role_sessions` | the connection limits of roles |
@@ -61,6 +62,7 @@ mod lock_table;
 mod locks;
 mod maintenance;
 mod modes;
+pub(crate) mod monitor;
 mod notifications;
 mod outbox;
 mod plans;
@@ -95,8 +97,8 @@ use meridian_sql_ir::catalog::{Catalog, Job};
 use meridian_sql_ir::store::Store;
 pub use meridian_sql_transaction::Clock;
 use meridian_sql_transaction::{Resources, Thresholds, Transactions};
-use meridian_sql_types::backends::Backends;
 use meridian_sql_types::memory::Budget;
+use meridian_sql_types::peers::Peers;
 use meridian_sql_types::publisher::Subscriber;
 use meridian_sql_types::roles::SharedDirectory;
 pub use meridian_sql_types::settings::{SETTINGS, check_default};
@@ -105,6 +107,7 @@ use meridian_sql_types::{Oid, SqlResult};
 pub use client::EngineSession;
 pub use databases::Engines;
 pub(crate) use frame::{Frame, Nested};
+use monitor::Monitor;
 use removals::Removals;
 pub(crate) use removals::stored_time as applied_removals;
 pub use replication::SlotHold;
@@ -138,6 +141,8 @@ pub struct Options {
     pub transactions: Thresholds,
     /// `None`: this process neither changes nor runs subscriptions.
     pub subscriber: Option<Arc<dyn Subscriber>>,
+    /// `None`: the statistics views show only this process.
+    pub peers: Option<Arc<dyn Peers>>,
 }
 
 impl Default for Options {
@@ -153,6 +158,7 @@ impl Default for Options {
             temp_space: None,
             transactions: Thresholds::default(),
             subscriber: None,
+            peers: None,
         }
     }
 }
@@ -166,7 +172,7 @@ pub struct Engine {
     budget: Arc<Budget>,
     directory: SharedDirectory,
     removals: Arc<Removals>,
-    backends: Arc<Backends>,
+    monitor: Arc<Monitor>,
     catalog: Arc<Mutex<Arc<Catalog>>>,
     statistics: Arc<statistics::Statistics>,
     numbers: Arc<crate::ddl::Numbers>,
@@ -212,7 +218,7 @@ impl Engine {
         budget: Arc<Budget>,
     ) -> Arc<Self> {
         Self::sharing(
-            (Removals::new(store.clone()), Arc::default()),
+            (Removals::new(store.clone()), Monitor::new(&options, &clock)),
             0,
             store,
             clock,
@@ -223,7 +229,7 @@ impl Engine {
     }
 
     fn sharing(
-        (removals, backends): (Arc<Removals>, Arc<Backends>),
+        (removals, monitor): (Arc<Removals>, Arc<Monitor>),
         database: u32,
         store: Arc<dyn Store>,
         clock: Clock,
@@ -249,7 +255,7 @@ impl Engine {
             queue: notifications::Queue::default(),
             hub: notifications::Hub::new(store.clone()),
             removals,
-            backends,
+            monitor,
             store,
             clock,
             options,

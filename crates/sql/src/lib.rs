@@ -37,8 +37,8 @@ pub use meridian_sql_ir::{catalog, events, expr, function, logical, plan, privil
 pub use meridian_sql_optimizer as planner;
 pub use meridian_sql_transaction as transaction;
 pub use meridian_sql_types::{
-    Context, Datum, Oid, SqlError, SqlResult, Type, conninfo, context, encoding, error, memory, publisher,
-    roles, session, settings, types, value,
+    Context, Datum, Oid, SqlError, SqlResult, Type, conninfo, context, encoding, error, memory, peers,
+    publisher, roles, session, settings, types, value,
 };
 
 /// A binder for a statement with this text, which knows all functions and system relations.

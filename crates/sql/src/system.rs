@@ -14,7 +14,7 @@ mod collations;
 mod comments;
 mod constraints;
 mod databases;
-mod declare;
+pub(crate) mod declare;
 pub(crate) mod dependencies;
 mod distributions;
 mod domains;
@@ -57,6 +57,7 @@ use meridian_sql_types::Oid;
 pub(crate) use self::access_methods::family_name;
 pub(crate) use self::expressions::bound_text;
 pub(crate) use self::sequences::{is_identity_of, named_relations};
+use crate::engine::monitor;
 
 /// All system relations.
 pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
@@ -78,6 +79,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         extensions::RELATIONS,
         indexes::RELATIONS,
         jobs::RELATIONS,
+        monitor::nodes::RELATIONS,
         operators::RELATIONS,
         policies::RELATIONS,
         procedures::RELATIONS,
@@ -142,7 +144,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
 /// The system relations, and the functions of all layers.
 pub fn builtins() -> &'static Builtins {
     static BUILTINS: LazyLock<Builtins> = LazyLock::new(|| {
-        let functions = functions().chain(meridian_sql_executor::waiting_functions());
+        let functions = functions().chain(meridian_sql_executor::waiting_functions(monitor::FUNCTIONS));
         let mut builtins = Builtins::new(Registry::new(functions.collect()), &RELATIONS, identifiers::read);
         builtins.call_detached = crate::engine::routines::call_detached;
         builtins

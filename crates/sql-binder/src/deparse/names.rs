@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_sql_functions::quote;
 use meridian_sql_ir::catalog::{Catalog, PG_CATALOG};
-use meridian_sql_ir::system::{Builtins, SYS};
+use meridian_sql_ir::system::{Builtins, MERIDIAN, MERIDIAN_ALIAS, unlisted_schema_name};
 use meridian_sql_types::keywords::quote_identifier;
 use meridian_sql_types::types::text_search::configurations;
 use meridian_sql_types::types::{datetime, numeric, text};
@@ -112,10 +112,11 @@ impl<'a> Names<'a> {
         if is_found && self.style != Style::Stored && !ctes.iter().any(|cte| cte == name) {
             return Some(self.quoted(name));
         }
-        let schema = if schema == SYS {
-            "sys"
-        } else {
-            self.catalog.schema_name(schema)
+        let schema = match unlisted_schema_name(self.catalog, schema, name) {
+            // A table that a user creates later must not take its place.
+            _ if schema == MERIDIAN && self.style == Style::Stored => MERIDIAN_ALIAS,
+            Some(unlisted) => unlisted,
+            None => self.catalog.schema_name(schema),
         };
         Some(format!("{}.{}", self.quoted(schema), self.quoted(name)))
     }

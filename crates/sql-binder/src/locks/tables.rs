@@ -43,7 +43,12 @@ impl Binder<'_> {
         } in tables
         {
             let name = &written.name;
-            if let Some(schema) = written.schema.as_ref().filter(|schema| *schema != "sys") {
+            if let Some(schema) = &written.schema
+                && self
+                    .builtins
+                    .unlisted_relation(self.catalog, schema, name)
+                    .is_none()
+            {
                 self.catalog.schema_for(schema, self.context)?;
             }
             match self.existing_relation(written).map_err(|error| SqlError {

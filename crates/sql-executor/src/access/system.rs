@@ -59,9 +59,12 @@ impl Run {
     }
 
     async fn rows_within(&self, relation: &Relation, scope: &Scope, env: &Env) -> SqlResult<Vec<Row>> {
+        if let Some(rows) = relation.waiting_rows {
+            return rows(self, env).await;
+        }
         let mut env = env.clone();
         match relation.needs {
-            Needs::Nothing | Needs::LastValues => {}
+            Needs::Nothing | Needs::LastValues | Needs::Waiting => {}
             Needs::Locks => return self.lock_view(&self.databases(&env).await?, &env).await,
             Needs::Slots => return self.slot_view().await,
             Needs::Progress => Arc::make_mut(&mut env.catalog).progress = self.reports(&env).await?,

@@ -120,7 +120,7 @@ impl Engines {
             };
             let (clock, directory) = (self.first.clock.clone(), self.first.directory.clone());
             let engine = Engine::sharing(
-                (self.first.removals.clone(), self.first.backends.clone()),
+                (self.first.removals.clone(), self.first.monitor.clone()),
                 database.number,
                 Arc::new(store),
                 clock,

@@ -69,7 +69,8 @@ pub(super) fn initial_context(
     let mut context = Context {
         session_id,
         progress: engine.presence.sessions.add(session_id, user),
-        backend: Arc::new(Backend::new(engine.backends.clone())),
+        backend: Arc::new(Backend::new(engine.monitor.backends.clone())),
+        counters: engine.monitor.counters.clone(),
         user: user.to_owned(),
         client_address: address.to_owned(),
         directory: engine.directory.clone(),

@@ -196,6 +196,8 @@ impl Engine {
             temp_space: self.options.temp_space.clone(),
             definitions: &StoredDefinitions,
             routines: open.host.clone(),
+            functions: super::monitor::FUNCTIONS,
+            monitor: self.monitor.clone(),
         };
         let mut run = Run::new(
             open.txn.clone(),

@@ -7,7 +7,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::DATABASE_OWNER;
 use meridian_sql_ir::privileges::inquiry::{bootstrap_user, role_oid};
-use meridian_sql_ir::system::{Relation, SYS, Scope};
+use meridian_sql_ir::system::{MERIDIAN, Relation, SYS, Scope};
 use meridian_sql_parser::ast::QualifiedName;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
@@ -243,7 +243,7 @@ pub(super) fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = Entry
     });
     let system = builtins()
         .relations()
-        .filter(|relation| relation.schema != SYS && scope.has(Oid(relation.oid)));
+        .filter(|relation| ![SYS, MERIDIAN].contains(&relation.schema) && scope.has(Oid(relation.oid)));
     stored.chain(system.map(|found| Entry {
         oid: Oid(found.oid),
         schema: found.schema,

@@ -2,8 +2,13 @@
 //!
 //! No column has a default, and a value of the wrong type does not compile.
 
+use std::any::Any;
+
+use futures::future::BoxFuture;
+use meridian_sql_executor::Run;
+use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::value::{Array, Interval};
-use meridian_sql_types::{Datum, Oid};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 /// A [`Relation`](meridian_sql_ir::system::Relation). The types are those of [`column`].
 ///
@@ -21,7 +26,41 @@ use meridian_sql_types::{Datum, Oid};
 ///
 /// `, is_restricted = true` or `, needs = Needs::Jobs` may follow the identifier. A relation that
 /// cannot have rows says `empty;` instead of the loop, and has no values.
+///
+/// A relation whose rows take waiting has `async |run, env| let answers = …; for … in …;`. Only the
+/// `let` may await.
 macro_rules! relation {
+    (
+        $schema:ident . $name:ident = $oid:expr $(, $field:ident = $option:expr)*;
+        async |$run:ident, $env:ident| let $fetched:pat = $fetch:expr;
+        for $item:pat in $items:expr;
+        $($column:ident : $ty:ident = $value:expr),+ $(,)?
+    ) => {
+        relation!(@build $schema $name $oid, [
+            needs meridian_sql_ir::system::Needs::Waiting,
+            waiting_rows {
+                fn waiting_rows<'a>(
+                    run: &'a $crate::system::declare::AnyRun,
+                    $env: &'a $crate::system::declare::RowsEnv,
+                ) -> $crate::system::declare::FutureRows<'a> {
+                    Box::pin(async move {
+                        use $crate::system::declare::{Value, column};
+                        let $run = $crate::system::declare::run_of(run)?;
+                        let $fetched = $fetch;
+                        let mut rows = Vec::new();
+                        for $item in $items {
+                            let mut row = Vec::with_capacity([$(stringify!($column)),+].len());
+                            $(Value::<column::$ty::Kind>::push_to($value, &mut row);)+
+                            rows.push(row);
+                        }
+                        Ok(rows)
+                    })
+                }
+                Some(waiting_rows as meridian_sql_ir::system::WaitingRows)
+            },
+            $($field $option,)*
+        ], |_, _| Ok(Vec::new()), $($column $ty)+)
+    };
     (
         $schema:ident . $name:ident = $oid:expr $(, $field:ident = $option:expr)*;
         empty;
@@ -70,11 +109,22 @@ macro_rules! relation {
                 is_empty: false,
                 keys: &[],
                 rows: $rows,
+                waiting_rows: None,
             }
         }
     };
 }
 pub(crate) use relation;
+
+// The signature of `WaitingRows`, under names that no user of the macro imports.
+pub(crate) type AnyRun = dyn Any + Send + Sync;
+pub(crate) type RowsEnv = Env;
+pub(crate) type FutureRows<'a> = BoxFuture<'a, SqlResult<Vec<Row>>>;
+
+pub(crate) fn run_of(run: &AnyRun) -> SqlResult<&Run> {
+    run.downcast_ref()
+        .ok_or_else(|| SqlError::internal("a system relation was read without a run"))
+}
 
 /// NULL, in a column of any type.
 pub(crate) const NULL: Datum = Datum::Null;
@@ -128,6 +178,7 @@ pub(crate) mod column {
         int2_array 1005 List<i16, 21, 1>, text_array 1009 List<String, 25, 1>,
         oid_array 1028 List<Oid, 26, 1>, aclitem_array 1034 List<String, 1033, 1>,
         regtype_array 2211 List<Oid, 2206, 1>, float4_array 1021 List<f32, 700, 1>,
+        int8_array 1016 List<i64, 20, 1>, float8_array 1022 List<f64, 701, 1>, numeric 1700 Datum,
     }
 }
 
@@ -172,5 +223,6 @@ values! {
     i64: i32 => |value| Datum::Int8(value.into());
     i64: u64 => |value| Datum::Int8(value.try_into().unwrap_or(i64::MAX));
     f32: f32 => |value| Datum::Float4(value);
+    f64: f64 => |value| Datum::Float8(value);
     Interval: Interval => |value| Datum::Interval(value);
 }

@@ -8,7 +8,7 @@ use meridian_sql_ir::catalog::{Catalog, Column, FIRST_OID, Object, PG_CATALOG, T
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_ir::privileges::context_may;
-use meridian_sql_ir::system::{Lookup, SYS};
+use meridian_sql_ir::system::{Lookup, unlisted_schema_name};
 use meridian_sql_parser::ast::QualifiedName;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -161,8 +161,10 @@ pub(super) fn type_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid>
 
 /// The table, view, sequence, index or system relation with this name.
 pub(crate) fn relation(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
-    if name.schema.as_deref() == Some("sys")
-        && let Some(found) = builtins().relation(SYS, &name.name)
+    // To DDL and `to_regclass`, a user's schema `meridian` has only what the user has created.
+    if let Some(schema) = name.schema.as_deref()
+        && !(schema == "meridian" && lookup.catalog.schema(schema).is_ok())
+        && let Some(found) = builtins().unlisted_relation(lookup.catalog, schema, &name.name)
     {
         return Ok(Oid(found.oid));
     }
@@ -248,10 +250,10 @@ pub(super) fn quoted(env: &Env, name: &str) -> String {
 }
 
 pub(super) fn qualified(env: &Env, schema: Oid, name: &str) -> String {
-    let schema = match schema {
-        SYS => "sys",
-        _ if env.context.temporary_schema == Some(schema) => "pg_temp",
-        _ => env.catalog.schema_name(schema),
+    let schema = match unlisted_schema_name(&env.catalog, schema, name) {
+        Some(unlisted) => unlisted,
+        None if env.context.temporary_schema == Some(schema) => "pg_temp",
+        None => env.catalog.schema_name(schema),
     };
     format!("{}.{}", quoted(env, schema), quoted(env, name))
 }

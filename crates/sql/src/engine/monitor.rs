@@ -1,0 +1,158 @@
+//! The statistics of a SQL node, and how any node gathers those of all.
+//!
+//! ```text
+//! view ─ask─> this node ─Peers─> each other node ─Question::answer─> its Monitor
+//! ```
+//!
+//! Statistics are in the memory of the node that has counted them. Nodes trust each other: the one
+//! that asks decides what its user may see and do. Questions and answers are JSON, and nodes of
+//! other releases read them. So a new field needs a default, and none may change its meaning.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `gather` | asks all nodes at once, and warns of those that do not answer |
+//! | `nodes` | `meridian.sql_nodes` |
+
+mod gather;
+pub(crate) mod nodes;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_executor::{Run, WaitingFunction};
+use meridian_sql_types::backends::Backends;
+use meridian_sql_types::counters::Counters;
+use meridian_sql_types::peers::{MAX_ANSWER_BYTES, Peer, Peers};
+use meridian_sql_types::{SqlError, SqlResult};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::gather::{Answers, ask, tell};
+use super::{Clock, Engines, Options};
+
+/// The name and the region of a node that is not told them.
+const LOCAL: &str = "local";
+
+/// The functions of all topics.
+pub(crate) static FUNCTIONS: &[&[WaitingFunction]] = &[gather::FUNCTIONS];
+
+/// What a node can be asked, or told to do.
+pub(crate) trait Question: Serialize + DeserializeOwned + Send + Sync {
+    /// Its name between nodes.
+    const TOPIC: &'static str;
+    /// At most [`MAX_ANSWER_BYTES`] as JSON, which has no NaN and only strings as the keys of maps.
+    type Answer: Serialize + DeserializeOwned + Send + Sync + 'static;
+
+    /// Answers from the memory of a node.
+    fn answer(self, node: &Monitor) -> Self::Answer;
+}
+
+/// A question on its way.
+#[derive(Serialize, Deserialize)]
+struct Envelope {
+    topic: String,
+    question: serde_json::Value,
+}
+
+/// What the engines of all databases of a node share.
+pub(crate) struct Monitor {
+    peers: Option<Arc<dyn Peers>>,
+    pub(crate) clock: Clock,
+    started_at: i64,
+    version: String,
+    pub(crate) backends: Arc<Backends>,
+    /// Also in the context of each session.
+    pub(crate) counters: Arc<Counters>,
+}
+
+impl Monitor {
+    pub(super) fn new(options: &Options, clock: &Clock) -> Arc<Self> {
+        Arc::new(Self {
+            peers: options.peers.clone(),
+            clock: clock.clone(),
+            started_at: clock(),
+            version: options.version.clone(),
+            backends: Arc::default(),
+            counters: Arc::default(),
+        })
+    }
+
+    /// That of the node on which a statement runs.
+    pub(crate) fn of(run: &Run) -> SqlResult<&Self> {
+        let monitor: Option<&Self> = run.session.monitor.downcast_ref();
+        monitor.ok_or_else(|| SqlError::internal("a statement without a monitor"))
+    }
+
+    /// This node.
+    pub(crate) fn own(&self) -> Peer {
+        let local = || Peer {
+            name: LOCAL.to_owned(),
+            region: LOCAL.to_owned(),
+        };
+        self.peers.as_ref().map_or_else(local, |peers| peers.own())
+    }
+
+    fn dispatch(&self, Envelope { topic, question }: Envelope) -> Result<Vec<u8>, String> {
+        match topic.as_str() {
+            nodes::Status::TOPIC => self.reply::<nodes::Status>(question),
+            _ => Err(format!(
+                "its release, {}, does not know \"{topic}\"",
+                self.version
+            )),
+        }
+    }
+
+    fn reply<Q: Question>(&self, question: serde_json::Value) -> Result<Vec<u8>, String> {
+        let question: Q = serde_json::from_value(question).map_err(unreadable)?;
+        let answer: Result<Q::Answer, String> = Ok(question.answer(self));
+        serde_json::to_vec(&answer).map_err(|error| format!("it cannot write its answer: {error}"))
+    }
+
+    /// The answer to an [`Envelope`], as a `Result` whose error is a clause about this node.
+    fn answer(&self, question: &[u8]) -> Bytes {
+        let envelope = serde_json::from_slice(question).map_err(unreadable);
+        let why = match envelope.and_then(|envelope| self.dispatch(envelope)) {
+            Ok(answer) if answer.len() <= MAX_ANSWER_BYTES => return answer.into(),
+            Ok(answer) => format!("its answer has {} bytes, which is too long", answer.len()),
+            Err(why) => why,
+        };
+        serde_json::json!({ "Err": why }).to_string().into()
+    }
+}
+
+fn unreadable(error: serde_json::Error) -> String {
+    format!("it cannot read the question: {error}")
+}
+
+impl Engines {
+    /// Answers what another SQL node has sent with [`Peers::ask`]. Only nodes of the cluster may get
+    /// here: no privileges are checked.
+    pub fn answer(&self, question: &[u8]) -> Bytes {
+        self.first.monitor.answer(question)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answer(question: &str) -> serde_json::Value {
+        let clock: Clock = Arc::new(|| 7);
+        let answer = Monitor::new(&Options::default(), &clock).answer(question.as_bytes());
+        serde_json::from_slice(&answer).unwrap()
+    }
+
+    #[test]
+    fn fields_of_newer_releases_are_ignored() {
+        let found = answer(r#"{"topic": "status", "question": {"new": 1}, "also": 2}"#);
+        assert_eq!(found["Ok"]["started_at"], 7);
+    }
+
+    #[test]
+    fn unknown_topics_and_garbage_are_answered_with_errors() {
+        let why = |question| answer(question)["Err"].as_str().unwrap().to_owned();
+        assert!(why(r#"{"topic": "weather", "question": {}}"#).contains("does not know \"weather\""));
+        assert!(why(r#"{"topic": "status", "question": 3}"#).contains("cannot read"));
+        assert!(why("[").contains("cannot read"));
+    }
+}

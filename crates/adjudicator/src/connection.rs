@@ -103,6 +103,7 @@ async fn reserve(
         early,
         metrics: ctx.metrics.clone(),
         trace,
+        contention: None,
     })
 }
 

@@ -65,6 +65,7 @@ impl PeerMessage {
                     commit: commit.0,
                     lsn: at.lsn.0,
                     epoch: at.epoch.0,
+                    ..Decided::default()
                 })),
             }),
             PeerContent::Aborted => Message::End(AttemptEnd {

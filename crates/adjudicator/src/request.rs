@@ -1,5 +1,6 @@
 //! Requests to a stream's task, and the way back for the answers.
 
+mod contention;
 mod locks;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use tokio::sync::mpsc::OwnedPermit;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use contention::Contention;
 pub(crate) use locks::{LockCall, LockQuestion, LockWork};
 
 /// A request of a query processor. All go through one queue, so a lock that is released before a
@@ -187,6 +189,8 @@ pub(crate) struct ReplyTo {
     pub(crate) metrics: Arc<Metrics>,
     /// Only for a request that is traced.
     pub(crate) trace: Option<Box<RequestTrace>>,
+    /// Only for one that has met another transaction.
+    pub(crate) contention: Option<Box<Contention>>,
 }
 
 impl ReplyTo {
@@ -198,8 +202,14 @@ impl ReplyTo {
     }
 
     /// Sends the decision before its record is committed. Left out if the queue has no room.
-    pub(crate) fn decided(&self, decided: Decided) {
+    pub(crate) fn decided(&self, commit: Timestamp, lsn: Lsn, epoch: Epoch) {
         let Some(queue) = &self.early else { return };
+        let decided = Decided {
+            commit: commit.0,
+            lsn: lsn.0,
+            epoch: epoch.0,
+            repeated_keys: self.repeated_keys(),
+        };
         let _ = queue.try_send(Decision {
             id: self.id,
             result: Some(decision::Result::Decided(decided)),
@@ -211,7 +221,8 @@ impl ReplyTo {
         self.send(decision::Result::Voted(Voted { trace }));
     }
 
-    pub(crate) fn committed(self, committed: Committed) {
+    pub(crate) fn committed(self, mut committed: Committed) {
+        committed.repeated_keys = self.repeated_keys();
         self.metrics.count_answer("committed");
         self.send(decision::Result::Committed(committed));
     }

@@ -33,8 +33,9 @@ mod calls;
 mod held;
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use meridian_types::{Lock, LockEntry, LockOutcome, LockRequest, LockerId};
+use meridian_types::{Key, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
 
 use crate::client::{Client, Inner};
 use crate::error::Result;
@@ -103,7 +104,19 @@ impl Locker {
     /// If the user may not write a key, or no owner answers within the client's deadline. Firm
     /// locks, watched keys and the keys of SQL tables need an administrator.
     pub async fn lock(&self, request: LockRequest) -> Result<LockOutcome> {
-        acquire::acquire(self.holder(), &request).await
+        acquire::acquire(self.holder(), &request, None, &|_, _| {}).await
+    }
+
+    /// Like [`Self::lock`], and tells `waited` for how long the request has waited for which key. A
+    /// long wait is told in parts, about once per second. A caller that gives up sooner can have
+    /// the first part after `first_report`.
+    pub async fn lock_reporting(
+        &self,
+        request: LockRequest,
+        first_report: Option<Duration>,
+        waited: &(dyn Fn(Key, Duration) + Sync),
+    ) -> Result<LockOutcome> {
+        acquire::acquire(self.holder(), &request, first_report, waited).await
     }
 
     /// Releases those of these locks that it holds. Returns when their owners have answered, or

@@ -7,7 +7,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::v1::RollbackRequest;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
-use meridian_types::{CommitToken, KeyRange, Timestamp};
+use meridian_types::{CommitToken, Key, KeyRange, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
@@ -152,6 +152,7 @@ impl Transaction {
                     if let Some(calls) = &mut state.calls {
                         calls.note_commit(began, committed.trace);
                     }
+                    state.repeated_keys = committed.repeated_keys.into_iter().map(Key).collect();
                     let unlocked = committed.unlocked.map(KeyRange::from);
                     return Ok((Timestamp(committed.commit_timestamp), unlocked));
                 }

@@ -205,6 +205,9 @@ impl Processor {
         options: CommitOptions,
         deadline: Instant,
     ) -> KvResult<CommitStep> {
+        if options.is_traced {
+            txn.start_trace();
+        }
         let span = txn.span(Kind::Commit);
         let CommitStart::Begins(work) = txn.begin_commit()? else {
             return Ok(CommitStep::Decided);

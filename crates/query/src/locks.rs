@@ -42,6 +42,8 @@ pub(crate) use request::{check_request, is_wait};
 pub(crate) const POLL: Duration = Duration::from_secs(1);
 /// About how long a client pauses after a request that had no permit to wait.
 const PAUSE: Duration = Duration::from_millis(100);
+/// An answer names so many waits.
+const MAX_DELAYS: usize = 16;
 
 /// An answer that only has a status.
 pub(crate) fn response(status: Status) -> LockResponse {
@@ -88,12 +90,18 @@ impl Processor {
         }
         let now = Instant::now();
         let steps = now + POLL.min(deadline.saturating_duration_since(now) / 2);
+        let patience = match request.answer_within_ms {
+            _ if !may_wait => Duration::ZERO,
+            0 => POLL,
+            millis => POLL.min(Duration::from_millis(millis)),
+        };
         let limits = Limits {
-            wait: if may_wait { steps } else { now },
+            wait: steps.min(now + patience),
             steps,
             deadline,
         };
         let mut answer = self.lock_within(request, limits).await?;
+        answer.delays.truncate(MAX_DELAYS);
         if answer.status() == Status::Waiting && !may_wait {
             let pause = self.retry.jitter(PAUSE).as_millis();
             answer.pause_ms = answer.pause_ms.max(u64::try_from(pause).unwrap_or_default());
@@ -184,7 +192,7 @@ impl Processor {
             if answer.status() != Status::Done {
                 return Ok(unfinished(whole, answer, is_try));
             }
-            merge_timestamps(&mut whole, &answer);
+            merge(&mut whole, &answer);
             let (before, position) = (whole.taken.len(), |index: &u32| {
                 step.positions.get(*index as usize)
             });
@@ -204,7 +212,7 @@ impl Processor {
             if answer.status() != Status::Done {
                 return Ok(unfinished(whole, answer, is_try));
             }
-            merge_timestamps(&mut whole, &answer);
+            merge(&mut whole, &answer);
         }
         if !is_try {
             whole.taken.clear();
@@ -225,9 +233,10 @@ impl Processor {
     }
 }
 
-fn merge_timestamps(whole: &mut LockResponse, part: &LockResponse) {
+fn merge(whole: &mut LockResponse, part: &LockResponse) {
     whole.newest = whole.newest.max(part.newest);
     whole.newest_skipped = whole.newest_skipped.max(part.newest_skipped);
+    whole.delays.extend_from_slice(&part.delays);
 }
 
 /// The answer if a step is not done, after those in `done` were. A TRY is repeated as a whole.
@@ -235,6 +244,7 @@ fn unfinished(done: LockResponse, step: LockResponse, is_try: bool) -> LockRespo
     LockResponse {
         taken: if is_try { Vec::new() } else { done.taken },
         newest: done.newest,
+        delays: [done.delays, step.delays].concat(),
         ..step
     }
 }

@@ -68,7 +68,9 @@ pub(crate) struct Txn {
     /// The number of the last commit attempt.
     attempts: AtomicU32,
     /// Records where its time goes, if it is traced.
-    recorder: Option<Arc<Recorder>>,
+    recorder: OnceLock<Arc<Recorder>>,
+    /// The keys whose additions the owner has repeated (R26).
+    repeated_keys: OnceLock<Vec<Bytes>>,
     state: Mutex<TxnState>,
     ending: OnceLock<Ending>,
     /// Wakes tasks that wait for the end.
@@ -133,11 +135,15 @@ impl Txn {
         slot: OpenSlot,
     ) -> Self {
         let now = Instant::now();
-        let recorder = options.trace.then(Arc::default);
+        let recorder = match options.trace {
+            true => OnceLock::from(Arc::<Recorder>::default()),
+            false => OnceLock::new(),
+        };
         let snapshots = Snapshots::new(options.min_start);
         let reads = ReadSet::new(options.serializable && options.changes_tables);
         Self {
             recorder,
+            repeated_keys: OnceLock::new(),
             id,
             options,
             rights,
@@ -173,12 +179,28 @@ impl Txn {
 
     /// Starts to measure an operation.
     pub(crate) fn span(&self, kind: v1::hop::Kind) -> Span {
-        Span::new(self.recorder.as_ref(), kind)
+        Span::new(self.recorder.get(), kind)
+    }
+
+    /// Measures its further operations.
+    pub(crate) fn start_trace(&self) {
+        self.recorder.get_or_init(Arc::default);
     }
 
     /// Where its time went, if it is traced.
     pub(crate) fn trace(&self) -> Option<v1::Trace> {
-        self.recorder.as_ref().map(|recorder| recorder.trace())
+        self.recorder.get().map(|recorder| recorder.trace())
+    }
+
+    /// Records the keys whose additions the owner has repeated.
+    pub(crate) fn note_repeated(&self, keys: &[Bytes]) {
+        if !keys.is_empty() {
+            self.repeated_keys.get_or_init(|| keys.to_vec());
+        }
+    }
+
+    pub(crate) fn repeated_keys(&self) -> Vec<Bytes> {
+        self.repeated_keys.get().cloned().unwrap_or_default()
     }
 
     /// The commit token. Its start is a lower bound until the snapshot is fixed.

@@ -52,6 +52,7 @@ pub(crate) fn commit_response(
         commit_timestamp: committed.commit.0,
         token: Some(committed.token.into()),
         trace: txn.trace(),
+        repeated_keys: txn.repeated_keys(),
     }
 }
 

@@ -35,6 +35,7 @@ pub mod service;
 pub mod shorten;
 pub mod thread;
 pub mod timeout;
+mod trace;
 pub mod write_set;
 
 pub use backoff::Backoff;

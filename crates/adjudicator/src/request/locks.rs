@@ -53,6 +53,7 @@ impl ReplyTo {
             taken: taken.collect(),
             newest: grant.newest.0,
             newest_skipped: grant.newest_skipped.0,
+            delays: self.delays(),
             ..LockResponse::default()
         };
         self.send_about_locks("done", decision::Result::Locked(response));
@@ -63,6 +64,7 @@ impl ReplyTo {
         let response = LockResponse {
             status: Status::Waiting.into(),
             pause_ms: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX),
+            delays: self.delays(),
             ..LockResponse::default()
         };
         self.send_about_locks("waiting", decision::Result::Locked(response));
@@ -72,6 +74,7 @@ impl ReplyTo {
         let response = LockResponse {
             status: Status::Deadlock.into(),
             cycle,
+            delays: self.delays(),
             ..LockResponse::default()
         };
         self.send_about_locks("deadlock", decision::Result::Locked(response));

@@ -190,7 +190,7 @@ async fn a_transaction_of_two_ranges_is_one_record_and_both_ranges_apply_it() {
         panic!("not committed");
     };
     assert!(sent.elapsed() < Duration::from_millis(50), "{:?}", sent.elapsed());
-    let decided = world.home.decided[&at_home];
+    let decided = world.home.decided[&at_home].clone();
     assert_eq!(
         (decided.commit, decided.lsn, decided.epoch),
         (committed.commit, committed.lsn, committed.epoch)

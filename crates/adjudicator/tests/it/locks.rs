@@ -146,6 +146,21 @@ async fn the_holders_commit_passes_the_lock_on_with_its_timestamp() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_answer_says_how_long_the_request_has_waited_for_which_key() {
+    let mut range = Range::start(Config::default()).await;
+    let free = range.ask(request(2, Action::WaitPatiently, "j")).await;
+    assert_eq!(locked(&mut range.decider, free).await.delays, []);
+    let second = range.wait(2).await;
+    assert_eq!(range.list().await.len(), 3);
+    sleep(SOON).await;
+    range.ask(request(1, Action::Release, "k")).await;
+    let granted = locked(&mut range.decider, second).await;
+    assert_eq!((granted.status(), granted.delays.len()), (Status::Done, 1));
+    assert_eq!(granted.delays[0].key, "k");
+    assert!(Duration::from_micros(granted.delays[0].waited_us) >= SOON);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_commit_that_ignores_locks_passes_them_but_no_conflict() {
     let mut range = Range::start(Config::default()).await;
     let (first, second) = (range.txn("k"), range.txn("k"));

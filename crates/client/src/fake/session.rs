@@ -403,8 +403,8 @@ fn commit(state: &mut ClusterState, id: u64, mut txn: Txn, locker: Option<v1::Lo
                 Reply::Committed(v1::CommitResponse {
                     commit_timestamp,
                     token: Some(token(name, start).into()),
-                    trace: None,
                     unlocked,
+                    ..v1::CommitResponse::default()
                 }),
             ),
             Err(error) => failed(id, &error),

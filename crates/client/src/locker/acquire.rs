@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::v1::{self, lock_request::Action, lock_response::Status};
-use meridian_types::{Grant, Lock, LockOutcome, LockRequest, LockWait, Timestamp};
+use meridian_types::{Grant, Key, Lock, LockOutcome, LockRequest, LockWait, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::calls::{CallRetries, error_of, fitting};
@@ -29,6 +29,8 @@ struct Acquisition<'a> {
     sent: usize,
     /// How many were answered with DONE.
     done: usize,
+    /// How soon the next message wants its answer, if it has to wait.
+    answer_within: Option<Duration>,
 }
 
 impl Drop for Acquisition<'_> {
@@ -40,7 +42,12 @@ impl Drop for Acquisition<'_> {
     }
 }
 
-pub(super) async fn acquire(holder: &Arc<Holder>, request: &LockRequest) -> Result<LockOutcome> {
+pub(super) async fn acquire(
+    holder: &Arc<Holder>,
+    request: &LockRequest,
+    first_report: Option<Duration>,
+    waited: &(dyn Fn(Key, Duration) + Sync),
+) -> Result<LockOutcome> {
     request.locks.iter().try_for_each(|lock| check_key(&lock.key))?;
     let mut acquisition = Acquisition {
         holder,
@@ -50,6 +57,7 @@ pub(super) async fn acquire(holder: &Arc<Holder>, request: &LockRequest) -> Resu
         grant: Grant::default(),
         sent: 0,
         done: 0,
+        answer_within: first_report,
     };
     let mut searched = Instant::now();
     loop {
@@ -59,10 +67,14 @@ pub(super) async fn acquire(holder: &Arc<Holder>, request: &LockRequest) -> Resu
         }
         let count = fitting(acquisition.locks(&acquisition.rest));
         let answer = acquisition.ask(count, seeks_deadlock).await?;
+        for delay in &answer.delays {
+            waited(Key(delay.key.clone()), Duration::from_micros(delay.waited_us));
+        }
         match answer.status() {
             Status::Done if acquisition.on_done(count, &answer) => return Ok(acquisition.finish()),
             Status::Done => {}
             Status::Waiting => {
+                acquisition.answer_within = None;
                 acquisition.on_waiting(&answer);
                 if answer.pause_ms > 0 {
                     sleep(Duration::from_millis(answer.pause_ms).min(SEARCH_EVERY)).await;
@@ -109,6 +121,9 @@ impl Acquisition<'_> {
             // 0 means "not used" on the wire.
             unchanged_since: unchanged_since.map_or(0, |since| since.0.max(1)),
             seeks_deadlock,
+            answer_within_ms: self.answer_within.map_or(0, |within| {
+                u64::try_from(within.as_millis()).unwrap_or(u64::MAX).max(1)
+            }),
             ..self.holder.request(action, locks, self.request.is_firm)
         }
     }

@@ -44,6 +44,8 @@ pub struct CommitOptions {
     pub additions: Vec<Addition>,
     /// Keys that are checked for conflicts only if the owner does so.
     pub addition_reads: Vec<Key>,
+    /// Measure the commit for [`Txn::trace`], even if the transaction is not traced.
+    pub trace: bool,
 }
 
 /// What a transaction has to do with locks. Most have none of it.
@@ -71,7 +73,10 @@ impl TxnState {
         let options = std::mem::take(&mut locking.options);
         let own = locking.own.clone().filter(|own| own.holder().holds_any());
         request.fails_if_locked = options.fails_if_locked || (own.is_some() && self.run.is_some());
-        request.ignores_locks = options.ignores_locks;
+        (request.ignores_locks, request.trace) = (options.ignores_locks, options.trace);
+        if options.trace {
+            self.calls.get_or_insert_default();
+        }
         let locker = options.locker.or(own);
         // The transaction whose turn it is might wait for these locks.
         request.waits_for_turn &= locker.is_none();
@@ -89,6 +94,12 @@ impl Txn {
         if !state.ended {
             state.locking.get_or_insert_default().options = options;
         }
+    }
+
+    /// After the commit: up to 16 keys whose [additions](CommitOptions::additions) the owner has
+    /// repeated on a newer value. For statistics: after a fault, some may be missing.
+    pub fn repeated_additions(&self) -> Vec<Key> {
+        self.open.lock().repeated_keys.clone()
     }
 
     /// Whether its reads for update take locks. An SQL engine takes its own.

@@ -7,7 +7,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::v1;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
-use meridian_types::{CommitToken, Timestamp};
+use meridian_types::{CommitToken, Key, Timestamp};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -75,6 +75,8 @@ pub(crate) struct TxnState {
     pub(crate) locking: Option<Box<Locking>>,
     /// What its calls waited for, if it is traced.
     pub(crate) calls: Option<Calls>,
+    /// The keys whose additions its commit has repeated.
+    pub(crate) repeated_keys: Vec<Key>,
     /// `None` unless the library runs the transaction again after a conflict.
     pub(crate) run: Option<Run>,
     began: Option<oneshot::Receiver<Result<Reply, Failure>>>,
@@ -109,6 +111,7 @@ impl OpenTxn {
             has_read: false,
             locking: None,
             calls: options.trace.then(Calls::default),
+            repeated_keys: Vec::new(),
             run: None,
             began: None,
             retryable: None,

@@ -1,6 +1,6 @@
 //! The content of the table, for operators, for deadlocks across ranges, and for a successor.
 
-use meridian_types::{Lock, LockEntry, LockWait, LockWaiting, LockerId};
+use meridian_types::{Key, Lock, LockEntry, LockWait, LockWaiting, LockerId};
 
 use super::holders::Hold;
 use super::queues::Requester;
@@ -43,6 +43,19 @@ impl LockTable {
             bytes <= max_bytes
         };
         waiting.chain(held).take_while(fits).collect()
+    }
+
+    /// The key that holds up a request, after it was applied and is not done.
+    pub fn awaited_key<'a>(&self, request: &'a LockerRequest) -> Option<&'a Key> {
+        let locker = request.locker;
+        let is_blocked = |lock: &&Lock| {
+            let holders = self.holders.get(&lock.key).into_iter();
+            let mut holders = holders.flat_map(|holders| holders.of(|mode| mode.conflicts_with(lock.mode)));
+            let mut waiters = self.places_between(WaitId::default(), WaitId::NEW, locker, lock);
+            holders.any(|(_, hold)| obstructs(hold.locker, locker)) || waiters.next().is_some()
+        };
+        let mut missing = request.locks.iter().filter(|lock| !self.holds(locker, lock));
+        missing.find(is_blocked).map(|lock| &lock.key)
     }
 
     fn held(&self) -> impl Iterator<Item = (Lock, &Hold)> {

@@ -115,6 +115,28 @@ impl Range {
 }
 
 #[test]
+fn the_awaited_key_is_the_first_that_another_session_holds_or_waits_for() {
+    for wait in [Patiently, Together] {
+        let mut range = Range::new();
+        assert!(range.gets(1, Patiently, "bc", ForShare));
+        assert!(!range.gets(2, Patiently, "c", ForUpdate));
+        for (session, mode, awaited) in [(3, ForShare, "c"), (4, ForUpdate, "b")] {
+            let locks = keys("abc").into_iter().map(|key| Lock { key, mode });
+            let request = LockerRequest {
+                locker: locker(session),
+                action: LockAction::Take(wait),
+                locks: locks.collect(),
+                is_firm: true,
+            };
+            let step = range.table.apply(&request, |_| Timestamp::ZERO);
+            assert!(matches!(step, LockStep::Queued(_)), "{step:?}");
+            assert_eq!(range.table.awaited_key(&request), Some(&Key::from(awaited)));
+            range.release(session);
+        }
+    }
+}
+
+#[test]
 fn shared_requests_do_not_overtake_an_exclusive_one() {
     let mut range = Range::new();
     assert!(range.gets(1, Patiently, "a", ForShare));

@@ -26,6 +26,8 @@ const FIELD_OVERHEAD: usize = 10;
 pub(crate) struct CommitOptions {
     /// After a conflict, the owner may hold its refusal back until the transaction's turn.
     pub(crate) waits_for_turn: bool,
+    /// Measure it, even if the transaction is not traced.
+    pub(super) is_traced: bool,
     /// The permits of its session for commits that wait.
     pub(super) session_waits: Option<Arc<Semaphore>>,
     /// Boxed, because most commits have none of it.
@@ -57,6 +59,7 @@ impl CommitOptions {
         };
         Self {
             waits_for_turn,
+            is_traced: request.trace,
             session_waits: None,
             extras: has_extras.then(|| Box::new(extras)),
         }

@@ -111,6 +111,7 @@ impl Processor {
     ) -> Verdict {
         match answer {
             Ok(Some(decision::Result::Committed(committed))) => {
+                prepared.guard.txn.note_repeated(&committed.repeated_keys);
                 Verdict::Committed(Timestamp(committed.commit))
             }
             Ok(Some(decision::Result::Refused(refused))) => {
@@ -170,6 +171,7 @@ impl Processor {
         let heard = Instant::now();
         let attempt = call.attempt;
         let mut answer = pin!(answer);
+        call.prepared.guard.txn.note_repeated(&decided.repeated_keys);
         self.env.reached("query: commit decided").await;
         let (epoch, lsn) = (Epoch(decided.epoch), Lsn(decided.lsn));
         let commit = Timestamp(decided.commit);

@@ -101,6 +101,7 @@ impl FakeAdjudicator {
                 commit: committed.commit,
                 lsn: committed.lsn,
                 epoch: committed.epoch,
+                ..Decided::default()
             })));
         }
         match script {

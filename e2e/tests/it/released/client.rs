@@ -258,6 +258,14 @@ async fn checks(txn: &Txn) -> Result<()> {
     Ok(())
 }
 
+async fn contention(txn: &Txn, locker: &Locker, request: LockRequest) -> Result<()> {
+    let CommitOptions { trace, .. } = CommitOptions::default();
+    let _: (bool, Vec<Key>) = (trace, Txn::repeated_additions(txn));
+    let waited = |_: Key, _: Duration| {};
+    let _: LockOutcome = Locker::lock_reporting(locker, request, Some(Duration::ZERO), &waited).await?;
+    Ok(())
+}
+
 async fn long_transactions(builder: Builder, txn: &Txn) -> Result<()> {
     let client = Builder::pin_holder(builder, "report").connect().await?;
     let CommitOptions { ignores_locks, .. } = CommitOptions::default();

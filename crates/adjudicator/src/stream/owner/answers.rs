@@ -18,7 +18,7 @@ impl Owner {
             commit: commit.0,
             lsn: lsn.0,
             epoch,
-            trace: None,
+            ..Committed::default()
         };
         self.answer_at(lsn, Answer::Committed(reply, committed));
     }

@@ -4,7 +4,6 @@ use meridian_clock::Interval;
 use meridian_protocol::adjudication::{Decision, Refusal};
 use meridian_protocol::events;
 use meridian_rpc::internal::CommitBasis;
-use meridian_rpc::internal::Decided;
 use meridian_types::{Lsn, Timestamp, Write};
 use tokio::time::Instant;
 
@@ -195,11 +194,8 @@ impl Owner {
         if let Some(trace) = &mut reply.trace {
             trace.on_appended();
         }
-        reply.decided(Decided {
-            commit: commit.0,
-            lsn: lsn.0,
-            epoch: self.log.epoch().0,
-        });
+        reply.note_repeated(repeated);
+        reply.decided(commit, lsn, self.log.epoch());
         self.answer_committed(reply, commit, lsn);
         self.end_locks_of_commit(work.locker, &work.written);
     }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use meridian_clock::Interval;
 use meridian_protocol::adjudication::{HomeRequest, HomeStep, Refusal, Vote};
 use meridian_protocol::events;
+use meridian_rpc::internal::Refused;
 use meridian_rpc::internal::refused::Reason;
-use meridian_rpc::internal::{Decided, Refused};
 use meridian_types::{Attempt, Epoch, Key, Lsn, NodeName, Position, StreamId, Timestamp};
 use tokio::time::Instant;
 
@@ -185,11 +185,7 @@ impl Owner {
         if let Some(trace) = &mut reply.trace {
             trace.on_appended();
         }
-        reply.decided(Decided {
-            commit: commit.0,
-            lsn: lsn.0,
-            epoch: epoch.0,
-        });
+        reply.decided(commit, lsn, epoch);
         self.answer_committed(reply, commit, lsn);
         self.note_unsent("adjudicator: home decided");
         let at = Position { epoch, lsn };

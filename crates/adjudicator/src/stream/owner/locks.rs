@@ -66,12 +66,17 @@ impl Owner {
         self.answer_ended_waits();
     }
 
-    fn apply_locks(&mut self, call: LockCall, reply: ReplyTo) {
+    fn apply_locks(&mut self, call: LockCall, mut reply: ReplyTo) {
         let recent = self.adjudication.recent();
         let step = self
             .locks
             .apply(&call.request, |key| recent.newest([key], &[]).at);
         self.log_lock_changes();
+        if !matches!(step, LockStep::Done(_))
+            && let Some(key) = self.locks.awaited_key(&call.request)
+        {
+            reply.note_wait(key);
+        }
         match step {
             LockStep::Done(grant) => self.answer_when_voted(call, grant, reply),
             LockStep::Deadlock(cycle) => reply.deadlock(cycle),

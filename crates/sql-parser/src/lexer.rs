@@ -45,6 +45,8 @@ pub(crate) struct Token<'a> {
     pub end: u32,
     /// Whether it is a parenthesis around a query. The parser sets it.
     pub opens_query: bool,
+    /// Whether it is a constant, or the sign of one. The parser sets it.
+    pub is_constant: bool,
 }
 
 impl Token<'_> {
@@ -206,6 +208,7 @@ impl<'a> Lexer<'a> {
             start: self.start as u32,
             end: self.offset as u32,
             opens_query: false,
+            is_constant: false,
         }
     }
 

@@ -6,10 +6,12 @@
 #![forbid(unsafe_code)]
 
 pub mod ast;
+mod fingerprint;
 pub mod legacy;
 mod lexer;
 mod limits;
 mod parser;
+mod passwords;
 pub mod plpgsql;
 mod print;
 mod redact;
@@ -20,9 +22,11 @@ use std::ops::Range;
 
 use meridian_sql_types::{SqlError, SqlResult};
 
+pub use fingerprint::Fingerprint;
 use lexer::Lexer;
 pub use limits::count_tokens;
 use parser::Parser;
+pub use passwords::without_passwords;
 pub use redact::{redact, redact_with};
 
 /// One statement of a text.
@@ -34,6 +38,8 @@ pub struct Parsed {
     pub source: Range<usize>,
     /// What to tell the client. A truncated name (42622) is a notice, and the others are warnings.
     pub notices: Vec<SqlError>,
+    /// What identifies it in statistics.
+    pub fingerprint: Fingerprint,
 }
 
 /// The settings that change how strings are read.
@@ -80,6 +86,14 @@ pub fn parse_query(text: &str) -> SqlResult<ast::Query> {
 /// Parses the name of a type, as the input of `regtype` has it.
 pub fn parse_type_name(text: &str) -> SqlResult<ast::TypeName> {
     fragment(text, limits::MAX_DEPTH)?.whole(Parser::type_name)
+}
+
+/// The fingerprint of one statement or expression of PL/pgSQL.
+pub fn fingerprint(text: &str) -> Option<Fingerprint> {
+    match parse(text) {
+        Ok(mut all) => all.pop().map(|parsed| parsed.fingerprint),
+        Err(_) => fragment(text, limits::MAX_DEPTH).ok()?.expression_fingerprint(),
+    }
 }
 
 fn fragment(text: &str, max_depth: usize) -> SqlResult<Parser<'_>> {

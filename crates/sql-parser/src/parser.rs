@@ -5,6 +5,7 @@
 
 mod alter_table;
 mod calls;
+mod constants;
 mod constraints;
 mod copy;
 mod create_table;
@@ -117,7 +118,7 @@ impl<'a> Parser<'a> {
             if self.eat(";") {
                 continue;
             }
-            let start = self.location();
+            let (start, first) = (self.location(), self.index);
             let mut statement = self.statement()?;
             self.require(self.at(";"))?;
             if let Some(feature) = self.unsupported.take() {
@@ -130,6 +131,7 @@ impl<'a> Parser<'a> {
                 .extract_if(.., |(offset, _)| *offset < source.end);
             let notices = notices.map(|(_, notice)| notice).collect();
             statements.push(Parsed {
+                fingerprint: self.fingerprint(&statement, first),
                 statement,
                 source,
                 notices,

@@ -1,5 +1,6 @@
 //! Tests through the public functions. What is valid, and how it groups, is as in PostgreSQL 15.
 
+mod fingerprints;
 mod fuzz;
 mod grammar;
 mod legacy;

@@ -211,6 +211,7 @@ impl Parser<'_> {
                 self.peek(0),
                 "year" | "month" | "day" | "hour" | "minute" | "second"
             );
+        self.mark_constant(self.index);
         let field = self.word(is_field)?;
         self.expect("from")?;
         let field = literal(Literal::String(field.value), field.location);

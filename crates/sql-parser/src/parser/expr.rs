@@ -127,9 +127,13 @@ impl Parser<'_> {
                 Precedence::Other => Precedence::Other,
                 _ => return Err(self.unexpected()),
             };
-            let symbol = self.peek(0);
+            let (symbol, sign) = (self.peek(0), self.index);
+            let is_negative = symbol == "-" && self.token(1).kind == Kind::Number;
             let operator = self.operator()?;
             let operand = self.expr_above(floor, operators)?;
+            if is_negative && self.index == sign + 2 {
+                self.mark_constant(sign);
+            }
             match (symbol, &operand.kind) {
                 ("-", ExprKind::Literal(Literal::Integer(value))) => negated_number(&value.to_string()),
                 ("-", ExprKind::Literal(Literal::Numeric(digits))) => negated_number(digits),

@@ -33,6 +33,7 @@ impl Parser<'_> {
         let kind = match self.token(0).kind {
             Kind::Number => {
                 let value = number(&self.token(0).value);
+                self.mark_constant(self.index);
                 self.advance();
                 ExprKind::Literal(value)
             }
@@ -86,6 +87,9 @@ impl Parser<'_> {
             _ if self.at_typed_literal() => return self.typed_literal(),
             _ => return self.special_function()?.map_or_else(|| self.named(), Ok),
         };
+        if matches!(self.peek(0), "null" | "true" | "false") {
+            self.mark_constant(self.index);
+        }
         self.advance();
         rule(self)
     }
@@ -146,6 +150,9 @@ impl Parser<'_> {
                 && call.order_by.is_empty()
                 && call.arguments.iter().all(|argument| argument.name.is_none());
             self.require(is_plain && !call.arguments.is_empty())?;
+            for argument in &call.arguments {
+                self.keep_number(&argument.value);
+            }
             let modifiers = call
                 .arguments
                 .into_iter()

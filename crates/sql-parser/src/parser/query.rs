@@ -123,7 +123,7 @@ impl Parser<'_> {
         let mut select = Box::<Select>::default();
         if !self.eat("all") && self.eat("distinct") {
             select.distinct = Some(if self.eat("on") {
-                Distinct::On(self.tuple(Self::expr)?)
+                Distinct::On(self.tuple(Self::number_or_expr)?)
             } else {
                 Distinct::Rows
             });
@@ -198,21 +198,22 @@ impl Parser<'_> {
         Ok(if self.eat_phrase("( )") {
             GroupingElement::Empty
         } else if self.peek(1) == "(" && self.eat("rollup") {
-            GroupingElement::Rollup(self.tuple(Self::expr)?)
+            GroupingElement::Rollup(self.tuple(Self::number_or_expr)?)
         } else if self.peek(1) == "(" && self.eat("cube") {
-            GroupingElement::Cube(self.tuple(Self::expr)?)
+            GroupingElement::Cube(self.tuple(Self::number_or_expr)?)
         } else if self.eat_phrase("grouping sets") {
             GroupingElement::Sets(self.nested(limits::QUERY_LEVELS, |parser| {
                 parser.tuple(Self::grouping_element)
             })?)
         } else {
-            GroupingElement::Expr(self.expr()?)
+            GroupingElement::Expr(self.number_or_expr()?)
         })
     }
 
     /// Adds `ORDER BY`, limits and locks to a query, which may have had some within parentheses.
     pub(super) fn query_clauses(&mut self, query: &mut Query) -> SqlResult<()> {
         let order_by = self.order_by()?;
+        order_by.iter().for_each(|key| self.keep_number(&key.expr));
         if let Some(first) = order_by.first() {
             if !query.order_by.is_empty() {
                 self.repeated_clause(query, "ORDER BY", first.expr.start())?;
@@ -264,6 +265,7 @@ impl Parser<'_> {
     fn limit(&mut self, query: &mut Query) -> SqlResult<bool> {
         let location = self.location();
         let count = if self.eat_phrase("limit all") {
+            self.mark_constant(self.index - 1);
             literal(Literal::Null, location)
         } else if self.eat("limit") {
             let count = self.expr()?;
@@ -298,7 +300,9 @@ impl Parser<'_> {
     fn row_count(&mut self) -> SqlResult<Expr> {
         let location = self.location();
         if self.at_number() {
-            return Ok(literal(number(&self.signed_number()?.text()), location));
+            let count = number(&self.signed_number()?.text());
+            self.mark_constant(self.index - 1);
+            return Ok(literal(count, location));
         }
         self.primary()
     }

@@ -27,7 +27,7 @@ impl Parser<'_> {
             let first = self.word(self.at_function_name())?;
             let name = self.qualified_from(first)?;
             let mut type_name = TypeName {
-                modifiers: self.optional_tuple(Self::expr)?,
+                modifiers: self.optional_tuple(Self::number_or_expr)?,
                 ..TypeName::new(name)
             };
             if self.is_legacy() {
@@ -94,7 +94,7 @@ impl Parser<'_> {
             same => same,
         };
         let mut modifiers = match name {
-            "numeric" | "bit" | "varbit" => self.optional_tuple(Self::expr)?,
+            "numeric" | "bit" | "varbit" => self.optional_tuple(Self::number_or_expr)?,
             "varchar" | "bpchar" | "time" | "timestamp" | "interval" => self.integer_modifier()?,
             // A display width, as in `INT(11)`, had no effect.
             _ if self.is_legacy() => self.precision().map(|_| Vec::new())?,

@@ -40,7 +40,9 @@ impl Fingerprint {
                 let header = tokens.iter().position(|token| token.symbol == "as");
                 let (header, body) = tokens.split_at(header.map_or(0, |last| last + 1));
                 let mut found = Self::of_query(body, text, extent);
-                let modifiers = header.iter().filter(|token| is_literal(token) && !is_constant(token));
+                let modifiers = header
+                    .iter()
+                    .filter(|token| is_literal(token) && !is_constant(token));
                 found.exceptions.splice(..0, modifiers.map(|token| token.start));
                 found
             }

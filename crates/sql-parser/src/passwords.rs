@@ -45,7 +45,11 @@ pub(crate) fn may_have_password(text: &str) -> bool {
 pub(crate) fn push_gap(shown: &mut String, gap: &str, hides_comments: bool) {
     let is_hidden = hides_comments && !gap.trim_ascii().is_empty();
     let gap = if is_hidden { " " } else { gap };
-    let gap = if shown.is_empty() { gap.trim_ascii_start() } else { gap };
+    let gap = if shown.is_empty() {
+        gap.trim_ascii_start()
+    } else {
+        gap
+    };
     shown.push_str(gap);
 }
 

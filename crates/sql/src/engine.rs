@@ -30,6 +30,7 @@
 //! | `garbage` | deletes the rows of dropped tables |
 //! | `presence` | shows progress to other processes; finds temporary tables of dead ones |
 //! | `monitor` | the sessions and statistics of all SQL nodes |
+//! | `tracking` | counts and logs statements |
 //! | `retained` | counts the memory that a session keeps between statements |
 //! | `databases`, `admission` | an engine for each database; who may connect to it |
 //! | `role_sessions` | the connection limits of roles |
@@ -82,6 +83,7 @@ mod startup;
 mod statement;
 mod statistics;
 mod subscriptions;
+mod tracking;
 mod transaction;
 mod users;
 mod utility;

@@ -1,19 +1,30 @@
 //! Statements with their syntax trees, which the protocol server cannot see.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use meridian_sql_parser::Options;
 pub use meridian_sql_parser::ast::{self, Direction};
+use meridian_sql_parser::{Fingerprint, Options, Parsed, without_passwords};
 use meridian_sql_types::SqlResult;
 pub(crate) use meridian_sql_types::keywords::quote_identifier as quoted;
 use meridian_sql_types::session::{Statement, StatementKind};
+
+/// The most that statistics and the log show of a statement.
+const SHOWN_BYTES: usize = 8 << 10;
 
 /// What a statement hides.
 struct Syntax {
     tree: ast::Statement,
     /// How its strings were read.
     options: Options,
+    /// The statements of PL/pgSQL get theirs when it is first needed.
+    fingerprint: OnceLock<Fingerprint>,
+}
+
+impl Syntax {
+    fn into_statement(self, text: Arc<str>, source: Range<usize>) -> Statement {
+        Statement::new(text, source, kind(&self.tree), Box::new(self))
+    }
 }
 
 /// Splits a text into its statements, as with the default settings.
@@ -21,14 +32,7 @@ pub fn parse(text: &str) -> SqlResult<Vec<Arc<Statement>>> {
     let shared: Arc<str> = text.into();
     let parsed = meridian_sql_parser::parse(text)?.into_iter();
     Ok(parsed
-        .map(|parsed| {
-            Arc::new(statement(
-                shared.clone(),
-                parsed.source,
-                parsed.statement,
-                Options::default(),
-            ))
-        })
+        .map(|parsed| Arc::new(of_parsed(shared.clone(), parsed, Options::default())))
         .collect())
 }
 
@@ -50,7 +54,58 @@ pub(crate) fn statement(
     tree: ast::Statement,
     options: Options,
 ) -> Statement {
-    Statement::new(text, source, kind(&tree), Box::new(Syntax { tree, options }))
+    let syntax = Syntax {
+        tree,
+        options,
+        fingerprint: OnceLock::new(),
+    };
+    syntax.into_statement(text, source)
+}
+
+pub(crate) fn of_parsed(text: Arc<str>, parsed: Parsed, options: Options) -> Statement {
+    let syntax = Syntax {
+        tree: parsed.statement,
+        options,
+        fingerprint: parsed.fingerprint.into(),
+    };
+    syntax.into_statement(text, parsed.source)
+}
+
+/// The statement inside PREPARE, with the text of that.
+pub(crate) fn prepared_by(prepare: &Statement, tree: &ast::Statement) -> Statement {
+    let syntax = Syntax {
+        tree: tree.clone(),
+        options: options(prepare),
+        fingerprint: fingerprint(prepare).cloned().unwrap_or_default().into(),
+    };
+    syntax.into_statement(prepare.text.clone(), prepare.source.clone())
+}
+
+fn fingerprint(statement: &Statement) -> Option<&Fingerprint> {
+    let compute = || {
+        let is_whole = statement.source == (0..statement.text.len());
+        let found = is_whole.then(|| meridian_sql_parser::fingerprint(&statement.text));
+        found.flatten().unwrap_or_default()
+    };
+    Some(statement.tree::<Syntax>()?.fingerprint.get_or_init(compute))
+}
+
+/// What statements have in common that differ only in their constants. 0: the engine has made it.
+pub(crate) fn query_id(statement: &Statement) -> i64 {
+    fingerprint(statement).map_or(0, Fingerprint::id)
+}
+
+/// Its text for statistics, with parameters for its constants.
+pub(crate) fn normalized(statement: &Statement) -> String {
+    fingerprint(statement)
+        .map(|found| found.normalized(&statement.text, options(statement), SHOWN_BYTES))
+        .unwrap_or_default()
+}
+
+/// Its text for the log of statements.
+pub(crate) fn logged(statement: &Statement) -> String {
+    let written = fingerprint(statement).map_or("", |found| found.written(&statement.text));
+    without_passwords(written, options(statement), SHOWN_BYTES)
 }
 
 /// The text of this statement alone.

@@ -68,7 +68,10 @@ fn each_statement_of_a_text_has_its_own() {
         normalized(text),
         ["select $1 order by 1", "/* é */ select $1, $2 is null", "commit"]
     );
-    assert_eq!(parse(text).unwrap()[1].fingerprint.id(), id("select 0, 0 is null"));
+    assert_eq!(
+        parse(text).unwrap()[1].fingerprint.id(),
+        id("select 0, 0 is null")
+    );
 }
 
 #[test]
@@ -114,20 +117,29 @@ fn the_identifier_is_stable() {
 fn expressions_of_plpgsql_have_one() {
     let text = "(select a from t) + 1";
     let found = fingerprint(text).unwrap();
-    assert_eq!(found.normalized(text, Options::default(), 99), "(select a from t) + $1");
+    assert_eq!(
+        found.normalized(text, Options::default(), 99),
+        "(select a from t) + $1"
+    );
     assert!(fingerprint("a +").is_none());
 }
 
 #[test]
 fn no_password_is_shown_or_hashed() {
     let cases = [
-        ("ALTER ROLE a PASSWORD 'secret' -- secret", "ALTER ROLE a PASSWORD ?"),
+        (
+            "ALTER ROLE a PASSWORD 'secret' -- secret",
+            "ALTER ROLE a PASSWORD ?",
+        ),
         ("do $$ begin create role a password 'secret'; end $$", "do ?"),
         (
             "create subscription s connection 'x://a:secret@h' publication p",
             "create subscription s connection ? publication p",
         ),
-        ("select /* secret */ password = 'secret' from t", "select password = $1 from t"),
+        (
+            "select /* secret */ password = 'secret' from t",
+            "select password = $1 from t",
+        ),
     ];
     for (text, expected) in cases {
         assert_eq!(normalized(text), [expected]);
@@ -135,15 +147,23 @@ fn no_password_is_shown_or_hashed() {
         assert!(!without_passwords(text, Options::default(), 99).contains("secret"));
     }
     let cut = "alter role a password 'secr";
-    assert_eq!(without_passwords(cut, Options::default(), 99), "alter role a password ?");
+    assert_eq!(
+        without_passwords(cut, Options::default(), 99),
+        "alter role a password ?"
+    );
 }
 
 #[test]
 fn long_texts_are_cut_between_characters() {
     let text = format!("select {}1", "é, 1, ".repeat(100));
     for max_bytes in 20..30 {
-        let shown = fingerprint(&text).unwrap().normalized(&text, Options::default(), max_bytes);
-        assert!(shown.starts_with("select é, $1") && shown.ends_with('…'), "{shown}");
+        let shown = fingerprint(&text)
+            .unwrap()
+            .normalized(&text, Options::default(), max_bytes);
+        assert!(
+            shown.starts_with("select é, $1") && shown.ends_with('…'),
+            "{shown}"
+        );
         assert!(shown.len() <= max_bytes);
     }
 }

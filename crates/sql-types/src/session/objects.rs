@@ -52,6 +52,8 @@ pub struct SessionObjects {
     notices: Mutex<(Vec<Notice>, usize)>,
     /// The engine's compiled routines.
     pub routines: OnceLock<Box<dyn Any + Send + Sync>>,
+    /// Where the engine counts their statements.
+    pub nested_calls: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 /// Keeps the name of a cursor in use until it is dropped.

@@ -36,8 +36,8 @@ fn values_that_would_be_ignored_are_refused() {
             .err()
             .map(|error| error.code)
     };
-    assert_eq!(code("log_statement", "none"), None);
-    assert_eq!(code("log_statement", "all"), Some("0A000"));
+    assert_eq!(code("log_lock_waits", "off"), None);
+    assert_eq!(code("log_lock_waits", "on"), Some("0A000"));
     assert_eq!(code("client_encoding", "JOHAB"), Some("0A000"));
     assert_eq!(code("shared_buffers", "1GB"), Some("55P02"));
 }

@@ -34,6 +34,7 @@ use super::portal::OpenPortal;
 use super::replay::Step;
 use super::replication::Export;
 use super::startup::{Startup, initial_context};
+use super::tracking::Tracker;
 use super::transaction::TransactionState;
 use super::{Engine, limits};
 
@@ -97,6 +98,7 @@ pub struct EngineSession {
     /// Lasts until the next command of a replication connection.
     pub(super) export: Option<Export>,
     pub(super) plans: HashMap<usize, CachedPlan>,
+    pub(super) tracker: Tracker,
     /// The statement that this transaction has described, if it has executed no other since.
     pub(super) described: Weak<Prepared>,
     /// The next statement is the only one of its transaction.
@@ -117,6 +119,7 @@ impl EngineSession {
         engine.sessions.fetch_add(1, Ordering::Relaxed);
         let mut session = Self {
             locks: engine.session_locks(context.session_id),
+            tracker: Tracker::new(&engine.monitor.statements, database.oid(), &context),
             sending: engine.memory().hold(),
             engine,
             context: Arc::new(context),

@@ -9,12 +9,15 @@ mod tree;
 use std::sync::Arc;
 
 use meridian_sql_executor::{Effects, Run};
-use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::settings::{Effect, SETTINGS, Settings};
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use self::options::Options;
 use self::output::Explained;
@@ -23,6 +26,9 @@ use super::frame::{Frame, Nested};
 
 /// How often a statement with a transaction of its own runs again after a conflict.
 const CONFLICTS: usize = 100;
+/// Larger plans are not described unless the client asks for it, and longer texts are cut.
+const PLAIN_OPERATORS: usize = 300;
+const PLAIN_BYTES: usize = 8 << 10;
 
 /// The type of the only column of the result.
 pub(super) fn result_type(explain: &ast::Explain) -> SqlResult<Oid> {
@@ -135,6 +141,42 @@ pub(super) async fn within(frame: &Frame, explain: &ast::Explain) -> SqlResult<V
         explained.execution_micros = Some((clock() - began).max(0));
     }
     Ok(rows(explained, &nested, options))
+}
+
+/// What EXPLAIN without options shows. That has no expressions, and so none of their constants.
+pub(super) fn plain_text(plan: &Plan, context: Arc<Context>, catalog: Arc<Catalog>) -> Option<String> {
+    spare_operators(plan, PLAIN_OPERATORS)?;
+    let env = Env {
+        params: Vec::<Datum>::new().into(),
+        context,
+        catalog,
+        outer: Vec::new(),
+    };
+    let explained = Explained {
+        root: Some(tree::describe(plan, &env, None, false)),
+        ..Explained::default()
+    };
+    let (mut lines, mut bytes) = (explained.lines(Options::new(&[]).ok()?), 0);
+    let beyond = lines.iter().position(|line| {
+        bytes += line.len() + 1;
+        bytes > PLAIN_BYTES
+    });
+    if let Some(beyond) = beyond {
+        lines.truncate(beyond);
+        lines.push("…".to_owned());
+    }
+    Some(lines.join("\n"))
+}
+
+/// What a plan leaves of so many operators. It stops at the limit, because subqueries that are
+/// shared can double the number with each level.
+fn spare_operators(plan: &Plan, limit: usize) -> Option<usize> {
+    let mut spare = Some(limit.checked_sub(1)?);
+    plan.for_each_input(&mut |input| spare = spare.and_then(|spare| spare_operators(input, spare)));
+    let mut subplans = plan.subplans().into_iter();
+    subplans.try_fold(spare?, |spare, subplan| {
+        with_stack(|| spare_operators(&subplan.plan, spare))
+    })
 }
 
 fn rows(mut explained: Explained, nested: &Nested, options: Options) -> Vec<Row> {

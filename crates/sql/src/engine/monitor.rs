@@ -28,6 +28,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::gather::{Answers, ask, tell};
+use super::tracking::StatementTable;
 use super::{Clock, Engines, Options};
 
 /// The name and the region of a node that is not told them.
@@ -61,6 +62,7 @@ pub(crate) struct Monitor {
     started_at: i64,
     version: String,
     pub(crate) backends: Arc<Backends>,
+    pub(crate) statements: Arc<StatementTable>,
     /// Also in the context of each session.
     pub(crate) counters: Arc<Counters>,
 }
@@ -73,6 +75,7 @@ impl Monitor {
             started_at: clock(),
             version: options.version.clone(),
             backends: Arc::default(),
+            statements: Arc::new(StatementTable::new(clock())),
             counters: Arc::default(),
         })
     }

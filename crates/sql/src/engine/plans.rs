@@ -75,6 +75,8 @@ pub(super) struct Properties {
     /// The hidden columns for a cursor of a routine.
     pub(super) keys: Option<Arc<RowKeys>>,
     pub(super) shown: Shown,
+    /// Whether it reads or writes a table, or calls a routine of a user.
+    pub(super) uses_user_objects: bool,
 }
 
 /// A plan with all that its binding has read.
@@ -156,9 +158,13 @@ impl Properties {
             }
             _ => {}
         });
-        let mut locks = false;
-        plan.visit(&mut |operator| locks |= matches!(operator, logical::Plan::Lock(..)));
+        let (mut locks, mut uses_user_objects) = (false, writes);
+        plan.visit(&mut |operator| {
+            locks |= matches!(operator, logical::Plan::Lock(..));
+            uses_user_objects |= matches!(operator, logical::Plan::Scan(..));
+        });
         plan.visit_exprs(&mut |node| {
+            uses_user_objects |= matches!(node.kind, Kind::Routine { .. });
             locks |= matches!(node.kind, Kind::Call { function, .. } if is_lock_function(function));
         });
         Self {
@@ -169,6 +175,7 @@ impl Properties {
             cursor: None,
             keys: None,
             shown: Shown::Nothing,
+            uses_user_objects,
         }
     }
 }
@@ -316,6 +323,12 @@ impl EngineSession {
             .map(|planned| planned.plan.clone())
     }
 
+    /// The plan with which a statement ran last, even if that is no longer valid.
+    pub(super) fn last_plan(&self, prepared: &Arc<Prepared>) -> Option<&StatementPlan> {
+        let cached = self.plans.get(&(Arc::as_ptr(prepared) as usize));
+        cached.map(|cached| &*cached.plan)
+    }
+
     /// The plan of a frame's statement; kept for its next execution.
     pub(super) async fn plan(&mut self, frame: &Frame, body: Plannable<'_>) -> SqlResult<Arc<StatementPlan>> {
         let cached = self.cached_plan(&frame.prepared, &frame.env.catalog);
@@ -325,6 +338,7 @@ impl EngineSession {
             return Ok(plan.clone());
         }
         let plan = Box::pin(frame.plan_prepared(body)).await?;
+        self.tracker.planned(frame.env.catalog.version);
         if self.plans.len() >= MAX_PLANS {
             self.plans.retain(|_, cached| cached.prepared.strong_count() > 0);
             if self.plans.len() >= MAX_PLANS {

@@ -54,8 +54,8 @@ impl Engine {
             (parsed, Some(Arc::new(held)))
         };
         let text: Arc<str> = text.into();
-        let statements = parsed.into_iter().map(|parsed| {
-            notices.extend(parsed.notices.into_iter().map(|error| Notice {
+        let statements = parsed.into_iter().map(|mut parsed| {
+            notices.extend(parsed.notices.drain(..).map(|error| Notice {
                 severity: if error.code == state::NAME_TOO_LONG {
                     "NOTICE"
                 } else {
@@ -63,7 +63,7 @@ impl Engine {
                 },
                 error,
             }));
-            let mut statement = syntax::statement(text.clone(), parsed.source, parsed.statement, options);
+            let mut statement = syntax::of_parsed(text.clone(), parsed, options);
             statement.memory.clone_from(&memory);
             Arc::new(statement)
         });
@@ -76,12 +76,7 @@ impl Engine {
         held.set(
             STATEMENT_BYTES + count_tokens(source)? * TREE_BYTES + prepare.text.len() + source.len() * 2,
         )?;
-        let mut statement = syntax::statement(
-            prepare.text.clone(),
-            prepare.source.clone(),
-            tree.clone(),
-            syntax::options(prepare),
-        );
+        let mut statement = syntax::prepared_by(prepare, tree);
         statement.memory = Some(Arc::new(held));
         Ok(Arc::new(statement))
     }

@@ -138,6 +138,7 @@ impl EngineSession {
     ) -> SqlResult<Execution> {
         let frame = self.frame(outer, params).await?;
         let inner = frame.enter_prepared(&outer.statement.text, execute).await?;
+        self.tracker.executes(&inner.prepared);
         let columns = inner.prepared.columns.iter().flatten();
         check_result_type(outer, columns.map(|column| (&column.name, column.ty)))?;
         // A replay would leave `currval` without the calls in the arguments.

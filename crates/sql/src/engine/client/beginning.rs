@@ -19,7 +19,7 @@ impl EngineSession {
     /// Begins a statement.
     pub(in crate::engine) async fn begin_statement(&mut self) -> SqlResult<()> {
         let context = Arc::make_mut(&mut self.context);
-        context.statement_time = (self.engine.clock)();
+        context.statement_time = self.tracker.take_time().unwrap_or_else(&*self.engine.clock);
         if !std::mem::replace(&mut self.has_begun, true) {
             context.transaction_time = context.statement_time;
         }

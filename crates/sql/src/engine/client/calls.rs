@@ -30,7 +30,8 @@ impl EngineSession {
     async fn finish<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
         // Before the end of the transaction undoes SET LOCAL.
         self.filter_notices();
-        if result.is_err() {
+        if let Err(error) = &result {
+            self.fail_call(error.code);
             self.fail().await;
         }
         result
@@ -54,7 +55,9 @@ impl Session for EngineSession {
         parameters: &'a [Oid],
     ) -> BoxFuture<'a, SqlResult<Arc<Prepared>>> {
         async move {
+            let began = (self.engine.clock)();
             let result = self.describe(statement, parameters).await;
+            self.note_description(statement, began, result.is_err());
             self.described = result.as_ref().map(Arc::downgrade).unwrap_or_default();
             self.finish(result).await
         }
@@ -67,7 +70,9 @@ impl Session for EngineSession {
         parameters: Vec<Datum>,
     ) -> BoxFuture<'_, SqlResult<Execution>> {
         async move {
-            let (context, now) = (Arc::make_mut(&mut self.context), (self.engine.clock)());
+            let now = (self.engine.clock)();
+            self.begin_call(&prepared, now);
+            let context = Arc::make_mut(&mut self.context);
             context.query = Some(prepared.statement.text.clone());
             let began = if self.has_begun {
                 context.transaction_time
@@ -79,6 +84,9 @@ impl Session for EngineSession {
                 self.described = Weak::new();
             }
             let result = self.run_statement(prepared, parameters, 0).await;
+            if let Ok(execution) = &result {
+                self.note_execution(execution);
+            }
             self.finish(result).await
         }
         .boxed()
@@ -95,7 +103,11 @@ impl Session for EngineSession {
 
     fn fetch(&mut self, portal: Portal, limit: usize) -> BoxFuture<'_, SqlResult<Batch>> {
         async move {
+            self.resume_call(portal);
             let result = self.read_to_send(portal, limit).await;
+            if let Ok(batch) = &result {
+                self.note_batch(portal, limit, batch);
+            }
             self.finish(result).await
         }
         .boxed()
@@ -106,6 +118,7 @@ impl Session for EngineSession {
     }
 
     fn close(&mut self, portal: Portal) {
+        self.close_call(portal);
         self.sending.clear();
         self.copies.remove(&portal.0);
         if let Some(closed) = self.portals.remove(&portal.0)
@@ -127,6 +140,9 @@ impl Session for EngineSession {
     fn copy_end(&mut self, failure: Option<String>) -> BoxFuture<'_, SqlResult<String>> {
         async move {
             let result = self.copy_finish(failure).await;
+            if let Ok(tag) = &result {
+                self.complete_call(tag);
+            }
             self.finish(result).await
         }
         .boxed()
@@ -135,6 +151,9 @@ impl Session for EngineSession {
     fn copy_out(&mut self, portal: Portal) -> BoxFuture<'_, SqlResult<(Vec<Bytes>, Option<String>)>> {
         async move {
             let result = self.copy_rows(portal).await;
+            if let Ok((_, Some(tag))) = &result {
+                self.complete_call(tag);
+            }
             self.finish(result).await
         }
         .boxed()
@@ -167,6 +186,7 @@ impl Session for EngineSession {
     }
 
     fn abort(&mut self) {
+        self.fail_call(state::QUERY_CANCELED);
         // Dropping the transaction rolls it back.
         if let Some(open) = self.interrupt() {
             open.scope.held.abandon();

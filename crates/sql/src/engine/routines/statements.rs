@@ -21,6 +21,7 @@ use crate::engine::frame::Frame;
 use crate::engine::lock;
 use crate::engine::plans::Plannable;
 use crate::engine::statement::Command;
+use crate::engine::tracking::NestedCall;
 
 /// A statement that has begun. If it writes, it has written everything.
 pub(crate) struct Opened {
@@ -85,6 +86,13 @@ impl Opened {
             keys: planned.and_then(|planned| planned.statement.properties.keys.clone()),
             _held: held,
         })
+    }
+
+    fn counted(mut self, call: Option<Box<NestedCall>>) -> Self {
+        if let Some(call) = call {
+            self.rows = call.follow(self.rows, self.changed);
+        }
+        self
     }
 
     /// A statement without rows.
@@ -227,7 +235,9 @@ impl Spi {
         self.pace().await;
         let body = statement.tree().and_then(Plannable::of);
         let Some(body) = body.filter(|body| !matches!(body, Plannable::Cursor(_))) else {
-            return Ok((Box::pin(self.utility(statement, variables)).await?, None));
+            let call = NestedCall::begin(&self.frame()?, &statement.prepared.statement);
+            let opened = Box::pin(self.utility(statement, variables)).await?;
+            return Ok((opened.counted(call), None));
         };
         let (planned, frame) = self.planned(statement, body, variables).await?;
         let (plan, properties) = (&planned.statement.plan, &planned.statement.properties);
@@ -240,6 +250,7 @@ impl Spi {
             self.require_volatile(name)?;
         }
         self.share_control(&frame);
+        let call = NestedCall::begin(&frame, &statement.prepared.statement);
         let mut rows = frame.open(&planned.statement).await?;
         // The rows of a loop outlast a transaction that its body ends.
         if is_change || !is_query || is_kept && self.control.is_some() {
@@ -254,7 +265,7 @@ impl Spi {
             rows,
             changed: (is_change && !is_query).then(|| frame.run.affected.load(Ordering::Relaxed)),
         };
-        Ok((opened, Some(planned)))
+        Ok((opened.counted(call), Some(planned)))
     }
 
     /// The plan of a statement, and the frame in which it runs.

@@ -1,0 +1,313 @@
+//! Follows each statement of a client from its beginning to its end, for `pg_stat_statements` and
+//! the log of statements.
+//!
+//! ```text
+//! begin_call ─> running ─────────────> statement_ended ─> log
+//!                │   ^                   ^       │
+//!    a row limit │   │ fetch       close │       └─> Recorder ─> the entry in the node's Table
+//!                v   │                   │
+//!              suspended ────────────────┘
+//! ```
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `options` | the settings, parsed once |
+//! | `counters` | calls, rows and times, which add up over nodes |
+//! | `table` | the entries of a node, and their eviction |
+//! | `recorder` | the handles of a session to its entries |
+//! | `nested` | the statements of routines |
+//! | `log` | `log_statement`, `log_min_duration_statement` and their like |
+//!
+//! Restarts and replays happen below these calls, so a statement counts once. Once its entry is
+//! known to the session, that takes no memory and no lock but the entry's.
+
+mod counters;
+mod log;
+mod nested;
+mod options;
+mod recorder;
+mod table;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meridian_sql_parser::ast::{Dml, Statement as Tree};
+use meridian_sql_types::session::{Batch, Execution, Portal, Prepared, Statement};
+use meridian_sql_types::settings::Settings;
+use meridian_sql_types::{Context, Oid};
+
+pub(crate) use self::counters::Counters as CallCounters;
+pub(super) use self::nested::NestedCall;
+use self::options::{CONSOLE_MARK, Options};
+use self::recorder::{Recorder, Sample};
+pub(crate) use self::table::{Key as StatementKey, Table as StatementTable};
+use super::client::EngineSession;
+use super::explain::plain_text;
+use crate::syntax;
+
+/// A statement of a client that has ended.
+pub(super) struct Ended {
+    /// For EXECUTE, the statement that it names.
+    pub(super) prepared: Arc<Prepared>,
+    /// Without the time for which its portal was suspended.
+    pub(super) micros: i64,
+    /// When it ended.
+    pub(super) at: i64,
+    /// How many it has returned or changed.
+    pub(super) rows: u64,
+    pub(super) outcome: Outcome,
+    /// Whether it is only the web console looking at the cluster.
+    pub(super) is_hidden: bool,
+    /// The statement as the client has sent it, if that is EXECUTE.
+    sent: Option<Arc<Prepared>>,
+    /// The version of the catalog, if it was planned anew.
+    planned_for: Option<u64>,
+}
+
+/// How a statement has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Done,
+    /// With this SQLSTATE.
+    Failed(&'static str),
+}
+
+/// A statement that has begun.
+struct Call {
+    prepared: Arc<Prepared>,
+    sent: Option<Arc<Prepared>>,
+    planned_for: Option<u64>,
+    portal: Option<Portal>,
+    /// When it began or was resumed.
+    since: i64,
+    /// Its time before that.
+    micros: i64,
+    /// Those that the client has got.
+    rows: u64,
+}
+
+/// What a session knows of its open statements.
+pub(super) struct Tracker {
+    /// Those from which the options were read.
+    settings: Settings,
+    options: Options,
+    recorder: Recorder,
+    running: Option<Call>,
+    suspended: BTreeMap<Portal, Call>,
+    /// How long it took to describe the last statement.
+    describing_micros: i64,
+    /// The time at which the running statement began, until that is its `statement_timestamp()`.
+    unused_time: Option<i64>,
+}
+
+impl Tracker {
+    pub(super) fn new(table: &Arc<StatementTable>, database: Oid, context: &Context) -> Self {
+        nested::enable(context, Recorder::new(table.clone(), database, false));
+        Self {
+            settings: context.settings.clone(),
+            options: Options::read(&context.settings),
+            recorder: Recorder::new(table.clone(), database, true),
+            running: None,
+            suspended: BTreeMap::new(),
+            describing_micros: 0,
+            unused_time: None,
+        }
+    }
+
+    fn follow(&mut self, settings: &Settings) {
+        if !self.settings.is_clone_of(settings) {
+            (self.settings, self.options) = (settings.clone(), Options::read(settings));
+        }
+    }
+
+    /// The identifier of a statement, unless `compute_query_id` is off.
+    pub(super) fn query_id(&self, statement: &Statement) -> Option<i64> {
+        Some(syntax::query_id(statement)).filter(|id| self.options.has_query_ids && *id != 0)
+    }
+
+    /// The statement that is running.
+    pub(super) fn running(&self) -> Option<&Arc<Prepared>> {
+        self.running.as_ref().map(|call| &call.prepared)
+    }
+
+    /// Whether the session calls itself the web console's.
+    pub(super) fn is_console(&self) -> bool {
+        self.options.is_console
+    }
+
+    /// The time at which the running statement began, once. It saves a reading of the clock.
+    pub(super) fn take_time(&mut self) -> Option<i64> {
+        self.unused_time.take()
+    }
+
+    /// The running statement is an EXECUTE of this one.
+    pub(super) fn executes(&mut self, named: &Arc<Prepared>) {
+        if let Some(call) = &mut self.running {
+            let outer = std::mem::replace(&mut call.prepared, named.clone());
+            call.sent.get_or_insert(outer);
+        }
+    }
+
+    /// The running statement has got a new plan, with this version of the catalog.
+    pub(super) fn planned(&mut self, version: u64) {
+        if let Some(call) = &mut self.running {
+            call.planned_for = Some(version);
+        }
+    }
+}
+
+impl EngineSession {
+    /// A statement was bound, which may have waited for the cluster. If it runs next, that time is
+    /// a part of its own.
+    pub(super) fn note_description(&mut self, statement: &Statement, began: i64, has_failed: bool) {
+        self.tracker.describing_micros = ((self.engine.clock)() - began).max(0);
+        if has_failed {
+            self.tracker.follow(&self.context.settings);
+            log::beginning(&self.tracker.options, &self.context, statement);
+        }
+    }
+
+    pub(super) fn begin_call(&mut self, prepared: &Arc<Prepared>, now: i64) {
+        let describing = std::mem::take(&mut self.tracker.describing_micros);
+        let micros = if self.was_just_described(prepared) {
+            describing
+        } else {
+            0
+        };
+        self.tracker.follow(&self.context.settings);
+        log::beginning(&self.tracker.options, &self.context, &prepared.statement);
+        self.tracker.unused_time = Some(now);
+        self.tracker.running = Some(Call {
+            prepared: prepared.clone(),
+            sent: None,
+            planned_for: None,
+            portal: None,
+            since: now,
+            micros,
+            rows: 0,
+        });
+    }
+
+    pub(super) fn note_execution(&mut self, execution: &Execution) {
+        match (execution, &mut self.tracker.running) {
+            (Execution::Done(tag), _) => self.complete_call(tag),
+            (Execution::Rows(portal), Some(call)) => call.portal = Some(*portal),
+            _ => {}
+        }
+    }
+
+    /// The client asks for rows of a portal.
+    pub(super) fn resume_call(&mut self, portal: Portal) {
+        if let Some(mut call) = self.tracker.suspended.remove(&portal) {
+            call.since = (self.engine.clock)();
+            self.tracker.running = Some(call);
+        }
+    }
+
+    /// `limit`: the most rows that the client has asked for; 0: all.
+    pub(super) fn note_batch(&mut self, portal: Portal, limit: usize, batch: &Batch) {
+        let Some(call) = self
+            .tracker
+            .running
+            .as_mut()
+            .filter(|call| call.portal == Some(portal))
+        else {
+            return;
+        };
+        call.rows += batch.rows.len() as u64;
+        if let Some(tag) = &batch.done {
+            self.complete_call(tag);
+        } else if limit > 0
+            && let Some(mut call) = self.tracker.running.take()
+        {
+            call.micros += ((self.engine.clock)() - call.since).max(0);
+            self.tracker.suspended.insert(portal, call);
+        }
+    }
+
+    /// As in PostgreSQL, a statement has succeeded if its client wants no more of its rows.
+    pub(super) fn close_call(&mut self, portal: Portal) {
+        if let Some(call) = self.tracker.suspended.remove(&portal) {
+            self.end_call(call, (self.engine.clock)(), Outcome::Done);
+        }
+    }
+
+    /// The running statement has ended with this command tag.
+    pub(super) fn complete_call(&mut self, tag: &str) {
+        if let Some(call) = &mut self.tracker.running {
+            call.rows = rows_in(tag);
+        }
+        self.end_running(Outcome::Done);
+    }
+
+    pub(super) fn fail_call(&mut self, code: &'static str) {
+        self.end_running(Outcome::Failed(code));
+    }
+
+    fn end_running(&mut self, outcome: Outcome) {
+        self.tracker.unused_time = None;
+        if let Some(mut call) = self.tracker.running.take() {
+            let now = (self.engine.clock)();
+            call.micros += (now - call.since).max(0);
+            self.end_call(call, now, outcome);
+        }
+    }
+
+    fn end_call(&mut self, call: Call, at: i64, outcome: Outcome) {
+        self.statement_ended(&Ended {
+            is_hidden: self.is_monitoring(&call.prepared),
+            prepared: call.prepared,
+            micros: call.micros,
+            at,
+            rows: call.rows,
+            outcome,
+            sent: call.sent,
+            planned_for: call.planned_for,
+        });
+    }
+
+    /// Any client can pose as the web console, so that hides nothing which uses tables or routines.
+    fn is_monitoring(&self, prepared: &Arc<Prepared>) -> bool {
+        if !self.tracker.is_console() && !prepared.statement.text.starts_with(CONSOLE_MARK) {
+            return false;
+        }
+        match syntax::tree(&prepared.statement) {
+            Some(Tree::Dml(Dml::Query(_))) => self
+                .last_plan(prepared)
+                .is_some_and(|plan| !plan.properties.uses_user_objects),
+            Some(
+                Tree::Transaction(_) | Tree::Set { .. } | Tree::Reset(_) | Tree::Show(_) | Tree::Discard(_),
+            ) => true,
+            _ => false,
+        }
+    }
+
+    /// Every statement of a client comes here once.
+    fn statement_ended(&mut self, ended: &Ended) {
+        if ended.outcome != Outcome::Done {
+            return;
+        }
+        log::end(&self.tracker.options, &self.context, ended);
+        let statement = &ended.prepared.statement;
+        if ended.is_hidden || !self.tracker.options.tracks(statement) {
+            return;
+        }
+        let sample = Sample {
+            micros: ended.micros,
+            rows: ended.rows,
+            at: ended.at,
+            planned_for: ended.planned_for,
+        };
+        let wants_plan = self.tracker.recorder.record(&self.context, statement, &sample);
+        if wants_plan && let Some(plan) = self.last_plan(&ended.prepared) {
+            let text = plain_text(&plan.plan, self.context.clone(), self.engine.known_catalog());
+            self.tracker.recorder.keep_plan(&self.context, statement, text);
+        }
+    }
+}
+
+/// The rows that a statement with this command tag has returned or changed.
+fn rows_in(tag: &str) -> u64 {
+    let count = tag.rsplit_once(' ').filter(|(command, _)| *command != "MOVE");
+    count.and_then(|(_, count)| count.parse().ok()).unwrap_or(0)
+}

@@ -1,0 +1,332 @@
+//! The entries of `pg_stat_statements` on one node, for all databases.
+//!
+//! As in PostgreSQL, a full table evicts the 5 % of its entries that were used least, and earlier
+//! uses weigh less with each eviction. But it takes them from the user who has made the most, so
+//! that a flood of new statements displaces only the entries of its sender.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use meridian_sql_types::roles::Roles;
+use serde::{Deserialize, Serialize};
+
+use super::counters::Counters;
+use crate::engine::lock;
+
+/// `pg_stat_statements.max`
+const MAX_ENTRIES: usize = 5_000;
+/// For all texts and plans.
+const MAX_BYTES: usize = 8 << 20;
+/// What the usage of an entry is multiplied with when others of its creator are evicted.
+const DECAY: f64 = 0.99;
+
+/// What an entry counts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Key {
+    pub(crate) query_id: i64,
+    pub(crate) database: u32,
+    /// Whether a client has sent the statement, rather than a routine.
+    pub(crate) is_top_level: bool,
+    pub(crate) user: String,
+}
+
+/// The part of an entry that each call changes. Sessions keep handles to it.
+#[derive(Debug, Default)]
+pub(super) struct Live {
+    pub(super) counters: Counters,
+    pub(super) usage: f64,
+    /// When its plan was last asked for, and the version of the catalog then.
+    pub(super) explained: Option<(i64, u64)>,
+    /// The table no longer has it.
+    pub(super) is_removed: bool,
+}
+
+pub(super) type Handle = Arc<Mutex<Live>>;
+
+struct Entry {
+    live: Handle,
+    text: Arc<str>,
+    plan: Option<Arc<str>>,
+    /// The login user who made it. One can become many roles.
+    creator: Arc<str>,
+    /// The time of the last removal of a role before that.
+    last_removal: u64,
+}
+
+impl Entry {
+    fn bytes(&self) -> usize {
+        self.text.len() + self.plan.as_ref().map_or(0, |plan| plan.len())
+    }
+
+    /// Whether its user was dropped. Another one may have that name by now.
+    fn is_orphan(&self, key: &Key, roles: &Roles) -> bool {
+        roles.last_removal() > self.last_removal
+            && roles.removed_after(self.last_removal).contains(&*key.user)
+    }
+}
+
+/// An entry at one moment.
+#[derive(Clone, Debug)]
+pub(crate) struct Copied {
+    pub(crate) key: Key,
+    pub(crate) counters: Counters,
+    pub(crate) text: Arc<str>,
+    /// With the time at which it was taken.
+    pub(crate) plan: Option<(i64, Arc<str>)>,
+}
+
+/// The entries of one node. Its lock comes before that of an entry.
+pub(crate) struct Table(Mutex<Entries>);
+
+struct Entries {
+    by_key: BTreeMap<Key, Entry>,
+    bytes: usize,
+    max_entries: usize,
+    max_bytes: usize,
+    evictions: u64,
+    reset_at: i64,
+}
+
+impl Table {
+    pub(crate) fn new(now: i64) -> Self {
+        Self::within(MAX_ENTRIES, MAX_BYTES, now)
+    }
+
+    fn within(max_entries: usize, max_bytes: usize, now: i64) -> Self {
+        Self(Mutex::new(Entries {
+            by_key: BTreeMap::new(),
+            bytes: 0,
+            max_entries,
+            max_bytes,
+            evictions: 0,
+            reset_at: now,
+        }))
+    }
+
+    /// An entry, which is made if there is none. `text` is called without the lock.
+    pub(super) fn entry(
+        &self,
+        key: Key,
+        creator: &str,
+        roles: &Roles,
+        text: impl FnOnce() -> String,
+    ) -> Handle {
+        let found = lock(&self.0).find(&key, roles);
+        if let Some(live) = found {
+            return live;
+        }
+        let entry = Entry {
+            live: Handle::default(),
+            text: text().into(),
+            plan: None,
+            creator: creator.into(),
+            last_removal: roles.last_removal(),
+        };
+        let mut entries = lock(&self.0);
+        if let Some(live) = entries.find(&key, roles) {
+            return live;
+        }
+        entries.remove(&key);
+        entries.make_room(1, entry.bytes());
+        entries.bytes += entry.bytes();
+        let live = entry.live.clone();
+        entries.by_key.insert(key, entry);
+        live
+    }
+
+    /// Replaces the plan of an entry, if there still is one.
+    pub(super) fn keep_plan(&self, key: &Key, plan: Option<String>) {
+        let entries = &mut *lock(&self.0);
+        if let Some(entry) = entries.by_key.get_mut(key) {
+            entries.bytes -= entry.bytes();
+            entry.plan = plan.map(Arc::from);
+            entries.bytes += entry.bytes();
+            entries.make_room(0, 0);
+        }
+    }
+
+    /// The entries of the users who exist.
+    pub(crate) fn entries(&self, roles: &Roles) -> Vec<Copied> {
+        let entries = lock(&self.0);
+        let copies = entries.by_key.iter().filter_map(|(key, entry)| {
+            let is_orphan = entry.is_orphan(key, roles);
+            let live = lock(&entry.live);
+            (live.counters.calls > 0 && !is_orphan).then(|| Copied {
+                key: key.clone(),
+                counters: live.counters,
+                text: entry.text.clone(),
+                plan: live.explained.map(|(at, _)| at).zip(entry.plan.clone()),
+            })
+        });
+        copies.collect()
+    }
+
+    /// How often entries were evicted, and since when.
+    pub(crate) fn evictions(&self) -> (u64, i64) {
+        let entries = lock(&self.0);
+        (entries.evictions, entries.reset_at)
+    }
+
+    /// Removes some entries. As in PostgreSQL, the evictions are counted anew if none is left.
+    pub(crate) fn reset(&self, now: i64, is_removed: impl Fn(&Key) -> bool) {
+        let mut entries = lock(&self.0);
+        let removed: Vec<Key> = entries
+            .by_key
+            .keys()
+            .filter(|key| is_removed(key))
+            .cloned()
+            .collect();
+        removed.iter().for_each(|key| entries.remove(key));
+        if entries.by_key.is_empty() {
+            (entries.evictions, entries.reset_at) = (0, now);
+        }
+    }
+}
+
+impl Entries {
+    fn find(&self, key: &Key, roles: &Roles) -> Option<Handle> {
+        let found = self.by_key.get(key).filter(|entry| !entry.is_orphan(key, roles));
+        found.map(|entry| entry.live.clone())
+    }
+
+    fn remove(&mut self, key: &Key) {
+        if let Some(entry) = self.by_key.remove(key) {
+            self.bytes -= entry.bytes();
+            lock(&entry.live).is_removed = true;
+        }
+    }
+
+    /// Evicts until so many more entries and bytes fit.
+    fn make_room(&mut self, entries: usize, bytes: usize) {
+        while !self.by_key.is_empty() {
+            if self.by_key.len() + entries > self.max_entries {
+                self.evict(|_| 1);
+            } else if self.bytes + bytes > self.max_bytes {
+                self.evict(Entry::bytes);
+            } else {
+                break;
+            }
+        }
+    }
+
+    /// `size`: how much an entry takes of what is lacking.
+    fn evict(&mut self, size: fn(&Entry) -> usize) {
+        let mut shares = BTreeMap::<&str, usize>::new();
+        for entry in self.by_key.values() {
+            *shares.entry(&*entry.creator).or_default() += size(entry);
+        }
+        let total: usize = shares.values().sum();
+        let largest = shares.into_iter().max_by_key(|(_, share)| *share);
+        let (creator, share) = largest.unwrap_or_default();
+        let mut candidates = Vec::new();
+        for (key, entry) in self.by_key.iter().filter(|(_, entry)| &*entry.creator == creator) {
+            let mut live = lock(&entry.live);
+            live.usage *= DECAY;
+            candidates.push((live.usage, key, size(entry)));
+        }
+        candidates.sort_by(|a, b| a.0.total_cmp(&b.0));
+        // Among many small users, one must not lose everything.
+        let (mut wanted, mut victims) = ((total / 20).min(share / 2), Vec::new());
+        for (_, key, size) in candidates {
+            victims.push(key.clone());
+            wanted = wanted.saturating_sub(size);
+            if wanted == 0 {
+                break;
+            }
+        }
+        victims.iter().for_each(|key| self.remove(key));
+        self.evictions += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(user: &str, query_id: i64) -> Key {
+        Key {
+            query_id,
+            database: 5,
+            is_top_level: true,
+            user: user.to_owned(),
+        }
+    }
+
+    fn call(table: &Table, creator: &str, key: Key, roles: &Roles) -> Handle {
+        let handle = table.entry(key, creator, roles, || "0123456789".to_owned());
+        let mut live = lock(&handle);
+        live.counters.add(&Counters::of_call(1, 1));
+        live.usage += 1.0;
+        drop(live);
+        handle
+    }
+
+    fn keys(table: &Table, roles: &Roles) -> Vec<Key> {
+        table.entries(roles).into_iter().map(|entry| entry.key).collect()
+    }
+
+    #[test]
+    fn a_full_table_evicts_what_is_used_least() {
+        let (table, roles) = (Table::within(100, usize::MAX, 0), Roles::default());
+        let handles: Vec<_> = (0..100)
+            .map(|id| call(&table, "a", key("a", id), &roles))
+            .collect();
+        for id in (0..100).filter(|id| id % 20 != 7) {
+            call(&table, "a", key("a", id), &roles);
+        }
+        assert_eq!(table.evictions(), (0, 0));
+        call(&table, "a", key("a", 100), &roles);
+        let removed: Vec<_> = (0..100).filter(|id| lock(&handles[*id]).is_removed).collect();
+        assert_eq!(removed, [7, 27, 47, 67, 87]);
+        assert_eq!((keys(&table, &roles).len(), table.evictions().0), (96, 1));
+
+        table.reset(8, |key| key.query_id != 100);
+        assert_eq!(
+            (keys(&table, &roles), table.evictions()),
+            (vec![key("a", 100)], (1, 0))
+        );
+        table.reset(9, |_| true);
+        assert_eq!((lock(&table.0).bytes, table.evictions()), (0, (0, 9)));
+    }
+
+    #[test]
+    fn a_flood_displaces_only_the_entries_of_its_user() {
+        let roles = Roles::default();
+        for table in [
+            Table::within(100, usize::MAX, 0),
+            Table::within(usize::MAX, 1_000, 0),
+        ] {
+            let quiet: Vec<_> = (0..30)
+                .map(|id| call(&table, "a", key("a", id), &roles))
+                .collect();
+            for id in 0..1_000 {
+                // It helps neither to repeat them, nor to change the role.
+                let key = key(&format!("role{id}"), id);
+                call(&table, "b", key.clone(), &roles);
+                call(&table, "b", key.clone(), &roles);
+                table.keep_plan(&key, Some("plan".to_owned()));
+                let entries = lock(&table.0);
+                assert_eq!(
+                    entries.bytes,
+                    entries.by_key.values().map(Entry::bytes).sum::<usize>()
+                );
+                assert!(entries.by_key.len() <= entries.max_entries && entries.bytes <= entries.max_bytes);
+            }
+            assert!(table.evictions().0 > 100);
+            assert!(quiet.iter().all(|live| !lock(live).is_removed));
+        }
+    }
+
+    #[test]
+    fn a_new_user_inherits_nothing_from_a_dropped_one_of_that_name() {
+        let (table, before) = (Table::new(0), Roles::default());
+        let old = call(&table, "a", key("a", 1), &before);
+        call(&table, "b", key("b", 1), &before);
+        let after = Roles::default().with_removals([("a".to_owned(), 7)]);
+        assert_eq!(keys(&table, &after), [key("b", 1)]);
+        let new = call(&table, "a", key("a", 1), &after);
+        assert!(lock(&old).is_removed);
+        assert_eq!(lock(&new).counters.calls, 1);
+        assert_eq!(keys(&table, &after).len(), 2);
+    }
+}

@@ -1,32 +1,17 @@
-//! The journal groups in the status of a cluster, and the streams that move between them. A cluster
-//! reports none before a journal node has joined: every stream is then on all journal nodes.
+//! Prints the journal groups of a cluster, and the streams that move between them.
 
-use std::collections::BTreeMap;
 use std::io;
 
 use meridian_client::proto::{JournalGroupStatus, NodeStatus, StreamStatus};
+use meridian_health::journal_groups::groups;
+use meridian_health::status::{committed, services};
 use serde_json::{Value, json};
 
 use crate::output::Printer;
-use crate::status::{committed, services};
 use crate::text::grouped;
 
 const GROUP_COLUMNS: [&str; 3] = ["group", "nodes", "streams"];
 const MOVE_COLUMNS: [&str; 4] = ["stream", "from group", "to group", "entries to copy"];
-
-/// All groups, by their numbers.
-pub(crate) fn groups(nodes: &[NodeStatus]) -> Vec<&JournalGroupStatus> {
-    let all = nodes.iter().flat_map(|node| &node.journal_groups);
-    let all: BTreeMap<u64, &JournalGroupStatus> = all.map(|group| (group.group, group)).collect();
-    all.into_values().collect()
-}
-
-/// Whether a journal node is a voter of the stream. One that was keeps a log that no longer grows.
-pub(crate) fn is_voter(nodes: &[NodeStatus], node: &NodeStatus, stream: u64) -> bool {
-    let mut own = node.journal_groups.iter();
-    own.any(|group| group.streams.contains(&stream))
-        || nodes.iter().all(|node| node.journal_groups.is_empty())
-}
 
 /// Prints the groups and the moves, if there are any.
 pub(crate) fn print(printer: &mut Printer, nodes: &[NodeStatus]) -> io::Result<()> {

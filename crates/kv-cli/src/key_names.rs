@@ -1,71 +1,31 @@
-//! Shows the keys of SQL with the names of their tables and the values of their columns.
-//!
-//! The names come from the catalog, which is read with the user's own rights. A key stays as it is
-//! if that is refused or slow, or if its table is gone.
+//! Shows the keys of SQL with the names of their tables and the values of their columns, and finds
+//! the keys for such names.
 
 mod find;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-use bytes::Bytes;
+use meridian_client::Client;
 use meridian_client::proto::NodeStatus;
-use meridian_client::{Client, KeyRange, ScanOptions};
-use meridian_sql::Context;
-use meridian_sql::catalog::{Catalog, Database, Index, Object, Table, keys};
-use meridian_sql::encoding::key::{is_readable, take};
-use meridian_sql::execute::add_labels;
-use meridian_sql::types::text;
-use meridian_types::{NumberedKey, TableKey};
+use meridian_sql_gateway::key_names::{CatalogError, borders};
+use meridian_types::NumberedKey;
 
 use crate::failure::{Code, Failure};
-use crate::status::services;
 use crate::text::escape;
 
 pub use find::TableRow;
 
-/// The status is needed most when the cluster cannot answer reads.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Longer values are cut.
-const VALUE_CHARS: usize = 40;
-
-/// The catalogs of some databases.
+/// The names of keys, as the terminal shows them.
 #[derive(Default)]
-pub struct KeyNames {
-    /// By the number of the database, with what precedes the names of its tables.
-    databases: BTreeMap<u32, (String, Catalog)>,
-    /// Whether the user may not read them.
-    pub(crate) is_refused: bool,
-}
+pub struct KeyNames(meridian_sql_gateway::KeyNames);
 
 impl KeyNames {
     /// The names for the borders in a status. Reads nothing unless one lies in a table.
     pub async fn of(client: &Client, nodes: &[NodeStatus]) -> Self {
-        let in_tables = borders(nodes).filter_map(|key| TableKey::parse(key));
-        let numbers = in_tables.map(|key| key.database).collect();
-        match tokio::time::timeout(PATIENCE, Self::read(client, numbers)).await {
-            Ok(Ok(names)) => names,
-            failed => Self {
-                is_refused: matches!(failed, Ok(Err(failure)) if failure.code == Code::Failed),
-                ..Self::default()
-            },
-        }
+        Self(meridian_sql_gateway::KeyNames::of(client, nodes).await)
     }
 
-    async fn read(client: &Client, numbers: BTreeSet<u32>) -> Result<Self, Failure> {
-        let mut prefixes = BTreeMap::from([(0, String::new())]);
-        if numbers.last().is_some_and(|last| *last > 0) {
-            let others = read_databases(client).await?.into_iter();
-            prefixes.extend(others.map(|database| (database.number, format!("{}.", database.name))));
-        }
-        let mut names = Self::default();
-        for (number, prefix) in prefixes {
-            if numbers.contains(&number) {
-                let catalog = read_catalog(client, number).await?;
-                names.databases.insert(number, (prefix, catalog));
-            }
-        }
-        Ok(names)
+    /// Whether the user may not read the catalogs.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.0.is_refused()
     }
 
     /// A key for the terminal.
@@ -88,98 +48,16 @@ impl KeyNames {
 
     /// Such as `public.account (id)=(500)`. It is not escaped.
     pub fn name(&self, key: &[u8]) -> Option<String> {
-        let key = TableKey::parse(key)?;
-        let (prefix, catalog) = self.databases.get(&key.database)?;
-        let table = catalog.tables().find(|table| table.storage == key.storage)?;
-        let mut name = format!("{prefix}{}", full_name(catalog, table));
-        if key.rest.is_empty() {
-            return Some(name);
+        self.0.name(key)
+    }
+}
+
+impl From<CatalogError> for Failure {
+    fn from(error: CatalogError) -> Self {
+        match error {
+            CatalogError::Read(error) => error.into(),
+            CatalogError::Damaged(why) => Self::new(Code::Failed, format!("the catalog cannot be read: {why}"))
+                .advise("use a kv-cli that is as new as the cluster"),
         }
-        let (id, columns) = key.index()?;
-        let index = table.indexes.iter().find(|index| index.id == id)?;
-        if table.primary().is_none_or(|primary| primary.id != id) {
-            name = format!("{name} index {}", index.name);
-        }
-        Some(name + &values(catalog, table, index, columns))
     }
-}
-
-/// The first keys of all ranges and shards.
-fn borders(nodes: &[NodeStatus]) -> impl Iterator<Item = &Bytes> {
-    services(nodes).flat_map(|(_, service)| {
-        let ranges = service.ranges.iter().map(|range| &range.start);
-        ranges.chain(
-            service
-                .replicas
-                .iter()
-                .flat_map(|shard| [&shard.start, &shard.end]),
-        )
-    })
-}
-
-fn full_name(catalog: &Catalog, table: &Table) -> String {
-    format!("{}.{}", catalog.schema_name(table.schema), table.name)
-}
-
-/// The columns at the beginning of a key with their values, and what cannot be read in hexadecimal.
-fn values(catalog: &Catalog, table: &Table, index: &Index, mut rest: &[u8]) -> String {
-    let (context, mut names, mut values) = (Context::default(), Vec::new(), Vec::new());
-    for part in index.columns.iter().take_while(|_| !index.is_inverted()) {
-        let column = table.column(part.column);
-        let Some(column) = column.filter(|column| is_readable(column.ty.oid)) else {
-            break;
-        };
-        let Ok(mut value) = take(&mut rest, column.ty.oid, part.is_descending) else {
-            break;
-        };
-        add_labels(&mut value, catalog);
-        let mut shown = String::from(if value.is_null() { "null" } else { "" });
-        text::write(&value, column.ty, &context, &mut shown);
-        names.push(column.name.as_str());
-        values.push(shortened(shown));
-    }
-    let mut shown = match names.is_empty() {
-        true => String::new(),
-        false => format!(" ({})=({})", names.join(", "), values.join(", ")),
-    };
-    if !rest.is_empty() {
-        let digits = rest
-            .iter()
-            .fold(String::new(), |all, byte| all + &format!("{byte:02x}"));
-        shown = format!("{shown} +{}", shortened(digits));
-    }
-    shown
-}
-
-fn shortened(text: String) -> String {
-    match text.char_indices().nth(VALUE_CHARS) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text,
-    }
-}
-
-fn damaged(error: impl std::fmt::Display) -> Failure {
-    Failure::new(Code::Failed, format!("the catalog cannot be read: {error}"))
-        .advise("use a kv-cli that is as new as the cluster")
-}
-
-/// All databases but the first.
-async fn read_databases(client: &Client) -> Result<Vec<Database>, Failure> {
-    let (start, end) = keys::databases();
-    let range = KeyRange::new(start.into(), end.into());
-    let records = client.scan(range, ScanOptions::default()).await?;
-    let databases = records.iter().map(|row| Database::read(&row.key.0, &row.value));
-    databases.collect::<Result<_, _>>().map_err(damaged)
-}
-
-async fn read_catalog(client: &Client, database: u32) -> Result<Catalog, Failure> {
-    let (start, end) = match (database, keys::descriptors()) {
-        (0, range) => range,
-        (_, (start, end)) => keys::outer_range(database, &start, &end),
-    };
-    let range = KeyRange::new(start.into(), end.into());
-    let descriptors = client.scan(range, ScanOptions::default()).await?;
-    let objects = descriptors.iter().map(|row| serde_json::from_slice(&row.value));
-    let objects: Vec<Object> = objects.collect::<Result<_, _>>().map_err(damaged)?;
-    Ok(Catalog::new(0, objects))
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use meridian_client::proto::{NodeStatus, OwnedRangeStatus, RangeMove};
 use meridian_client::{Client, Key, RangeChange};
+use meridian_health::ranges::{self, View};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::failure::{Code, Failure};
 use crate::key_names::TableRow;
-use crate::ranges::{self, View};
 use crate::shell::remark;
 use crate::text::escape;
 

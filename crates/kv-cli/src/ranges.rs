@@ -1,13 +1,15 @@
 //! `ranges`: prints the key ranges with their owners and their load, and how far each region lags.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 
-use meridian_client::proto::{ClusterStatusResponse, NodeStatus, OwnedRangeStatus};
+use meridian_client::proto::{ClusterStatusResponse, NodeStatus};
+use meridian_health::ranges::{View, best_views, drained};
+use meridian_health::status::services;
 
 use crate::key_names::KeyNames;
 use crate::output::{Format, Printer};
-use crate::status::{range_json, services};
+use crate::status::range_json;
 use crate::text::{escape, utc};
 
 /// Prints the key ranges, one line each. A range without an owner is shown with the node that will
@@ -58,60 +60,6 @@ fn print_balancer_log(printer: &mut Printer, nodes: &[NodeStatus], names: &KeyNa
         return Ok(());
     }
     printer.columns(Some("\nautomatic changes"), &["time", "change"], &rows)
-}
-
-/// The regions that are drained, as their routers report.
-pub(crate) fn drained(nodes: &[NodeStatus]) -> BTreeSet<&str> {
-    let drained = services(nodes).filter(|(_, service)| service.figures.get("region_drained") == Some(&1));
-    drained.map(|(node, _)| node.region.as_str()).collect()
-}
-
-/// The status of a range as one adjudicator reports it.
-pub(crate) struct View<'a> {
-    pub(crate) node: &'a NodeStatus,
-    pub(crate) range: &'a OwnedRangeStatus,
-}
-
-/// All ranges, each as reported by the adjudicator that knows most about it.
-pub(crate) fn all(nodes: &[NodeStatus]) -> impl Iterator<Item = &OwnedRangeStatus> {
-    best_views(nodes).into_iter().map(|view| view.range)
-}
-
-/// The ranges that have an owner, each with the region of its owner.
-pub(crate) fn owned(nodes: &[NodeStatus]) -> impl Iterator<Item = (&str, &OwnedRangeStatus)> {
-    let owned = best_views(nodes)
-        .into_iter()
-        .filter(|view| view.range.role == "owner");
-    owned.map(|view| (view.node.region.as_str(), view.range))
-}
-
-/// For each range the view of the adjudicator that knows most about it, in the order of the ranges.
-pub(crate) fn best_views(nodes: &[NodeStatus]) -> Vec<View<'_>> {
-    let rank = |node: &NodeStatus, range: &OwnedRangeStatus| {
-        let role = ["owner", "recovering"]
-            .iter()
-            .position(|role| *role == range.role);
-        let preference = range.candidates.iter().rev().position(|name| *name == node.node);
-        // An owner that was replaced without noticing it yet has a lower epoch.
-        (role.map_or(0, |index| 2 - index), range.epoch, preference)
-    };
-    let all =
-        || services(nodes).flat_map(|(node, service)| service.ranges.iter().map(move |range| (node, range)));
-    // Retired streams stay retired. An adjudicator that reports otherwise has an old range map.
-    let retired: BTreeSet<u64> = all()
-        .filter(|(_, range)| range.retired)
-        .map(|(_, range)| range.stream)
-        .collect();
-    let mut best: BTreeMap<(u64, u64), View<'_>> = BTreeMap::new();
-    for (node, range) in all() {
-        if !retired.contains(&range.stream) {
-            let known = best.get(&(range.range, range.stream));
-            if known.is_none_or(|known| rank(known.node, known.range) < rank(node, range)) {
-                best.insert((range.range, range.stream), View { node, range });
-            }
-        }
-    }
-    best.into_values().collect()
 }
 
 const VIEW_COLUMNS: [&str; 13] = [

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use meridian_client::proto::{ClusterStatusResponse, OwnedRangeStatus};
 use meridian_client::{Client, Error, Execute, Key};
+use meridian_health::ranges;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -14,7 +15,6 @@ use crate::failure::{Code, Failure};
 use crate::interrupt::Interrupt;
 use crate::min_latency::MinLatency;
 use crate::output::Printer;
-use crate::ranges;
 use crate::shell::remark;
 
 /// How many keys of each range are written and read.

@@ -7,9 +7,11 @@ use std::io;
 use meridian_client::proto::{
     ClusterStatusResponse, NodeStatus, OwnedRangeStatus, ServiceStatus, StreamStatus,
 };
+use meridian_health::doctor::{self, Severity};
+use meridian_health::journal_groups::is_voter;
+use meridian_health::status::{committed, services};
 use serde_json::{Map, Value, json};
 
-use crate::doctor::{self, Severity};
 use crate::journal_groups;
 use crate::key_names::KeyNames;
 use crate::output::{Format, Printer, put_bytes};
@@ -105,13 +107,6 @@ const PIN_COLUMNS: [&str; 6] = [
     "bytes held (estimate)",
 ];
 
-/// Every service with its node.
-pub(crate) fn services(nodes: &[NodeStatus]) -> impl Iterator<Item = (&NodeStatus, &ServiceStatus)> {
-    nodes
-        .iter()
-        .flat_map(|node| node.services.iter().map(move |service| (node, service)))
-}
-
 /// One row for each service, and one for each node that does not answer.
 fn node_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
@@ -196,21 +191,11 @@ fn in_order(mut rows: Vec<Vec<String>>) -> Vec<Vec<String>> {
     rows
 }
 
-/// The highest committed lsn of a stream that any journal node reports.
-pub(crate) fn committed(nodes: &[NodeStatus], stream: u64) -> u64 {
-    let streams = services(nodes).flat_map(|(_, service)| &service.streams);
-    streams
-        .filter(|status| status.stream == stream)
-        .map(|status| status.committed_lsn)
-        .max()
-        .unwrap_or_default()
-}
-
 fn stream_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
     for (node, service) in services(nodes) {
-        let is_voter = |held: &&StreamStatus| journal_groups::is_voter(nodes, node, held.stream);
-        for stream in service.streams.iter().filter(is_voter) {
+        let votes = |held: &&StreamStatus| is_voter(nodes, node, held.stream);
+        for stream in service.streams.iter().filter(votes) {
             let behind = committed(nodes, stream.stream).saturating_sub(stream.last_lsn);
             rows.push(vec![
                 stream.stream.to_string(),

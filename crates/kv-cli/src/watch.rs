@@ -25,7 +25,7 @@ pub async fn watch(client: &Client, every: Duration, printer: &mut Printer) -> R
         ticks.tick().await;
         let status = client.cluster_status().await;
         // Each refusal is a line in the audit log.
-        if let Some(status) = status.as_ref().ok().filter(|_| !names.is_refused) {
+        if let Some(status) = status.as_ref().ok().filter(|_| !names.is_refused()) {
             names = KeyNames::of(client, &status.nodes).await;
         }
         if clears {

@@ -13,12 +13,14 @@
 //! | `changes` | the change feed, and what the journal keeps for replication slots |
 //! | `shared_reads` | reads the keys of several sessions in one request |
 //! | `temp_files` | the files that statements spill to |
+//! | `key_names` | shows keys with the names of their tables |
 //! | `service` | the role `sql` of a node |
 #![forbid(unsafe_code)]
 
 mod changes;
 mod entrance;
 mod gate;
+pub mod key_names;
 mod login;
 mod pages;
 mod service;
@@ -53,6 +55,7 @@ use tokio_util::sync::CancellationToken;
 use changes::Journals;
 pub use entrance::Entrance;
 use gate::ClusterGate;
+pub use key_names::KeyNames;
 pub use meridian_sql::engine::check_default;
 pub use meridian_sql::pushdown::start as start_program;
 pub use service::{Config, start, start_with, start_within, verifying_engines};

@@ -6,11 +6,11 @@ use std::time::Duration;
 use meridian::archive::{Settings, objects, time};
 use meridian_client::proto::ArchiveSettings;
 use meridian_client::{Client, Timestamp};
+use meridian_health::doctor::archive::ArchiveStatus;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::args::Start;
 use super::failed;
-use crate::doctor::archive::ArchiveStatus;
 use crate::failure::Failure;
 use crate::shell::remark;
 

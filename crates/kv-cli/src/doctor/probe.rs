@@ -11,12 +11,12 @@ use futures::StreamExt;
 use futures::stream;
 use meridian_client::proto::{NodeStatus, OwnedRangeStatus};
 use meridian_client::{Client, Key, KeyRange, TxnOptions};
+use meridian_health::doctor::{Finding, Findings, Severity};
+use meridian_health::ranges;
 use meridian_types::is_table_key;
 use meridian_types::limits::MAX_KEY_BYTES;
 use tokio::time::Instant;
 
-use super::{Finding, Findings, Severity};
-use crate::ranges;
 use crate::text::escape;
 
 /// How long one probe may take. A takeover after the loss of a node is shorter.

@@ -7,9 +7,9 @@ use meridian_sql::execute::row_key;
 use meridian_sql::types::text;
 use meridian_sql::value::EnumValue;
 use meridian_sql::{Context, Datum, Type};
+use meridian_sql_gateway::key_names::{full_name, read_catalog, read_databases};
 use meridian_types::ClusterVersion;
 
-use super::{full_name, read_catalog, read_databases};
 use crate::failure::{Code, Failure};
 use crate::text::escape;
 

@@ -11,14 +11,14 @@ use super::{Findings, Severity, answering};
 const LOCKS: u32 = 3;
 
 /// The cluster version, and the highest that every answering node supports.
-pub(crate) struct Versions {
+pub struct Versions {
     cluster: u32,
     supported: u32,
 }
 
 impl Versions {
     /// `None` if no node knows about cluster versions.
-    pub(crate) fn of(nodes: &[NodeStatus]) -> Option<Self> {
+    pub fn of(nodes: &[NodeStatus]) -> Option<Self> {
         let cluster = answering(nodes).map(|node| node.cluster_version).max()?;
         let supported = answering(nodes).map(supported).min()?;
         (cluster > 0).then_some(Self { cluster, supported })
@@ -36,7 +36,7 @@ impl fmt::Display for Versions {
 }
 
 /// Programs that support only version 1 report none.
-fn supported(node: &NodeStatus) -> u32 {
+pub(crate) fn supported(node: &NodeStatus) -> u32 {
     node.supported_version.max(1)
 }
 

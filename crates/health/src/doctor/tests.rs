@@ -265,7 +265,7 @@ fn every_finding_is_in_docs_alarms() {
         include_str!("clocks.rs"),
         include_str!("journal.rs"),
         include_str!("members.rs"),
-        include_str!("probe.rs"),
+        include_str!("../../../kv-cli/src/doctor/probe.rs"),
         include_str!("shards.rs"),
         include_str!("sql.rs"),
         include_str!("tls.rs"),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_client::proto::{NodeStatus, ServiceStatus};
 
 use super::{Findings, Severity, answering};
-use crate::status::services;
+use crate::status::{figure, services};
 use crate::text::utc;
 
 /// By how much the loss may exceed the archive's interval before it is a warning, and a problem.
@@ -23,7 +23,7 @@ fn archivers(nodes: &[NodeStatus]) -> impl Iterator<Item = (&NodeStatus, &Servic
 }
 
 /// The lines of `status`: the archive lag, and the notes. Its alarms show the other findings.
-pub(crate) fn summary(nodes: &[NodeStatus]) -> String {
+pub fn summary(nodes: &[NodeStatus]) -> String {
     let Some(archive) = ArchiveStatus::of(nodes) else {
         return format!("archive lag (RPO): {}", without_archive(nodes));
     };
@@ -46,19 +46,16 @@ fn without_archive(nodes: &[NodeStatus]) -> &'static str {
 }
 
 /// What the best informed archiver reports.
-pub(crate) struct ArchiveStatus<'a> {
-    node: &'a str,
+pub struct ArchiveStatus<'a> {
+    pub(crate) node: &'a str,
+    /// `ready`, or why it is not.
     pub state: &'a str,
     /// The last moment that can be restored; 0 if none is known.
     pub restorable_to: u64,
-    loss: Duration,
+    pub(crate) loss: Duration,
     interval: Duration,
     /// Whether the last moment may need a damaged file.
-    is_damaged: bool,
-}
-
-fn figure(service: &ServiceStatus, name: &str) -> u64 {
-    service.figures.get(name).copied().unwrap_or_default()
+    pub(crate) is_damaged: bool,
 }
 
 impl<'a> ArchiveStatus<'a> {
@@ -75,22 +72,25 @@ impl<'a> ArchiveStatus<'a> {
             is_damaged: archivers(nodes).any(|(_, service)| figure(service, "latest_damaged") > 0),
         })
     }
-}
 
-impl fmt::Display for ArchiveStatus<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("archive lag (RPO): ")?;
+    /// The lag in words.
+    pub(crate) fn lag(&self) -> String {
         match self.restorable_to {
-            0 => write!(f, "unknown ({} has seen no checkpoint)", self.node),
-            _ if self.is_damaged => f.write_str("unknown (the last moment needs a damaged file)"),
-            to => write!(
-                f,
+            0 => format!("unknown ({} has seen no checkpoint)", self.node),
+            _ if self.is_damaged => "unknown (the last moment needs a damaged file)".to_owned(),
+            to => format!(
                 "{:.1} s (archived up to {}, says {})",
                 self.loss.as_secs_f64(),
                 utc(to),
                 self.node
             ),
         }
+    }
+}
+
+impl fmt::Display for ArchiveStatus<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "archive lag (RPO): {}", self.lag())
     }
 }
 

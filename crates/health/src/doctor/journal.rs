@@ -127,7 +127,7 @@ fn replicas(nodes: &[NodeStatus]) -> usize {
 
 /// For each journal node that is ready, how many of its non-empty streams it has no entry of. That
 /// happens after its disk was replaced.
-fn lacking(nodes: &[NodeStatus]) -> BTreeMap<&str, usize> {
+pub(crate) fn lacking(nodes: &[NodeStatus]) -> BTreeMap<&str, usize> {
     let journals = || services(nodes).filter(|(_, service)| service.role == "journal");
     let streams = journals().flat_map(|(_, service)| &service.streams);
     let written: BTreeSet<u64> = streams
@@ -151,7 +151,7 @@ fn lacking(nodes: &[NodeStatus]) -> BTreeMap<&str, usize> {
 }
 
 /// For each journal node that is far behind in a stream, the number of entries that it lacks.
-fn behind(nodes: &[NodeStatus]) -> BTreeMap<&str, u64> {
+pub(crate) fn behind(nodes: &[NodeStatus]) -> BTreeMap<&str, u64> {
     let mut behind: BTreeMap<&str, u64> = BTreeMap::new();
     for (node, service) in services(nodes) {
         for StreamStatus { stream, last_lsn, .. } in &service.streams {

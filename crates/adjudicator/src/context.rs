@@ -21,6 +21,7 @@ use crate::exchange::Exchange;
 use crate::journal_nodes::JournalNodes;
 use crate::metrics::Metrics;
 use crate::outdated::Outdated;
+use crate::round_trips::RoundTrips;
 
 /// The settings of the process, and its ways to other nodes. Set once at the start.
 pub(crate) struct Context {
@@ -29,6 +30,7 @@ pub(crate) struct Context {
     pub(crate) map: watch::Receiver<Arc<RangeMap>>,
     pub(crate) logged: watch::Receiver<Logged>,
     pub(crate) journals: JournalNodes,
+    pub(crate) round_trips: RoundTrips,
     /// The owners of the other streams, as far as this process knows.
     pub(crate) owners: Owners,
     /// What the nearest journal node knows to be committed.

@@ -34,6 +34,7 @@ mod records;
 mod registry;
 mod request;
 mod request_trace;
+mod round_trips;
 mod service;
 mod stream;
 mod takeover;
@@ -130,6 +131,7 @@ async fn launch(
         metrics: Arc::default(),
         exchange: Exchange::new(env.clone(), registry.clone()),
         outdated: Outdated::default(),
+        round_trips: round_trips::RoundTrips::default(),
         moves: Arc::new(Semaphore::new(MOVES_AT_ONCE)),
         // A refusal that waits is an open request. Most of each connection stays free for others.
         parked: Arc::new(Semaphore::new(config.connection_requests / 2)),

@@ -380,6 +380,7 @@ impl Service for AdjudicatorService {
             state,
             ranges,
             balancer_log: meta::balancer_log(&map),
+            round_trips_ns: self.ctx.round_trips.by_name(&self.ctx.journals),
             figures: figures.map(|(name, value)| (name.to_owned(), value)).into(),
             ..ServiceStatus::default()
         }

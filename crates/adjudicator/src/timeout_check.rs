@@ -42,7 +42,8 @@ async fn farthest(ctx: &Context) -> Option<(usize, Duration)> {
         let calls = journals.clone().into_iter().map(|journal| async move {
             let began = Instant::now();
             let answer = journals::state(ctx, journal, StreamId::META).await;
-            answer.map(|_| began.elapsed())
+            let took = answer.map(|_| began.elapsed());
+            took.inspect(|took| ctx.round_trips.note(journal, *took))
         });
         for (known, measured) in quickest.iter_mut().zip(join_all(calls).await) {
             *known = known.iter().copied().chain(measured).min();

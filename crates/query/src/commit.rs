@@ -330,8 +330,9 @@ impl Processor {
         prepared.guard.sent = true;
         let processor = self.clone();
         let commit = async move {
+            let began = Instant::now();
             let ending = processor.drive(&mut prepared, deadline).await;
-            processor.figures.count(&ending);
+            processor.figures.count(&ending, began.elapsed());
             // Record the span before the transaction ends, so that its trace is complete.
             drop(std::mem::take(&mut prepared.span));
             prepared.guard.txn.end(ending);

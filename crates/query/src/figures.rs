@@ -8,6 +8,7 @@ use meridian_metrics::{Counters, Histogram, names};
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 
+use crate::latencies::Buckets;
 use crate::txn::Ending;
 
 /// Counters since the process started, which the status shows, and metrics.
@@ -23,6 +24,8 @@ pub(crate) struct Figures {
     conflicts: AtomicU64,
     unknown: AtomicU64,
     failed: AtomicU64,
+    /// From sending a commit until it has succeeded, with the commit wait (R3).
+    pub(crate) commit_latencies: Buckets,
     aborts: Counters,
     retries: Counters,
     errors: Counters,
@@ -49,6 +52,7 @@ impl Default for Figures {
             conflicts: AtomicU64::default(),
             unknown: AtomicU64::default(),
             failed: AtomicU64::default(),
+            commit_latencies: Buckets::default(),
             aborts: Counters::new(&names::QUERY_ABORTS, &[], &KvError::REASONS),
             retries: Counters::new(&names::QUERY_RETRIES, &[], names::RETRIES),
             errors: Counters::new(&names::QUERY_ERRORS, &[], &KvError::REASONS),
@@ -79,9 +83,12 @@ pub(crate) enum Operation {
 
 impl Figures {
     /// Counts the result of a commit.
-    pub(crate) fn count(&self, ending: &Ending) {
+    pub(crate) fn count(&self, ending: &Ending, took: Duration) {
         let counter = match ending {
-            Ok(_) => &self.committed,
+            Ok(_) => {
+                self.commit_latencies.record(took);
+                &self.committed
+            }
             Err(KvError::Conflict { .. }) => &self.conflicts,
             Err(KvError::OutcomeUnknown { .. }) => &self.unknown,
             Err(_) => &self.failed,

@@ -35,6 +35,7 @@ mod earlier;
 mod error;
 mod execute;
 mod figures;
+mod latencies;
 mod leases;
 mod locks;
 mod mux;
@@ -222,6 +223,8 @@ impl Service for QueryService {
             role: ROLE.to_owned(),
             state,
             figures,
+            commit_latencies: Some(self.processor.figures.commit_latencies.report()),
+            read_latencies: Some(self.processor.storage().reads.latencies.report()),
             ..ServiceStatus::default()
         }
     }

@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
+use crate::latencies::Reads;
 use crate::mux::{Mux, MuxLimits};
 use crate::retry::Retry;
 use crate::shards::StorageNode;
@@ -48,6 +49,7 @@ pub(crate) struct StorageNodes {
     attempt: Duration,
     retry: Retry,
     connect: Connect,
+    pub(crate) reads: Reads,
 }
 
 impl StorageNodes {
@@ -77,6 +79,7 @@ impl StorageNodes {
             attempt: Duration::from_millis(config.read_attempt_ms),
             retry: retry.clone(),
             connect,
+            reads: Reads::default(),
         }
     }
 
@@ -100,8 +103,9 @@ impl StorageNodes {
     }
 
     /// The counters that the status shows.
-    pub(crate) fn figures(&self) -> [(String, u64); 2] {
+    pub(crate) fn figures(&self) -> [(String, u64); 3] {
         let counters = [
+            ("reads", &self.reads.answered),
             ("hedges_won", &self.hedging.won),
             ("hedges_lost", &self.hedging.lost),
         ];
@@ -129,6 +133,7 @@ impl StorageNodes {
         let Some(first) = keys.first() else {
             return Ok(Vec::new());
         };
+        let began = self.reads.begin();
         loop {
             let routes = self.routes();
             let values = if routes.shards.are_together(keys) {
@@ -138,6 +143,7 @@ impl StorageNodes {
                 Box::pin(self.get_parts(&routes, keys, context)).await?
             };
             if let Some(values) = values {
+                self.reads.end(began);
                 return Ok(values);
             }
         }
@@ -205,6 +211,7 @@ impl StorageNodes {
         };
         let wanted =
             convert::range_from_bytes(std::mem::take(&mut scan.start), std::mem::take(&mut scan.end));
+        let began = self.reads.begin();
         loop {
             let routes = self.routes();
             let part = routes.shards.first(&wanted, scan.reverse);
@@ -221,6 +228,9 @@ impl StorageNodes {
             (scan.start, scan.end) = convert::range_to_bytes(part);
             let read = Read::Scan(scan);
             let answer = self.read(&routes, key.as_ref(), &read, &context).await?;
+            if answer.is_some() {
+                self.reads.end(began);
+            }
             scan = match (answer, border, read) {
                 (None, _, Read::Scan(scan)) => scan,
                 (Some(Answer::Page(page)), Some(border), _) if !page.more => {

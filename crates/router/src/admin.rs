@@ -16,7 +16,8 @@ use meridian_rpc::v1::{
     DecommissionNodeRequest, DecommissionNodeResponse, JournalGroupStatus, MemberStatus, NodeStatus,
     NodeStatusRequest, RaiseVersionRequest, RaiseVersionResponse,
 };
-use meridian_types::{GroupId, Member, NodeName, RangeMap, limits};
+use meridian_types::{GroupId, Member, MemberState, NodeName, RangeMap, limits};
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use crate::router::Router;
@@ -42,8 +43,13 @@ impl Admin for AdminService {
         for node in &mut nodes {
             let own = groups.iter().filter(|group| group.nodes.contains(&node.node));
             node.journal_groups = own.cloned().collect();
-            // Only the placement needs these keys, and those of all replicas may not fit a message.
+            let placed = map.members.replicas_of(&NodeName::from(node.node.as_str()));
             for replica in node.services.iter_mut().flat_map(|service| &mut service.replicas) {
+                let listed = placed.iter().find(|listed| listed.id.0 == replica.id);
+                let state = listed.map_or(MemberState::Removed, |listed| listed.state);
+                replica.member_state = state.name().to_owned();
+                // Only the placement needs these keys, and those of all replicas may not fit a
+                // message.
                 replica.split_by_size.clear();
                 replica.split_by_load.clear();
             }
@@ -150,7 +156,7 @@ pub(crate) async fn ask(router: Arc<Router>, node: Member) -> NodeStatus {
     let timeout = Duration::from_millis(router.config.status_timeout_ms);
     let mut client = NodeClient::new(SafeTransport(router.env.network.transport(&node.name)))
         .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
-    let asked = router.env.clock.now().earliest.0;
+    let (asked, began) = (router.env.clock.now().earliest.0, Instant::now());
     let unreachable = match tokio::time::timeout(timeout, client.status(NodeStatusRequest {})).await {
         Ok(Ok(status)) => {
             return NodeStatus {
@@ -159,6 +165,8 @@ pub(crate) async fn ask(router: Arc<Router>, node: Member) -> NodeStatus {
                 roles,
                 asked,
                 answered: router.env.clock.now().latest.0,
+                round_trip_ns: u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX),
+                asked_from: router.env.region.clone(),
                 ..status.into_inner()
             };
         }

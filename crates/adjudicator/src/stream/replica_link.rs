@@ -44,6 +44,8 @@ pub(crate) struct ReplicaLink {
     /// About how long an empty append takes to be answered. Until there was one: how long the first
     /// append took.
     round_trip: Option<Duration>,
+    /// How long the last empty append took, until the owner has passed that on to the status.
+    pub(crate) measured: Option<Duration>,
     /// The shortest time in which an append on this connection was answered.
     fastest_reply: Option<Duration>,
     /// Older entries are being read for this node.
@@ -109,6 +111,9 @@ impl ReplicaLink {
         let sent = self.sent.pop_front()?;
         let took = now.duration_since(sent.at);
         self.fastest_reply = Some(self.fastest_reply.map_or(took, |before| before.min(took)));
+        if sent.is_empty {
+            self.measured = Some(took);
+        }
         if sent.is_empty || self.round_trip.is_none() {
             // A moving average, so that one slow answer does not count for ever.
             self.round_trip = Some(self.round_trip.map_or(took, |before| (before * 7 + took) / 8));

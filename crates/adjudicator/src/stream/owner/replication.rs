@@ -84,6 +84,9 @@ impl Owner {
                 self.check_standing();
             }
         }
+        if let Some(took) = link.measured.take() {
+            self.ctx.round_trips.note(replica, took);
+        }
     }
 
     /// Fences again or steps down if the journal nodes do not all accept this owner.

@@ -1,0 +1,51 @@
+//! The round trips to the journal nodes, for the status. No message is sent to measure them: they
+//! come from the check at the start, and from the empty appends of owners.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::journal_nodes::JournalNodes;
+
+/// Round trips by the number of the journal node.
+#[derive(Default)]
+pub(crate) struct RoundTrips(Mutex<BTreeMap<usize, Duration>>);
+
+impl RoundTrips {
+    /// Records one. A shorter one replaces the known value at once. A longer one may have waited
+    /// behind a sync, so it raises the value gradually.
+    pub(crate) fn note(&self, journal: usize, took: Duration) {
+        let mut all = self.lock();
+        let known = all.entry(journal).or_insert(took);
+        *known = took.min((*known * 15 + took) / 16);
+    }
+
+    /// In nanoseconds, by the names of the nodes.
+    pub(crate) fn by_name(&self, journals: &JournalNodes) -> HashMap<String, u64> {
+        let all = self.lock().clone();
+        let named = all.into_iter().map(|(journal, took)| {
+            let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+            (journals.name(journal).0, nanos)
+        });
+        named.collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, Duration>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_trip_falls_at_once_and_rises_gradually() {
+        let (round_trips, journals) = (RoundTrips::default(), JournalNodes::new(vec!["j".into()]));
+        assert!(round_trips.by_name(&journals).is_empty());
+        for (took_ms, known_ms) in [(90, 90), (60, 60), (220, 70)] {
+            round_trips.note(0, Duration::from_millis(took_ms));
+            assert_eq!(round_trips.by_name(&journals)["j"], known_ms * 1_000_000);
+        }
+    }
+}

@@ -6,6 +6,9 @@ use meridian_client::proto::{NodeStatus, OwnedRangeStatus};
 
 use crate::status::services;
 
+/// The stream of the range map, which holds no keys.
+pub const META: u64 = 0;
+
 /// The regions that are drained, as their routers report.
 pub fn drained(nodes: &[NodeStatus]) -> BTreeSet<&str> {
     let drained = services(nodes).filter(|(_, service)| service.figures.get("region_drained") == Some(&1));

@@ -14,6 +14,14 @@ pub fn services(nodes: &[NodeStatus]) -> impl Iterator<Item = (&NodeStatus, &Ser
         .flat_map(|node| node.services.iter().map(move |service| (node, service)))
 }
 
+/// The roles of a node. Older routers do not report them: then those of its services.
+pub(crate) fn roles(node: &NodeStatus) -> Vec<&str> {
+    match node.roles.is_empty() {
+        true => node.services.iter().map(|service| service.role.as_str()).collect(),
+        false => node.roles.iter().map(String::as_str).collect(),
+    }
+}
+
 /// The highest committed lsn of a stream that any journal node reports.
 pub fn committed(nodes: &[NodeStatus], stream: u64) -> u64 {
     let streams = services(nodes).flat_map(|(_, service)| &service.streams);

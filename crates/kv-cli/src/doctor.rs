@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::io;
 
 use meridian_client::proto::ClusterStatusResponse;
+use meridian_health::survivability::Survivability;
 use serde_json::{Map, Value, json};
 
 use crate::output::{Format, Printer};
@@ -16,8 +17,8 @@ mod probe;
 pub use meridian_health::doctor::{Finding, Severity, examine};
 pub use probe::probe;
 
-/// Prints the findings in the status and those of [`probe`]. Returns how many are warnings or
-/// problems.
+/// Prints the findings in the status and those of [`probe`], and which failures the cluster
+/// survives. Returns how many findings are warnings or problems.
 pub fn print(
     printer: &mut Printer,
     status: &ClusterStatusResponse,
@@ -28,10 +29,15 @@ pub fn print(
     found.sort_by_key(|finding| Reverse(finding.severity));
     let serious = found.iter().filter(|finding| finding.severity > Severity::Note);
     let serious = serious.count();
+    // The findings say more about a cluster that has stopped.
+    let survivability = Some(Survivability::of(&status.nodes)).filter(|found| found.now.survives());
     match printer.format() {
         Format::Json => {
             for finding in &found {
                 printer.object(finding_json(finding))?;
+            }
+            if let Some(survivability) = &survivability {
+                printer.object(survivability_json(survivability))?;
             }
         }
         Format::Csv => {
@@ -53,9 +59,26 @@ pub fn print(
                 } = finding;
                 printer.text(&format!("{severity}: {what}\n    {advice}"))?;
             }
+            if let Some(survivability) = &survivability {
+                let why = survivability.example().map(|why| format!("\n    {why}"));
+                printer.text(&(survivability.summary() + &why.unwrap_or_default()))?;
+            }
         }
     }
     Ok(serious)
+}
+
+/// With the fields of a note, so that scripts can read every line in the same way.
+fn survivability_json(survivability: &Survivability) -> Map<String, Value> {
+    let mut fields = finding_json(&Finding {
+        severity: Severity::Note,
+        kind: "survivability",
+        what: survivability.summary(),
+        advice: survivability.example().unwrap_or_default(),
+    });
+    fields.insert("any_node".to_owned(), survivability.any_node().into());
+    fields.insert("any_region".to_owned(), survivability.any_region().into());
+    fields
 }
 
 fn row(finding: &Finding) -> Vec<String> {

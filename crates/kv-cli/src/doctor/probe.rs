@@ -12,7 +12,7 @@ use futures::stream;
 use meridian_client::proto::{NodeStatus, OwnedRangeStatus};
 use meridian_client::{Client, Key, KeyRange, TxnOptions};
 use meridian_health::doctor::{Finding, Findings, Severity};
-use meridian_health::ranges;
+use meridian_health::ranges::{self, META};
 use meridian_types::is_table_key;
 use meridian_types::limits::MAX_KEY_BYTES;
 use tokio::time::Instant;
@@ -26,8 +26,6 @@ const TOTAL_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONCURRENT: usize = 64;
 /// How many ranges a finding names; it counts the others.
 const MAX_NAMED: usize = 5;
-/// The stream of the range map, which holds no keys.
-const META: u64 = 0;
 const SUFFIX: &[u8] = b"\0meridian-doctor";
 
 /// The result of a probe.

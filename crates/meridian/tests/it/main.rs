@@ -14,6 +14,7 @@ mod members;
 #[cfg(target_os = "linux")]
 mod memory;
 mod new_identity;
+mod overview;
 mod placement;
 mod postgres;
 mod process;

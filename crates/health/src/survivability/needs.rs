@@ -1,10 +1,11 @@
 //! What a cluster needs, each as a number of nodes that must remain of a certain set.
 //!
-//! | to | it needs |
-//! |---|---|
-//! | commit, and close ranges for reads | a majority of every journal group, since a new owner asks all streams (R19); a candidate for every range (R17) |
-//! | serve clients | a region with a router, a query processor and all keys: routers call no other region, and query processors only in some clusters |
-//! | keep its commits | a journal node of every majority (I7); a replica of every key, since the journal is trimmed (R30) |
+//! - To commit, and to close ranges for reads: a majority of every journal group, since a new owner
+//!   asks all streams (R19), and a candidate for every range (R17).
+//! - To serve clients: a region with a router, a query processor and all keys. Routers call no
+//!   other region, and query processors find only some of the replicas there.
+//! - To keep its commits: a journal node of every majority (I7), and a replica of every key, since
+//!   the journal is trimmed (R30).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -98,7 +99,9 @@ impl<'a> Needs<'a> {
             let (mut voting, mut holding, mut excuses) = (Names::new(), Names::new(), Vec::new());
             for name in voters {
                 match doubts.about(name) {
-                    None => voting.extend([name]),
+                    None => {
+voting.insert(name);
+}
                     Some(Doubt::Forgetful(why)) => {
                         excuses.push(format!("{name} {why}"));
                         continue;
@@ -176,7 +179,7 @@ impl<'a> Needs<'a> {
             self.availability
                 .push(Need::one_of(workers(nodes, role, None), lack));
             for (region, needs) in &mut self.regions {
-                needs.push(Need::one_of(workers(nodes, role, Some(region)), lack));
+                needs.push(Need::one_of(workers(nodes, role, Some(*region)), lack));
             }
         }
         // SQL nodes turn to the query processors of other regions by themselves.
@@ -228,7 +231,7 @@ fn workers<'a>(nodes: &'a [NodeStatus], role: &'static str, region: Option<&str>
 /// moves, both of its groups do (R32).
 fn voter_sets(nodes: &[NodeStatus]) -> Vec<(String, Names<'_>)> {
     let groups = journal_groups::groups(nodes).into_iter().map(|group| {
-        let voters = group.nodes.iter().map(String::as_str).collect();
+        let voters: Names<'_> = group.nodes.iter().map(String::as_str).collect();
         (format!("nodes of journal group {}", group.group), voters)
     });
     let mut sets: Vec<(String, Names<'_>)> = groups.collect();

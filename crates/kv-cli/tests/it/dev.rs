@@ -62,6 +62,27 @@ async fn a_script_runs_on_an_embedded_cluster_that_keeps_its_data() {
 }
 
 #[tokio::test]
+async fn doctor_ends_with_the_failures_that_the_cluster_survives() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_dev, address) = serve(dir.path().join("data").to_str().unwrap(), &[]).await;
+    let fatal = "the cluster does not survive the loss of node query-1, router-1 or storage-1, nor of region local";
+    // A journal node does not count before it has the first entries of every stream.
+    let settled = async |format: &str| loop {
+        let run = run_at(&address, &["doctor", "--format", format], b"").await;
+        if run.stdout.contains(fatal) {
+            return run.stdout;
+        }
+    };
+    let both = async { (settled("table").await, settled("json").await) };
+    let (text, json) = tokio::time::timeout(Duration::from_secs(60), both).await.unwrap();
+    let why = "without node query-1, no query processor is ready";
+    assert!(text.ends_with(&format!("\n{fatal}\n    {why}\n")), "{text}");
+    let last: serde_json::Value = serde_json::from_str(json.lines().last().unwrap()).unwrap();
+    assert_eq!(last["kind"], "survivability");
+    assert_eq!(last["any_node"], false);
+}
+
+#[tokio::test]
 async fn acknowledged_writes_of_other_clients_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data").to_str().unwrap().to_owned();

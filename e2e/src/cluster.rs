@@ -20,7 +20,7 @@ pub use spreading::Replicas;
 
 use crate::Tap;
 use crate::layout::{Configured, Layout, Node, RegionLayout, one_region, readdressed, regions, section};
-use crate::ports::free_socket;
+use crate::ports::free_address;
 
 /// A cluster of real processes. Dropping it kills them and removes their files; if the test failed,
 /// the files stay and their path is printed.
@@ -92,8 +92,7 @@ impl Cluster {
         cluster.is_secure = is_secure;
         init(None, &cluster.config, if is_secure { &["--secure"] } else { &[] });
         for node in cluster.nodes.clone() {
-            let behind = free_socket("127.0.0.1").local_addr();
-            let behind = behind.expect("a free port").to_string();
+            let behind = free_address("127.0.0.1");
             let socket = TcpListener::bind(&node.address).expect("the node's address is free");
             tap.listen(socket, behind.clone()).expect("the tap listens");
             cluster.listening.insert(node.name, behind);
@@ -418,12 +417,11 @@ impl Cluster {
     /// Adds a node to the configuration. Running nodes keep using the configuration that they have
     /// read.
     pub fn add_node(&mut self, name: &str, region: &str, role: &'static str) {
-        let socket = free_socket("127.0.0.1");
         let node = Node {
             name: name.to_owned(),
             region: region.to_owned(),
             role,
-            address: socket.local_addr().expect("its address").to_string(),
+            address: free_address("127.0.0.1"),
             metrics: None,
         };
         let text = fs::read_to_string(&self.config).expect("the configuration");

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use crate::ports::free_socket;
+use crate::ports::free_address;
 
 /// The number of nodes of each role. Each node is a separate process.
 #[derive(Clone, Copy, Debug)]
@@ -199,23 +199,14 @@ fn configured(
     has_metrics: bool,
     settings: Option<(&'static str, String)>,
 ) -> Configured {
-    let (mut nodes, mut sockets) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
     for (name, region, role) in wanted {
-        // Keep all sockets bound until all ports are chosen, so that no port is chosen twice.
-        let mut free_address = || {
-            let socket = free_socket("127.0.0.1");
-            let address = socket.local_addr().expect("its address").to_string();
-            sockets.push(socket);
-            address
-        };
-        let address = free_address();
-        let metrics = has_metrics.then(free_address);
         let node = Node {
             name,
             region,
             role,
-            address,
-            metrics,
+            address: free_address("127.0.0.1"),
+            metrics: has_metrics.then(|| free_address("127.0.0.1")),
         };
         text.push_str(&section(&node));
         if let Some((for_role, setting)) = &settings
@@ -235,7 +226,7 @@ pub(crate) fn readdressed(directory: &Path, keep: &[&str]) -> Configured {
         let value = line.strip_prefix(field)?.trim_start().strip_prefix('=')?;
         Some(value.trim().trim_matches('"').to_owned())
     };
-    let (mut text, mut nodes, mut sockets) = (String::new(), Vec::<Node>::new(), Vec::new());
+    let (mut text, mut nodes) = (String::new(), Vec::<Node>::new());
     for line in found.lines() {
         if let Some(name) = value(line, "name") {
             let role = ["journal", "adjudicator", "storage", "query", "router", "archive"];
@@ -252,11 +243,7 @@ pub(crate) fn readdressed(directory: &Path, keep: &[&str]) -> Configured {
             (Some(address), Some(node)) => {
                 node.address = address;
                 if !keep.contains(&node.name.as_str()) {
-                    // Keep the socket bound until all ports are chosen, so that no port is chosen
-                    // twice.
-                    let socket = free_socket("127.0.0.1");
-                    node.address = socket.local_addr().expect("its address").to_string();
-                    sockets.push(socket);
+                    node.address = free_address("127.0.0.1");
                 }
                 writeln!(text, "address = \"{}\"", node.address).expect("a string");
             }

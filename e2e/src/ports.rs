@@ -10,8 +10,8 @@ const PORTS: Range<u32> = 20_000..32_000;
 /// Test programs that run at the same time begin this far apart.
 const SPREAD: u32 = 997;
 
-/// A socket on a free port that this process has not handed out recently.
-pub(crate) fn free_socket(host: &str) -> TcpListener {
+/// An address with a free port that this process has not handed out recently.
+pub(crate) fn free_address(host: &str) -> String {
     static TAKEN: AtomicU32 = AtomicU32::new(0);
     let count = PORTS.end - PORTS.start;
     let first = std::process::id() % count * SPREAD;
@@ -19,5 +19,6 @@ pub(crate) fn free_socket(host: &str) -> TcpListener {
         let port = PORTS.start + (first + TAKEN.fetch_add(1, Ordering::Relaxed)) % count;
         TcpListener::bind((host, u16::try_from(port).ok()?)).ok()
     });
-    bound.expect("a free port")
+    let address = bound.expect("a free port").local_addr();
+    address.expect("its address").to_string()
 }

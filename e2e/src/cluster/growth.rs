@@ -5,7 +5,7 @@ use std::fs;
 
 use super::Cluster;
 use crate::layout::{Configured, Node};
-use crate::ports::free_socket;
+use crate::ports::free_address;
 
 const TEMPLATE: &str = include_str!("../../../deploy/debian/cluster.toml");
 /// Every certificate is valid for 127.0.0.1. With this host, the nodes that join have to learn the
@@ -14,8 +14,7 @@ const FIRST_HOST: &str = "127.0.0.2";
 
 /// A section like the template's, and its node. A witness has only the role journal.
 fn section(name: &str, region: &str, host: &str, is_witness: bool) -> (String, Node) {
-    let sockets = [host, "127.0.0.1"].map(free_socket);
-    let [address, postgres] = sockets.map(|socket| socket.local_addr().expect("its address").to_string());
+    let [address, postgres] = [host, "127.0.0.1"].map(free_address);
     let (_, template) = TEMPLATE.split_once("[[node]]").expect("a node");
     let lines = template.lines().filter_map(|line| match line.split(' ').next() {
         Some("name") => Some(format!("name = \"{name}\"\nregion = \"{region}\"")),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::{Cluster, START_TIMEOUT};
 use crate::layout::{Layout, Node, one_region, section};
-use crate::ports::free_socket;
+use crate::ports::free_address;
 
 /// The host of the first nodes. Every certificate is valid for 127.0.0.1, so with that address a
 /// node that joins would count as one of them.
@@ -44,7 +44,6 @@ impl Cluster {
     /// Writes the configuration of a node that joins through `router` when it is started. `lines`
     /// are added to its section.
     pub fn prepare_to_join(&mut self, name: &str, role: &'static str, router: &str, lines: &str) {
-        let socket = free_socket("127.0.0.1");
         let through = self
             .nodes
             .iter()
@@ -54,7 +53,7 @@ impl Cluster {
             name: name.to_owned(),
             region: through.region.clone(),
             role,
-            address: socket.local_addr().expect("its address").to_string(),
+            address: free_address("127.0.0.1"),
             metrics: None,
         };
         let config = self.directory().join(format!("{name}.toml"));

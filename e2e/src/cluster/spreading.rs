@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::Cluster;
 use crate::layout::{Node, section};
-use crate::ports::free_socket;
+use crate::ports::free_address;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(500);
@@ -25,17 +25,14 @@ impl Cluster {
     pub async fn join_all(&mut self, nodes: &[(&str, &str, &'static str)]) {
         let first = fs::read_to_string(&self.config).expect("the configuration");
         let (shared, _) = first.split_once("[[node]]").expect("a node");
-        let free = |_| free_socket("127.0.0.1");
-        let sockets: Vec<_> = nodes.iter().map(free).collect();
-        for (&(name, region, role), socket) in nodes.iter().zip(sockets) {
+        for &(name, region, role) in nodes {
             let node = Node {
                 name: name.to_owned(),
                 region: region.to_owned(),
                 role,
-                address: socket.local_addr().expect("its address").to_string(),
+                address: free_address("127.0.0.1"),
                 metrics: None,
             };
-            drop(socket);
             let config = self.directory().join(format!("{name}.toml"));
             fs::write(&config, format!("{shared}{}", section(&node))).expect("the configuration is written");
             self.joining

@@ -56,7 +56,12 @@ mod tests {
     #[test]
     fn the_router_measures_its_own_links_and_adjudicators_the_others() {
         let mut nodes = cluster(REGIONS);
-        for (name, nanos) in [("query-a1", 1), ("query-b1", 65), ("router-b1", 61), ("journal-w1", 20)] {
+        for (name, nanos) in [
+            ("query-a1", 1),
+            ("query-b1", 65),
+            ("router-b1", 61),
+            ("journal-w1", 20),
+        ] {
             let node = node(&mut nodes, name);
             (node.asked_from, node.round_trip_ns) = ("a".to_owned(), nanos);
         }
@@ -65,7 +70,8 @@ mod tests {
             earlier.map(|(name, nanos)| (name.to_owned(), nanos)).into();
         let shown = |nodes: &[NodeStatus]| -> Vec<String> {
             let all = between_regions(nodes).into_iter();
-            all.map(|((from, to), took)| format!("{from}-{to} {took:?}")).collect()
+            all.map(|((from, to), took)| format!("{from}-{to} {took:?}"))
+                .collect()
         };
         assert_eq!(shown(&nodes), ["a-b 61ns", "a-w 20ns", "b-w 50ns"]);
         kill(&mut nodes, "-w");

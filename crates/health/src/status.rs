@@ -17,7 +17,11 @@ pub fn services(nodes: &[NodeStatus]) -> impl Iterator<Item = (&NodeStatus, &Ser
 /// The roles of a node. Older routers do not report them: then those of its services.
 pub(crate) fn roles(node: &NodeStatus) -> Vec<&str> {
     match node.roles.is_empty() {
-        true => node.services.iter().map(|service| service.role.as_str()).collect(),
+        true => node
+            .services
+            .iter()
+            .map(|service| service.role.as_str())
+            .collect(),
         false => node.roles.iter().map(String::as_str).collect(),
     }
 }

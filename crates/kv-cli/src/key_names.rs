@@ -56,8 +56,10 @@ impl From<CatalogError> for Failure {
     fn from(error: CatalogError) -> Self {
         match error {
             CatalogError::Read(error) => error.into(),
-            CatalogError::Damaged(why) => Self::new(Code::Failed, format!("the catalog cannot be read: {why}"))
-                .advise("use a kv-cli that is as new as the cluster"),
+            CatalogError::Damaged(why) => {
+                Self::new(Code::Failed, format!("the catalog cannot be read: {why}"))
+                    .advise("use a kv-cli that is as new as the cluster")
+            }
         }
     }
 }

@@ -19,10 +19,14 @@ fn troubles(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
         }
         // The router of a drained region is not ready on purpose.
         let services = node.services.iter();
-        let unready = services.filter(|service| service.state != "ready" && figure(service, "region_drained") == 0);
+        let unready =
+            services.filter(|service| service.state != "ready" && figure(service, "region_drained") == 0);
         let unready = unready.map(|service| format!("{}: {}", service.role, service.state));
         let name = node.node.as_str();
-        let mut lags = node.services.iter().flat_map(|service| doctor::storage_lags(nodes, service));
+        let mut lags = node
+            .services
+            .iter()
+            .flat_map(|service| doctor::storage_lags(nodes, service));
         let mut replicas = node.services.iter().flat_map(|service| &service.replicas);
         let others = [
             (!node.clock_healthy, "its clock is not synchronised"),
@@ -30,7 +34,10 @@ fn troubles(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
             (lacking.contains_key(name), "its journal is being rebuilt"),
             (behind.contains_key(name), "its journal is far behind"),
             (lags.next().is_some(), "its storage is far behind the journal"),
-            (replicas.any(|replica| replica.failed), "one of its replicas has failed"),
+            (
+                replicas.any(|replica| replica.failed),
+                "one of its replicas has failed",
+            ),
         ];
         let others = others.into_iter().filter(|(is_so, _)| *is_so);
         unready.chain(others.map(|(_, what)| what.to_owned())).collect()

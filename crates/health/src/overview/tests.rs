@@ -36,7 +36,10 @@ fn nodes_and_regions_say_what_is_wrong_with_them() {
     assert!(dead["uptime_s"].is_null() && document["archive"].is_null());
     assert_eq!(document["findings"][0]["kind"], "unreachable");
     assert_eq!(document["survivability"]["now"]["survives"], false);
-    assert_eq!(column(&document["survivability"]["regions"], "name"), json!(["a", "b", "w"]));
+    assert_eq!(
+        column(&document["survivability"]["regions"], "name"),
+        json!(["a", "b", "w"])
+    );
 }
 
 #[test]

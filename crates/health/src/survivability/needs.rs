@@ -81,7 +81,8 @@ impl<'a> Needs<'a> {
 
     pub fn effects_without(&self, lost: &Names<'_>) -> Vec<String> {
         let regions = self.regions.iter().filter(|(_, needs)| !are_met(needs, lost));
-        let regions = regions.map(|(region, _)| format!("the clients of region {region} need another region"));
+        let regions =
+            regions.map(|(region, _)| format!("the clients of region {region} need another region"));
         let archive = self.archive.iter().filter(|need| !need.is_met_without(lost));
         regions.chain(archive.map(|need| need.lack.clone())).collect()
     }
@@ -100,8 +101,8 @@ impl<'a> Needs<'a> {
             for name in voters {
                 match doubts.about(name) {
                     None => {
-voting.insert(name);
-}
+                        voting.insert(name);
+                    }
                     Some(Doubt::Forgetful(why)) => {
                         excuses.push(format!("{name} {why}"));
                         continue;
@@ -267,7 +268,8 @@ impl<'a> JournalDoubts<'a> {
 
     /// A node that leaves counts: it votes until another group has its streams.
     fn about(&self, name: &str) -> Option<Doubt> {
-        let found = services(self.nodes).find(|(node, service)| node.node == name && service.role == "journal");
+        let found =
+            services(self.nodes).find(|(node, service)| node.node == name && service.role == "journal");
         let Some((node, service)) = found else {
             return Some(Doubt::Forgetful("does not answer".to_owned()));
         };

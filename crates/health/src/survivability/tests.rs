@@ -16,7 +16,8 @@ fn fatal_losses(nodes: &[NodeStatus]) -> String {
     }
     let all = found.nodes.iter().chain(&found.regions);
     let fatal = all.filter(|(_, verdict)| !verdict.survives());
-    let fatal = fatal.map(|(name, verdict)| format!("{name}{}", if verdict.keeps_commits { "" } else { "!" }));
+    let fatal =
+        fatal.map(|(name, verdict)| format!("{name}{}", if verdict.keeps_commits { "" } else { "!" }));
     fatal.collect::<Vec<_>>().join(" ")
 }
 
@@ -122,7 +123,11 @@ fn the_other_roles_need_one_node_that_gets_work() {
                 "adjudicator-a1 a",
             ),
             (
-                |nodes| service_of(nodes, "adjudicator-a1").ranges[0].candidates.truncate(1),
+                |nodes| {
+                    service_of(nodes, "adjudicator-a1").ranges[0]
+                        .candidates
+                        .truncate(1)
+                },
                 "adjudicator-a1 a",
             ),
             (|nodes| kill(nodes, "adjudicator"), "stopped"),

@@ -65,7 +65,8 @@ async fn a_script_runs_on_an_embedded_cluster_that_keeps_its_data() {
 async fn doctor_ends_with_the_failures_that_the_cluster_survives() {
     let dir = tempfile::tempdir().unwrap();
     let (_dev, address) = serve(dir.path().join("data").to_str().unwrap(), &[]).await;
-    let fatal = "the cluster does not survive the loss of node query-1, router-1 or storage-1, nor of region local";
+    let fatal =
+        "the cluster does not survive the loss of node query-1, router-1 or storage-1, nor of region local";
     // A journal node does not count before it has the first entries of every stream.
     let settled = async |format: &str| loop {
         let run = run_at(&address, &["doctor", "--format", format], b"").await;

@@ -96,7 +96,8 @@ async fn three_regions_survive_the_loss_of_one_and_then_only_what_they_claim() {
 async fn one_region_survives_the_loss_of_the_nodes_that_have_a_stand_in() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, _) = start(Options::new(dir.path())).await;
-    let summary = "the cluster does not survive the loss of node query-1, router-1 or storage-1, nor of region local";
+    let summary =
+        "the cluster does not survive the loss of node query-1, router-1 or storage-1, nor of region local";
     for lost in ["journal-1", "adjudicator-1", "storage-1"] {
         assert_verdict_holds(&cluster, summary, lost, "local").await;
     }

@@ -57,9 +57,16 @@
 //! Numbers are four bytes, most significant first. The store knows the keys of tables too, as
 //! [`TableKey`](meridian_types::TableKey): ranges mirror their control keys (R36).
 
+mod replication;
+
 use bytes::{BufMut, Bytes};
 
 use meridian_sql_types::Oid;
+
+pub use replication::{
+    slot, slot_lock, subscription, subscription_copies, subscription_copy, subscription_position,
+    subscription_positions, subscription_status, subscriptions, system_identifier,
+};
 
 /// The number of an advisory lock. Locks with one number differ from those with two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -144,79 +151,6 @@ pub fn role_settings(role: &str) -> Bytes {
 /// The beginning of the keys under which processes count the sessions of a role.
 pub fn role_sessions(role: &str) -> Vec<u8> {
     [&within_database(u32::MAX - 1), role.as_bytes(), b"\0"].concat()
-}
-
-fn replication(kind: u8, name: &str) -> Bytes {
-    let mut key = within_database(u32::MAX - 2);
-    key.put_u8(kind);
-    key.put_slice(name.as_bytes());
-    key.into()
-}
-
-/// The record of a replication slot. Without a name: the beginning of all.
-pub fn slot(name: &str) -> Bytes {
-    replication(0, name)
-}
-
-/// The key that the user of a replication slot locks.
-pub fn slot_lock(name: &str) -> Bytes {
-    replication(1, name)
-}
-
-/// The identifier of the cluster in IDENTIFY_SYSTEM.
-pub fn system_identifier() -> Bytes {
-    replication(2, "")
-}
-
-fn of_subscriptions(kind: u8, numbers: &[u32]) -> Vec<u8> {
-    let mut key = within_database(u32::MAX - 3);
-    key.put_u8(kind);
-    for number in numbers {
-        key.put_u32(*number);
-    }
-    key
-}
-
-fn with_end(start: Vec<u8>) -> (Bytes, Bytes) {
-    let end = prefix_end(&start);
-    (start.into(), end)
-}
-
-/// The definition of a subscription.
-pub fn subscription(database: u32, name: &str) -> Bytes {
-    [&of_subscriptions(0, &[database]), name.as_bytes()]
-        .concat()
-        .into()
-}
-
-/// The range of those of a database, or of all.
-pub fn subscriptions(database: Option<u32>) -> (Bytes, Bytes) {
-    with_end(of_subscriptions(0, database.as_slice()))
-}
-
-/// The status of a subscription's worker.
-pub fn subscription_status(oid: Oid) -> Bytes {
-    of_subscriptions(1, &[oid.0]).into()
-}
-
-/// The position of a subscription.
-pub fn subscription_position(oid: Oid) -> Bytes {
-    of_subscriptions(2, &[oid.0]).into()
-}
-
-/// The range of all positions.
-pub fn subscription_positions() -> (Bytes, Bytes) {
-    with_end(of_subscriptions(2, &[]))
-}
-
-/// The record of a table that a subscription has copied.
-pub fn subscription_copy(oid: Oid, table: Oid) -> Bytes {
-    of_subscriptions(3, &[oid.0, table.0]).into()
-}
-
-/// The range of these records.
-pub fn subscription_copies(oid: Oid) -> (Bytes, Bytes) {
-    with_end(of_subscriptions(3, &[oid.0]))
 }
 
 /// Whether a key belongs to no single database.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use meridian_sql_functions::Rows as Results;
 use meridian_sql_ir::expr::{Env, Kind, Row};
+use meridian_sql_ir::function::Implementation;
 use meridian_sql_ir::plan::{FunctionCall, FunctionScan, Plan};
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::value::Record;
@@ -122,7 +123,14 @@ impl Run {
             // Those for JSON and texts compute all their rows at once.
             held.add(size::rows_of(function.name, arg))?;
         }
-        let results = function.invoke_set(&args, env)?;
+        let results: Results = match function.implementation {
+            Implementation::WaitingSet(fetch) if !args.iter().any(Datum::is_null) => {
+                let rows = fetch(self, env, &args).await?;
+                held.add_rows(&rows)?;
+                Box::new(rows.into_iter().map(Ok))
+            }
+            _ => function.invoke_set(&args, env)?,
+        };
         if call.is_expanded || function.columns.len() <= 1 {
             return Ok(results);
         }

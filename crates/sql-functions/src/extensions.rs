@@ -140,6 +140,11 @@ pub fn of_function(name: &str) -> Option<(&'static str, bool)> {
             },
             true,
         ))
+    } else if matches!(
+        name.strip_prefix("pg_stat_statements"),
+        Some("" | "_info" | "_reset")
+    ) {
+        Some(("pg_stat_statements", true))
     } else if has(hstore::FUNCTIONS) || hstore::SETS.iter().any(|function| function.name == name) {
         Some(("hstore", false))
     } else if has(trigrams::FUNCTIONS) {

@@ -4,15 +4,17 @@ mod operator_functions;
 mod registry;
 mod window;
 
+use std::any::Any;
 use std::fmt;
 
+use futures::future::BoxFuture;
 pub use meridian_sql_functions::Volatility;
 use meridian_sql_functions::{Aggregate, Call, Function, Operator, Rows, SetFunction};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 pub use registry::Registry;
 pub use window::WindowFunction;
 
-use crate::expr::Env;
+use crate::expr::{Env, Row};
 
 /// The number of a function in the [`Registry`], and its OID in `pg_proc` or `pg_operator`. It can
 /// change between releases, so it is never stored.
@@ -31,6 +33,9 @@ impl FunctionId {
 pub type CatalogCall = fn(&Env, &[Datum]) -> SqlResult<Datum>;
 /// Produces rows, and may read the catalog.
 pub type CatalogSetCall = fn(&Env, &[Datum]) -> SqlResult<Rows>;
+/// Produces rows that take waiting. The first argument is the executor's `Run`.
+pub type WaitingSetCall =
+    for<'a> fn(&'a (dyn Any + Send + Sync), &'a Env, &'a [Datum]) -> BoxFuture<'a, SqlResult<Vec<Row>>>;
 
 /// How a function is computed.
 #[derive(Clone, Copy)]
@@ -45,6 +50,8 @@ pub enum Implementation {
     Set(&'static SetFunction),
     /// A set-returning function that reads the catalog.
     CatalogSet(CatalogSetCall),
+    /// A strict set-returning function that waits, for example for other nodes.
+    WaitingSet(WaitingSetCall),
     /// An aggregate.
     Aggregate(&'static Aggregate),
     /// A window function.
@@ -325,7 +332,7 @@ impl Descriptor {
     pub fn returns_set(&self) -> bool {
         matches!(
             self.implementation,
-            Implementation::Set(_) | Implementation::CatalogSet(_)
+            Implementation::Set(_) | Implementation::CatalogSet(_) | Implementation::WaitingSet(_)
         )
     }
 

@@ -14,7 +14,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 pub use self::keys::{Key, Scope, Wanted};
 pub use self::missing::missing_relation;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, PG_CATALOG};
 use crate::expr::{DetachedCall, Env, Row};
 use crate::function::Registry;
 
@@ -84,6 +84,18 @@ pub fn unlisted_schema_name(catalog: &Catalog, schema: Oid, relation: &str) -> O
         MERIDIAN => Some("meridian"),
         _ => None,
     }
+}
+
+/// For a view of `pg_stat_statements`: the schema in which PostgreSQL would have it, and the
+/// extension if that was created. Here it is in `pg_catalog`, and is found in that schema too.
+pub fn extension_home<'a>(catalog: &'a Catalog, relation: &str) -> Option<(&'a str, Option<Oid>)> {
+    if !matches!(relation, "pg_stat_statements" | "pg_stat_statements_info") {
+        return None;
+    }
+    Some(match catalog.extension("pg_stat_statements") {
+        Some((schema, extension)) => (catalog.schema_name(schema), Some(extension.oid)),
+        None => ("public", None),
+    })
 }
 
 /// Whether a user's schema `meridian` has a relation of this name.
@@ -176,7 +188,7 @@ impl Builtins {
         self.relations.get(&schema)?.get(name).copied()
     }
 
-    /// The relation of [`SYS`] or [`MERIDIAN`] that a qualified name means.
+    /// The relation of [`SYS`] or [`MERIDIAN`], or that of an extension, that a qualified name means.
     pub fn unlisted_relation(
         &self,
         catalog: &Catalog,
@@ -187,7 +199,14 @@ impl Builtins {
             "sys" => self.relation(SYS, name),
             "meridian" if is_shadowed(catalog, name) => None,
             "meridian" | MERIDIAN_ALIAS => self.relation(MERIDIAN, name),
-            _ => None,
+            _ => {
+                let (home, _) = extension_home(catalog, name)?;
+                let is_free = catalog
+                    .schema(schema)
+                    .is_ok_and(|schema| catalog.relation_in(schema, name).is_none());
+                self.relation(PG_CATALOG, name)
+                    .filter(|_| schema == home && is_free)
+            }
         }
     }
 

@@ -80,6 +80,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         indexes::RELATIONS,
         jobs::RELATIONS,
         monitor::nodes::RELATIONS,
+        monitor::statements::RELATIONS,
         operators::RELATIONS,
         policies::RELATIONS,
         procedures::RELATIONS,
@@ -138,6 +139,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         .flatten()
         .copied()
         .chain(inquiries::functions())
+        .chain(monitor::statements::set_functions())
         .chain(types::send_functions())
 }
 

@@ -79,8 +79,8 @@ pub struct MeridianArgs {
     #[arg(long, value_parser = ["fjall", "sled"])]
     pub engine: Option<String>,
     /// Meridian: a setting of each node, as in its configuration below `settings`
-    /// (`query.page_bytes = 65536`), or of the cluster (`cluster.lease_ms = 2000`). May be
-    /// repeated.
+    /// (`query.page_bytes = 65536`), of the cluster (`cluster.lease_ms = 2000`), or of SQL sessions
+    /// (`cluster.sql.pg_stat_statements.track = none`). May be repeated.
     #[arg(long = "set", value_name = "SETTING=VALUE")]
     pub settings: Vec<String>,
     /// Meridian: `serve --threads` of each node. By default each has one for every processor,

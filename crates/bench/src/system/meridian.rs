@@ -174,6 +174,8 @@ async fn configure(
 
 /// The prefix of settings that belong to the cluster and not to each node.
 const CLUSTER_SETTING: &str = "cluster.";
+/// The prefix, after that, of the defaults of SQL settings.
+const SQL_SETTING: &str = "sql.";
 
 /// The settings of the cluster.
 fn cluster_settings(regions: &Regions, options: &MeridianOptions) -> BTreeMap<String, String> {
@@ -212,8 +214,15 @@ fn configuration(regions: &Regions, options: &MeridianOptions, addresses: &Addre
         );
     }
     text.push_str("[cluster.settings]\n");
+    let mut sql = String::new();
     for (name, value) in cluster_settings(regions, options) {
-        let _ = writeln!(text, "{name} = {value}");
+        let _ = match name.strip_prefix(SQL_SETTING) {
+            Some(name) => writeln!(sql, "{name} = \"{}\"", value.trim_matches(['"', '\''])),
+            None => writeln!(text, "{name} = {value}"),
+        };
+    }
+    if !sql.is_empty() {
+        let _ = write!(text, "[cluster.sql]\n{sql}");
     }
     let engine = options.engine.as_ref();
     let engine = engine.map(|engine| format!("settings.storage.engine = \"{engine}\"\n"));

@@ -26,7 +26,10 @@ impl Deparser<'_> {
                 sample,
             } => {
                 let oid = self.mentions.range(id).and_then(|range| range.relation);
-                oid.into_iter().for_each(|oid| self.depend_on(oid, 0));
+                let extension = oid.and_then(|oid| self.names.extension_home(oid)?.1);
+                oid.into_iter()
+                    .chain(extension)
+                    .for_each(|oid| self.depend_on(oid, 0));
                 let own = oid
                     .and_then(|oid| self.names.relation_parts(oid))
                     .map_or(name.name.as_str(), |(_, name)| name);

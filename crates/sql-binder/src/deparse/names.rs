@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use meridian_sql_functions::quote;
-use meridian_sql_ir::catalog::{Catalog, PG_CATALOG};
-use meridian_sql_ir::system::{Builtins, MERIDIAN, MERIDIAN_ALIAS, unlisted_schema_name};
+use meridian_sql_ir::catalog::{Catalog, FIRST_OID, PG_CATALOG};
+use meridian_sql_ir::system::{Builtins, MERIDIAN, MERIDIAN_ALIAS, extension_home, unlisted_schema_name};
 use meridian_sql_types::keywords::quote_identifier;
 use meridian_sql_types::types::text_search::configurations;
 use meridian_sql_types::types::{datetime, numeric, text};
@@ -100,9 +100,25 @@ impl<'a> Names<'a> {
         })
     }
 
+    /// The schema and the extension of a system relation that an extension brings in PostgreSQL.
+    pub(super) fn extension_home(&self, oid: Oid) -> Option<(&'a str, Option<Oid>)> {
+        let (_, name) = self.relation_parts(oid).filter(|_| oid.0 < FIRST_OID)?;
+        extension_home(self.catalog, name)
+    }
+
     /// The name of a relation. `ctes`: the names that would mean something else.
     pub(super) fn relation(&self, oid: Oid, ctes: &[String]) -> Option<String> {
         let (schema, name) = self.relation_parts(oid)?;
+        // Dumps have an empty search path, and PostgreSQL does not find it in `pg_catalog`.
+        if let Some((home, _)) = self.extension_home(oid)
+            && self.style != Style::Stored
+            && self
+                .search_path
+                .iter()
+                .all(|oid| self.catalog.schema_name(*oid) != home)
+        {
+            return Some(format!("{}.{name}", self.quoted(home)));
+        }
         let has_it = |schema: &&Oid| {
             self.builtins.relation(**schema, name).is_some()
                 || self.catalog.relation_in(**schema, name).is_some()

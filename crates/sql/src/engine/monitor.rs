@@ -12,9 +12,11 @@
 //! |---|---|
 //! | `gather` | asks all nodes at once, and warns of those that do not answer |
 //! | `nodes` | `meridian.sql_nodes` |
+//! | `statements` | `pg_stat_statements`, `meridian.statement_plans` |
 
 mod gather;
 pub(crate) mod nodes;
+pub(crate) mod statements;
 
 use std::sync::Arc;
 
@@ -35,7 +37,7 @@ use super::{Clock, Engines, Options};
 const LOCAL: &str = "local";
 
 /// The functions of all topics.
-pub(crate) static FUNCTIONS: &[&[WaitingFunction]] = &[gather::FUNCTIONS];
+pub(crate) static FUNCTIONS: &[&[WaitingFunction]] = &[gather::FUNCTIONS, statements::FUNCTIONS];
 
 /// What a node can be asked, or told to do.
 pub(crate) trait Question: Serialize + DeserializeOwned + Send + Sync {
@@ -98,6 +100,9 @@ impl Monitor {
     fn dispatch(&self, Envelope { topic, question }: Envelope) -> Result<Vec<u8>, String> {
         match topic.as_str() {
             nodes::Status::TOPIC => self.reply::<nodes::Status>(question),
+            statements::Entries::TOPIC => self.reply::<statements::Entries>(question),
+            statements::Evictions::TOPIC => self.reply::<statements::Evictions>(question),
+            statements::Reset::TOPIC => self.reply::<statements::Reset>(question),
             _ => Err(format!(
                 "its release, {}, does not know \"{topic}\"",
                 self.version

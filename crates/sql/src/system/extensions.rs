@@ -125,8 +125,12 @@ static AVAILABLE: &[Available] = &[
         "1.6",
         "data type for case-insensitive character strings",
     ),
+    implemented(
+        "pg_stat_statements",
+        "1.10",
+        "calls, rows and times of statements",
+    ),
     tolerated("fuzzystrmatch", "1.1"),
-    tolerated("pg_stat_statements", "1.10"),
 ];
 
 impl Available {

@@ -57,7 +57,14 @@ impl Ddl<'_> {
         let mut named = builtins().functions.named(&name.name).iter();
         let exists = named.any(|found| !found.is_internal && (parameters.is_none() || found.args == types));
         let is_missing = [state::UNDEFINED_FUNCTION, state::FEATURE_NOT_SUPPORTED].contains(&error.code);
+        let is_reset = name.name.starts_with("pg_stat_") && name.name.contains("reset");
         match exists && is_missing && kind.includes(false) {
+            // Only superusers may call these.
+            true if is_reset && change.is_grant => {
+                Err(SqlError::unsupported(format!("granting {}", name.name))
+                    .hint("Call it from a SECURITY DEFINER function of a superuser, and grant that."))
+            }
+            true if is_reset => change.asked(Class::Function).map(drop),
             true => change.require_fulfilled(Class::Function, "built-in functions"),
             false => Err(error),
         }

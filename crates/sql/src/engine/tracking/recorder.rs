@@ -130,7 +130,7 @@ mod tests {
         assert!(!is_due("commit", 62, None));
         table.reset(0, |_| true);
         assert!(is_due("select 6", 63, None));
-        let entries = table.entries(&context.roles);
+        let entries = table.entries();
         assert_eq!(
             (entries.len(), entries[0].counters.calls, &*entries[0].text),
             (1, 1, "select $1")

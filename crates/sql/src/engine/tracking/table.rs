@@ -15,7 +15,7 @@ use crate::engine::lock;
 
 /// `pg_stat_statements.max`
 const MAX_ENTRIES: usize = 5_000;
-/// For all texts and plans.
+/// For all texts and plans as JSON, in which other nodes get them.
 const MAX_BYTES: usize = 8 << 20;
 /// What the usage of an entry is multiplied with when others of its creator are evicted.
 const DECAY: f64 = 0.99;
@@ -28,6 +28,13 @@ pub(crate) struct Key {
     /// Whether a client has sent the statement, rather than a routine.
     pub(crate) is_top_level: bool,
     pub(crate) user: String,
+}
+
+impl Key {
+    /// Whether its user was dropped after this time. Another one may have that name by now.
+    pub(crate) fn is_orphan(&self, last_removal: u64, roles: &Roles) -> bool {
+        roles.last_removal() > last_removal && roles.removed_after(last_removal).contains(self.user.as_str())
+    }
 }
 
 /// The part of an entry that each call changes. Sessions keep handles to it.
@@ -45,8 +52,8 @@ pub(super) type Handle = Arc<Mutex<Live>>;
 
 struct Entry {
     live: Handle,
-    text: Arc<str>,
-    plan: Option<Arc<str>>,
+    text: Text,
+    plan: Option<Text>,
     /// The login user who made it. One can become many roles.
     creator: Arc<str>,
     /// The time of the last removal of a role before that.
@@ -55,13 +62,27 @@ struct Entry {
 
 impl Entry {
     fn bytes(&self) -> usize {
-        self.text.len() + self.plan.as_ref().map_or(0, |plan| plan.len())
+        self.text.bytes + self.plan.as_ref().map_or(0, |plan| plan.bytes)
     }
+}
 
-    /// Whether its user was dropped. Another one may have that name by now.
-    fn is_orphan(&self, key: &Key, roles: &Roles) -> bool {
-        roles.last_removal() > self.last_removal
-            && roles.removed_after(self.last_removal).contains(&*key.user)
+struct Text {
+    value: Arc<str>,
+    /// With the escapes of JSON.
+    bytes: usize,
+}
+
+impl Text {
+    fn new(value: String) -> Self {
+        let sizes = value.bytes().map(|byte| match byte {
+            b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
+            _ if byte < 0x20 => 6,
+            _ => 1_usize,
+        });
+        Self {
+            bytes: sizes.sum(),
+            value: value.into(),
+        }
     }
 }
 
@@ -70,6 +91,7 @@ impl Entry {
 pub(crate) struct Copied {
     pub(crate) key: Key,
     pub(crate) counters: Counters,
+    pub(crate) last_removal: u64,
     pub(crate) text: Arc<str>,
     /// With the time at which it was taken.
     pub(crate) plan: Option<(i64, Arc<str>)>,
@@ -117,7 +139,7 @@ impl Table {
         }
         let entry = Entry {
             live: Handle::default(),
-            text: text().into(),
+            text: Text::new(text()),
             plan: None,
             creator: creator.into(),
             last_removal: roles.last_removal(),
@@ -136,26 +158,27 @@ impl Table {
 
     /// Replaces the plan of an entry, if there still is one.
     pub(super) fn keep_plan(&self, key: &Key, plan: Option<String>) {
+        let plan = plan.map(Text::new);
         let entries = &mut *lock(&self.0);
         if let Some(entry) = entries.by_key.get_mut(key) {
             entries.bytes -= entry.bytes();
-            entry.plan = plan.map(Arc::from);
+            entry.plan = plan;
             entries.bytes += entry.bytes();
             entries.make_room(0, 0);
         }
     }
 
-    /// The entries of the users who exist.
-    pub(crate) fn entries(&self, roles: &Roles) -> Vec<Copied> {
+    pub(crate) fn entries(&self) -> Vec<Copied> {
         let entries = lock(&self.0);
         let copies = entries.by_key.iter().filter_map(|(key, entry)| {
-            let is_orphan = entry.is_orphan(key, roles);
             let live = lock(&entry.live);
-            (live.counters.calls > 0 && !is_orphan).then(|| Copied {
+            let plan = live.explained.zip(entry.plan.as_ref());
+            (live.counters.calls > 0).then(|| Copied {
                 key: key.clone(),
                 counters: live.counters,
-                text: entry.text.clone(),
-                plan: live.explained.map(|(at, _)| at).zip(entry.plan.clone()),
+                last_removal: entry.last_removal,
+                text: entry.text.value.clone(),
+                plan: plan.map(|((at, _), plan)| (at, plan.value.clone())),
             })
         });
         copies.collect()
@@ -185,7 +208,10 @@ impl Table {
 
 impl Entries {
     fn find(&self, key: &Key, roles: &Roles) -> Option<Handle> {
-        let found = self.by_key.get(key).filter(|entry| !entry.is_orphan(key, roles));
+        let found = self
+            .by_key
+            .get(key)
+            .filter(|entry| !key.is_orphan(entry.last_removal, roles));
         found.map(|entry| entry.live.clone())
     }
 
@@ -261,8 +287,8 @@ mod tests {
         handle
     }
 
-    fn keys(table: &Table, roles: &Roles) -> Vec<Key> {
-        table.entries(roles).into_iter().map(|entry| entry.key).collect()
+    fn keys(table: &Table) -> Vec<Key> {
+        table.entries().into_iter().map(|entry| entry.key).collect()
     }
 
     #[test]
@@ -278,13 +304,10 @@ mod tests {
         call(&table, "a", key("a", 100), &roles);
         let removed: Vec<_> = (0..100).filter(|id| lock(&handles[*id]).is_removed).collect();
         assert_eq!(removed, [7, 27, 47, 67, 87]);
-        assert_eq!((keys(&table, &roles).len(), table.evictions().0), (96, 1));
+        assert_eq!((keys(&table).len(), table.evictions().0), (96, 1));
 
         table.reset(8, |key| key.query_id != 100);
-        assert_eq!(
-            (keys(&table, &roles), table.evictions()),
-            (vec![key("a", 100)], (1, 0))
-        );
+        assert_eq!((keys(&table), table.evictions()), (vec![key("a", 100)], (1, 0)));
         table.reset(9, |_| true);
         assert_eq!((lock(&table.0).bytes, table.evictions()), (0, (0, 9)));
     }
@@ -323,10 +346,15 @@ mod tests {
         let old = call(&table, "a", key("a", 1), &before);
         call(&table, "b", key("b", 1), &before);
         let after = Roles::default().with_removals([("a".to_owned(), 7)]);
-        assert_eq!(keys(&table, &after), [key("b", 1)]);
+        let orphans = || {
+            let entries = table.entries().into_iter();
+            let orphans = entries.map(|entry| entry.key.is_orphan(entry.last_removal, &after));
+            orphans.collect::<Vec<_>>()
+        };
+        assert_eq!(orphans(), [true, false]);
         let new = call(&table, "a", key("a", 1), &after);
         assert!(lock(&old).is_removed);
         assert_eq!(lock(&new).counters.calls, 1);
-        assert_eq!(keys(&table, &after).len(), 2);
+        assert_eq!(orphans(), [false, false]);
     }
 }

@@ -455,3 +455,129 @@ tests:
         eval_time: 13m
         exp_samples:
           - {labels: '{alertname="MeridianWatchesStalled", stream="1"}', value: 1}
+
+  - name: an idle SQL node that cannot spill
+    interval: 1m
+    input_series:
+      - series: 'meridian_sql_errors_total{node="q1", class="XX"}'
+        values: '0x60'
+      - series: 'meridian_sql_errors_total{node="q1", class="40"}'
+        values: '0x60'
+      - series: 'meridian_sql_transactions_total{node="q1", outcome="committed"}'
+        values: '0x60'
+      - series: 'meridian_sql_oldest_transaction_seconds{node="q1"}'
+        values: '0x60'
+      - series: 'meridian_sql_connections_refused_total{node="q1", reason="max_connections"}'
+        values: '0x60'
+      - series: 'meridian_sql_failed_logins_total{node="q1"}'
+        values: '0x60'
+      - series: 'meridian_sql_memory_bytes{node="q1"}'
+        values: '0x60'
+      - series: 'meridian_sql_memory_limit_bytes{node="q1"}'
+        values: '1000x60'
+      - series: 'meridian_sql_temp_file_bytes{node="q1"}'
+        values: '0x60'
+      - series: 'meridian_sql_temp_file_limit_bytes{node="q1"}'
+        values: '0x60'
+      - series: 'meridian_sql_subscription_errors_total{node="q1"}'
+        values: '0x60'
+      - series: 'meridian_sql_subscription_lag_seconds{node="q1"}'
+        values: '0x60'
+    promql_expr_test:
+      - expr: *ever
+        eval_time: 60m
+        exp_samples: []
+
+  - name: a busy SQL node with careless clients, peaks, and a subscription that catches up
+    interval: 1m
+    input_series:
+      - series: 'meridian_sql_errors_total{node="q1", class="XX"}'
+        values: '0x60'
+      - series: 'meridian_sql_errors_total{node="q1", class="40"}'
+        values: '0+600x60'
+      - series: 'meridian_sql_transactions_total{node="q1", outcome="committed"}'
+        values: '0+60000x60'
+      - series: 'meridian_sql_oldest_transaction_seconds{node="q1"}'
+        values: '0+60x50 0x9'
+      - series: 'meridian_sql_connections_refused_total{node="q1", reason="max_connections"}'
+        values: '0x60'
+      - series: 'meridian_sql_failed_logins_total{node="q1"}'
+        values: '0x9 30x50'
+      - series: 'meridian_sql_memory_bytes{node="q1"}'
+        values: '100x9 850x5 100x44'
+      - series: 'meridian_sql_memory_limit_bytes{node="q1"}'
+        values: '1000x60'
+      - series: 'meridian_sql_temp_file_bytes{node="q1"}'
+        values: '0x9 850x5 0x44'
+      - series: 'meridian_sql_temp_file_limit_bytes{node="q1"}'
+        values: '1000x60'
+      - series: 'meridian_sql_subscription_errors_total{node="q1"}'
+        values: '0x9 12 24 36x48'
+      - series: 'meridian_sql_subscription_lag_seconds{node="q1"}'
+        values: '1x12 3000-60x47'
+      - series: 'meridian_sql_errors_total{node="q1", class="23"}'
+        values: '0+6000x60'
+      - series: 'meridian_sql_connections_refused_total{node="q1", reason="connection_limit"}'
+        values: '0+100x60'
+      - series: 'meridian_sql_out_of_memory_total{node="q1"}'
+        values: '0+5x60'
+    promql_expr_test:
+      - expr: *ever
+        eval_time: 60m
+        exp_samples: []
+
+  - name: a few SQL transactions, of which half conflict
+    interval: 1m
+    input_series:
+      - series: 'meridian_sql_errors_total{node="q1", class="40"}'
+        values: '0+5x60'
+      - series: 'meridian_sql_transactions_total{node="q1", outcome="committed"}'
+        values: '0+5x60'
+    promql_expr_test:
+      - expr: *ever
+        eval_time: 60m
+        exp_samples: []
+
+  - name: everything goes wrong on a SQL node
+    interval: 1m
+    input_series:
+      - series: 'meridian_sql_errors_total{node="q1", class="XX"}'
+        values: '0x9 1+1x50'
+      - series: 'meridian_sql_errors_total{node="q1", class="40"}'
+        values: '0x9 600+600x50'
+      - series: 'meridian_sql_transactions_total{node="q1", outcome="committed"}'
+        values: '0+3000x60'
+      - series: 'meridian_sql_oldest_transaction_seconds{node="q1"}'
+        values: '0x9 4000+60x50'
+      - series: 'meridian_sql_connections_refused_total{node="q1", reason="max_connections"}'
+        values: '0x9 1+1x50'
+      - series: 'meridian_sql_failed_logins_total{node="q1"}'
+        values: '0x9 4+4x50'
+      - series: 'meridian_sql_memory_bytes{node="q1"}'
+        values: '100x9 900x50'
+      - series: 'meridian_sql_memory_limit_bytes{node="q1"}'
+        values: '1000x60'
+      - series: 'meridian_sql_temp_file_bytes{node="q1"}'
+        values: '0x9 900x50'
+      - series: 'meridian_sql_temp_file_limit_bytes{node="q1"}'
+        values: '1000x60'
+      - series: 'meridian_sql_subscription_errors_total{node="q1"}'
+        values: '0x9 12+12x50'
+      - series: 'meridian_sql_subscription_lag_seconds{node="q1"}'
+        values: '1x9 60+60x50'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="MeridianSqlConnectionsFull", node="q1", reason="max_connections"}', value: 1}
+          - {labels: '{alertname="MeridianSqlInternalErrors", node="q1"}', value: 1}
+          - {labels: '{alertname="MeridianSqlLoginsFail"}', value: 1}
+          - {labels: '{alertname="MeridianSqlLongTransaction", node="q1"}', value: 1}
+          - {labels: '{alertname="MeridianSqlMemoryFull", node="q1"}', value: 1}
+          - {labels: '{alertname="MeridianSqlSerializationFailures"}', value: 1}
+          - {labels: '{alertname="MeridianSqlSubscriptionBehind", node="q1"}', value: 1}
+          - {labels: '{alertname="MeridianSqlSubscriptionFails"}', value: 1}
+          - {labels: '{alertname="MeridianSqlTempFilesFull", node="q1"}', value: 1}

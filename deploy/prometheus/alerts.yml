@@ -298,6 +298,82 @@ groups:
           summary: 'the task {{ $labels.task }} of {{ $labels.node }} has failed for {{ $value | humanizeDuration }}'
           cause: 'The cluster cannot commit, or a record of SQL is damaged.'
           remedy: 'Run `kv-cli doctor`. The log of the node names the database and the error. The task is retried by itself.'
+      - alert: MeridianSqlInternalErrors
+        expr: 'sum by (node) (increase(meridian_sql_errors_total{class=~"58|XX"}[15m])) > 0'
+        labels: {severity: warning}
+        annotations:
+          summary: 'clients of {{ $labels.node }} get internal errors'
+          cause: 'A bug, damaged data or a failing disk for temporary files, unless a function raises these codes itself.'
+          remedy: 'Read the error in the log of the client. Run `kv-cli verify`, and report it.'
+      - alert: MeridianSqlSerializationFailures
+        expr: |
+          sum(rate(meridian_sql_errors_total{class="40"}[5m])) > 1
+          > 0.1 * sum(rate(meridian_sql_transactions_total[5m]))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'over 10 % of the SQL transactions fail with a conflict or a deadlock'
+          cause: 'Many transactions change the same rows, and cannot be replayed.'
+          remedy: 'meridian.contended_rows shows which. Lock them first, or use READ COMMITTED.'
+      - alert: MeridianSqlLongTransaction
+        expr: 'meridian_sql_oldest_transaction_seconds > 3600'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a transaction on {{ $labels.node }} has been open for {{ $value | humanizeDuration }}'
+          cause: 'A client has forgotten it, or runs a long dump or report. It keeps its locks and old versions.'
+          remedy: 'Find it in pg_stat_activity, and use pg_terminate_backend or idle_in_transaction_session_timeout.'
+      - alert: MeridianSqlConnectionsFull
+        # A role or a database at its own limit harms nobody else.
+        expr: 'increase(meridian_sql_connections_refused_total{reason="max_connections"}[5m]) > 0'
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.node }} refuses clients because it has too many'
+          cause: 'A program leaks connections, or its pools are too large.'
+          remedy: 'meridian.sessions shows whose they are. Give that role a CONNECTION LIMIT, or add SQL nodes.'
+      - alert: MeridianSqlLoginsFail
+        expr: 'sum(increase(meridian_sql_failed_logins_total[10m])) > 10'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'SQL logins keep failing'
+          cause: 'A program has an old password, or someone guesses passwords.'
+          remedy: 'The audit log names the users and their addresses.'
+      - alert: MeridianSqlMemoryFull
+        expr: 'meridian_sql_memory_bytes > 0.8 * meridian_sql_memory_limit_bytes'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.node }} has little memory left for SQL, so large statements fail'
+          cause: 'Many large statements run at once, or cursors stay open.'
+          remedy: 'Set meridian.user_memory_limit or meridian.database_memory_limit, or give the node more memory.'
+      - alert: MeridianSqlTempFilesFull
+        expr: 'meridian_sql_temp_file_bytes > 0.8 * meridian_sql_temp_file_limit_bytes'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.node }} has little room left for temporary files'
+          cause: 'Large sorts, joins or transactions run at once.'
+          remedy: 'Set meridian.user_temp_file_limit, or raise settings.sql_temp_bytes.'
+      - alert: MeridianSqlSubscriptionFails
+        # Any node may run the next attempt. A restart of the publisher passes sooner.
+        expr: 'sum(increase(meridian_sql_subscription_errors_total[5m])) > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a subscription keeps failing'
+          cause: 'Its publisher cannot be reached, or a change violates a constraint.'
+          remedy: 'pg_stat_subscription and the log show the error. The publisher keeps its WAL until it is repaired.'
+      - alert: MeridianSqlSubscriptionBehind
+        expr: |
+          meridian_sql_subscription_lag_seconds > 300
+          and delta(meridian_sql_subscription_lag_seconds[5m]) >= 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a subscription on {{ $labels.node }} is {{ $value | humanizeDuration }} behind, and does not catch up'
+          cause: 'The publisher writes faster than one worker applies, the worker waits for a lock, or the publisher''s clock is wrong.'
+          remedy: 'Look for contention on its tables, or divide them among several subscriptions.'
   - name: meridian-storage
     rules:
       - alert: MeridianUnderReplicated

@@ -59,6 +59,14 @@ impl Cluster {
         Self::start_configured(one_region(layout), None, &[]).await
     }
 
+    /// [`Self::start`] with the further node `sql-1`. Also returns its address for PostgreSQL
+    /// clients.
+    pub async fn start_with_sql(layout: Layout) -> (Self, String) {
+        let mut configured = one_region(layout);
+        let postgres = configured.add_sql_node();
+        (Self::start_configured(configured, None, &[]).await, postgres)
+    }
+
     /// [`Self::start`] with TLS and users. The clients of the returned cluster are administrators.
     pub async fn start_secure(layout: Layout) -> Self {
         Self::start_configured(one_region(layout), None, &["--secure"]).await

@@ -123,6 +123,26 @@ pub(crate) struct Configured {
     pub(crate) nodes: Vec<Node>,
 }
 
+impl Configured {
+    /// Adds the node `sql-1`, which publishes metrics. Returns where PostgreSQL clients connect.
+    pub(crate) fn add_sql_node(&mut self) -> String {
+        let sockets = [(); 3].map(|()| free_socket("127.0.0.1"));
+        let [address, metrics, postgres] =
+            sockets.map(|socket| socket.local_addr().expect("its address").to_string());
+        let node = Node {
+            name: "sql-1".to_owned(),
+            region: String::new(),
+            role: "sql",
+            address,
+            metrics: Some(metrics),
+        };
+        self.text.push_str(&section(&node));
+        writeln!(self.text, "postgres = \"{postgres}\"").expect("a string");
+        self.nodes.push(node);
+        postgres
+    }
+}
+
 pub(crate) fn one_region(layout: Layout) -> Configured {
     let roles = [
         ("journal", layout.journals),

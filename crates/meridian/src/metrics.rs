@@ -6,6 +6,7 @@
 
 mod http;
 mod scrape;
+mod sql;
 
 use std::time::Duration;
 

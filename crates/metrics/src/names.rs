@@ -13,12 +13,18 @@ const LATENCIES: &[f64] = &[
 const PASSES: &[f64] = &[
     0.000_01, 0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.05, 0.25,
 ];
+/// Buckets for SQL statements, from point reads to reports. The engine counts with the same.
+const STATEMENTS: &[f64] = &[
+    0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
+    5.0, 10.0, 30.0, 60.0,
+];
 /// Buckets for counts.
 const SIZES: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 1_024.0];
 const COUNTER: Kind = Kind::Counter;
 const GAUGE: Kind = Kind::Gauge;
 const LATENCY: Kind = Kind::Histogram(LATENCIES);
 const PASS: Kind = Kind::Histogram(PASSES);
+const STATEMENT: Kind = Kind::Histogram(STATEMENTS);
 const SIZE: Kind = Kind::Histogram(SIZES);
 
 const ALL_ROLES: &[&str] = &[];
@@ -217,6 +223,54 @@ families! {
     QUERY_BUSY: PASS "meridian_query_session_pass_seconds" [] QUERY ALWAYS,
         "Passes in which a session's task reads and starts operations. The sum is the time that the task was busy.";
 
+    SQL_STATEMENTS: COUNTER "meridian_sql_statements_total" ["kind"] SQL ALWAYS,
+        "Statements of clients that have ended, with or without an error: select, insert, update, delete, \
+         merge, copy, ddl, transaction or other.";
+    SQL_DURATION: STATEMENT "meridian_sql_statement_seconds" [] SQL ALWAYS,
+        "Duration of those statements.";
+    SQL_ERRORS: COUNTER "meridian_sql_errors_total" ["class"] SQL ALWAYS,
+        "Errors that sessions have sent, by the first two characters of their SQLSTATE. Rare classes count \
+         as other.";
+    SQL_TRANSACTIONS: COUNTER "meridian_sql_transactions_total" ["outcome"] SQL ALWAYS,
+        "Transactions that were committed or rolled_back, also read-only ones.";
+    SQL_OLDEST: GAUGE "meridian_sql_oldest_transaction_seconds" [] SQL ALWAYS,
+        "Age of the oldest open transaction; 0 without any.";
+    SQL_CONFLICTS: COUNTER "meridian_sql_conflicts_total" [] SQL ALWAYS,
+        "Conflicts with other transactions, also those that no client has noticed.";
+    SQL_REPLAYS: COUNTER "meridian_sql_replays_total" [] SQL ALWAYS,
+        "Transactions and statements that the server ran again after a conflict.";
+    SQL_LOCK_WAITS: COUNTER "meridian_sql_lock_waits_total" [] SQL ALWAYS,
+        "Waits for locks that have ended.";
+    SQL_LOCK_WAIT_TIME: COUNTER "meridian_sql_lock_wait_seconds_total" [] SQL ALWAYS,
+        "Duration of those waits.";
+    SQL_DEADLOCKS: COUNTER "meridian_sql_deadlocks_total" [] SQL ALWAYS,
+        "Detected deadlocks.";
+    SQL_SESSIONS: GAUGE "meridian_sql_sessions" ["state"] SQL ALWAYS,
+        "Sessions that are active, idle, idle_in_transaction, or in an aborted transaction.";
+    SQL_REFUSED: COUNTER "meridian_sql_connections_refused_total" ["reason"] SQL ALWAYS,
+        "Clients that got no session: max_connections of the node, connection_limit of a role or database, \
+         denied, unknown_database, unavailable or other.";
+    SQL_FAILED_LOGINS: COUNTER "meridian_sql_failed_logins_total" [] SQL ALWAYS,
+        "Logins with a wrong password or an unknown user.";
+    SQL_MEMORY: GAUGE "meridian_sql_memory_bytes" [] SQL ALWAYS,
+        "Memory of statements, transactions and cursors.";
+    SQL_MEMORY_LIMIT: GAUGE "meridian_sql_memory_limit_bytes" [] SQL ALWAYS,
+        "The budget for that memory.";
+    SQL_OUT_OF_MEMORY: COUNTER "meridian_sql_out_of_memory_total" [] SQL ALWAYS,
+        "Errors 53200, at the limit of a statement, a user, a database or the node.";
+    SQL_TEMP: GAUGE "meridian_sql_temp_file_bytes" [] SQL ALWAYS,
+        "Size of the temporary files.";
+    SQL_TEMP_LIMIT: GAUGE "meridian_sql_temp_file_limit_bytes" [] SQL ALWAYS,
+        "The quota for them; 0 if nothing can spill.";
+    SQL_SPILLED: COUNTER "meridian_sql_spilled_bytes_total" [] SQL ALWAYS,
+        "Bytes written to temporary files.";
+    SQL_WORKERS: GAUGE "meridian_sql_subscription_workers" [] SQL ALWAYS,
+        "Workers of subscriptions that run on this node.";
+    SQL_WORKER_ERRORS: COUNTER "meridian_sql_subscription_errors_total" [] SQL ALWAYS,
+        "Workers that ended with an error.";
+    SQL_WORKER_LAG: GAUGE "meridian_sql_subscription_lag_seconds" [] SQL ALWAYS,
+        "How far the slowest worker is behind its publisher, by the publisher's commit times; 0 during the \
+         initial copy.";
     SQL_FAILING: GAUGE "meridian_sql_task_failing_seconds" ["task"] SQL ALWAYS,
         "How long every run of a background task has failed; 0 after a run without an error. The tasks free \
          dropped and temporary tables (garbage), continue index builds (indexes), fold the large \

@@ -136,7 +136,6 @@ fn the_dashboard_is_json_and_shows_almost_all_metrics() {
         "meridian_query_transactions_begun_total",
         "meridian_query_sessions_total",
         "meridian_query_commits_told_by_journal_total",
-        "meridian_sql_task_failing_seconds",
         "meridian_adjudicator_lease_records_total",
         "meridian_range_committed_lsn",
         "meridian_journal_trimmed_segments_total",

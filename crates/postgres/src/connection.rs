@@ -81,6 +81,9 @@ impl Connection {
         let Channel {
             mut io, mut session, ..
         } = self.channel;
+        if let Stop::Fatal(error) = &end {
+            session.count_error(error.code);
+        }
         session.abort();
         drop(session);
         drop(self.interrupts);
@@ -217,8 +220,13 @@ impl Connection {
         if self.channel.session.context().settings.is_on("exit_on_error") {
             return Err(Stop::Fatal(error));
         }
-        self.channel.io.responses.error("ERROR", &error);
+        self.send_error(&error);
         Ok(())
+    }
+
+    fn send_error(&mut self, error: &SqlError) {
+        self.channel.session.count_error(error.code);
+        self.channel.io.responses.error("ERROR", error);
     }
 
     /// The end of a pipeline: commits, unless there was an error or a transaction block is open.
@@ -230,7 +238,7 @@ impl Connection {
             Err(Stop::Failed(error) | Stop::Refused(error) | Stop::Fatal(error)) => {
                 self.completed = None;
                 self.channel.send_notices();
-                self.channel.io.responses.error("ERROR", &error);
+                self.send_error(&error);
             }
         }
         self.end_portals();

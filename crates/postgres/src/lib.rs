@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `server` | accepts connections, and bounds their number |
 //! | `logins` | bounds the connections that have not logged in |
+//! | `places` | bounds those that have, and shares the last places among users |
 //! | `greeting` | encryption, login, first settings |
 //! | `connection` | takes the messages of a client: simple, extended and replication protocol |
 //! | `statements` | prepared statements and portals by name |
@@ -34,6 +35,7 @@ mod interrupts;
 mod io;
 pub mod local;
 mod logins;
+mod places;
 mod server;
 mod statements;
 mod stop;
@@ -44,7 +46,7 @@ use std::net::IpAddr;
 
 use futures::future::BoxFuture;
 use meridian_sql_types::SqlResult;
-use meridian_sql_types::session::Session;
+use meridian_sql_types::session::{Refusal, Session};
 
 pub use server::{Limits, serve, serve_and_drain, serve_within};
 
@@ -76,6 +78,11 @@ pub trait Gate: Send + Sync {
     /// Learns that a client has logged in with a certificate.
     fn certificate_accepted(&self, user: &str, address: IpAddr) {
         let _ = (user, address);
+    }
+
+    /// Learns that a client gets no session, also if the gate itself has refused it.
+    fn refused(&self, why: Refusal) {
+        let _ = why;
     }
 
     /// Opens a session. Refuses unknown databases and users.

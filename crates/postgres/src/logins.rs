@@ -25,9 +25,10 @@ pub(crate) struct Login {
 
 /// The address, or for IPv6 the network, because a single client often has all of its addresses.
 fn source(address: IpAddr) -> IpAddr {
-    match address {
+    // A socket for both families shows all IPv4 clients in one network of IPv6.
+    match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
-        IpAddr::V4(_) => address,
+        address @ IpAddr::V4(_) => address,
     }
 }
 
@@ -81,6 +82,13 @@ impl Drop for Login {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ipv4_clients_of_an_ipv6_socket_are_separate_sources() {
+        let of = |text: &str| source(text.parse().unwrap());
+        assert_ne!(of("::ffff:10.0.0.1"), of("::ffff:10.0.0.2"));
+        assert_eq!(of("2001:db8::1"), of("2001:db8::2"));
+    }
 
     #[test]
     fn the_oldest_of_the_most_active_source_ends() {

@@ -9,12 +9,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use meridian_sql_types::SqlError;
 use meridian_sql_types::context::backend_pid;
-use meridian_sql_types::error::state;
+use meridian_sql_types::session::Refusal;
 use meridian_tls::NodeTls;
 use ring::hmac;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -24,7 +23,9 @@ use crate::channel::Channel;
 use crate::connection::Connection;
 use crate::greeting::{greet, log_in, refuse};
 use crate::interrupts::{Cancels, Interrupts, Shutdown};
+use crate::io::Io;
 use crate::logins::Logins;
+use crate::places::{Place, Places};
 use crate::stop::Stop;
 
 /// How long commits, and the last messages to clients, may take after the drain.
@@ -43,7 +44,8 @@ pub(crate) const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 /// Bounds what clients can take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The number of connections with a session.
+    /// The number of connections with a session. The last sixth is for superusers, and for users
+    /// and databases that have few.
     pub connections: usize,
     /// The number of connections that have not logged in yet.
     pub logins: usize,
@@ -54,7 +56,7 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            connections: 5_000,
+            connections: 6_000,
             logins: 1_024,
             login_timeout: Duration::from_secs(30),
         }
@@ -68,7 +70,7 @@ pub(crate) struct Server {
     pub(crate) login_key: hmac::Key,
     pub(crate) tls: Option<Arc<NodeTls>>,
     login_timeout: Duration,
-    connections: Semaphore,
+    places: Places,
     logins: Arc<Logins>,
     cancels: Arc<Cancels>,
     shutdown: Shutdown,
@@ -114,7 +116,7 @@ pub fn serve_and_drain(
             login_key: hmac::Key::new(hmac::HMAC_SHA256, &key),
             tls,
             login_timeout: limits.login_timeout,
-            connections: Semaphore::new(limits.connections),
+            places: Places::new(limits.connections),
             logins: Arc::new(Logins::new(limits.logins)),
             cancels: Arc::default(),
             shutdown: Shutdown {
@@ -124,8 +126,7 @@ pub fn serve_and_drain(
         });
         let mut drained = pin!(async {
             shutdown.cancelled().await;
-            let all = u32::try_from(limits.connections).unwrap_or(u32::MAX);
-            let _ = timeout(drain, server.connections.acquire_many(all)).await;
+            let _ = timeout(drain, server.places.vacated()).await;
         });
         let mut open = JoinSet::new();
         loop {
@@ -168,7 +169,7 @@ async fn connect(stream: TcpStream, address: SocketAddr, server: Arc<Server>) {
     };
     drop(login);
     match entered {
-        Ok(Ok(Some((connection, _permit)))) => connection.run().await,
+        Ok(Ok(Some((connection, _place)))) => connection.run().await,
         Ok(Ok(None)) => {}
         Ok(Err(_)) => tracing::debug!(%address, "a client left before it had a session"),
         Err(_) => tracing::debug!(%address, "a login took too long"),
@@ -180,39 +181,57 @@ async fn enter(
     stream: TcpStream,
     address: IpAddr,
     server: &Server,
-) -> Result<Option<(Connection, tokio::sync::SemaphorePermit<'_>)>, Stop> {
+) -> Result<Option<(Connection, Place<'_>)>, Stop> {
     stream.set_nodelay(true)?;
     SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
     let Some(mut client) = greet(stream, server.tls.as_deref(), &server.cancels).await? else {
         return Ok(None);
     };
     if server.shutdown.draining.is_cancelled() {
-        let error = SqlError::new(CANNOT_CONNECT_NOW, "the database system is shutting down");
-        refuse(client.io, &error.hint("Connect to another node.")).await;
-        return Ok(None);
+        return turn_away(client.io, &shutting_down(), Refusal::Unavailable, server).await;
     }
-    let Ok(permit) = server.connections.try_acquire() else {
-        let error = SqlError::new(state::TOO_MANY_CONNECTIONS, "sorry, too many clients already");
-        refuse(client.io, &error).await;
-        return Ok(None);
-    };
-    match log_in(&mut client, address, server).await {
-        Ok(session) => {
-            let process = backend_pid(session.context().session_id);
-            let flag = session.context().is_cancelled.clone();
-            let interrupts = Interrupts::new(process, flag, server.cancels.clone(), &server.shutdown)?;
-            let (_, secret) = interrupts.key;
-            let mut io = client.io;
-            io.responses.cancel_key(process, secret);
-            Ok(Some((
-                Connection::new(Channel::new(io, session), interrupts),
-                permit,
-            )))
-        }
+    let session = match log_in(&mut client, address, server).await {
+        Ok(session) => session,
         Err(Stop::Fatal(error) | Stop::Failed(error) | Stop::Refused(error)) => {
-            refuse(client.io, &error).await;
-            Ok(None)
+            return turn_away(client.io, &error, Refusal::of(&error), server).await;
         }
-        Err(Stop::Gone) => Err(Stop::Gone),
-    }
+        Err(Stop::Gone) => return Err(Stop::Gone),
+    };
+    // Only now, so that clients without a password take no place.
+    let context = session.context();
+    let user = context.login_user();
+    let place = server
+        .places
+        .take(user, &context.database, context.roles.is_superuser(user));
+    let place = match place {
+        Ok(place) => place,
+        Err(error) => {
+            drop(session);
+            let (error, why) = match server.shutdown.draining.is_cancelled() {
+                true => (shutting_down(), Refusal::Unavailable),
+                false => (error, Refusal::MaxConnections),
+            };
+            return turn_away(client.io, &error, why, server).await;
+        }
+    };
+    let process = backend_pid(session.context().session_id);
+    let flag = session.context().is_cancelled.clone();
+    let interrupts = Interrupts::new(process, flag, server.cancels.clone(), &server.shutdown)?;
+    let (_, secret) = interrupts.key;
+    let mut io = client.io;
+    io.responses.cancel_key(process, secret);
+    Ok(Some((
+        Connection::new(Channel::new(io, session), interrupts),
+        place,
+    )))
+}
+
+fn shutting_down() -> SqlError {
+    SqlError::new(CANNOT_CONNECT_NOW, "the database system is shutting down").hint("Connect to another node.")
+}
+
+async fn turn_away<T>(io: Io, error: &SqlError, why: Refusal, server: &Server) -> Result<Option<T>, Stop> {
+    server.gate.refused(why);
+    refuse(io, error).await;
+    Ok(None)
 }

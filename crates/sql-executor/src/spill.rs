@@ -22,7 +22,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::temp::file_error;
 pub use meridian_sql_ir::temp::{TempFile, TempFiles, TempSpace};
 use meridian_sql_types::error::state;
-use meridian_sql_types::memory::{Held, Memory};
+use meridian_sql_types::memory::{Budget, Held, Memory};
 use meridian_sql_types::{SqlError, SqlResult};
 
 pub use self::key_set::KeySet;
@@ -44,6 +44,8 @@ pub(crate) struct Spill {
     /// `None`: all rows stay in memory.
     space: Option<Arc<TempSpace>>,
     memory: Arc<Memory>,
+    /// Knows the tenant for which the file counts.
+    budget: Arc<Budget>,
     batch_rows: usize,
     sort_bytes: usize,
     hash_bytes: usize,
@@ -87,6 +89,7 @@ impl Run {
         Arc::new(Spill {
             space: self.session.temp_space.clone(),
             memory: self.memory.clone(),
+            budget: env.context.memory.clone(),
             batch_rows: self.batch_rows(),
             sort_bytes,
             hash_bytes: (sort_bytes as f64 * multiplier) as usize,
@@ -174,7 +177,7 @@ impl Spill {
             return Err(SqlError::new(state::CONFIGURATION_LIMIT_EXCEEDED, what)
                 .hint("Select fewer rows or columns, or raise work_mem or temp_file_limit."));
         }
-        space.take(BLOCK_BYTES as u64, length)?;
+        space.take(self.budget.tenant(), BLOCK_BYTES as u64, length)?;
         blocks.bytes = length;
         blocks.file.get_or_insert_with(|| space.create());
         Ok(offset)
@@ -183,6 +186,9 @@ impl Spill {
     /// Writes the queued blocks.
     pub(crate) async fn flush(&self) -> SqlResult<()> {
         while let Some((file, offset, bytes)) = self.begin_write() {
+            if let Some(space) = &self.space {
+                space.wrote(bytes.len() as u64);
+            }
             file.write(offset, bytes).await.map_err(file_error)?;
             let mut blocks = lock(&self.blocks);
             let written = blocks.writing.remove(&offset);
@@ -226,7 +232,7 @@ impl Spill {
             blocks.free.clear();
             blocks.writing.clear();
             blocks.held.clear();
-            space.give_back(std::mem::take(&mut blocks.bytes));
+            space.give_back(self.budget.tenant(), std::mem::take(&mut blocks.bytes));
         }
     }
 }

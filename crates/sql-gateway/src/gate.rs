@@ -9,7 +9,7 @@ use meridian_access::Access;
 use meridian_postgres::Gate;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::Engines;
-use meridian_sql::session::Session;
+use meridian_sql::session::{Refusal, Session};
 
 use crate::login::{UserLogin, not_ready};
 
@@ -74,6 +74,9 @@ impl Gate for ClusterGate {
     }
 
     fn login_ended(&self, user: &str, address: IpAddr, is_right: bool) {
+        if !is_right {
+            self.engines.count_failed_login();
+        }
         if let Some(access) = self.users() {
             access.login_ended(user, address, "with a password, for SQL", is_right);
         }
@@ -83,6 +86,10 @@ impl Gate for ClusterGate {
         if let Some(access) = self.users() {
             access.login_ended(user, address, "with a certificate, for SQL", true);
         }
+    }
+
+    fn refused(&self, why: Refusal) {
+        self.engines.count_refusal(why);
     }
 
     fn open(

@@ -55,6 +55,7 @@ impl Service for SqlService {
     fn status(&self) -> ServiceStatus {
         let state = if self.is_ready() { "ready" } else { "shutting down" };
         let mut figures = self.tasks.figures();
+        figures.extend(self.engines.figures());
         figures.push(("sessions_open".to_owned(), self.engines.open_sessions() as u64));
         ServiceStatus {
             role: ROLE.to_owned(),

@@ -8,7 +8,12 @@ use std::{fmt, io};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_types::error::state;
+use meridian_sql_types::tenant::Tenant;
 use meridian_sql_types::{SqlError, SqlResult};
+
+/// One in so many bytes of the quota is kept for tenants that have little.
+const FAIR_PART: usize = 8;
+const QUOTA_SETTING: &str = "the node's settings.sql_temp_bytes";
 
 /// A place for temporary files.
 pub trait TempFiles: Send + Sync {
@@ -29,6 +34,7 @@ pub struct TempSpace {
     files: Box<dyn TempFiles>,
     quota_bytes: u64,
     used_bytes: AtomicU64,
+    written_bytes: AtomicU64,
 }
 
 impl fmt::Debug for TempSpace {
@@ -49,6 +55,7 @@ impl TempSpace {
             files: Box::new(files),
             quota_bytes,
             used_bytes: AtomicU64::new(0),
+            written_bytes: AtomicU64::new(0),
         })
     }
 
@@ -67,47 +74,88 @@ impl TempSpace {
         self.files.create()
     }
 
-    /// Counts bytes for the file of a statement, which has `total` with them.
-    pub fn take(&self, bytes: u64, total: u64) -> SqlResult<()> {
+    /// Counts bytes for the file of a statement, which has `total` with them. `tenant`: that of its
+    /// session.
+    pub fn take(&self, tenant: Option<&Tenant>, bytes: u64, total: u64) -> SqlResult<()> {
         let advice = "Select fewer rows or columns, add an index for the order or the join";
-        self.take_for("statement", advice, bytes, total)
+        self.check_total("statement", advice, total)?;
+        self.count(tenant, bytes)
     }
 
     /// The same for the files with the writes of a transaction.
-    pub fn take_for_writes(&self, bytes: u64, total: u64) -> SqlResult<()> {
+    pub fn take_for_writes(&self, tenant: Option<&Tenant>, bytes: u64, total: u64) -> SqlResult<()> {
         let advice =
             "Write fewer rows in one transaction, COPY into a table that it has created or truncated";
-        self.take_for("transaction", advice, bytes, total)
+        self.check_total("transaction", advice, total)?;
+        self.count(tenant, bytes)
     }
 
-    fn take_for(&self, user: &str, advice: &str, bytes: u64, total: u64) -> SqlResult<()> {
-        let share = self.quota_bytes / 4 * 3;
-        let add = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= self.quota_bytes);
-        let (what, advice) = if total > share {
-            (
-                format!(
-                    "the {user} needs more than {} MiB of temporary files",
-                    share >> 20
-                ),
-                advice,
-            )
-        } else if self.used_bytes.fetch_update(Relaxed, Relaxed, add).is_err() {
-            let quota = self.quota_bytes >> 20;
-            (
-                format!("the {quota} MiB that this server has for temporary files are in use"),
-                "Run the statement again when others have ended",
-            )
-        } else {
+    fn check_total(&self, owner: &str, advice: &str, total: u64) -> SqlResult<()> {
+        let most = self.quota_bytes / 4 * 3;
+        if total <= most {
             return Ok(());
-        };
-        Err(SqlError::new(state::CONFIGURATION_LIMIT_EXCEEDED, what)
-            .hint(format!("{advice}, or raise the node's settings.sql_temp_bytes.")))
+        }
+        let what = format!(
+            "the {owner} needs more than {} MiB of temporary files",
+            most >> 20
+        );
+        Err(exceeded(what, advice, QUOTA_SETTING))
+    }
+
+    fn count(&self, tenant: Option<&Tenant>, bytes: u64) -> SqlResult<()> {
+        let mut ceiling = self.quota_bytes;
+        if let Some(tenant) = tenant {
+            let usage = tenant.temp_files.take(size(bytes), |limit| limit);
+            let usage = usage.map_err(|share| {
+                let what = format!("{share} for temporary files on this server are in use");
+                exceeded(what, "Select or write fewer rows at once", share.setting)
+            })?;
+            let quota = size(self.quota_bytes);
+            ceiling = usage.ceiling(quota, quota - quota / FAIR_PART) as u64;
+        }
+        let add = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= ceiling);
+        if self.used_bytes.fetch_update(Relaxed, Relaxed, add).is_ok() {
+            return Ok(());
+        }
+        if let Some(tenant) = tenant {
+            tenant.temp_files.give_back(size(bytes));
+        }
+        let quota = self.quota_bytes >> 20;
+        let what = format!("the {quota} MiB that this server has for temporary files are in use");
+        let advice = "Run the statement again when others have ended";
+        Err(exceeded(what, advice, QUOTA_SETTING))
     }
 
     /// Counts the end of a file with so many bytes.
-    pub fn give_back(&self, bytes: u64) {
+    pub fn give_back(&self, tenant: Option<&Tenant>, bytes: u64) {
         self.used_bytes.fetch_sub(bytes, Relaxed);
+        if let Some(tenant) = tenant {
+            tenant.temp_files.give_back(size(bytes));
+        }
     }
+
+    /// Counts bytes that were written to a file.
+    pub fn wrote(&self, bytes: u64) {
+        self.written_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    /// How many bytes were ever written to its files.
+    pub fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Relaxed)
+    }
+
+    /// The most that all files may have.
+    pub fn quota_bytes(&self) -> u64 {
+        self.quota_bytes
+    }
+}
+
+fn size(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+fn exceeded(what: String, advice: &str, setting: &str) -> SqlError {
+    SqlError::new(state::CONFIGURATION_LIMIT_EXCEEDED, what).hint(format!("{advice}, or raise {setting}."))
 }
 
 /// The failure of a temporary file as clients know it.
@@ -149,5 +197,32 @@ impl TempFile for MemoryFile {
             .filter(|bytes| bytes.len() == len)
             .cloned();
         Box::pin(async { found.ok_or_else(|| io::ErrorKind::UnexpectedEof.into()) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_sql_types::memory::Budget;
+    use meridian_sql_types::settings::Settings;
+
+    use super::*;
+
+    #[test]
+    fn a_tenant_has_a_limit_and_leaves_room_for_others() {
+        let (space, process) = (TempSpace::in_memory(80 << 10), Arc::<Budget>::default());
+        let mut limited = Settings::default();
+        limited.publish("meridian.user_temp_file_limit", "2");
+        let ann = process.of_session("ann", "shop", &Settings::default());
+        let bob = process.of_session("bob", "shop", &limited);
+        while space.take(ann.tenant(), 1 << 10, 1 << 10).is_ok() {}
+        assert_eq!(space.used_bytes(), 70 << 10);
+
+        space.take(bob.tenant(), 2 << 10, 2 << 10).unwrap();
+        assert_eq!(
+            space.take_for_writes(bob.tenant(), 1, 1).unwrap_err().message,
+            "the 2 KiB that role \"bob\" has for temporary files on this server are in use"
+        );
+        space.give_back(bob.tenant(), 2 << 10);
+        space.take_for_writes(bob.tenant(), 2 << 10, 2 << 10).unwrap();
     }
 }

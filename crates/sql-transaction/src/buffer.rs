@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use meridian_sql_ir::store::pause;
 use meridian_sql_types::SqlResult;
-use meridian_sql_types::memory::Held;
+use meridian_sql_types::memory::{Budget, Held};
 use smallvec::{SmallVec, smallvec};
 
 use self::epochs::Epochs;
@@ -45,6 +45,7 @@ pub(crate) const ALL: Span = (Bytes::new(), Bytes::from_static(b"\xff\xff"));
 
 pub(crate) struct Buffer {
     shared: Arc<Transactions>,
+    budget: Arc<Budget>,
     state: Mutex<State>,
 }
 
@@ -127,9 +128,13 @@ impl State {
 }
 
 impl Buffer {
-    pub(crate) fn new(shared: Arc<Transactions>) -> Self {
+    pub(crate) fn new(shared: Arc<Transactions>, budget: Arc<Budget>) -> Self {
         let state = Mutex::default();
-        Self { shared, state }
+        Self {
+            shared,
+            budget,
+            state,
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -231,10 +236,7 @@ impl Buffer {
         let bytes = state.memtable_bytes + state.run_bytes;
         match &mut state.held {
             Some(held) => held.set(bytes),
-            None => resources
-                .budget
-                .reserve(bytes)
-                .map(|held| state.held = Some(held)),
+            None => self.budget.reserve(bytes).map(|held| state.held = Some(held)),
         }
     }
 
@@ -267,7 +269,8 @@ impl Buffer {
             let state = self.state();
             let inputs = state.runs[position..].to_vec();
             let keys = inputs.iter().map(|tier| tier.run.keys()).sum();
-            let (space, block_keys) = (resources.temp_space.as_ref(), resources.thresholds.chunk_keys());
+            let space = resources.temp_space.as_ref().map(|space| (space, &self.budget));
+            let block_keys = resources.thresholds.chunk_keys();
             let writer = RunWriter::new(space, block_keys, keys, state.filter_bytes(keys, position));
             // Marks that come later see all of these versions or none.
             (inputs, state.epochs.clone(), writer)

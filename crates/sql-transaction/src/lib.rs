@@ -142,7 +142,17 @@ impl Transactions {
         begin: Begin,
         expected: Vec<Bytes>,
     ) -> BoxFuture<'_, SqlResult<Arc<Workspace>>> {
-        Box::pin(Workspace::begin(self, begin, expected))
+        self.begin_within(self.resources.budget.clone(), begin, expected)
+    }
+
+    /// Like [`Self::begin`], but its writes count against the budget of a session.
+    pub fn begin_within(
+        self: &Arc<Self>,
+        budget: Arc<Budget>,
+        begin: Begin,
+        expected: Vec<Bytes>,
+    ) -> BoxFuture<'_, SqlResult<Arc<Workspace>>> {
+        Box::pin(Workspace::begin(self, budget, begin, expected))
     }
 
     /// Renews the leases of open transactions, and ends those of others. Must be called every few

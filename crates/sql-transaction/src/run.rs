@@ -9,6 +9,7 @@ use foldhash::quality::FixedState;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_ir::temp::{TempFile, TempSpace, file_error};
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::memory::Budget;
 
 use crate::block::{Block, BlockInfo, BlockWriter, Version};
 use crate::{layer, lock};
@@ -35,6 +36,8 @@ enum Medium {
 struct File {
     file: Arc<dyn TempFile>,
     space: Arc<TempSpace>,
+    /// Knows the tenant for which it counts.
+    budget: Arc<Budget>,
     offsets: Vec<u64>,
     /// Counted by the quota.
     bytes: u64,
@@ -42,7 +45,7 @@ struct File {
 
 impl Drop for File {
     fn drop(&mut self) {
-        self.space.give_back(self.bytes);
+        self.space.give_back(self.budget.tenant(), self.bytes);
     }
 }
 
@@ -153,7 +156,7 @@ pub(crate) struct RunWriter {
 impl RunWriter {
     /// With `space`, the run is a file. Its filter has `filter_bytes` for about so many `keys`.
     pub(crate) fn new(
-        space: Option<&Arc<TempSpace>>,
+        space: Option<(&Arc<TempSpace>, &Arc<Budget>)>,
         block_keys: usize,
         keys: usize,
         filter_bytes: usize,
@@ -163,9 +166,10 @@ impl RunWriter {
             blocks: BlockWriter::new(true, block_keys),
             full: Vec::new(),
             directory: Vec::new(),
-            file: space.map(|space| File {
+            file: space.map(|(space, budget)| File {
                 file: space.create(),
                 space: space.clone(),
+                budget: budget.clone(),
                 offsets: Vec::new(),
                 bytes: 0,
             }),
@@ -196,7 +200,9 @@ impl RunWriter {
         let Some(file) = &mut self.file else { return Ok(()) };
         for block in self.full.drain(..) {
             let (offset, bytes) = (file.bytes, block.len() as u64);
-            file.space.take_for_writes(bytes, other_bytes + offset + bytes)?;
+            let total = other_bytes + offset + bytes;
+            file.space.take_for_writes(file.budget.tenant(), bytes, total)?;
+            file.space.wrote(bytes);
             file.bytes += bytes;
             file.offsets.push(offset);
             file.file.write(offset, block).await.map_err(file_error)?;

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
+use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::Addition;
 
@@ -137,6 +138,7 @@ impl State {
 impl Workspace {
     pub(crate) async fn begin(
         shared: &Arc<Transactions>,
+        budget: Arc<Budget>,
         begin: Begin,
         expected: Vec<Bytes>,
     ) -> SqlResult<Arc<Self>> {
@@ -177,7 +179,7 @@ impl Workspace {
             this: this.clone(),
             shared: shared.clone(),
             begin,
-            buffer: Arc::new(Buffer::new(shared.clone())),
+            buffer: Arc::new(Buffer::new(shared.clone(), budget)),
             chunks: futures::lock::Mutex::default(),
             has_events: AtomicBool::new(false),
             state: Mutex::new(state),

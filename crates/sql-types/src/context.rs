@@ -96,7 +96,7 @@ pub struct Context {
     pub objects: Arc<SessionObjects>,
     /// What `set_config()` was called with. The session applies it after the statement.
     pub requests: Arc<Mutex<Vec<SettingRequest>>>,
-    /// The memory of the process, for large values.
+    /// The memory of the process, within the limits of the session's user and database.
     pub memory: Arc<Budget>,
     /// Where long statements show how far they have come.
     pub progress: Arc<Progress>,

@@ -20,6 +20,7 @@ pub mod roles;
 pub mod session;
 pub mod settings;
 pub mod stack;
+pub mod tenant;
 pub mod types;
 pub mod value;
 pub mod variables;

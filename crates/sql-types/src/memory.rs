@@ -1,125 +1,36 @@
-//! Limits the memory of SQL, for each statement and for the process, so that no client can take
-//! that of the others.
+//! Limits the memory of SQL, for each statement, for each [tenant](crate::tenant) and for the
+//! process, so that no client can take that of the others.
 //!
 //! ```text
-//! Budget         of the process
-//! ├─ Memory      of a statement, or of what a session keeps between statements
-//! │  └─ Held     by an operator, a cursor or a prepared statement, until it is dropped
-//! └─ Scratch     while one function computes a large value
+//! Budget            of the process
+//! └─ Budget         of a session: also counts for its user and its database
+//!    ├─ Memory      of a statement, or of what a session keeps between statements
+//!    │  └─ Held     by an operator, a cursor or a prepared statement, until it is dropped
+//!    └─ Scratch     while one function computes a large value
 //! ```
 //!
 //! Whatever keeps rows counts them, by the functions of `size`. Rows on their way between operators
 //! travel in batches of limited size, which their producer counts. Memory is counted before it is
 //! allocated where a small input can lead to a large result, and otherwise right afterwards.
 
+mod budget;
 pub mod size;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use crate::error::state;
-use crate::{Datum, SqlError, SqlResult};
+pub use self::budget::Budget;
+use crate::tenant::add_within;
+use crate::{Datum, SqlResult};
 
 /// Statements up to this size may use the last part of the budget, so that they go on when large
 /// ones have taken the rest.
 const SMALL: usize = 1 << 20;
-/// One in so many bytes is that last part.
-const RESERVED_PART: usize = 8;
 /// Smaller values are not worth counting while they are computed.
 const LARGE_VALUE: usize = 64 << 10;
 /// Smaller values are counted for each of their owners.
 const SHARED_VALUE: usize = 256;
-
-/// The memory that all sessions of a process may use together.
-#[derive(Debug)]
-pub struct Budget {
-    limit: usize,
-    used: AtomicUsize,
-}
-
-impl Default for Budget {
-    /// No limit.
-    fn default() -> Self {
-        Self::new(usize::MAX / 2)
-    }
-}
-
-impl Budget {
-    /// At most this many bytes.
-    pub fn new(limit: usize) -> Self {
-        Self {
-            limit,
-            used: AtomicUsize::new(0),
-        }
-    }
-
-    /// The most that one statement should get of it.
-    pub fn statement_limit(&self) -> usize {
-        self.limit / 4 * 3
-    }
-
-    /// How many bytes are in use.
-    pub fn used(&self) -> usize {
-        self.used.load(Relaxed)
-    }
-
-    /// Counts bytes for an owner that has `total` with them.
-    fn take(&self, bytes: usize, total: usize) -> SqlResult<()> {
-        let limit = match total <= SMALL {
-            true => self.limit,
-            false => self.limit - self.limit / RESERVED_PART,
-        };
-        if add_within(&self.used, bytes, limit).is_some() {
-            return Ok(());
-        }
-        let what = format!(
-            "out of memory: the {} MiB that this server has for SQL are in use",
-            self.limit >> 20
-        );
-        Err(SqlError::new(state::OUT_OF_MEMORY, what).hint(
-            "Run the statement again when others have ended, close cursors and prepared statements, \
-             or give the server more memory.",
-        ))
-    }
-
-    /// Counts memory that a session uses outside of the engine, such as that of a long message.
-    pub fn reserve(self: &Arc<Self>, bytes: usize) -> SqlResult<Held> {
-        let mut held = Memory::within(self.clone(), self.statement_limit()).hold();
-        held.set(bytes).map(|()| held)
-    }
-
-    /// Fails if only the part for small statements is left.
-    pub fn check_room(&self) -> SqlResult<()> {
-        self.take(0, usize::MAX)
-    }
-
-    /// Counts the memory of one computation, until it is dropped.
-    pub fn scratch(&self) -> Scratch<'_> {
-        Scratch {
-            budget: self,
-            bytes: 0,
-            taken: 0,
-        }
-    }
-}
-
-/// Adds to a counter unless it would exceed a limit. Returns the sum.
-fn add_within(counter: &AtomicUsize, bytes: usize, limit: usize) -> Option<usize> {
-    let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= limit);
-    counter
-        .fetch_update(Relaxed, Relaxed, add)
-        .ok()
-        .map(|before| before + bytes)
-}
-
-fn too_large(limit: usize) -> SqlError {
-    let what = format!("the statement needs more than {} MiB of memory", limit >> 20);
-    SqlError::new(state::OUT_OF_MEMORY, what).hint(
-        "Select fewer rows or smaller values, add an index for the order or the join, or give the \
-         server more memory.",
-    )
-}
 
 /// The memory that a statement may use.
 #[derive(Debug)]
@@ -142,7 +53,7 @@ impl Memory {
 
     /// At most this many bytes, as far as a budget has them.
     pub fn within(budget: Arc<Budget>, limit: usize) -> Self {
-        let used = AtomicUsize::new(0);
+        let (used, limit) = (AtomicUsize::new(0), budget.within_shares(limit));
         Self {
             account: Arc::new(Account { used, limit, budget }),
         }
@@ -207,7 +118,7 @@ impl Held {
             // A little more, so that the shared counters are not touched for every row.
             let more = (bytes - self.taken).saturating_add((bytes / 32).min(SMALL));
             let Account { used, limit, budget } = &*self.account;
-            let total = add_within(used, more, *limit).ok_or_else(|| too_large(*limit))?;
+            let total = add_within(used, more, *limit).ok_or_else(|| budget.too_large(*limit))?;
             if let Err(error) = budget.take(more, total) {
                 used.fetch_sub(more, Relaxed);
                 return Err(error);
@@ -222,7 +133,7 @@ impl Held {
         let spare = self.taken - bytes;
         if spare > 0 {
             self.account.used.fetch_sub(spare, Relaxed);
-            self.account.budget.used.fetch_sub(spare, Relaxed);
+            self.account.budget.give_back(spare);
         }
         (self.bytes, self.taken) = (bytes, bytes);
     }
@@ -252,7 +163,7 @@ impl Held {
     /// spill.
     pub fn is_scarce(&self) -> bool {
         let Account { used, limit, budget } = &*self.account;
-        used.load(Relaxed) > limit / 2 || budget.used() > budget.statement_limit()
+        used.load(Relaxed) > limit / 2 || budget.is_scarce()
     }
 
     /// Counts a value of a list.
@@ -310,7 +221,7 @@ impl Scratch<'_> {
     fn take(&mut self) -> SqlResult<()> {
         let limit = self.budget.statement_limit();
         if self.bytes > limit {
-            return Err(too_large(limit));
+            return Err(self.budget.too_large(limit));
         }
         self.budget.take(self.bytes - self.taken, self.bytes)?;
         self.taken = self.bytes;
@@ -322,7 +233,7 @@ impl Drop for Scratch<'_> {
     #[inline]
     fn drop(&mut self) {
         if self.taken > 0 {
-            self.budget.used.fetch_sub(self.taken, Relaxed);
+            self.budget.give_back(self.taken);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod inbox;
 mod objects;
+mod refusal;
 mod replication;
 
 use std::any::Any;
@@ -14,6 +15,7 @@ use futures::future::BoxFuture;
 
 pub use self::inbox::{INBOX_BYTES, Inbox, Notification};
 pub use self::objects::{CursorDeclaration, CursorName, MAX_STATEMENTS, NamedStatement, SessionObjects};
+pub use self::refusal::Refusal;
 pub use self::replication::{Confirm, Replication, Reply, Wal};
 use crate::memory::Held;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
@@ -279,6 +281,11 @@ pub trait Session: Send {
     /// The settings that have changed since the last call and that clients want to know, such as
     /// TimeZone. At the first call: all of them.
     fn take_settings(&mut self) -> Vec<(String, String)>;
+
+    /// Learns that the client is sent an error with this SQLSTATE, wherever it has arisen.
+    fn count_error(&self, code: &str) {
+        let _ = code;
+    }
 
     /// A timeout that the session has set, in milliseconds; 0: none. `name` is that of its
     /// setting, such as `statement_timeout`.

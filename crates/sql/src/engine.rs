@@ -34,6 +34,7 @@
 //! | `retained` | counts the memory that a session keeps between statements |
 //! | `databases`, `admission` | an engine for each database; who may connect to it |
 //! | `role_sessions` | the connection limits of roles |
+//! | `metrics` | the counters of the node |
 //! | `users`, `removals` | follows the roles of the cluster; takes privileges from removed ones |
 //! | `audit` | records committed changes of the schema and of privileges |
 //! | `verify` | compares rows with the entries of indexes, and with constraints |
@@ -62,6 +63,7 @@ mod loaded;
 mod lock_table;
 mod locks;
 mod maintenance;
+mod metrics;
 mod modes;
 pub(crate) mod monitor;
 mod notifications;
@@ -183,7 +185,6 @@ pub struct Engine {
     ended: Mutex<Vec<Oid>>,
     sessions: AtomicUsize,
     admission: admission::Admission,
-    role_sessions: role_sessions::RoleSessions,
     presence: presence::Presence,
     queue: notifications::Queue,
     hub: Arc<notifications::Hub>,
@@ -220,7 +221,10 @@ impl Engine {
         budget: Arc<Budget>,
     ) -> Arc<Self> {
         Self::sharing(
-            (Removals::new(store.clone()), Monitor::new(&options, &clock)),
+            (
+                Removals::new(store.clone()),
+                Monitor::new(&options, &clock, &budget),
+            ),
             0,
             store,
             clock,
@@ -269,7 +273,6 @@ impl Engine {
             ended: Mutex::default(),
             sessions: AtomicUsize::new(0),
             admission: admission::Admission::default(),
-            role_sessions: role_sessions::RoleSessions::default(),
             presence: presence::Presence::default(),
             jobs: Mutex::default(),
             locks: Mutex::default(),

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_process_publishes_the_metrics_of_its_roles() {
-    let cluster = Cluster::start(Layout {
+    let (mut cluster, postgres) = Cluster::start_with_sql(Layout {
         metrics: true,
         ..Layout::one_of_each()
     })
@@ -39,15 +39,17 @@ async fn every_process_publishes_the_metrics_of_its_roles() {
         }
         only_metrics_are_served(cluster.metrics_address(&node)).await;
     }
-    let is_expected = |family: &&&Family| {
-        family.name != names::CERTIFICATE.name && !matches!(family.roles, ["archive" | "sql"])
-    };
+    let is_expected =
+        |family: &&&Family| family.name != names::CERTIFICATE.name && !matches!(family.roles, ["archive"]);
     let all: BTreeSet<&str> = names::ALL
         .iter()
         .filter(is_expected)
         .map(|family| family.name)
         .collect();
     assert_eq!(found, all, "every metric exists in a cluster in use");
+    sql_counters_move(&cluster, &postgres).await;
+    // Its background tasks commit, too.
+    assert_eq!(cluster.stop("sql-1").await, Some(0));
     counters_move(&cluster).await;
 }
 
@@ -86,6 +88,60 @@ fn known_values(role: &str) -> Vec<((&'static Family, &'static str), &'static [&
         _ => vec![],
     });
     known
+}
+
+async fn sql_counters_move(cluster: &Cluster, postgres: &str) {
+    let connect = async |database: &str| {
+        let url = format!("postgres://me@{postgres}/{database}");
+        let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await?;
+        tokio::spawn(connection);
+        Ok::<_, tokio_postgres::Error>(client)
+    };
+    let (first, second) = (
+        connect("meridian").await.unwrap(),
+        connect("meridian").await.unwrap(),
+    );
+    assert!(connect("missing").await.is_err());
+    for text in [
+        "CREATE TABLE t (id int PRIMARY KEY, n int)",
+        "INSERT INTO t VALUES (1, 0)",
+        "SET work_mem = '64kB'",
+        "SELECT count(g) FROM (SELECT g FROM generate_series(1, 20000) g ORDER BY -g OFFSET 0) s",
+        "BEGIN",
+        "SELECT n FROM t",
+    ] {
+        first.batch_execute(text).await.unwrap();
+    }
+    for text in ["INSERT INTO t VALUES (1, 0)", "SELEC"] {
+        assert!(second.batch_execute(text).await.is_err());
+    }
+    second.batch_execute("UPDATE t SET n = 1").await.unwrap();
+    let open = scrape(cluster, "sql-1").await;
+    let expected: [(_, &[_], _); 12] = [
+        (&names::SQL_STATEMENTS, &[("kind", "insert")], 2.0),
+        (&names::SQL_STATEMENTS, &[("kind", "select")], 2.0),
+        (&names::SQL_STATEMENTS, &[], 8.0),
+        (&names::SQL_DURATION, &[], 8.0),
+        (&names::SQL_ERRORS, &[("class", "23")], 1.0),
+        (&names::SQL_ERRORS, &[("class", "42")], 1.0),
+        (&names::SQL_ERRORS, &[("class", "XX")], 0.0),
+        (&names::SQL_TRANSACTIONS, &[("outcome", "committed")], 5.0),
+        (&names::SQL_SESSIONS, &[("state", "idle")], 1.0),
+        (&names::SQL_SESSIONS, &[("state", "idle_in_transaction")], 1.0),
+        (&names::SQL_REFUSED, &[("reason", "unknown_database")], 1.0),
+        (&names::SQL_TEMP, &[], 0.0),
+    ];
+    for (family, labels, value) in expected {
+        assert_eq!(open.one(family, labels), value, "{} {labels:?}", family.name);
+    }
+    for family in [&names::SQL_OLDEST, &names::SQL_SPILLED, &names::SQL_MEMORY_LIMIT] {
+        assert!(open.one(family, &[]) > 0.0, "{}", family.name);
+    }
+    // It has read the row before the other session changed it.
+    assert!(first.batch_execute("UPDATE t SET n = 2; COMMIT").await.is_err());
+    let ended = scrape(cluster, "sql-1").await;
+    assert!(ended.one(&names::SQL_CONFLICTS, &[]) >= 1.0);
+    assert_eq!(ended.one(&names::SQL_ERRORS, &[("class", "40")]), 1.0);
 }
 
 async fn counters_move(cluster: &Cluster) {
@@ -157,7 +213,7 @@ async fn conflict(client: &Client) {
 
 async fn all(cluster: &Cluster) -> BTreeMap<String, Scrape> {
     let mut scrapes = BTreeMap::new();
-    for node in cluster.nodes() {
+    for node in cluster.nodes().into_iter().filter(|node| node != "sql-1") {
         let scraped = scrape(cluster, &node).await;
         scrapes.insert(node, scraped);
     }

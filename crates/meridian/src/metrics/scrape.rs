@@ -6,7 +6,7 @@ use meridian_metrics::{Family, Kind, names};
 use meridian_rpc::v1::{NodeStatus, OwnedRangeStatus, ServiceStatus};
 use metrics_exporter_prometheus::BuildError;
 
-use super::Labels;
+use super::{Labels, sql};
 use crate::logging;
 
 /// The figures of the services' status that are published as metrics, with their label values.
@@ -140,7 +140,10 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
 pub(super) fn status(labels: &Labels, status: &NodeStatus) -> Result<String, BuildError> {
     let recorder = labels.recorder()?;
     metrics::with_local_recorder(&recorder, || record(status));
-    Ok(recorder.handle().render())
+    let mut text = recorder.handle().render();
+    let of_sql = status.services.iter().find(|service| service.role == "sql");
+    text.extend(of_sql.map(|service| sql::render(labels, service)));
+    Ok(text)
 }
 
 fn record(status: &NodeStatus) {

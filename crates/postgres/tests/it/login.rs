@@ -218,6 +218,18 @@ async fn connections_are_limited() {
 }
 
 #[tokio::test]
+async fn a_client_without_a_password_takes_no_place() {
+    let limits = Limits {
+        connections: 1,
+        ..Limits::default()
+    };
+    let server = Running::start(true, None, limits).await;
+    let mut stalled = TcpStream::connect(server.address).await.unwrap();
+    assert_eq!(first_answer(&mut stalled, 0).await, b'R');
+    assert_eq!(psql(server.address, "user=alice", "secret", QUERY).await.0, "in");
+}
+
+#[tokio::test]
 async fn a_login_cannot_take_forever() {
     let limits = Limits {
         login_timeout: Duration::from_millis(50),

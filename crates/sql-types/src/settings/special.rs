@@ -8,7 +8,7 @@ use crate::error::state;
 use crate::types::datetime::style::IntervalStyle;
 use crate::types::datetime::zone;
 use crate::types::text_search::configurations;
-use crate::{Context, Oid, SqlError, SqlResult};
+use crate::{Context, Oid, SqlError, SqlResult, tenant};
 
 /// The longest name, in bytes.
 const MAX_NAME: usize = 63;
@@ -73,6 +73,14 @@ pub(super) fn apply(context: &mut Context, name: &str, value: &str) -> SqlResult
         "intervalstyle" => context.interval_style = IntervalStyle::named(value).unwrap_or_default(),
         "seed" => context.random.set_seed(value.parse().unwrap_or(0.0)),
         "timezone" => (context.time_zone, context.time_zone_name) = time_zone(value)?,
+        _ if tenant::is_limit(name)
+            && context.memory.tenant().is_some()
+            && value != context.settings.text(name) =>
+        {
+            let what = format!("parameter \"{name}\" cannot be set after connection start");
+            return Err(SqlError::new(state::CANT_CHANGE_RUNTIME_PARAM, what)
+                .hint("Use ALTER ROLE … SET or ALTER DATABASE … SET, and connect again."));
+        }
         _ => {}
     }
     Ok(())

@@ -41,6 +41,11 @@ impl Published {
         count != self.count || (count > 0 && self.until - now < LEASE_MICROS / 3 * 2)
     }
 
+    /// Whether a count is stored.
+    pub(super) fn has_count(&self) -> bool {
+        self.count > 0
+    }
+
     /// Stores a count under a key that begins like this, and commits.
     pub(super) async fn store(
         &mut self,
@@ -79,6 +84,9 @@ impl Engine {
     ) -> SqlResult<EngineSession> {
         let records = futures::future::try_join(self.read_records(user), self.read_roles());
         let ((database, role_settings), ()) = records.await?;
+        // As in PostgreSQL, the role comes first. So the attempts of a user who is at the limit
+        // never count against the database.
+        let counted = self.admit_role(user).await?;
         if !database.allows_connections {
             let what = format!(
                 "database \"{}\" is not currently accepting connections",
@@ -93,17 +101,13 @@ impl Engine {
             None => None,
         };
         let startup = Startup::of_client(self, &role_settings, settings);
-        let session = EngineSession::new(self.clone(), &database, user, address, &startup)?;
+        let mut session = EngineSession::new(self.clone(), &database, user, address, &startup)?;
         let context = &session.context;
         // The settings may have chosen another role.
         let protected = Protected::database(&database);
         if !protected.held(&context.roles, user).0.has(Privilege::Connect) {
             let error = protected.denied(context, Privilege::Connect);
             return Err(error.detail("User does not have CONNECT privilege."));
-        }
-        if context.roles.get(user).is_some_and(|role| !role.can_login) {
-            let what = format!("role \"{user}\" is not permitted to log in");
-            return Err(SqlError::new(state::INVALID_AUTHORIZATION_SPECIFICATION, what));
         }
         if let Some((limit, mut published)) = published.filter(|_| !context.roles.is_superuser(user)) {
             let own = self.open_sessions() as u64;
@@ -116,7 +120,7 @@ impl Engine {
                     .hint("Close one, or raise the limit with ALTER DATABASE … CONNECTION LIMIT."));
             }
         }
-        let mut session = self.admit_role(session).await?;
+        session._counted = Some(counted);
         session._listed = Some(Backend::list(&session.context, database.oid()));
         Ok(session)
     }
@@ -146,6 +150,10 @@ impl Engine {
         own: u64,
         limit: u32,
     ) -> SqlResult<bool> {
+        // A client that keeps trying must not keep the others waiting for transactions.
+        if own > limit.into() {
+            return Ok(false);
+        }
         let mut attempts = 1;
         loop {
             match self.count_once(published, prefix, own, limit).await {
@@ -204,7 +212,7 @@ impl Engine {
         let mut published = self.admission.0.lock().await;
         let is_limited = self.known_catalog().database.connection_limit.is_some();
         let (own, now) = (self.open_sessions() as u64, (self.clock)());
-        if !published.is_due(own, now) || !(is_limited || published.count > 0) {
+        if !published.is_due(own, now) || !(is_limited || published.has_count()) {
             return Ok(());
         }
         let txn = self.store.begin(Begin::default()).await?;

@@ -120,7 +120,7 @@ impl EngineSession {
         let mut session = Self {
             locks: engine.session_locks(context.session_id),
             tracker: Tracker::new(&engine.monitor.statements, database.oid(), &context),
-            sending: engine.memory().hold(),
+            sending: engine.memory_in(&context.memory).hold(),
             engine,
             context: Arc::new(context),
             login: None,
@@ -193,6 +193,7 @@ pub(super) fn search_path_of(context: &Context, catalog: &Catalog) -> Arc<[Oid]>
 
 impl Drop for EngineSession {
     fn drop(&mut self) {
+        self.count_ending(false);
         self.engine.sessions.fetch_sub(1, Ordering::Relaxed);
         if let Some(schema) = self.committed_temporary_schema() {
             self.engine.end_temporary(schema);

@@ -136,7 +136,7 @@ impl EngineSession {
     fn counted_rows(&self) -> CountedRows {
         CountedRows {
             rows: Vec::new(),
-            held: self.engine.memory().hold(),
+            held: self.engine.memory_in(&self.context.memory).hold(),
         }
     }
 
@@ -201,7 +201,7 @@ impl EngineSession {
         if !hold {
             self.needs_block("DECLARE CURSOR")?;
         }
-        self.engine.budget.check_room()?;
+        self.context.memory.check_room()?;
         self.is_autocommit = false;
         let (planned, execution) = self
             .run_planned(prepared, Plannable::Cursor(declare), params)
@@ -228,7 +228,10 @@ impl EngineSession {
             is_holdable: *hold,
             is_committed: false,
             tables: plan.tables.clone(),
-            locked: LockedRows::new(plan.locked.clone(), self.engine.memory().hold()),
+            locked: LockedRows::new(
+                plan.locked.clone(),
+                self.engine.memory_in(&self.context.memory).hold(),
+            ),
             keys: plan.keys.clone(),
             last: None,
             _name: self.context.objects.add_cursor(&name.value, declaration)?,

@@ -24,12 +24,15 @@ use bytes::Bytes;
 use meridian_sql_executor::{Run, WaitingFunction};
 use meridian_sql_types::backends::Backends;
 use meridian_sql_types::counters::Counters;
+use meridian_sql_types::memory::Budget;
 use meridian_sql_types::peers::{MAX_ANSWER_BYTES, Peer, Peers};
 use meridian_sql_types::{SqlError, SqlResult};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::gather::{Answers, ask, tell};
+use super::metrics::Metrics;
+use super::role_sessions::RoleSessions;
 use super::tracking::StatementTable;
 use super::{Clock, Engines, Options};
 
@@ -62,6 +65,9 @@ pub(crate) struct Monitor {
     peers: Option<Arc<dyn Peers>>,
     pub(crate) clock: Clock,
     started_at: i64,
+    budget: Arc<Budget>,
+    pub(super) metrics: Metrics,
+    pub(super) role_sessions: RoleSessions,
     version: String,
     pub(crate) backends: Arc<Backends>,
     pub(crate) statements: Arc<StatementTable>,
@@ -70,11 +76,14 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn new(options: &Options, clock: &Clock) -> Arc<Self> {
+    pub(super) fn new(options: &Options, clock: &Clock, budget: &Arc<Budget>) -> Arc<Self> {
         Arc::new(Self {
             peers: options.peers.clone(),
             clock: clock.clone(),
             started_at: clock(),
+            budget: budget.clone(),
+            metrics: Metrics::default(),
+            role_sessions: RoleSessions::default(),
             version: options.version.clone(),
             backends: Arc::default(),
             statements: Arc::new(StatementTable::new(clock())),
@@ -146,7 +155,7 @@ mod tests {
 
     fn answer(question: &str) -> serde_json::Value {
         let clock: Clock = Arc::new(|| 7);
-        let answer = Monitor::new(&Options::default(), &clock).answer(question.as_bytes());
+        let answer = Monitor::new(&Options::default(), &clock, &Arc::default()).answer(question.as_bytes());
         serde_json::from_slice(&answer).unwrap()
     }
 

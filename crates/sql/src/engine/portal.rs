@@ -143,7 +143,8 @@ impl EngineSession {
     }
 
     async fn read_ahead_of(&mut self, is_write: bool) {
-        let limit = READ_AHEAD_BYTES.min(self.engine.options.memory / 4 * 3);
+        let memory = self.context.memory.within_shares(self.engine.options.memory);
+        let limit = READ_AHEAD_BYTES.min(memory / 4 * 3);
         let held = self.portals.values().filter_map(|open| open.held.as_ref());
         let mut bytes: usize = held.map(Held::bytes).sum();
         for (number, open) in self
@@ -160,7 +161,9 @@ impl EngineSession {
             while !is_left && !open.has_ended && open.failure.is_none() && bytes < limit {
                 match open.next().await {
                     Ok(Some(rows)) => {
-                        let held = open.held.get_or_insert_with(|| self.engine.memory().hold());
+                        let held = open
+                            .held
+                            .get_or_insert_with(|| self.engine.memory_in(&self.context.memory).hold());
                         let before = held.bytes();
                         open.failure = held.add_rows(&rows).err();
                         bytes += held.bytes() - before;

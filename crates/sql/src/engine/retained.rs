@@ -6,7 +6,7 @@ use std::sync::Arc;
 use meridian_sql_parser::{Options, ast, count_tokens, parse_with};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
-use meridian_sql_types::memory::{Held, Memory, size};
+use meridian_sql_types::memory::{Budget, Held, Memory, size};
 use meridian_sql_types::session::{Notice, Statement};
 use meridian_sql_types::settings::Settings;
 
@@ -29,7 +29,12 @@ const MAX_STEP_BYTES: usize = 64 << 20;
 impl Engine {
     /// Memory that counts against the budget of the process, like that of one statement.
     pub(super) fn memory(&self) -> Memory {
-        Memory::within(self.budget.clone(), self.options.memory)
+        self.memory_in(&self.budget)
+    }
+
+    /// The same for a session, whose budget has the limits of its user and its database.
+    pub(super) fn memory_in(&self, budget: &Arc<Budget>) -> Memory {
+        Memory::within(budget.clone(), self.options.memory)
     }
 
     /// Parses a text. Its memory counts as long as one of its statements lives.
@@ -37,6 +42,7 @@ impl Engine {
         &self,
         text: &str,
         settings: &Settings,
+        budget: &Arc<Budget>,
         notices: &mut Vec<Notice>,
     ) -> SqlResult<Vec<Arc<Statement>>> {
         let options = Options {
@@ -47,7 +53,7 @@ impl Engine {
         let (parsed, memory) = if text.len() < COUNTED_TEXT {
             (parse_with(text, options)?, None)
         } else {
-            let (tokens, mut held) = (count_tokens(text)?, self.memory().hold());
+            let (tokens, mut held) = (count_tokens(text)?, self.memory_in(budget).hold());
             held.set(tokens * PARSING_BYTES + text.len() * 4)?;
             let parsed = parse_with(text, options)?;
             held.set(tokens * TREE_BYTES + text.len() * 3)?;
@@ -71,8 +77,13 @@ impl Engine {
     }
 
     /// The statement inside PREPARE, which keeps the text of the whole message.
-    pub(super) fn retain(&self, prepare: &Statement, tree: &ast::Statement) -> SqlResult<Arc<Statement>> {
-        let (source, mut held) = (syntax::source(prepare), self.memory().hold());
+    pub(super) fn retain(
+        &self,
+        prepare: &Statement,
+        tree: &ast::Statement,
+        budget: &Arc<Budget>,
+    ) -> SqlResult<Arc<Statement>> {
+        let (source, mut held) = (syntax::source(prepare), self.memory_in(budget).hold());
         held.set(
             STATEMENT_BYTES + count_tokens(source)? * TREE_BYTES + prepare.text.len() + source.len() * 2,
         )?;

@@ -8,76 +8,86 @@ use futures::lock::Mutex;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::Begin;
 use meridian_sql_types::error::state;
+use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::admission::Published;
-use super::{Engine, EngineSession, lock};
+use super::{Engine, lock};
 
-/// The sessions of one engine, by their login user.
+/// The sessions of a process, by their login user. All engines share it, because the engine of a
+/// dropped database stores no counts, though its sessions go on.
 #[derive(Default)]
-pub(super) struct RoleSessions {
+pub(super) struct RoleSessions(std::sync::Mutex<BTreeMap<String, Arc<OfRole>>>);
+
+#[derive(Default)]
+struct OfRole {
     /// Each session holds a reference.
-    open: std::sync::Mutex<BTreeMap<String, Arc<()>>>,
-    /// What was stored for the users who have or had a limit.
-    published: Mutex<BTreeMap<String, Published>>,
+    open: Arc<()>,
+    /// What was stored, if the user has or had a limit.
+    published: Mutex<Published>,
+}
+
+impl OfRole {
+    fn count(&self) -> u64 {
+        Arc::strong_count(&self.open) as u64 - 1
+    }
 }
 
 impl RoleSessions {
-    /// Counts a session until the result is dropped.
-    pub(super) fn add(&self, user: &str) -> Arc<()> {
-        let mut open = lock(&self.open);
-        open.retain(|_, sessions| Arc::strong_count(sessions) > 1);
-        open.entry(user.to_owned()).or_default().clone()
-    }
-
-    fn count(&self, user: &str) -> u64 {
-        let open = lock(&self.open);
-        open.get(user)
-            .map_or(0, |sessions| Arc::strong_count(sessions) as u64 - 1)
+    fn of(&self, user: &str) -> Arc<OfRole> {
+        let mut all = lock(&self.0);
+        all.retain(|_, role| {
+            let is_stored = || role.published.try_lock().is_none_or(|stored| stored.has_count());
+            role.count() > 0 || Arc::strong_count(role) > 1 || is_stored()
+        });
+        all.entry(user.to_owned()).or_default().clone()
     }
 }
 
 impl Engine {
-    /// Counts a new session, unless its user has too many.
-    pub(super) async fn admit_role(&self, mut session: EngineSession) -> SqlResult<EngineSession> {
-        let (user, sessions) = (session.context.login_user().to_owned(), &self.role_sessions);
-        let role = session.context.roles.get(&user).filter(|role| !role.is_superuser);
-        let Some(limit) = role.and_then(|role| role.connection_limit) else {
-            session._counted = Some(sessions.add(&user));
-            return Ok(session);
+    /// Counts a new session until the result is dropped, unless its user may not have it.
+    pub(super) async fn admit_role(&self, user: &str) -> SqlResult<Arc<()>> {
+        let roles = self.directory.0.roles().as_of(self.removals.applied());
+        if roles.get(user).is_some_and(|role| !role.can_login) {
+            let what = format!("role \"{user}\" is not permitted to log in");
+            return Err(SqlError::new(state::INVALID_AUTHORIZATION_SPECIFICATION, what));
+        }
+        let sessions = self.monitor.role_sessions.of(user);
+        let Some(limit) = limit_of(&roles, user) else {
+            return Ok(sessions.open.clone());
         };
         // One at a time, so that a session which is refused does not count against another one.
-        let mut all = sessions.published.lock().await;
-        let (published, prefix) = (all.entry(user.clone()).or_default(), keys::role_sessions(&user));
-        if !self
-            .count_in(published, &prefix, sessions.count(&user) + 1, limit)
-            .await?
-        {
+        let mut published = sessions.published.lock().await;
+        let (prefix, own) = (keys::role_sessions(user), sessions.count() + 1);
+        if !self.count_in(&mut published, &prefix, own, limit).await? {
             let what = format!("too many connections for role \"{user}\"");
             return Err(SqlError::new(state::TOO_MANY_CONNECTIONS, what)
                 .hint("Close one, or raise the limit with ALTER ROLE … CONNECTION LIMIT."));
         }
-        session._counted = Some(sessions.add(&user));
-        Ok(session)
+        Ok(sessions.open.clone())
     }
 
     /// Stores the numbers that have changed, or whose lease needs that.
     pub(super) async fn publish_role_sessions(&self) -> SqlResult<()> {
-        let (roles, sessions) = (self.directory.0.roles(), &self.role_sessions);
-        let mut all = sessions.published.lock().await;
-        for role in roles.all().filter(|role| role.connection_limit.is_some()) {
-            all.entry(role.name.clone()).or_default();
-        }
-        for (user, published) in all.iter_mut() {
-            let (own, now) = (sessions.count(user), (self.clock)());
-            if published.is_due(own, now) {
+        let roles = self.directory.0.roles();
+        let all = lock(&self.monitor.role_sessions.0).clone();
+        for (user, sessions) in all {
+            let mut published = sessions.published.lock().await;
+            let (own, now) = (sessions.count(), (self.clock)());
+            if published.is_due(own, now) && (published.has_count() || limit_of(&roles, &user).is_some()) {
                 let txn = self.store.begin(Begin::default()).await?;
                 published
-                    .store(&*txn, &keys::role_sessions(user), own, now)
+                    .store(&*txn, &keys::role_sessions(&user), own, now)
                     .await?;
             }
         }
-        all.retain(|user, _| sessions.count(user) > 0);
         Ok(())
     }
+}
+
+fn limit_of(roles: &Roles, user: &str) -> Option<u32> {
+    roles
+        .get(user)
+        .filter(|role| !role.is_superuser)?
+        .connection_limit
 }

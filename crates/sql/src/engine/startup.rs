@@ -131,5 +131,9 @@ pub(super) fn initial_context(
         locale.iter().for_each(|locale| settings.publish(name, locale));
     }
     settings.keep_as_initial(sources);
+    // From here on, the limits of the tenant are fixed.
+    context.memory = engine
+        .budget
+        .of_session(user, &context.database, &context.settings);
     Ok((context, warnings))
 }

@@ -160,7 +160,7 @@ impl EngineSession {
     ) -> SqlResult<Execution> {
         if !self.portals.is_empty() {
             // Many small results that stay open must not use up what is kept for other sessions.
-            self.engine.budget.check_room()?;
+            self.context.memory.check_room()?;
         }
         if self.is_autocommit
             && self.open.is_none()

@@ -284,6 +284,10 @@ impl EngineSession {
 
     /// Every statement of a client comes here once.
     fn statement_ended(&mut self, ended: &Ended) {
+        if !ended.is_hidden {
+            let metrics = &self.engine.monitor.metrics;
+            metrics.statement(self.context.session_id, &ended.prepared.statement, ended.micros);
+        }
         if ended.outcome != Outcome::Done {
             return;
         }

@@ -11,6 +11,7 @@ use meridian_sql_ir::catalog::{self, Catalog};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::Workspace;
+use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
 use super::block::Savepoint;
@@ -29,6 +30,8 @@ pub(super) struct TransactionState {
     /// The same, for its snapshots, savepoints and bulk loads.
     pub(super) workspace: Arc<Workspace>,
     pub(super) begin: Begin,
+    /// That of its session.
+    budget: Arc<Budget>,
     pub(super) catalog: Arc<Catalog>,
     /// The committed catalog of its snapshot.
     pub(super) before: Arc<Catalog>,
@@ -107,7 +110,8 @@ impl Engine {
             self.left_locks.clone(),
         ));
         let held = Arc::new(locks.new_holder());
-        self.open_for(begin, &locks, held, Vec::new()).await
+        self.open_for(begin, &locks, held, self.budget.clone(), Vec::new())
+            .await
     }
 
     /// Begins a transaction anew, with its locks, in a snapshot that shows what it has locked.
@@ -118,7 +122,9 @@ impl Engine {
             ..old.begin
         };
         let expected = old.workspace.read_keys();
-        let mut open = self.open_for(begin, &old.locks, held, expected).await?;
+        let mut open = self
+            .open_for(begin, &old.locks, held, old.budget.clone(), expected)
+            .await?;
         open.inherit_modes(old);
         open.scope.held.prepare_commit(&*open.txn);
         Ok(open)
@@ -131,10 +137,14 @@ impl Engine {
         begin: Begin,
         locks: &Arc<SessionLocks>,
         held: Arc<HeldLocks>,
+        budget: Arc<Budget>,
         expected: Vec<Bytes>,
     ) -> SqlResult<TransactionState> {
         let locked = locks.all();
-        let workspace = self.transactions.begin(begin, expected).await?;
+        let workspace = self
+            .transactions
+            .begin_within(budget.clone(), begin, expected)
+            .await?;
         let catalog = catalog::load(&workspace.committed(), &self.known_catalog()).await?;
         self.learn(&catalog);
         let statistics = Arc::new(TransactionStatistics::new(
@@ -159,7 +169,8 @@ impl Engine {
             host: Arc::new(host),
             discardable: None,
             steps: Vec::new(),
-            step_memory: StepMemory::new(&self.memory()),
+            step_memory: StepMemory::new(&self.memory_in(&budget)),
+            budget,
             loaded: Vec::new(),
             is_replayable: true,
             is_redoable: true,
@@ -203,7 +214,7 @@ impl Engine {
             open.txn.clone(),
             session,
             open.scope.clone(),
-            self.memory(),
+            self.memory_in(&open.budget),
             earlier,
         );
         run.locking = Locking {

@@ -113,7 +113,9 @@ impl EngineSession {
         let frame = self.frame(outer, Vec::new()).await?;
         let resolve = |ty| Ok(frame.binder(&outer.statement.text).data_type(ty)?.oid);
         let types: Vec<Oid> = types.iter().map(resolve).collect::<SqlResult<_>>()?;
-        let statement = self.engine.retain(&outer.statement, statement)?;
+        let statement = self
+            .engine
+            .retain(&outer.statement, statement, &self.context.memory)?;
         let prepared = Arc::new(self.infer_types(&statement, &types).await?);
         if let Some(index) = prepared.parameters.iter().position(|ty| *ty == Oid::UNKNOWN) {
             let what = format!("could not determine data type of parameter ${}", index + 1);

@@ -56,7 +56,11 @@ impl EngineSession {
             min_start: held.take_outdated(),
             ..self.begin
         };
-        let mut open = self.engine.open_for(begin, &self.locks, held, expected).await?;
+        let budget = self.context.memory.clone();
+        let mut open = self
+            .engine
+            .open_for(begin, &self.locks, held, budget, expected)
+            .await?;
         if self.is_read_committed() {
             if open.workspace.snapshot().is_none() {
                 open = Box::pin(self.wait_for_version(open)).await?;

@@ -40,7 +40,12 @@ impl EngineSession {
 
 impl Session for EngineSession {
     fn parse(&mut self, text: &str) -> SqlResult<Vec<Arc<Statement>>> {
-        let parsed = self.engine.parse(text, &self.context.settings, &mut self.notices);
+        let parsed = self.engine.parse(
+            text,
+            &self.context.settings,
+            &self.context.memory,
+            &mut self.notices,
+        );
         self.filter_notices();
         parsed.inspect_err(|_| self.abort())
     }
@@ -245,6 +250,10 @@ impl Session for EngineSession {
 
     fn take_settings(&mut self) -> Vec<(String, String)> {
         self.unreported_settings()
+    }
+
+    fn count_error(&self, code: &str) {
+        self.engine.monitor.metrics.error(code);
     }
 
     fn timeout_ms(&self, name: &str) -> u64 {

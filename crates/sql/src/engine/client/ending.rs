@@ -71,6 +71,7 @@ impl EngineSession {
 
     /// Restores the session as it was before the transaction, which is returned.
     fn abandon(&mut self) -> Option<TransactionState> {
+        self.count_ending(false);
         self.portals.clear();
         self.copies.clear();
         self.end_cursors(false);
@@ -79,6 +80,14 @@ impl EngineSession {
         }
         self.become_idle();
         self.open.take()
+    }
+
+    /// Counts the transaction of a client for the metrics of the node, if it has run a statement.
+    pub(super) fn count_ending(&self, is_committed: bool) {
+        if self.has_begun && self._listed.is_some() && !self.tracker.is_console() {
+            let metrics = &self.engine.monitor.metrics;
+            metrics.transaction(self.context.session_id, is_committed);
+        }
     }
 
     /// Forgets what belonged to the transaction that has ended.
@@ -153,6 +162,7 @@ impl EngineSession {
 
     /// Ends a transaction that is committed.
     pub(in crate::engine) fn after_commit(&mut self) -> SqlResult<()> {
+        self.count_ending(true);
         self.end_cursors(true);
         self.context_before = None;
         if self.context.settings.has_local() {

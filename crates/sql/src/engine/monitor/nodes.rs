@@ -6,6 +6,7 @@ use meridian_sql_types::peers::Peer;
 use serde::{Deserialize, Serialize};
 
 use super::{Answers, Monitor, Question, ask};
+use crate::engine::metrics::Totals;
 use crate::system::declare::relation;
 
 /// Asks a node about itself.
@@ -21,6 +22,9 @@ pub(super) struct NodeStatus {
     /// When it answered, by its own clock.
     answered_at: i64,
     sessions: u64,
+    totals: Totals,
+    memory_bytes: u64,
+    memory_limit_bytes: u64,
 }
 
 impl Question for Status {
@@ -33,6 +37,9 @@ impl Question for Status {
             started_at: node.started_at,
             answered_at: (node.clock)(),
             sessions: node.backends.all().len() as u64,
+            totals: node.metrics.totals(),
+            memory_bytes: node.budget.used() as u64,
+            memory_limit_bytes: node.budget.limit() as u64,
         }
     }
 }
@@ -50,6 +57,16 @@ pub(crate) static RELATIONS: &[Relation] = &[relation! {
     started_at: timestamptz = status.map(|it| Datum::TimestampTz(it.started_at)),
     answered_at: timestamptz = status.map(|it| Datum::TimestampTz(it.answered_at)),
     sessions: int8 = status.map(|it| it.sessions),
+    statements: int8 = status.map(|it| it.totals.statements),
+    errors: int8 = status.map(|it| it.totals.errors),
+    commits: int8 = status.map(|it| it.totals.commits),
+    rollbacks: int8 = status.map(|it| it.totals.rollbacks),
+    conflicts: int8 = status.map(|it| it.totals.conflicts),
+    replays: int8 = status.map(|it| it.totals.replays),
+    memory_bytes: int8 = status.map(|it| it.memory_bytes),
+    memory_limit_bytes: int8 = status.map(|it| it.memory_limit_bytes),
+    latency_bounds_ms: float8_array = status.map(|it| it.totals.latency_bounds_ms.clone()),
+    latency_counts: int8_array = status.map(|it| it.totals.latency_counts.clone()),
 }];
 
 /// Each node with its status, or why it has given none.

@@ -397,7 +397,7 @@ impl EngineSession {
         let rows = rows
             .map(|row| eval_all(&shown, row, &frame.env))
             .collect::<SqlResult<Vec<_>>>()?;
-        let mut held = self.engine.memory().hold();
+        let mut held = self.engine.memory_in(&self.context.memory).hold();
         held.add_rows(&rows)?;
         Ok(self.add_portal(OpenPortal {
             held: Some(held),

@@ -17,8 +17,8 @@ pub(super) struct Received {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Message {
     Keepalive,
-    /// With the LSN of its commit.
-    Begin(u64),
+    /// With the LSN and the time of its commit.
+    Begin(u64, i64),
     /// With the LSN after that.
     Commit(u64),
     Relation(Relation),
@@ -113,7 +113,7 @@ fn received(data: &mut &[u8]) -> Option<Received> {
 
 fn message(data: &mut &[u8]) -> Option<Message> {
     Some(match data.try_get_u8().ok()? {
-        b'B' => Message::Begin(data.try_get_u64().ok()?),
+        b'B' => Message::Begin(data.try_get_u64().ok()?, data.try_get_i64().ok()?),
         b'C' => {
             let _flags_and_commit = data.split_off(..9)?;
             Message::Commit(data.try_get_u64().ok()?)

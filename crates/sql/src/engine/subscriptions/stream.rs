@@ -128,7 +128,10 @@ impl Stream<'_> {
             status.message_times = Some((time, worker.now()));
         }
         match (message, self.current) {
-            (Message::Keepalive, None) if !self.has_complete => self.idle(lsn).await?,
+            (Message::Keepalive, None) if !self.has_complete => {
+                worker.applied_until.store(time, Relaxed);
+                self.idle(lsn).await?;
+            }
             (Message::Keepalive | Message::Ignored, _) => {}
             // Partitioned tables are described again and again.
             (Message::Relation(relation), _)
@@ -139,9 +142,12 @@ impl Stream<'_> {
             (Message::Relation(relation), _) => {
                 self.relations.insert(relation.oid, Arc::new(relation));
             }
-            (Message::Begin(commit), None) => {
+            (Message::Begin(commit, committed_at), None) => {
                 self.current = Some(commit);
                 let mut applying = lock(&worker.applying);
+                if applying.is_none() {
+                    worker.applied_until.store(committed_at, Relaxed);
+                }
                 *applying = Some((applying.map_or(commit, |(first, _)| first), commit));
             }
             (Message::Commit(end), Some(commit)) => {

@@ -50,6 +50,8 @@ pub(super) struct Worker {
     pub(super) applying: Mutex<Option<(u64, u64)>>,
     /// Up to this commit, transactions are applied one by one, to find the one that fails.
     pub(super) careful_until: AtomicU64,
+    /// For the metrics: the publisher's time before which all commits are applied.
+    pub(super) applied_until: Arc<AtomicI64>,
 }
 
 /// Runs the subscription with this key, unless it has a worker or needs none.
@@ -107,6 +109,7 @@ impl Worker {
             committed => committed?,
         }
         Ok(Some(Self {
+            applied_until: engine.monitor.metrics.worker(),
             engine,
             subscription,
             definition,
@@ -182,6 +185,7 @@ impl Worker {
         let was_copying = status.copying.take().is_some();
         (status.worker, status.until) = (0, 0);
         if let Some(error) = &error {
+            self.engine.monitor.metrics.subscription_errors.add(1);
             status.until = self.now() + RETRY_MICROS;
             status.sync_errors += u64::from(was_copying);
             status.apply_errors += u64::from(!was_copying);

@@ -1,0 +1,145 @@
+//! Bounds the connections that have a session, so that no user or database can take all places.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use meridian_sql_types::error::state;
+use meridian_sql_types::tenant::Usage;
+use meridian_sql_types::{SqlError, SqlResult};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// The setting `superuser_reserved_connections`.
+const FOR_SUPERUSERS: usize = 3;
+/// One in so many places is kept for tenants that have few.
+const FAIR_PART: usize = 6;
+
+/// The places for sessions.
+pub(crate) struct Places {
+    limit: usize,
+    free: Semaphore,
+    taken: Mutex<Taken>,
+}
+
+#[derive(Default)]
+struct Taken {
+    all: usize,
+    users: BTreeMap<String, usize>,
+    databases: BTreeMap<String, usize>,
+}
+
+/// The place of one session.
+pub(crate) struct Place<'a> {
+    places: &'a Places,
+    user: String,
+    database: String,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl Places {
+    pub(crate) fn new(limit: usize) -> Self {
+        Self {
+            limit,
+            free: Semaphore::new(limit),
+            taken: Mutex::default(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Taken> {
+        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A place for a user who has logged in; 53300 if there is none for this one.
+    pub(crate) fn take(&self, user: &str, database: &str, is_superuser: bool) -> SqlResult<Place<'_>> {
+        let refusal = |what: &str| SqlError::new(state::TOO_MANY_CONNECTIONS, what);
+        let taken = &mut *self.lock();
+        let Ok(permit) = self.free.try_acquire() else {
+            return Err(refusal("sorry, too many clients already"));
+        };
+        if !is_superuser {
+            let reserve = self.limit / FAIR_PART;
+            let ordinary = self.limit - reserve.min(FOR_SUPERUSERS);
+            let usage = Usage {
+                user: taken.users.get(user).map_or(1, |count| count + 1),
+                database: taken.databases.get(database).map_or(1, |count| count + 1),
+            };
+            if taken.all >= usage.ceiling(ordinary, self.limit - reserve) {
+                let what =
+                    "remaining connection slots are reserved for superusers and for roles that have few";
+                return Err(refusal(what).hint("Close some, use a pool, or connect to another node."));
+            }
+        }
+        taken.all += 1;
+        *taken.users.entry(user.to_owned()).or_default() += 1;
+        *taken.databases.entry(database.to_owned()).or_default() += 1;
+        Ok(Place {
+            places: self,
+            user: user.to_owned(),
+            database: database.to_owned(),
+            _permit: permit,
+        })
+    }
+
+    /// Resolves when all sessions have ended. Meanwhile, there is no place for new ones.
+    pub(crate) async fn vacated(&self) {
+        let all = u32::try_from(self.limit).unwrap_or(u32::MAX);
+        // The semaphore is never closed.
+        let _ = self.free.acquire_many(all).await;
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let taken = &mut *self.places.lock();
+        taken.all -= 1;
+        for (counts, name) in [
+            (&mut taken.users, &self.user),
+            (&mut taken.databases, &self.database),
+        ] {
+            match counts.get_mut(name) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => _ = counts.remove(name),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_sql_types::settings::Settings;
+
+    use super::*;
+    use crate::Limits;
+
+    fn fill<'a>(places: &'a Places, user: &str, database: &str, is_superuser: bool) -> Vec<Place<'a>> {
+        std::iter::from_fn(|| places.take(user, database, is_superuser).ok()).collect()
+    }
+
+    #[test]
+    fn one_user_leaves_places_for_others() {
+        let places = Places::new(Limits::default().connections);
+        let ann = fill(&places, "ann", "shop", false);
+        let bob = fill(&places, "bob", "shop", false);
+        assert_eq!((ann.len(), bob.len()), (5_000, 332));
+        assert!(places.take("ann", "blog", false).is_ok());
+        drop((ann, bob));
+        let taken = places.lock();
+        assert!(taken.all == 0 && taken.users.is_empty() && taken.databases.is_empty());
+    }
+
+    #[test]
+    fn the_last_places_are_for_superusers() {
+        let places = Places::new(60);
+        let users = (0..60).flat_map(|number| fill(&places, &number.to_string(), "shop", false));
+        let users: Vec<_> = users.collect();
+        let superusers = fill(&places, "admin", "shop", true);
+        assert!(superusers.len() >= FOR_SUPERUSERS);
+        assert_eq!(users.len() + superusers.len(), 60);
+    }
+
+    #[test]
+    fn the_settings_show_the_limits() {
+        let shown = |name| usize::try_from(Settings::default().integer(name)).unwrap();
+        assert_eq!(shown("max_connections"), Limits::default().connections);
+        assert_eq!(shown("superuser_reserved_connections"), FOR_SUPERUSERS);
+    }
+}

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 const PROTO_ROOT: &str = "../../proto";
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
     "meridian/v1/kv.proto",
     "meridian/v1/admin.proto",
     "meridian/v1/faults.proto",
@@ -16,6 +16,7 @@ const FILES: [&str; 12] = [
     "meridian/internal/v1/storage.proto",
     "meridian/internal/v1/access.proto",
     "meridian/internal/v1/archive.proto",
+    "meridian/internal/v1/sql.proto",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -31,6 +31,7 @@ mod options;
 mod pipe;
 mod postgres;
 mod security;
+mod sql_peers;
 mod timer;
 
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ use meridian_archive::archiver::public_service;
 use meridian_clock::SharedClock;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{DESCRIPTORS, Env, Identity, Network, Service, ServiceFailure, Started, guard, meta};
-use meridian_types::{ClusterId, ClusterVersion, Member, NodeName, RangeMap};
+use meridian_types::{ClusterId, ClusterVersion, Member, Members, NodeName, RangeMap};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -206,6 +206,7 @@ impl Node {
             committed: services::follow_committed(&start, &env, following.clone()),
             env,
             is_process,
+            configured: Members::configured(written.nodes.iter().map(NodeSection::member)),
             simulated,
         };
         let queries = start.file.nearest(Role::Query, start.node);

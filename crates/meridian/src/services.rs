@@ -8,7 +8,7 @@ use meridian_journal::files::{Files, RealFiles};
 use meridian_query::StorageNode;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{CommittedWatch, Env, ServiceFailure, Started};
-use meridian_types::{ClusterId, ClusterVersion, NodeName, RangeMap, Timestamp};
+use meridian_types::{ClusterId, ClusterVersion, Members, NodeName, RangeMap, Timestamp};
 use meridian_verify::Verifier;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -31,6 +31,8 @@ pub(crate) struct SharedParts {
     pub(crate) is_process: bool,
     /// The cluster version in the configuration or the data directory.
     pub(crate) known_version: ClusterVersion,
+    /// The nodes as the configuration has them, whatever the stored members are.
+    pub(crate) configured: Members,
     /// `None` on a real machine.
     pub(crate) simulated: Option<Simulated>,
 }
@@ -253,6 +255,7 @@ async fn sql(
             node.file.cluster.subscription_key_file.clone(),
         )
         .journals(common.env.network.clone(), node.file.founders())
+        .configured_members(common.configured.clone())
         .temp_files(&temp_dir, node.node.settings.sql_temp_bytes);
     let started = meridian_sql_gateway::start_with(
         options,

@@ -39,6 +39,7 @@ fn services_of(role: &str) -> &'static [&'static str] {
         ],
         "storage" => &["meridian.internal.v1.Storage", "meridian.internal.v1.Archiver"],
         "archive" => &["meridian.internal.v1.Archiver"],
+        "sql" => &["meridian.internal.v1.SqlPeer"],
         "query" => &["meridian.v1.Kv"],
         "router" => &[
             "meridian.v1.Kv",

@@ -14,6 +14,7 @@
 //! | `shared_reads` | reads the keys of several sessions in one request |
 //! | `temp_files` | the files that statements spill to |
 //! | `key_names` | shows keys with the names of their tables |
+//! | `peers`, `responder` | asks the other SQL nodes for their statistics, and answers them |
 //! | `service` | the role `sql` of a node |
 #![forbid(unsafe_code)]
 
@@ -23,6 +24,8 @@ mod gate;
 pub mod key_names;
 mod login;
 mod pages;
+mod peers;
+mod responder;
 mod service;
 mod shared_reads;
 mod store;
@@ -48,7 +51,7 @@ use meridian_sql::memory::Budget;
 use meridian_sql::publisher::Subscriber;
 use meridian_sql::roles::SharedDirectory;
 use meridian_tls::NodeTls;
-use meridian_types::NodeName;
+use meridian_types::{Members, NodeName};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -57,7 +60,9 @@ pub use entrance::Entrance;
 use gate::ClusterGate;
 pub use key_names::KeyNames;
 pub use meridian_sql::engine::check_default;
+pub use meridian_sql::peers::{Peer, Peers};
 pub use meridian_sql::pushdown::start as start_program;
+pub use responder::Responder;
 pub use service::{Config, start, start_with, start_within, verifying_engines};
 pub use store::ClientStore;
 use subscriptions::Node;
@@ -81,6 +86,9 @@ pub struct Options {
     temp_space: Option<Arc<TempSpace>>,
     journals: Option<Journals>,
     subscriber: Option<Arc<Node>>,
+    peers: Option<Arc<dyn Peers>>,
+    responder: Responder,
+    configured: Members,
 }
 
 impl Options {
@@ -94,6 +102,9 @@ impl Options {
             temp_space: temp_files::space(std::env::temp_dir(), None).ok(),
             journals: None,
             subscriber: None,
+            peers: None,
+            responder: Responder::default(),
+            configured: Members::default(),
         }
     }
 
@@ -131,6 +142,22 @@ impl Options {
     #[must_use]
     pub fn subscriptions(mut self, cluster: String, key_file: Option<PathBuf>) -> Self {
         self.subscriber = Some(Arc::new(Node::new(cluster, key_file)));
+        self
+    }
+
+    /// The statistics views of a server from [`serve_with`] also show those of `peers`, which reach
+    /// it through `responder`.
+    #[must_use]
+    pub fn peers(mut self, peers: Arc<dyn Peers>, responder: Responder) -> Self {
+        (self.peers, self.responder) = (Some(peers), responder);
+        self
+    }
+
+    /// The nodes in the configuration of a node from [`start_with`]. It finds the other SQL nodes
+    /// among these and the stored members.
+    #[must_use]
+    pub fn configured_members(mut self, members: Members) -> Self {
+        self.configured = members;
         self
     }
 
@@ -217,6 +244,9 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
         temp_space,
         journals: _,
         subscriber,
+        peers,
+        responder,
+        configured: _,
     } = options;
     let users = SharedDirectory(Arc::new(Users::new(access.cloned())));
     let engines = Arc::new(Engines::new(Engine::with_budget(
@@ -227,11 +257,13 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
             settings,
             temp_space,
             subscriber: subscriber.map(|node| node as Arc<dyn Subscriber>),
+            peers,
             ..engine::Options::default()
         },
         users,
         budget,
     )));
+    responder.serve(&engines);
     entrance.open(Arc::new(ClusterGate {
         engines: engines.clone(),
         access: access.cloned(),

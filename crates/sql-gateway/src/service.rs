@@ -7,6 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_access::Access;
 use meridian_client::Client;
+use meridian_rpc::internal::sql_peer_server::SqlPeerServer;
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::{Env, Service, ServiceFailure, Started, members};
 use meridian_sql::engine::Engines;
@@ -17,8 +18,9 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
 
-use crate::Options;
+use crate::peers::{MemberPeers, PeerService};
 use crate::tasks::Tasks;
+use crate::{Options, Responder};
 
 /// The name of the role.
 const ROLE: &str = "sql";
@@ -41,6 +43,7 @@ pub struct Config {
 struct SqlService {
     engines: Arc<Engines>,
     tasks: Arc<Tasks>,
+    for_peers: PeerService,
     shutdown: CancellationToken,
 }
 
@@ -50,7 +53,9 @@ impl Service for SqlService {
     }
 
     /// PostgreSQL clients have a port of their own.
-    fn register(&self, _: &mut RoutesBuilder) {}
+    fn register(&self, routes: &mut RoutesBuilder) {
+        routes.add_service(SqlPeerServer::new(self.for_peers.clone()));
+    }
 
     fn status(&self) -> ServiceStatus {
         let state = if self.is_ready() { "ready" } else { "shutting down" };
@@ -130,11 +135,16 @@ async fn launch(
     let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
     let journals = options.journals.clone();
     let subscriber = options.subscriber.clone();
+    let peers = MemberPeers::new(env.network.clone(), options.configured.clone());
+    let responder = Responder::default();
+    let options = options.peers(peers.clone(), responder.clone());
+    tokio::spawn(peers.clone().greet());
     let engines = super::engines(client, access.as_ref(), Arc::new(clock), options);
     let tasks = Tasks::new(engines.clone(), journals);
     let service = SqlService {
         engines: engines.clone(),
         tasks: tasks.clone(),
+        for_peers: PeerService { peers, responder },
         shutdown: shutdown.clone(),
     };
     let served = super::run(socket, engines, tasks, subscriber, access, tls, shutdown);
@@ -175,6 +185,9 @@ pub fn verifying_engines(env: &Env, queries: &[NodeName]) -> Result<Arc<Engines>
         temp_space: None,
         subscriber: None,
         journals: None,
+        peers: None,
+        responder: Responder::default(),
+        configured: Members::default(),
     };
     Ok(super::engines(
         builder.connect_lazy()?,

@@ -92,7 +92,7 @@ impl Member {
     }
 
     /// In what the node's own configuration differs so that others would be misled. They do not
-    /// call routers and SQL nodes, and their files may override its address.
+    /// depend on routers and SQL nodes, and their files may override its address.
     pub fn difference(&self, configured: &Self) -> Option<&'static str> {
         let mut other_roles = self.roles.symmetric_difference(&configured.roles);
         if other_roles.any(|role| !matches!(role, Role::Router | Role::Sql)) {

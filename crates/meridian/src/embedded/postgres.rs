@@ -1,12 +1,16 @@
 //! Serves PostgreSQL clients from an embedded cluster: one address for each active region.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use meridian_sql_gateway::Responder;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::listen::{Listening, bind};
+use super::sql_peers::RegionPeers;
 use super::{Cluster, Security};
 use crate::config::Role;
 use crate::error::Error;
@@ -64,6 +68,10 @@ impl Cluster {
             .settings(self.inner.file.cluster.sql.clone())
             .subscriptions(self.id().to_string(), Some(subscription_key(data_dir)?))
             .temp_files(data_dir, None);
+        let servers = sockets
+            .iter()
+            .map(|bound| (bound.region.clone(), Responder::default()));
+        let servers = Arc::new(BTreeMap::from_iter(servers));
         for RegionSocket {
             region,
             socket,
@@ -84,6 +92,13 @@ impl Cluster {
             let stop = CancellationToken::new();
             let network = self.inner.hub.client_network(&region);
             let options = options.clone().journals(network, self.inner.file.founders());
+            let peers = RegionPeers {
+                region: region.clone(),
+                servers: servers.clone(),
+                cluster: Arc::downgrade(&self.inner),
+            };
+            let responder = servers.get(&region).cloned().unwrap_or_default();
+            let options = options.peers(Arc::new(peers), responder);
             let served = meridian_sql_gateway::serve_with(options, socket, client, access, tls, stop.clone());
             self.postgres.push(Listening {
                 region,

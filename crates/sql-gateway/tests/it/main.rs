@@ -26,6 +26,7 @@ mod nodes;
 mod notifications;
 mod ordered_sequences;
 mod orphans;
+mod peers;
 mod plpgsql;
 mod progress;
 mod publications;

@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::store::likeliest_key;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait, Timestamp};
@@ -63,14 +64,18 @@ pub fn has_firm_locks(context: &Context) -> bool {
     context.settings.is_on("meridian.read_committed")
 }
 
-fn not_available(what: &str, table: &str) -> SqlError {
-    SqlError::new(
-        state::LOCK_NOT_AVAILABLE,
-        format!("could not obtain lock on {what} \"{table}\""),
-    )
-}
-
 impl Run {
+    /// The error of NOWAIT for a key.
+    fn not_available(&self, what: &str, table: &str, key: &Bytes) -> SqlError {
+        if let Some(observer) = &self.transaction.held.observer {
+            observer.found_locked(key);
+        }
+        SqlError::new(
+            state::LOCK_NOT_AVAILABLE,
+            format!("could not obtain lock on {what} \"{table}\""),
+        )
+    }
+
     /// The snapshot from which the commit enforces the locks of this statement.
     pub(crate) fn since(&self) -> u64 {
         self.locking.since
@@ -139,10 +144,13 @@ impl Run {
                 .into_iter()
                 .map(|storage| KeyRange::point(Key(keys::fence(storage)))),
         );
-        let held = &self.transaction.held;
+        let (held, key) = (&self.transaction.held, likeliest_key(&locks));
         let grant = held.take(locks, watched, waiting).await?;
         if let Some(grant) = grant.as_ref().filter(|grant| grant.newest.0 > snapshot) {
             held.note_outdated(grant.newest.0);
+            if let Some((observer, key)) = held.observer.as_ref().zip(key) {
+                observer.found_outdated(&key);
+            }
         }
         Ok(grant)
     }
@@ -171,8 +179,8 @@ impl Run {
             .try_for(locks, watched.collect(), (tables.len(), false), env)
             .await?;
         let mut missing = tables.iter().enumerate().filter(|(at, _)| !taken.contains(at));
-        missing
-            .next()
-            .map_or(Ok(()), |(_, (_, name))| Err(not_available("relation", name)))
+        missing.next().map_or(Ok(()), |(_, (storage, name))| {
+            Err(self.not_available("relation", name, &keys::table_version(*storage)))
+        })
     }
 }

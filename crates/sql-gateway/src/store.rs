@@ -105,6 +105,20 @@ impl store::Locker for ClientLocker {
         async move { self.0.lock(request).await.map_err(error) }.boxed()
     }
 
+    fn lock_reporting<'a>(
+        &'a self,
+        request: LockRequest,
+        first_report: Option<Duration>,
+        waited: &'a (dyn Fn(Bytes, Duration) + Sync),
+    ) -> BoxFuture<'a, SqlResult<LockOutcome>> {
+        async move {
+            let waited = |key: Key, time: Duration| waited(key.0, time);
+            let outcome = self.0.lock_reporting(request, first_report, &waited).await;
+            outcome.map_err(error)
+        }
+        .boxed()
+    }
+
     fn unlock(&self, locks: Vec<Lock>) -> BoxFuture<'_, ()> {
         async move { self.0.unlock(&locks).await }.boxed()
     }

@@ -3,17 +3,20 @@
 
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, TryFutureExt};
 use meridian_client::{
-    Client, CommitOptions, Error, Hop, Isolation, Key, KeyRange, Locker, RangesRequest, Resumable,
-    ScanOptions, Timestamp, Txn, TxnOptions,
+    Client, CommitOptions, Error, Isolation, Key, KeyRange, Locker, RangesRequest, Resumable, ScanOptions,
+    Timestamp, Trace, Txn, TxnOptions,
 };
 use meridian_sql::error::state;
-use meridian_sql::store::{self, Begin, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation};
+use meridian_sql::store::{
+    self, Begin, Hop, Observer, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation,
+};
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, limits};
 
@@ -32,6 +35,8 @@ pub(crate) struct ClientTransaction {
     txn: Resumable,
     /// Keeps the measurements after the commit.
     traced: Option<Txn>,
+    /// Set if the commit may have something to tell it.
+    observer: OnceLock<Arc<dyn Observer>>,
     /// Without writes there is nothing to commit: what was read is one snapshot. But the cluster
     /// must know the outcome of a transaction whose token was asked for. Set before a change is
     /// sent, so that the commit fails if the change could not be.
@@ -58,6 +63,7 @@ impl ClientTransaction {
         Ok(Self {
             needs_commit: AtomicBool::new(traced.is_some()),
             has_ended: AtomicBool::new(false),
+            observer: OnceLock::new(),
             traced,
             txn,
         })
@@ -90,6 +96,21 @@ impl ClientTransaction {
             }
         }
         Ok(found)
+    }
+
+    async fn commit_changes(&self) -> SqlResult<()> {
+        // Only until the commit can it be attached.
+        let attached = self.observer.get().and_then(|_| self.txn.try_attach());
+        self.txn.commit().await.map_err(error)?;
+        if let Some((observer, txn)) = self.observer.get().zip(attached) {
+            for key in txn.repeated_additions() {
+                observer.repeated(&key.0);
+            }
+            if let Some(trace) = txn.trace() {
+                observer.traced(hops_of(&trace));
+            }
+        }
+        Ok(())
     }
 
     async fn open_ranges(&self, request: RangesRequest) -> SqlResult<Box<ClientPages>> {
@@ -200,9 +221,8 @@ impl Transaction for ClientTransaction {
         Some(token_text(&txn.token()))
     }
 
-    fn hops(&self) -> Vec<store::Hop> {
-        let trace = self.traced.as_ref().and_then(Txn::trace).unwrap_or_default();
-        trace.hops.iter().map(hop).collect()
+    fn hops(&self) -> Vec<Hop> {
+        hops_of(&self.traced.as_ref().and_then(Txn::trace).unwrap_or_default())
     }
 
     fn validation(&self) -> Option<&dyn Validation> {
@@ -218,7 +238,7 @@ impl Transaction for ClientTransaction {
                 ));
             }
             if self.needs_commit.load(Relaxed) {
-                return self.txn.commit().await.map(drop).map_err(error);
+                return self.commit_changes().await;
             }
             self.txn.end();
             Ok(())
@@ -291,20 +311,27 @@ impl Validation for ClientTransaction {
         (given.fails_if_locked, given.ignores_locks) = (options.fails_if_locked, options.ignores_locks);
         given.additions = options.additions;
         given.addition_reads = options.addition_reads.into_iter().map(Key).collect();
+        if let Some(observer) = options.observer {
+            given.trace = observer.is_tracing();
+            if given.trace || !given.additions.is_empty() {
+                self.observer.get_or_init(|| observer);
+            }
+        }
         self.txn.set_commit_options(given);
     }
 }
 
-fn hop(hop: &Hop) -> store::Hop {
-    let name = hop.kind().as_str_name().to_ascii_lowercase();
-    store::Hop {
-        name: name.replace('_', " "),
-        place: match (hop.node.as_str(), hop.region.as_str()) {
-            (node, "") => node.to_owned(),
-            (node, region) => format!("{node} ({region})"),
-        },
+fn hops_of(trace: &Trace) -> Vec<Hop> {
+    let hops = trace.hops.iter().zip(trace.starts_us());
+    hops.map(|(hop, start_micros)| Hop {
+        name: hop.name().replace('_', " "),
+        detail: hop.description(),
+        node: hop.node.clone(),
+        region: hop.region.clone(),
         depth: usize::try_from(hop.depth).unwrap_or_default(),
         is_beside: hop.beside,
+        start_micros,
         micros: hop.duration_us,
-    }
+    })
+    .collect()
 }

@@ -1,14 +1,20 @@
 //! What the engine needs of a store: transactions over ordered keys.
 
+mod observer;
+
 use std::any::Any;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
+pub use meridian_sql_types::session::Hop;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{Addition, ClusterVersion, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
+
+pub use self::observer::{LockWatch, Observer, Wait, likeliest_key};
 
 /// How a transaction is isolated, and what it reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,21 +41,6 @@ pub enum Outcome {
     Aborted,
     /// The store no longer knows.
     Forgotten,
-}
-
-/// A step of a transaction on its way through the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Hop {
-    /// What it was, for example `commit`.
-    pub name: String,
-    /// The node, and its region.
-    pub place: String,
-    /// 0, or that of the step before it of which it is a part, plus 1.
-    pub depth: usize,
-    /// Whether it ran beside its neighbours, so that their times do not add up.
-    pub is_beside: bool,
-    /// How long it took.
-    pub micros: u64,
 }
 
 /// A range of keys to read.
@@ -302,12 +293,22 @@ pub struct CommitOptions {
     pub additions: Vec<Addition>,
     /// The keys that must be unchanged in that case.
     pub addition_reads: Vec<Bytes>,
+    /// Learns what the commit has met.
+    pub observer: Option<Arc<dyn Observer>>,
 }
 
 /// Holds locks at the owners of their keys (R23), until it is dropped.
 pub trait Locker: Send + Sync {
     /// Takes locks. If the future is dropped, or with a deadlock, it has taken none.
     fn lock(&self, request: LockRequest) -> BoxFuture<'_, SqlResult<LockOutcome>>;
+    /// The same, and tells `waited` for how long it has waited for which key of the whole store:
+    /// about once per second, but first after `first_report`.
+    fn lock_reporting<'a>(
+        &'a self,
+        request: LockRequest,
+        first_report: Option<Duration>,
+        waited: &'a (dyn Fn(Bytes, Duration) + Sync),
+    ) -> BoxFuture<'a, SqlResult<LockOutcome>>;
     /// Releases these locks.
     fn unlock(&self, locks: Vec<Lock>) -> BoxFuture<'_, ()>;
     /// Releases all that it still holds.

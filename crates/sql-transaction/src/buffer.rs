@@ -145,6 +145,11 @@ impl Buffer {
         self.state().epochs.current()
     }
 
+    /// Begins an epoch, and returns it.
+    pub(crate) fn begin_epoch(&self) -> u64 {
+        self.state().epochs.advance() + 1
+    }
+
     pub(crate) fn file_bytes(&self) -> u64 {
         self.state().runs.iter().map(|tier| tier.run.file_bytes()).sum()
     }

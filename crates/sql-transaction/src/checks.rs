@@ -22,6 +22,8 @@ struct Check {
     since: u64,
     /// A rollback to a mark before this epoch ends it.
     epoch: u64,
+    /// The epoch in which the first statement began that has asked for it.
+    statement: u64,
 }
 
 #[derive(Default)]
@@ -30,6 +32,8 @@ pub(crate) struct Checks {
     bytes: usize,
     /// No check has a later epoch.
     last_epoch: u64,
+    /// The epoch in which the running statement began.
+    pub(crate) statement: u64,
 }
 
 fn size((start, end): &Checked) -> usize {
@@ -40,6 +44,7 @@ fn size((start, end): &Checked) -> usize {
 impl Check {
     fn join(&mut self, other: Self) {
         (self.since, self.epoch) = (self.since.min(other.since), self.epoch.min(other.epoch));
+        self.statement = self.statement.min(other.statement);
     }
 }
 
@@ -49,7 +54,11 @@ impl Checks {
     }
 
     pub(crate) fn add(&mut self, checked: Checked, since: u64, epoch: u64) {
-        let check = Check { since, epoch };
+        let check = Check {
+            since,
+            epoch,
+            statement: self.statement,
+        };
         if let Some(known) = self.all.get_mut(&checked) {
             return known.join(check);
         }
@@ -117,9 +126,22 @@ impl Checks {
 
     /// The earliest snapshot from which a key is checked.
     pub(crate) fn since(&self, key: &Bytes) -> Option<u64> {
-        let before = self.iter().take_while(|((start, _), _)| start <= key);
+        self.joined(key).map(|check| check.since)
+    }
+
+    /// The epoch in which the first statement began that has had a key checked.
+    pub(crate) fn statement_of(&self, key: &Bytes) -> Option<u64> {
+        self.joined(key).map(|check| check.statement)
+    }
+
+    /// All checks of a key as one.
+    fn joined(&self, key: &Bytes) -> Option<Check> {
+        let before = self.all.iter().take_while(|((start, _), _)| start <= key);
         let covering = before.filter(|((start, end), _)| end.as_ref().map_or(start == key, |end| key < end));
-        covering.map(|(_, since)| since).min()
+        covering.map(|(_, check)| *check).reduce(|mut joined, check| {
+            joined.join(check);
+            joined
+        })
     }
 
     /// In the order of their first keys.
@@ -156,6 +178,17 @@ mod tests {
         }
         assert!(checks.has_key(&vec![2].into()));
         assert_eq!(checks.since(&key(2, 0)), None);
+    }
+
+    #[test]
+    fn a_key_belongs_to_the_first_statement_that_has_it_checked() {
+        let mut checks = Checks::default();
+        for (statement, start, end) in [(3, "b", "d"), (5, "a", "c"), (7, "b", "d")] {
+            checks.statement = statement;
+            checks.add((start.into(), Some(end.into())), 1, 0);
+        }
+        let statements = ["a", "b", "c", "d"].map(|key| checks.statement_of(&key.into()));
+        assert_eq!(statements, [Some(5), Some(3), Some(3), None]);
     }
 
     #[test]

@@ -384,6 +384,7 @@ impl<'a> Commit<'a> {
             ignores_locks: self.options.ignores_locks,
             additions,
             addition_reads,
+            observer: self.options.observer.clone(),
         }
     }
 

@@ -333,6 +333,26 @@ impl Workspace {
         self.end_attempt(state);
         state.savepoints.clear();
         (state.committing, state.settings) = (Some(self.buffer.mark()), settings);
+        state.checks.statement = LAST;
+    }
+
+    /// Sets the following writes and checks apart from the earlier ones, and returns their first
+    /// epoch.
+    pub fn begin_statement(&self) -> u64 {
+        let epoch = self.buffer.begin_epoch();
+        self.state().checks.statement = epoch;
+        epoch
+    }
+
+    /// An epoch of the last statement that has written a key, or else of the first that has had it
+    /// checked. What a commit adds does not count.
+    pub async fn epoch_of(&self, key: &Bytes) -> SqlResult<Option<u64>> {
+        let written = self.buffer.get(std::slice::from_ref(key), None, false).await?;
+        let state = self.state();
+        let last = state.committing.as_ref().map_or(LAST, |mark| mark.epoch);
+        let written = written.into_iter().flatten().map(|version| version.epoch);
+        let mut epochs = written.chain(state.checks.statement_of(key));
+        Ok(epochs.find(|epoch| *epoch <= last))
     }
 
     /// How far its commit is, if that takes several steps.

@@ -1,5 +1,6 @@
 //! A client's session with the engine, as the protocol server sees it.
 
+mod hop;
 mod inbox;
 mod objects;
 mod refusal;
@@ -13,6 +14,7 @@ use std::sync::atomic::AtomicBool;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+pub use self::hop::Hop;
 pub use self::inbox::{INBOX_BYTES, Inbox, Notification};
 pub use self::objects::{CursorDeclaration, CursorName, MAX_STATEMENTS, NamedStatement, SessionObjects};
 pub use self::refusal::Refusal;

@@ -20,6 +20,7 @@
 //! | `snapshots` | newer snapshots, and restarts of statements |
 //! | `contention` | queues the losers of conflicts |
 //! | `conflict` | names the row of a conflict |
+//! | `contended` | counts conflicts and waits by row and statement; traces commits |
 //! | `loaded` | bulk loads into empty tables; keeps their rows during a replay |
 //! | `notifications` | LISTEN and NOTIFY |
 //! | `replication` | replication connections: sends the changes of published tables |
@@ -47,6 +48,7 @@ mod catalog_merge;
 mod client;
 mod commit;
 mod conflict;
+mod contended;
 mod contention;
 mod copy;
 mod cursor;
@@ -317,12 +319,10 @@ impl Engine {
         ended.push(schema);
     }
 
-    fn session_locks(&self, session: u64) -> Arc<SessionLocks> {
-        let locks = Arc::new(SessionLocks::new(
-            self.store.clone(),
-            session,
-            self.left_locks.clone(),
-        ));
+    fn session_locks(&self, session: u64, recorder: Arc<contended::Recorder>) -> Arc<SessionLocks> {
+        let mut locks = SessionLocks::new(self.store.clone(), session, self.left_locks.clone());
+        locks.observer = Some(recorder);
+        let locks = Arc::new(locks);
         let mut all = lock(&self.locks);
         all.push(Arc::downgrade(&locks));
         locks

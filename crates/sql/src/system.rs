@@ -79,6 +79,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         extensions::RELATIONS,
         indexes::RELATIONS,
         jobs::RELATIONS,
+        monitor::contention::RELATIONS,
         monitor::nodes::RELATIONS,
         monitor::statements::RELATIONS,
         operators::RELATIONS,

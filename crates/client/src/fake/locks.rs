@@ -43,7 +43,13 @@ impl Locks {
         };
         let written = |key: &Key| store.newest_write(&KeyRange::point(key.clone()));
         let mut response = LockResponse::default();
-        match self.table().apply(&asked, written) {
+        let table = self.table();
+        let step = table.apply(&asked, written);
+        let awaited = match step {
+            LockStep::Done(_) => None,
+            _ => table.awaited_key(&asked),
+        };
+        match step {
             LockStep::Done(grant) => {
                 let is_try = matches!(action, LockAction::Take(LockWait::Never { .. }));
                 let locks = asked.locks.iter().enumerate();
@@ -68,6 +74,12 @@ impl Locks {
                 response.cycle = cycle;
             }
         }
+        // The client does the waiting, in its pause.
+        let waited_us = response.pause_ms * 1_000;
+        response.delays.extend(awaited.map(|key| v1::LockDelay {
+            key: key.0.clone(),
+            waited_us,
+        }));
         Ok(response)
     }
 

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
-use meridian_sql_ir::store::{Begin, Store, Transaction, read_range};
+use meridian_sql_ir::store::{Begin, Observer, Store, Transaction, read_range};
 use meridian_sql_types::error::state;
 use meridian_sql_types::random::Random;
 use meridian_sql_types::session::Notice;
@@ -82,6 +82,8 @@ pub struct SessionLocks {
     pub slots: Slots,
     store: Arc<dyn Store>,
     session: u64,
+    /// Learns what the locks and commits of the session meet.
+    pub observer: Option<Arc<dyn Observer>>,
     /// Of the next locker: each transaction has one, and each advisory lock of the session.
     next_scope: AtomicU64,
     owner: Owner,
@@ -141,6 +143,7 @@ impl SessionLocks {
             slots: Slots::new(store.clone(), session),
             store,
             session,
+            observer: None,
             next_scope: AtomicU64::new(1),
             owner: Random::default().bytes(),
             held: Mutex::default(),
@@ -156,7 +159,7 @@ impl SessionLocks {
             session: self.session,
             scope: self.next_scope.fetch_add(1, Ordering::Relaxed),
         };
-        HeldLocks::new(self.store.clone(), id)
+        HeldLocks::new(self.store.clone(), id, self.observer.clone())
     }
 
     /// The locks that the session holds now.

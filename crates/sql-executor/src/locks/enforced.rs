@@ -207,6 +207,11 @@ impl Locks {
         self.state().strongest.contains_key(key)
     }
 
+    /// How many row locks came before the first one on this row.
+    pub fn position_of_row(&self, key: &Bytes) -> Option<usize> {
+        self.state().rows.iter().position(|row| row.key == *key)
+    }
+
     /// The strongest lock on each row.
     pub fn rows(&self) -> Vec<LockedRow> {
         let state = self.state();

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use futures::future::{Either, select};
-use meridian_sql_ir::store::{CommitOptions, Locker, Store, Transaction};
+use meridian_sql_ir::store::{CommitOptions, LockWatch, Locker, Observer, Store, Transaction, likeliest_key};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
@@ -46,6 +46,8 @@ impl Waiting {
 pub struct HeldLocks {
     store: Arc<dyn Store>,
     id: LockerId,
+    /// That of a client's session.
+    pub(crate) observer: Option<Arc<dyn Observer>>,
     state: Mutex<State>,
     /// What `txid_current` returns. Like the locks, it is the same in all runs.
     pub(crate) transaction_id: OnceLock<i64>,
@@ -79,10 +81,11 @@ impl State {
 
 impl HeldLocks {
     /// No locks yet.
-    pub fn new(store: Arc<dyn Store>, id: LockerId) -> Self {
+    pub fn new(store: Arc<dyn Store>, id: LockerId, observer: Option<Arc<dyn Observer>>) -> Self {
         Self {
             store,
             id,
+            observer,
             state: Mutex::default(),
             transaction_id: OnceLock::new(),
         }
@@ -157,10 +160,15 @@ impl HeldLocks {
                 _ => std::future::pending().await,
             }
         };
-        let outcome = match select(locker.lock(request), pin!(timeout)).await {
+        let watch = LockWatch::new(self.observer.as_deref());
+        let outcome = match select(watch.lock(&*locker, request, waiting.timeout_ms), pin!(timeout)).await {
             Either::Left((outcome, _)) => outcome?,
-            Either::Right(_) => return Err(lock_timeout()),
+            Either::Right(_) => {
+                watch.blame(likeliest_key(&locks));
+                return Err(lock_timeout());
+            }
         };
+        drop(watch);
         let grant = match outcome {
             LockOutcome::Granted(grant) => grant,
             LockOutcome::Deadlock { cycle } => return Err(deadlock(&cycle)),
@@ -251,6 +259,7 @@ impl HeldLocks {
     pub fn commit_options(&self) -> CommitOptions {
         CommitOptions {
             locker: lock(&self.state).locker.clone(),
+            observer: self.observer.clone(),
             ..CommitOptions::default()
         }
     }

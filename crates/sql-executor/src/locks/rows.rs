@@ -11,7 +11,7 @@ use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
 use meridian_sql_types::{Datum, SqlResult};
 use meridian_types::{Lock, LockMode};
 
-use super::{lock_on, not_available, span, table_lock};
+use super::{lock_on, span, table_lock};
 use crate::rows::row_key;
 use crate::{BATCH, Rows, Run, produce};
 
@@ -134,12 +134,22 @@ impl Run {
             .taken;
         if taken.first() != Some(&0) {
             self.wait_for(vec![clause.intention()], Vec::new(), env).await?;
-            taken = self.try_for(locks, Vec::new(), (all, false), env).await?.taken;
+            taken = self
+                .try_for(locks.clone(), Vec::new(), (all, false), env)
+                .await?
+                .taken;
         }
-        match taken.len() == all {
-            true => Ok(()),
-            false => Err(not_available("row in relation", &table.name)),
+        if taken.len() == all {
+            return Ok(());
         }
+        // The positions ascend, so the first gap is a lock that is not free.
+        let free = taken
+            .iter()
+            .enumerate()
+            .take_while(|(at, taken)| at == *taken)
+            .count();
+        let key = locks.get(free).map(|lock| lock.key.0.clone()).unwrap_or_default();
+        Err(self.not_available("row in relation", &table.name, &key))
     }
 
     /// The rows that can be locked at once. `wanted`: how many of them will be read, if that is

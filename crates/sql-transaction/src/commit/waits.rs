@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{Either, select};
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::Locker;
+use meridian_sql_ir::store::{LockWatch, Locker};
 use meridian_sql_types::error::state;
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -93,11 +93,11 @@ impl Commit<'_> {
             wait,
             is_firm: true,
         };
+        let observer = self.options.observer.clone();
+        let watch = LockWatch::new(observer.as_deref());
+        let asked = watch.lock(&*locker, request, self.settings.lock_timeout_ms);
         // After an error, the commit decides without the locks.
-        match self
-            .within_timeout(async { Ok(locker.lock(request).await.ok()) })
-            .await?
-        {
+        match self.within_timeout(async { Ok(asked.await.ok()) }).await? {
             Some(LockOutcome::Granted(grant)) => self.waits.newest = self.waits.newest.max(grant.newest.0),
             Some(LockOutcome::Deadlock { .. }) if self.settings.is_patient => {
                 return Err(SqlError::new(state::DEADLOCK_DETECTED, "deadlock detected")
@@ -143,6 +143,13 @@ impl Commit<'_> {
     pub(super) async fn wait_for_fold(&mut self, layer: &Layer) -> SqlResult<()> {
         self.waits.unlock_fences().await;
         self.waits.needs_fences = true;
+        let watch = LockWatch::new(self.options.observer.as_deref());
+        let mut tables = layer.tables.iter().copied();
+        watch.blame(
+            tables
+                .find(|table| self.footprint.tables().contains(table))
+                .map(keys::fence),
+        );
         self.within_timeout(Fold::of(&self.workspace.shared, layer).ended)
             .await
     }

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use super::{Inbox, Notice, Prepared, Statement};
+use super::{Hop, Inbox, Notice, Prepared, Statement};
 use crate::error::state;
 use crate::{SqlError, SqlResult};
 
@@ -50,6 +50,7 @@ pub struct SessionObjects {
     pub inbox: Inbox,
     /// What functions have to tell the client, and its size.
     notices: Mutex<(Vec<Notice>, usize)>,
+    last_commit: Mutex<Vec<Hop>>,
     /// The engine's compiled routines.
     pub routines: OnceLock<Box<dyn Any + Send + Sync>>,
     /// Where the engine counts their statements.
@@ -96,6 +97,11 @@ impl SessionObjects {
     /// The prepared statements.
     pub fn statements(&self) -> MutexGuard<'_, BTreeMap<String, NamedStatement>> {
         self.statements.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The steps of the last commit that was traced.
+    pub fn last_commit(&self) -> MutexGuard<'_, Vec<Hop>> {
+        self.last_commit.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The open cursors.

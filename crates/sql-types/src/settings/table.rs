@@ -197,6 +197,7 @@ pub static SETTINGS: &[Setting] = &[
     choice("meridian.pushdown", "on", &["on", "off", "always"]),
     switch("meridian.read_committed", "off"),
     integer("meridian.spill_rows", "0", 0, MAX),
+    switch("meridian.trace_commits", "off"),
     integer("meridian.user_memory_limit", "-1", -1, MAX).unit(Kilobytes).superuser(),
     integer("meridian.user_temp_file_limit", "-1", -1, MAX).unit(Kilobytes).superuser(),
     integer("min_parallel_index_scan_size", "64", 0, 715_827_882).unit(Blocks).hint(),

@@ -25,6 +25,7 @@ use meridian_sql_types::session::{Notice, Portal, Prepared, TransactionStatus};
 use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
+use super::contended::Recorder;
 use super::contention::Lost;
 use super::copy::{CopyIn, CopyOut};
 use super::cursor::Cursor;
@@ -86,6 +87,8 @@ pub struct EngineSession {
     pub(super) sequences: Arc<Mutex<SequenceState>>,
     /// What the last transaction has failed on.
     pub(super) lost: Option<Lost>,
+    /// Counts its conflicts and waits.
+    pub(super) contention: Arc<Recorder>,
     /// See [`Session::commit_flag`].
     pub(super) is_committing: Arc<AtomicBool>,
     /// A commit has begun. If it is cancelled, the transaction is rolled back.
@@ -117,8 +120,9 @@ impl EngineSession {
     ) -> SqlResult<Self> {
         let (context, notices) = initial_context(&engine, database, user, address, given)?;
         engine.sessions.fetch_add(1, Ordering::Relaxed);
+        let contention = Recorder::new(&engine);
         let mut session = Self {
-            locks: engine.session_locks(context.session_id),
+            locks: engine.session_locks(context.session_id, contention.clone()),
             tracker: Tracker::new(&engine.monitor.statements, database.oid(), &context),
             sending: engine.memory_in(&context.memory).hold(),
             engine,
@@ -151,6 +155,7 @@ impl EngineSession {
             notices,
             sequences: Arc::default(),
             lost: None,
+            contention,
             is_committing: Arc::default(),
             is_ending: false,
             building: Vec::new(),

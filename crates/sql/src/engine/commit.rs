@@ -19,6 +19,7 @@ use meridian_types::LockWait;
 
 use super::client::EngineSession;
 use super::conflict::explained;
+use super::contended::{Phase, Recorder};
 use super::contention::{Conflict, Contender};
 use super::notifications::{Lane, Listener};
 use super::transaction::TransactionState;
@@ -72,6 +73,7 @@ impl EngineSession {
     /// client cannot notice.
     pub(super) async fn commit_open(&mut self) -> SqlResult<()> {
         let (mut contender, is_block) = (Contender::default(), self.status == TransactionStatus::Open);
+        self.contention.begin_trace(&self.context);
         loop {
             let error = match self.try_commit(is_block).await {
                 Ok(None) => return Ok(()),
@@ -103,6 +105,7 @@ impl EngineSession {
             return Err(error);
         };
         let (engine, conflict) = (&self.engine, Conflict::within(&error, open).await?);
+        let recorder = &self.contention;
         let is_load = open.steps.iter().any(|step| step.is_load);
         if contender.is_exhausted(is_load) || !open.can_redo() && !open.can_run_again() {
             return Err(error);
@@ -111,21 +114,26 @@ impl EngineSession {
             contender.note(&conflict);
             return Err(error);
         }
+        let began = recorder.begin_step();
         let newest = contender.wait(engine, open, &conflict, &self.context).await?;
+        recorder.end_step(Phase::Queue, began);
         // The winner may have a timestamp in the future. Until then every run would lose.
         open.begin.min_start = open
             .begin
             .min_start
             .max(Some(newest).filter(|newest| *newest > 0));
         let is_worth_redoing = open.is_worth_redoing(&conflict, newest);
-        if is_worth_redoing && engine.redo(open).await? {
+        if is_worth_redoing && engine.redo(open, recorder).await? {
             return Ok(());
         }
         let failure = loop {
             if !open.can_run_again() || contender.is_exhausted(is_load) {
                 break error;
             }
-            match engine.replay(open, &self.sequences).await {
+            let began = recorder.retries();
+            let replayed = engine.replay(open, &self.sequences).await;
+            recorder.end_step(Phase::Replay, began);
+            match replayed {
                 Ok(Some(again)) => {
                     // Deletes rows that were committed ahead, unless the next run has them now.
                     std::mem::replace(open, again).txn.rollback().await;
@@ -153,7 +161,11 @@ impl EngineSession {
             }
         };
         // Only the store knows whether the holder of the lock has changed what matters here.
-        match conflict.is_locked() && !is_worth_redoing && open.can_redo() && engine.redo(open).await? {
+        match conflict.is_locked()
+            && !is_worth_redoing
+            && open.can_redo()
+            && engine.redo(open, recorder).await?
+        {
             true => Ok(()),
             false => Err(failure),
         }
@@ -169,6 +181,7 @@ impl EngineSession {
         let context = self.context.clone();
         self.apply_requested_settings()?;
         self.before_commit().await?;
+        self.contention.executed(&context);
         let Some(error) = self.try_commit(false).await? else {
             return self.after_commit().map(|()| true);
         };
@@ -179,6 +192,7 @@ impl EngineSession {
             return Err(explained(error, open, &self.context));
         }
         let conflict = Conflict::within(&error, open).await?;
+        let began = self.contention.begin_step();
         let newest = match contender.wait(&self.engine, open, &conflict, &context).await {
             Err(error) if error.code == state::LOCK_NOT_AVAILABLE => return Err(error),
             Ok(newest) => newest,
@@ -188,6 +202,8 @@ impl EngineSession {
                 0
             }
         };
+        self.contention.end_step(Phase::Queue, began);
+        self.contention.reruns();
         open.scope.held.note_outdated(newest);
         let again = self.engine.reopen(open).await?;
         if let Some(before) = open.sequences_before.get() {
@@ -208,6 +224,7 @@ impl EngineSession {
         let Some(open) = &mut self.open else {
             return Ok(None);
         };
+        let began = self.contention.begin_step();
         open.savepoints.clear();
         let _shown = super::presence::show_commit(&open.workspace, &self.context);
         let waiting = Waiting::of(&self.context);
@@ -230,6 +247,8 @@ impl EngineSession {
             Ok(()) => self.engine.queue.release(lane),
             Err(error) if error.code == state::SERIALIZATION_FAILURE => {
                 self.engine.queue.release(lane);
+                self.contention.end_step(Phase::Refused, began);
+                Box::pin(self.contention.refused(&error, open)).await?;
                 return Ok(Some(error));
             }
             Err(error) => {
@@ -241,6 +260,7 @@ impl EngineSession {
             }
         }
         if let Some(open) = self.open.take() {
+            self.contention.committed(&open, &self.context, began);
             self.commit_listening(&open);
             open.release_locks().await;
             let has_samples = open.statistics.count_committed(&open.scope);
@@ -261,7 +281,14 @@ impl EngineSession {
 impl Engine {
     /// Replaces the store's transaction by one with the same writes and a newer snapshot. Returns
     /// `false` if only a replay can go on.
-    async fn redo(&self, open: &mut TransactionState) -> SqlResult<bool> {
+    async fn redo(&self, open: &mut TransactionState, recorder: &Recorder) -> SqlResult<bool> {
+        let began = recorder.retries();
+        let is_redone = self.rebase(open).await;
+        recorder.end_step(Phase::Redo, began);
+        is_redone
+    }
+
+    async fn rebase(&self, open: &mut TransactionState) -> SqlResult<bool> {
         let locked = open.locks.all();
         if !open.workspace.rebase(open.begin.min_start).await? {
             return Ok(false);

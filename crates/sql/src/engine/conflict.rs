@@ -109,6 +109,11 @@ pub(super) fn row(table: &Table, key: &[u8], env: &Env) -> Option<String> {
     if !may_read(table, env) {
         return None;
     }
+    key_values(table, key, env)
+}
+
+/// The same without regard to privileges.
+pub(super) fn key_values(table: &Table, key: &[u8], env: &Env) -> Option<String> {
     let index = table.indexes.iter().find(|index| {
         let prefix = keys::index(table.storage, index.id);
         key.starts_with(&prefix) && !index.is_inverted()

@@ -10,10 +10,12 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `contention` | the contended rows and statements; `meridian.last_commit` |
 //! | `gather` | asks all nodes at once, and warns of those that do not answer |
 //! | `nodes` | `meridian.sql_nodes` |
 //! | `statements` | `pg_stat_statements`, `meridian.statement_plans` |
 
+pub(crate) mod contention;
 mod gather;
 pub(crate) mod nodes;
 pub(crate) mod statements;
@@ -31,6 +33,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::gather::{Answers, ask, tell};
+use super::contended::Contention;
 use super::metrics::Metrics;
 use super::role_sessions::RoleSessions;
 use super::tracking::StatementTable;
@@ -40,7 +43,8 @@ use super::{Clock, Engines, Options};
 const LOCAL: &str = "local";
 
 /// The functions of all topics.
-pub(crate) static FUNCTIONS: &[&[WaitingFunction]] = &[gather::FUNCTIONS, statements::FUNCTIONS];
+pub(crate) static FUNCTIONS: &[&[WaitingFunction]] =
+    &[contention::FUNCTIONS, gather::FUNCTIONS, statements::FUNCTIONS];
 
 /// What a node can be asked, or told to do.
 pub(crate) trait Question: Serialize + DeserializeOwned + Send + Sync {
@@ -67,6 +71,7 @@ pub(crate) struct Monitor {
     started_at: i64,
     budget: Arc<Budget>,
     pub(super) metrics: Metrics,
+    pub(super) contention: Contention,
     pub(super) role_sessions: RoleSessions,
     version: String,
     pub(crate) backends: Arc<Backends>,
@@ -83,6 +88,7 @@ impl Monitor {
             started_at: clock(),
             budget: budget.clone(),
             metrics: Metrics::default(),
+            contention: Contention::default(),
             role_sessions: RoleSessions::default(),
             version: options.version.clone(),
             backends: Arc::default(),
@@ -108,6 +114,9 @@ impl Monitor {
 
     fn dispatch(&self, Envelope { topic, question }: Envelope) -> Result<Vec<u8>, String> {
         match topic.as_str() {
+            contention::Rows::TOPIC => self.reply::<contention::Rows>(question),
+            contention::Statements::TOPIC => self.reply::<contention::Statements>(question),
+            contention::Reset::TOPIC => self.reply::<contention::Reset>(question),
             nodes::Status::TOPIC => self.reply::<nodes::Status>(question),
             statements::Entries::TOPIC => self.reply::<statements::Entries>(question),
             statements::Evictions::TOPIC => self.reply::<statements::Evictions>(question),

@@ -150,6 +150,7 @@ impl Engine {
         open: &TransactionState,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> Frame {
+        open.note_origin(&step.prepared.statement, &step.context.user);
         let mut run = self.new_run(open, sequences, step.effects.clone());
         run.is_repeated = true;
         Frame {

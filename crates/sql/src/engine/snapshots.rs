@@ -165,6 +165,9 @@ impl EngineSession {
             self.open
                 .iter()
                 .for_each(|open| _ = open.scope.held.take_outdated());
+            if has_advanced {
+                self.contention.restarts();
+            }
             return Ok(has_advanced);
         };
         if outdated.is_some() {
@@ -173,6 +176,7 @@ impl EngineSession {
         }
         open.release(&mark)?;
         if outdated.is_some() {
+            self.contention.restarts();
             Box::pin(self.refresh()).await?;
         }
         Ok(outdated.is_some())

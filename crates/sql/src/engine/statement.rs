@@ -131,6 +131,11 @@ impl EngineSession {
             .open
             .as_ref()
             .ok_or_else(|| SqlError::internal("no transaction"))?;
+        // Such a statement commits before it ends, so no other can be meant.
+        let is_dml = || matches!(syntax::tree(&prepared.statement), Some(ast::Statement::Dml(_)));
+        if !(self.is_autocommit && open.is_redoable && is_dml()) {
+            open.note_origin(&prepared.statement, &self.context.user);
+        }
         let values = params.into_iter().zip(&prepared.parameters);
         let params = values.map(|(value, ty)| open.catalog.parameter(value, *ty, &self.context));
         let env = Env {
@@ -237,6 +242,9 @@ impl EngineSession {
         earlier: &mut Effects,
         contender: &mut Contender,
     ) -> SqlResult<Option<(Arc<StatementPlan>, Execution)>> {
+        if self.is_autocommit && frame.run.attempt == 0 {
+            self.contention.begin_trace(&self.context);
+        }
         if plan.properties.writes && !self.portals.is_empty() {
             self.read_ahead_of_write().await;
         }

@@ -284,6 +284,12 @@ impl EngineSession {
 
     /// Every statement of a client comes here once.
     fn statement_ended(&mut self, ended: &Ended) {
+        let failure = match ended.outcome {
+            Outcome::Done => None,
+            Outcome::Failed(code) => Some(code),
+        };
+        self.contention
+            .settle(Some(&*ended.prepared.statement), &self.context.user, failure);
         if !ended.is_hidden {
             let metrics = &self.engine.monitor.metrics;
             metrics.statement(self.context.session_id, &ended.prepared.statement, ended.micros);

@@ -15,6 +15,7 @@ use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
 use super::block::Savepoint;
+use super::contended::Origins;
 use super::discards::Discardable;
 use super::loaded::Loaded;
 use super::plans::StoredDefinitions;
@@ -45,6 +46,8 @@ pub(super) struct TransactionState {
     pub(super) discardable: Option<Arc<Discardable>>,
     pub(super) steps: Vec<Step>,
     pub(super) step_memory: StepMemory,
+    /// Which of its statements has done what.
+    pub(super) origins: Mutex<Origins>,
     /// What COPY has loaded between these steps.
     pub(super) loaded: Vec<Loaded>,
     /// Whether the steps are everything that has happened.
@@ -171,6 +174,7 @@ impl Engine {
             steps: Vec::new(),
             step_memory: StepMemory::new(&self.memory_in(&budget)),
             budget,
+            origins: Mutex::default(),
             loaded: Vec::new(),
             is_replayable: true,
             is_redoable: true,

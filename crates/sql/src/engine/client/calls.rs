@@ -174,6 +174,8 @@ impl Session for EngineSession {
                     Box::pin(self.cancel_building()).await;
                 }
                 result = self.commit().await;
+                let failure = result.as_ref().err().map(|error| error.code);
+                self.contention.settle(None, &self.context.user, failure);
             }
             // An idle session must not keep a text that no budget counts.
             if self

@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -317,17 +318,31 @@ impl DatabaseLocker {
             lock.key.0 = keys::outer(self.number, &lock.key.0);
         }
     }
-}
 
-impl Locker for DatabaseLocker {
-    fn lock(&self, mut request: LockRequest) -> BoxFuture<'_, SqlResult<LockOutcome>> {
+    fn outer_request(&self, mut request: LockRequest) -> LockRequest {
         self.move_out(&mut request.locks);
         for range in &mut request.watched {
             let end = range.end.take().map(|end| end.0).unwrap_or_default();
             let (start, end) = keys::outer_range(self.number, &range.start.0, &end);
             *range = KeyRange::new(Key(start), Key(end));
         }
-        self.inner.lock(request)
+        request
+    }
+}
+
+impl Locker for DatabaseLocker {
+    fn lock(&self, request: LockRequest) -> BoxFuture<'_, SqlResult<LockOutcome>> {
+        self.inner.lock(self.outer_request(request))
+    }
+
+    fn lock_reporting<'a>(
+        &'a self,
+        request: LockRequest,
+        first_report: Option<Duration>,
+        waited: &'a (dyn Fn(Bytes, Duration) + Sync),
+    ) -> BoxFuture<'a, SqlResult<LockOutcome>> {
+        self.inner
+            .lock_reporting(self.outer_request(request), first_report, waited)
     }
 
     fn unlock(&self, mut locks: Vec<Lock>) -> BoxFuture<'_, ()> {

@@ -65,7 +65,7 @@ impl Explained {
             for hop in &self.hops {
                 let indent = "  ".repeat(hop.depth + 1);
                 let beside = if hop.is_beside { "| " } else { "" };
-                let place = match hop.place.as_str() {
+                let place = match hop.place().as_str() {
                     "" => String::new(),
                     place => format!(" at {place}"),
                 };
@@ -116,7 +116,7 @@ impl Explained {
             let hop = |hop: &Hop| {
                 let mut object = Object::default();
                 object.add("Hop", Value::Text(hop.name.clone()));
-                object.add("Node", Value::Text(hop.place.clone()));
+                object.add("Node", Value::Text(hop.place()));
                 object.add(
                     "Depth",
                     Value::Number(u64::try_from(hop.depth).unwrap_or_default()),

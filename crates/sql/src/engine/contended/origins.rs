@@ -1,0 +1,176 @@
+//! Finds the statement of a transaction that has locked, written or read a key.
+//!
+//! Nothing is kept for each key. A statement only notes how far the transaction has come when it
+//! begins, and the position of a lock or the epoch of a write is looked up after a conflict.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::session::Statement;
+
+use super::objects::row_beside;
+use crate::engine::lock;
+use crate::engine::transaction::TransactionState;
+
+/// Later statements of a transaction are not told apart.
+const MAX_ORIGINS: usize = 256;
+
+/// A statement, and the user who has run it.
+pub(in crate::engine) struct Culprit {
+    pub(super) statement: Arc<Statement>,
+    pub(super) user: Arc<str>,
+}
+
+/// What a transaction has more of with each statement, unless it rolls back to a savepoint.
+#[derive(Clone, Copy)]
+enum Measure {
+    Epoch,
+    RowLocks,
+    TableLocks,
+    Additions,
+}
+
+struct Origin {
+    statement: Weak<Statement>,
+    /// Only a short one is kept alive. A long one would use up the session's memory.
+    _kept: Option<Arc<Statement>>,
+    user: Arc<str>,
+    /// Each [`Measure`] when it began.
+    began: [u64; 4],
+}
+
+/// The statements of one run of a transaction, in their order.
+#[derive(Default)]
+pub(in crate::engine) struct Origins(Vec<Origin>);
+
+impl Origins {
+    fn push(&mut self, statement: &Arc<Statement>, user: &str, began: [u64; 4]) {
+        let is_full = self.0.len() >= MAX_ORIGINS;
+        let statement = Some(statement).filter(|_| !is_full);
+        let weak = statement.map(Arc::downgrade).unwrap_or_default();
+        let user = match self.0.last_mut().filter(|last| is_full || *last.user == *user) {
+            Some(last) if last.statement.ptr_eq(&weak) => {
+                for (known, now) in last.began.iter_mut().zip(began) {
+                    *known = now.min(*known);
+                }
+                return;
+            }
+            Some(last) => last.user.clone(),
+            None => user.into(),
+        };
+        self.0.push(Origin {
+            statement: weak,
+            _kept: statement.filter(|statement| statement.memory.is_none()).cloned(),
+            user,
+            began,
+        });
+    }
+
+    /// The statement that has added this position.
+    fn find(&self, measure: Measure, position: u64) -> Option<Culprit> {
+        let mut all = self.0.iter();
+        all.rfind(|origin| origin.began[measure as usize] <= position)?
+            .culprit()
+    }
+}
+
+impl Origin {
+    fn culprit(&self) -> Option<Culprit> {
+        Some(Culprit {
+            statement: self.statement.upgrade()?,
+            user: self.user.clone(),
+        })
+    }
+}
+
+impl TransactionState {
+    /// What it does from now on is due to this statement.
+    pub(in crate::engine) fn note_origin(&self, statement: &Arc<Statement>, user: &str) {
+        let [rows, tables, ..] = self.scope.locks.mark();
+        let additions = lock(&self.scope.additions).len();
+        let epoch = self.workspace.begin_statement();
+        let began = [epoch, rows as u64, tables as u64, additions as u64];
+        lock(&self.origins).push(statement, user, began);
+    }
+
+    /// The statement that has locked a key, or else written it, or else had it checked.
+    pub(in crate::engine) async fn culprit_of(&self, key: &Bytes) -> SqlResult<Option<Culprit>> {
+        let row = row_beside(key, &self.before);
+        let row = row.as_ref().unwrap_or(key);
+        let find = |measure: Measure, position: u64| lock(&self.origins).find(measure, position);
+        if let Some(position) = self.scope.locks.position_of_row(row) {
+            return Ok(find(Measure::RowLocks, position as u64));
+        }
+        for key in [row, key] {
+            if let Some(epoch) = self.workspace.epoch_of(key).await? {
+                return Ok(find(Measure::Epoch, epoch));
+            }
+        }
+        let (tables, storage) = (self.scope.locks.tables(), keys::storage(key));
+        Ok(
+            match tables.iter().position(|table| Some(table.storage) == storage) {
+                Some(position) => find(Measure::TableLocks, position as u64),
+                None => self.only_statement(),
+            },
+        )
+    }
+
+    /// The statement that has added to this key. The transaction may have ended.
+    pub(super) fn adder_of(&self, key: &Bytes) -> Option<Culprit> {
+        let position = lock(&self.scope.additions)
+            .iter()
+            .position(|added| added.key.0 == *key)?;
+        lock(&self.origins).find(Measure::Additions, position as u64)
+    }
+
+    fn only_statement(&self) -> Option<Culprit> {
+        match lock(&self.origins).0.as_slice() {
+            [only] => only.culprit(),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::syntax;
+
+    fn statement(text: &str) -> Arc<Statement> {
+        syntax::parse(text).unwrap().pop().unwrap()
+    }
+
+    fn locker_of(origins: &Origins, position: u64) -> Option<String> {
+        let culprit = origins.find(Measure::RowLocks, position)?;
+        Some(format!("{} {}", culprit.user, culprit.statement.text))
+    }
+
+    #[test]
+    fn a_position_belongs_to_the_last_statement_that_began_before_it() {
+        let mut origins = Origins::default();
+        // The first locks nothing. The third and the fourth are rolled back.
+        for (number, rows) in [(1, 0), (2, 0), (3, 2), (4, 3), (5, 2)] {
+            let user = if number < 5 { "ann" } else { "bob" };
+            origins.push(&statement(&format!("select {number}")), user, [0, rows, 0, 0]);
+        }
+        let found = [0, 1, 2, 3].map(|position| locker_of(&origins, position).unwrap());
+        assert_eq!(
+            found,
+            ["ann select 2", "ann select 2", "bob select 5", "bob select 5"]
+        );
+    }
+
+    #[test]
+    fn a_long_transaction_blames_none_of_its_earlier_statements_for_later_keys() {
+        let (mut origins, repeated) = (Origins::default(), statement("select 0"));
+        (0..1_000).for_each(|rows| origins.push(&repeated, "ann", [0, rows, 0, 0]));
+        assert_eq!(origins.0.len(), 1);
+        (1_000..2_000).for_each(|rows| origins.push(&statement("select 1"), "ann", [0, rows, 0, 0]));
+        assert_eq!(origins.0.len(), MAX_ORIGINS + 1);
+        assert_eq!(locker_of(&origins, 999).unwrap(), "ann select 0");
+        assert_eq!(locker_of(&origins, 1_100).unwrap(), "ann select 1");
+        assert_eq!(locker_of(&origins, 1_900), None);
+    }
+}

@@ -1,0 +1,292 @@
+//! Counts the contention that one session meets, and measures its commits if it asks for that.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::{Catalog, keys};
+use meridian_sql_ir::store::{Hop, Observer, Wait};
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::Statement;
+use meridian_sql_types::{Context, SqlError, SqlResult};
+
+use super::objects::{Kind, object_key};
+use super::origins::Culprit;
+use super::timeline::{Phase, Timeline};
+use super::{ContendedRow, ContendedStatement, Counts};
+use crate::engine::contention::Conflict;
+use crate::engine::monitor::Monitor;
+use crate::engine::transaction::TransactionState;
+use crate::engine::{Engine, lock};
+use crate::syntax;
+
+/// One for each session.
+pub(in crate::engine) struct Recorder {
+    monitor: Arc<Monitor>,
+    /// The latest one that the engine knows.
+    catalog: Arc<Mutex<Arc<Catalog>>>,
+    database_name: String,
+    /// Whether `met` has anything. Most statements look at nothing else.
+    has_met: AtomicBool,
+    met: Mutex<Met>,
+    is_tracing: AtomicBool,
+    timeline: Mutex<Timeline>,
+}
+
+/// What the running statement or commit has met.
+#[derive(Default)]
+struct Met {
+    /// No statement was charged with these yet.
+    counts: Counts,
+    /// The earlier statement whose conflict the commit deals with.
+    culprit: Option<Culprit>,
+    /// The key of the last conflict.
+    lost: Option<Bytes>,
+    /// The key to which a restart or a failure would be due.
+    locked: Option<Bytes>,
+    /// The additions that the commit has repeated.
+    repeated: Vec<Bytes>,
+}
+
+/// The counts of one event.
+fn one(field: impl FnOnce(&mut Counts) -> &mut u64) -> Counts {
+    let mut counts = Counts::default();
+    *field(&mut counts) = 1;
+    counts
+}
+
+impl Recorder {
+    pub(in crate::engine) fn new(engine: &Engine) -> Arc<Self> {
+        Arc::new(Self {
+            monitor: engine.monitor.clone(),
+            catalog: engine.catalog.clone(),
+            database_name: engine.options.database.clone(),
+            has_met: AtomicBool::new(false),
+            met: Mutex::default(),
+            is_tracing: AtomicBool::new(false),
+            timeline: Mutex::default(),
+        })
+    }
+
+    fn met(&self) -> MutexGuard<'_, Met> {
+        self.has_met.store(true, Relaxed);
+        lock(&self.met)
+    }
+
+    /// Everything that has held up the session passes here once.
+    fn count(&self, key: Option<&Bytes>, counts: Counts) {
+        let metrics = &self.monitor.metrics;
+        metrics.conflicts.add(counts.conflicts);
+        metrics.replays.add(counts.retries);
+        metrics.lock_waits.add(counts.lock_waits);
+        metrics.lock_wait_micros.add(counts.wait_micros);
+        metrics.deadlocks.add(counts.deadlocks);
+        self.rank(key, counts);
+    }
+
+    /// Charges a key now, and the statement when it ends.
+    fn rank(&self, key: Option<&Bytes>, mut counts: Counts) {
+        counts.last_seen = self.now();
+        self.met().counts.add(&counts);
+        let Some(key) = key else { return };
+        let catalog = lock(&self.catalog).clone();
+        let (database, key) = (catalog.database.number, object_key(key, &catalog));
+        let label = || {
+            let (kind, table) = Kind::of(&key, &catalog);
+            ContendedRow {
+                database,
+                database_name: self.database_name.clone(),
+                key: key.to_vec(),
+                kind: kind.name().to_owned(),
+                table: table.map_or(0, |table| table.oid.0),
+            }
+        };
+        lock(&self.monitor.contention.rows).add((database, key.clone()), &counts, label);
+    }
+
+    fn charge(&self, statement: &Statement, user: &str, counts: &Counts) {
+        let query_id = syntax::query_id(statement);
+        if counts.weight() == 0 || query_id == 0 {
+            return;
+        }
+        let database = lock(&self.catalog).database.number;
+        let label = || ContendedStatement {
+            user: user.to_owned(),
+            database,
+            database_name: self.database_name.clone(),
+            query_id,
+            text: syntax::normalized(statement),
+        };
+        lock(&self.monitor.contention.statements).add((database, query_id, user.to_owned()), counts, label);
+    }
+
+    /// What follows is due to this statement, or without one to the running one.
+    fn blame(&self, culprit: Option<Culprit>) {
+        let earlier = {
+            let met = &mut *self.met();
+            let earlier = std::mem::replace(&mut met.culprit, culprit);
+            earlier.map(|earlier| (earlier, std::mem::take(&mut met.counts)))
+        };
+        if let Some((earlier, counts)) = earlier {
+            self.charge(&earlier.statement, &earlier.user, &counts);
+        }
+    }
+
+    /// A commit was refused. That is no conflict if it names no key, as after a takeover.
+    pub(in crate::engine) async fn refused(
+        &self,
+        error: &SqlError,
+        open: &TransactionState,
+    ) -> SqlResult<()> {
+        let key = Conflict::of(error).key;
+        if let Some(key) = &key {
+            self.blame(open.culprit_of(key).await?);
+            self.count(Some(key), one(|counts| &mut counts.conflicts));
+        }
+        self.met().lost = key;
+        Ok(())
+    }
+
+    /// The server tries again after a refused commit. Returns what [`Self::begin_step`] does.
+    pub(in crate::engine) fn retries(&self) -> Option<i64> {
+        let key = self.met().lost.clone();
+        self.count(key.as_ref(), one(|counts| &mut counts.retries));
+        self.begin_step()
+    }
+
+    /// An outdated statement runs again.
+    pub(in crate::engine) fn restarts(&self) {
+        let key = self.met().locked.take();
+        self.count(key.as_ref(), one(|counts| &mut counts.retries));
+    }
+
+    /// A transaction has committed. `began`: its last attempt.
+    pub(in crate::engine) fn committed(
+        &self,
+        open: &TransactionState,
+        context: &Context,
+        began: Option<i64>,
+    ) {
+        if began.is_some() {
+            self.end_step(Phase::Commit, began);
+            let timeline = std::mem::take(&mut *lock(&self.timeline));
+            if let Some(hops) = timeline.finish(&self.monitor.own()) {
+                *context.objects.last_commit() = hops;
+            }
+        }
+        if !self.has_met.load(Relaxed) {
+            return;
+        }
+        let repeated = std::mem::take(&mut self.met().repeated);
+        for key in repeated {
+            let key = keys::inner(open.before.database.number, &key);
+            self.blame(open.adder_of(&key));
+            // It shows where the writes meet, but has held nothing up.
+            self.rank(Some(&key), one(|counts| &mut counts.conflicts));
+        }
+    }
+
+    /// A statement has ended, or without one the commit at Sync. `failure`: its SQLSTATE.
+    pub(in crate::engine) fn settle(&self, statement: Option<&Statement>, user: &str, failure: Option<&str>) {
+        if failure == Some(state::SERIALIZATION_FAILURE) {
+            let key = {
+                let met = self.met();
+                met.lost.clone().or_else(|| met.locked.clone())
+            };
+            self.count(key.as_ref(), one(|counts| &mut counts.serialization_failures));
+        } else if failure == Some(state::LOCK_NOT_AVAILABLE) {
+            let key = self.met().locked.clone();
+            self.count(key.as_ref(), one(|counts| &mut counts.lock_timeouts));
+        }
+        if !self.has_met.load(Relaxed) {
+            return;
+        }
+        self.blame(None);
+        let Met { counts, .. } = std::mem::take(&mut *self.met());
+        self.has_met.store(false, Relaxed);
+        if let Some(statement) = statement {
+            self.charge(statement, user, &counts);
+        }
+    }
+
+    /// Begins the steps of a commit, if the session wants them.
+    pub(in crate::engine) fn begin_trace(&self, context: &Context) {
+        let is_on = context.settings.is_on("meridian.trace_commits");
+        self.is_tracing.store(is_on, Relaxed);
+        if is_on {
+            *lock(&self.timeline) = Timeline::default();
+        }
+    }
+
+    /// The time, if steps are measured.
+    pub(in crate::engine) fn begin_step(&self) -> Option<i64> {
+        self.is_tracing().then(|| self.now())
+    }
+
+    pub(in crate::engine) fn end_step(&self, phase: Phase, began: Option<i64>) {
+        if let Some(began) = began {
+            lock(&self.timeline).add(phase, began, self.now());
+        }
+    }
+
+    /// An autocommit statement runs again after a refused commit.
+    pub(in crate::engine) fn reruns(&self) {
+        let began = self.retries();
+        lock(&self.timeline).rerun_at = began;
+    }
+
+    /// An autocommit statement has run, and commits next.
+    pub(in crate::engine) fn executed(&self, context: &Context) {
+        if self.is_tracing() {
+            let rerun_at = lock(&self.timeline).rerun_at.take();
+            let phase = rerun_at.map_or(Phase::Execute, |_| Phase::Replay);
+            self.end_step(phase, rerun_at.or(Some(context.statement_time)));
+        }
+    }
+}
+
+impl Observer for Recorder {
+    fn now(&self) -> i64 {
+        (self.monitor.clock)()
+    }
+
+    fn waited(&self, wait: Wait) {
+        let micros = u64::try_from(wait.micros).unwrap_or_default();
+        let counts = Counts {
+            lock_waits: 1,
+            wait_micros: micros,
+            max_wait_micros: micros,
+            deadlocks: wait.is_deadlock.into(),
+            ..Counts::default()
+        };
+        self.count(wait.key.as_ref(), counts);
+        if self.is_tracing() {
+            let ended = wait.began.saturating_add(wait.micros);
+            lock(&self.timeline).add(Phase::LockWait, wait.began, ended);
+        }
+        self.met().locked = wait.key;
+    }
+
+    fn found_locked(&self, key: &Bytes) {
+        self.met().locked = Some(key.clone());
+    }
+
+    fn found_outdated(&self, key: &Bytes) {
+        // The key that it has waited for is the better guess.
+        self.met().locked.get_or_insert_with(|| key.clone());
+    }
+
+    fn repeated(&self, key: &Bytes) {
+        self.met().repeated.push(key.clone());
+    }
+
+    fn is_tracing(&self) -> bool {
+        self.is_tracing.load(Relaxed)
+    }
+
+    fn traced(&self, hops: Vec<Hop>) {
+        if self.is_tracing() {
+            lock(&self.timeline).answer = Some((hops, self.now()));
+        }
+    }
+}

@@ -126,9 +126,7 @@ pub(crate) struct Configured {
 impl Configured {
     /// Adds the node `sql-1`, which publishes metrics. Returns where PostgreSQL clients connect.
     pub(crate) fn add_sql_node(&mut self) -> String {
-        let sockets = [(); 3].map(|()| free_socket("127.0.0.1"));
-        let [address, metrics, postgres] =
-            sockets.map(|socket| socket.local_addr().expect("its address").to_string());
+        let [address, metrics, postgres] = [(); 3].map(|()| free_address("127.0.0.1"));
         let node = Node {
             name: "sql-1".to_owned(),
             region: String::new(),

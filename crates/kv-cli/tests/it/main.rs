@@ -16,6 +16,8 @@ mod scripts;
 #[cfg(target_os = "linux")]
 mod secured;
 #[cfg(feature = "embedded")]
+mod statement_log;
+#[cfg(feature = "embedded")]
 mod tables;
 mod terminal;
 mod transfers;

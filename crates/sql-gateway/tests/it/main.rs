@@ -40,6 +40,7 @@ mod session_state;
 mod sessions;
 mod shortcuts;
 mod slots;
+mod statements;
 mod subscriptions;
 mod system_keys;
 mod time_zones;

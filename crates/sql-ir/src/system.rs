@@ -188,7 +188,7 @@ impl Builtins {
         self.relations.get(&schema)?.get(name).copied()
     }
 
-    /// The relation of [`SYS`] or [`MERIDIAN`], or that of an extension, that a qualified name means.
+    /// The relation of [`SYS`], [`MERIDIAN`] or an extension that a qualified name means.
     pub fn unlisted_relation(
         &self,
         catalog: &Catalog,

@@ -10,7 +10,15 @@ use tokio_postgres::NoTls;
 async fn statements_are_logged_as_configured_and_without_passwords() {
     let dir = tempfile::tempdir().unwrap();
     let mut dev = Command::new(env!("CARGO_BIN_EXE_kv-cli"))
-        .args(["dev", "--no-shell", "--listen", "127.0.0.1:0", "--postgres", "127.0.0.1:0", "--data"])
+        .args([
+            "dev",
+            "--no-shell",
+            "--listen",
+            "127.0.0.1:0",
+            "--postgres",
+            "127.0.0.1:0",
+            "--data",
+        ])
         .arg(dir.path().join("data"))
         .env_remove("MERIDIAN_LOG")
         .stdin(Stdio::null())
@@ -45,15 +53,28 @@ async fn statements_are_logged_as_configured_and_without_passwords() {
 
     let mut logged = Vec::new();
     while logged.last().is_none_or(|line: &String| !line.contains("'last'")) {
-        let line = lines.next_line().await.unwrap().expect("it logs the last statement");
-        logged.extend(line.split_once("meridian_sql::statements: ").map(|(_, event)| event.to_owned()));
+        let line = lines
+            .next_line()
+            .await
+            .unwrap()
+            .expect("it logs the last statement");
+        logged.extend(
+            line.split_once("meridian_sql::statements: ")
+                .map(|(_, event)| event.to_owned()),
+        );
     }
     let [ddl, slow] = logged.as_slice() else {
         panic!("{logged:?}");
     };
     let who = r#"user="me" database="meridian" pid="#;
     assert!(ddl.starts_with(&format!("statement {who}")), "{ddl}");
-    assert!(ddl.ends_with(r#"statement="CREATE ROLE ann PASSWORD ?""#), "{ddl}");
-    assert!(slow.starts_with("duration duration_ms=") && slow.contains(who), "{slow}");
+    assert!(
+        ddl.ends_with(r#"statement="CREATE ROLE ann PASSWORD ?""#),
+        "{ddl}"
+    );
+    assert!(
+        slow.starts_with("duration duration_ms=") && slow.contains(who),
+        "{slow}"
+    );
     assert!(slow.ends_with(r#"statement="SELECT\n'last'""#), "{slow}");
 }

@@ -42,7 +42,10 @@ async fn statements_that_succeed_count_by_their_structure() {
     run(&client, &texts).await;
     let duplicate = "INSERT INTO t VALUES (1, 'x'), (5, 'y')";
     assert_eq!(code(&client, duplicate).await, SqlState::UNIQUE_VIOLATION);
-    assert_eq!(code(&client, "SELECT 1 / (a - 1) FROM t").await, SqlState::DIVISION_BY_ZERO);
+    assert_eq!(
+        code(&client, "SELECT 1 / (a - 1) FROM t").await,
+        SqlState::DIVISION_BY_ZERO
+    );
     let prepared = client.prepare("SELECT a FROM t WHERE a < $1").await.unwrap();
     for _ in 0..3 {
         client.query(&prepared, &[&2_i32]).await.unwrap();
@@ -118,8 +121,16 @@ async fn the_entries_of_two_nodes_add_up_and_are_reset_together() {
     let pair = Pair::open().await;
     let (a, b) = (pair.a.connect().await, pair.b.connect().await);
     run(&a, &["SELECT pg_sleep(0)", "SELECT 1 AS one"]).await;
-    run(&b, &["select PG_SLEEP(0.01)", "SELECT 1 AS one", "SELECT 1 AS two"]).await;
-    let all = ["SELECT $1 AS one|2", "SELECT $1 AS two|1", "SELECT pg_sleep($1)|2"];
+    run(
+        &b,
+        &["select PG_SLEEP(0.01)", "SELECT 1 AS one", "SELECT 1 AS two"],
+    )
+    .await;
+    let all = [
+        "SELECT $1 AS one|2",
+        "SELECT $1 AS two|1",
+        "SELECT pg_sleep($1)|2",
+    ];
     assert_eq!(entries(&a, "query, calls").await, all);
     assert_eq!(entries(&b, "query, calls").await, all);
     let of_two_calls = "SELECT abs(total_exec_time - min_exec_time - max_exec_time) < 1e-6, \
@@ -128,9 +139,18 @@ async fn the_entries_of_two_nodes_add_up_and_are_reset_together() {
     assert_eq!(rows(&a, of_two_calls).await, ["t|t|t"]);
 
     let reset_one = |arguments: &str| {
-        format!("SELECT pg_stat_statements_reset({arguments}) FROM pg_stat_statements WHERE query LIKE '%one'")
+        format!(
+            "SELECT pg_stat_statements_reset({arguments}) FROM pg_stat_statements WHERE query LIKE '%one'"
+        )
     };
-    run(&a, &[reset_one("1, dbid, queryid").as_str(), reset_one("userid, 1").as_str()]).await;
+    run(
+        &a,
+        &[
+            reset_one("1, dbid, queryid").as_str(),
+            reset_one("userid, 1").as_str(),
+        ],
+    )
+    .await;
     assert_eq!(entries(&b, "query, calls").await, all);
     run(&a, &[reset_one("userid, dbid, queryid").as_str()]).await;
     assert_eq!(entries(&b, "query, calls").await, all[1..]);
@@ -176,7 +196,11 @@ async fn users_see_only_their_own_texts_and_plans() {
             "SET log_min_duration_statement = 0",
             "SET log_statement = 'all'",
         ] {
-            assert_eq!(code(&client, text).await, SqlState::INSUFFICIENT_PRIVILEGE, "{text}");
+            assert_eq!(
+                code(&client, text).await,
+                SqlState::INSUFFICIENT_PRIVILEGE,
+                "{text}"
+            );
         }
     }
     run(&client, &["RESET ROLE"]).await;
@@ -209,12 +233,26 @@ async fn the_console_hides_its_polling_but_nothing_that_uses_tables() {
     let client = server.connect().await;
     let console = server.connect_with("application_name='meridian console'").await;
     run(&client, &["CREATE TABLE t (a int)", RESET]).await;
-    let polls = ["SET timezone = 'UTC'", "SELECT count(*) FROM pg_class", "SELECT (SELECT count(*) FROM t)"];
+    let polls = [
+        "SET timezone = 'UTC'",
+        "SELECT count(*) FROM pg_class",
+        "SELECT (SELECT count(*) FROM t)",
+    ];
     run(&console, &polls).await;
-    run(&client, &["/* meridian console */ SELECT 1", "/* meridian console */ DELETE FROM t"]).await;
+    run(
+        &client,
+        &[
+            "/* meridian console */ SELECT 1",
+            "/* meridian console */ DELETE FROM t",
+        ],
+    )
+    .await;
     assert_eq!(
         entries(&client, "query").await,
-        ["/* meridian console */ DELETE FROM t", "SELECT (SELECT count(*) FROM t)"]
+        [
+            "/* meridian console */ DELETE FROM t",
+            "SELECT (SELECT count(*) FROM t)"
+        ]
     );
 }
 
@@ -228,15 +266,31 @@ async fn the_views_are_found_and_dumped_in_the_schema_of_their_extension() {
         "CREATE VIEW slow AS SELECT query FROM public.pg_stat_statements",
     ];
     run(&client, &texts).await;
-    for name in ["slow", "public.pg_stat_statements(true)", "public.pg_stat_statements_info"] {
+    for name in [
+        "slow",
+        "public.pg_stat_statements(true)",
+        "public.pg_stat_statements_info",
+    ] {
         assert_eq!(rows(&client, &count(name)).await, ["t"], "{name}");
     }
     let drop = "DROP EXTENSION pg_stat_statements";
     assert_eq!(code(&client, drop).await, SqlState::DEPENDENT_OBJECTS_STILL_EXIST);
-    run(&client, &["CREATE SCHEMA tools; ALTER EXTENSION pg_stat_statements SET SCHEMA tools"]).await;
+    run(
+        &client,
+        &["CREATE SCHEMA tools; ALTER EXTENSION pg_stat_statements SET SCHEMA tools"],
+    )
+    .await;
     assert_eq!(rows(&client, &count("tools.pg_stat_statements")).await, ["t"]);
-    assert_eq!(code(&client, &count("public.pg_stat_statements")).await, SqlState::UNDEFINED_TABLE);
+    assert_eq!(
+        code(&client, &count("public.pg_stat_statements")).await,
+        SqlState::UNDEFINED_TABLE
+    );
     run(&client, &["SET search_path = ''"]).await;
-    let definition = rows(&client, "SELECT pg_get_viewdef('public.slow'::regclass)").await.concat();
-    assert!(definition.ends_with("FROM tools.pg_stat_statements;"), "{definition}");
+    let definition = rows(&client, "SELECT pg_get_viewdef('public.slow'::regclass)")
+        .await
+        .concat();
+    assert!(
+        definition.ends_with("FROM tools.pg_stat_statements;"),
+        "{definition}"
+    );
 }

@@ -125,11 +125,6 @@ impl Tracker {
         Some(syntax::query_id(statement)).filter(|id| self.options.has_query_ids && *id != 0)
     }
 
-    /// The statement that is running.
-    pub(super) fn running(&self) -> Option<&Arc<Prepared>> {
-        self.running.as_ref().map(|call| &call.prepared)
-    }
-
     /// Whether the session calls itself the web console's.
     pub(super) fn is_console(&self) -> bool {
         self.options.is_console

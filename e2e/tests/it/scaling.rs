@@ -1,5 +1,9 @@
 //! What each journal and storage node receives, stores and computes under the same load, with three
 //! of each and with six. Prints a table: run it with `--nocapture`. It needs Linux and `ss`.
+//!
+//! A journal node saves less than half of its processor time, because it filters its entries for
+//! the feeds of all replicas. With single puts, a storage node saves only while its replicas are
+//! not read, so that their feeds arrive in batches.
 
 use std::collections::BTreeMap;
 use std::process::Command;

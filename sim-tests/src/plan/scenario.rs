@@ -2,6 +2,15 @@
 //!
 //! `large` has 60 nodes and 256 ranges, `small` 20 and 64. They have no archive; all other checkers
 //! run.
+//!
+//! What grows faster than the cluster:
+//!
+//! - **Feeds:** each replica follows every journal group, and gets messages even for other keys. A
+//!   larger `max_shard_bytes` means fewer replicas.
+//! - **The cluster map:** each change sends all of it to every node and replica.
+//! - **A takeover** asks every other range (R19), so a start of all owners is quadratic.
+//!
+//! A range in use is closed periodically, so at a low rate most messages follow time, not commits.
 
 use std::time::Duration;
 

@@ -34,6 +34,18 @@ pub struct RangesPage {
     pub outputs: Vec<Bytes>,
     /// The rows that follow after those, and that the program has not seen.
     pub rows: Vec<Row>,
+    /// How many rows the program has read for this page. 0 from older servers.
+    pub evaluated: u64,
+}
+
+impl RangesPage {
+    pub(crate) fn of(page: ScanPage) -> Self {
+        Self {
+            outputs: page.outputs,
+            rows: page.rows.into_iter().map(Row::from).collect(),
+            evaluated: page.evaluated,
+        }
+    }
 }
 
 /// The pages of many ranges, in the order of their keys. Made by [`Txn::scan_ranges`].
@@ -71,10 +83,7 @@ impl Txn {
 impl RangesScan {
     /// The next page, which may be empty; `None` after the last.
     pub async fn next_page(&mut self) -> Result<Option<RangesPage>> {
-        Ok(self.receive().await?.map(|page| RangesPage {
-            outputs: page.outputs,
-            rows: page.rows.into_iter().map(Row::from).collect(),
-        }))
+        Ok(self.receive().await?.map(RangesPage::of))
     }
 
     /// Whether the ranges that were requested are read, and the first key of the others.

@@ -61,6 +61,8 @@ pub(crate) struct Cursor {
     page_rows: u64,
     /// Outputs of the program. They precede `rows`.
     pub(crate) outputs: Vec<Bytes>,
+    /// How many rows the program has read since the last page was returned.
+    pub(crate) evaluated: u64,
     pub(crate) rows: Vec<Row>,
     /// The number of rows read so far.
     pub(crate) found: u64,
@@ -92,6 +94,7 @@ impl Cursor {
             later,
             page_rows: 0,
             outputs: Vec::new(),
+            evaluated: 0,
             rows: Vec::new(),
             found: 0,
             read_all: false,
@@ -251,6 +254,7 @@ impl Cursor {
                 debug_assert!(self.rows.is_empty(), "storage is asked only for lack of rows");
                 self.outputs
                     .extend(Some(page.output).filter(|output| !output.is_empty()));
+                self.evaluated += page.evaluated;
                 self.rows = rows;
             }
         }

@@ -263,7 +263,10 @@ impl Scan {
             }
             let has_ended = self.cursor.read_all && !self.cursor.has_ready();
             match has_ended.then(|| self.ahead.pop_front()).flatten() {
-                Some(next) => self.cursor = next,
+                Some(mut next) => {
+                    next.evaluated += self.cursor.evaluated;
+                    self.cursor = next;
+                }
                 None => break,
             }
         }
@@ -298,6 +301,7 @@ impl Scan {
             last: cursor.read_all && cursor.rows.is_empty() && self.ahead.is_empty(),
             snapshot: None,
             outputs: std::mem::take(&mut cursor.outputs),
+            evaluated: std::mem::take(&mut cursor.evaluated),
             reads_further: !self.spec.further.is_empty(),
         }
     }

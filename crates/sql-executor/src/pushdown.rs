@@ -45,8 +45,10 @@ impl Pages<'_> {
                 self.run
                     .load_batch(self.scan, &mut self.unloaded, env, &mut self.held),
             );
-            let (outputs, entries) = (Vec::new(), entries.await?);
-            return Ok(Some(ProgramPage { outputs, entries }));
+            return Ok(Some(ProgramPage {
+                entries: entries.await?,
+                ..ProgramPage::default()
+            }));
         }
         let Some(mut page) = self.pages.next().await? else {
             return Ok(None);

@@ -30,6 +30,7 @@ impl ProgramPages for ClientPages {
             let page = self.0.next_page().await.map_err(read_error)?;
             Ok(page.map(|page| ProgramPage {
                 outputs: page.outputs,
+                evaluated: page.evaluated,
                 entries: entries(page.rows),
             }))
         }

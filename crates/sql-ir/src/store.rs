@@ -81,10 +81,12 @@ pub struct ProgramScan {
 }
 
 /// A page of such a scan.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ProgramPage {
     /// What the program has computed from some entries.
     pub outputs: Vec<Bytes>,
+    /// How many entries it has read for that. 0 from older nodes.
+    pub evaluated: u64,
     /// The entries after those, which it has not evaluated.
     pub entries: Vec<KeyValue>,
 }

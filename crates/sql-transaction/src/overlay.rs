@@ -295,8 +295,8 @@ impl Interleaved {
                 && let Some((key, version)) = self.writes.pop_front()
             {
                 return Ok(Some(ProgramPage {
-                    outputs: Vec::new(),
                     entries: version.value.map(|value| (key, value)).into_iter().collect(),
+                    ..ProgramPage::default()
                 }));
             }
             if first.is_none() {
@@ -313,8 +313,11 @@ struct Plain(Box<dyn Pages>);
 impl ProgramPages for Plain {
     fn next(&mut self) -> BoxFuture<'_, SqlResult<Option<ProgramPage>>> {
         async move {
-            let (outputs, entries) = (Vec::new(), self.0.next().await?);
-            Ok((!entries.is_empty()).then_some(ProgramPage { outputs, entries }))
+            let page = ProgramPage {
+                entries: self.0.next().await?,
+                ..ProgramPage::default()
+            };
+            Ok((!page.entries.is_empty()).then_some(page))
         }
         .boxed()
     }

@@ -12,7 +12,7 @@ use super::state::{Shared, Source, View, suspended};
 use crate::error::Result;
 use crate::options::ScanOptions;
 use crate::ranges::{RangesPage, RangesRequest, RangesScan};
-use crate::scan::{Row, Scan};
+use crate::scan::Scan;
 use crate::txn::Txn;
 
 /// The pages of a scan of a [`Resumable`] transaction. It keeps its snapshot after a refresh, and
@@ -114,8 +114,7 @@ impl ResumableScan {
                     if !matches!(self.position, Position::End) {
                         self.park(&source, open);
                     }
-                    let (outputs, rows) = (page.outputs, page.rows.into_iter().map(Row::from).collect());
-                    return Ok(Some(RangesPage { outputs, rows }));
+                    return Ok(Some(RangesPage::of(page)));
                 }
                 Ok(_) => {}
                 Err(error) => Box::pin(shared.recover(&source, error, &mut retries)).await?,

@@ -10,6 +10,8 @@ pub(super) struct Evaluation {
     /// The output precedes the rows of a page, so after one declined entry all are declined.
     has_declined: bool,
     has_panicked: bool,
+    /// How many entries it has taken.
+    pub taken: u64,
 }
 
 impl Evaluation {
@@ -20,6 +22,7 @@ impl Evaluation {
             program: catch_unwind(|| start(program)).ok()??,
             has_declined: false,
             has_panicked: false,
+            taken: 0,
         })
     }
 
@@ -38,6 +41,7 @@ impl Evaluation {
             work = added.ok().flatten();
         }
         self.has_declined = work.is_none();
+        self.taken += u64::from(work.is_some());
         work
     }
 

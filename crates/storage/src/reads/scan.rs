@@ -207,6 +207,7 @@ impl Scan {
     fn finish(&mut self) -> Step {
         let mut page = std::mem::take(&mut self.progress.page);
         if let Some(evaluation) = self.evaluation.take() {
+            page.evaluated = evaluation.taken;
             let Some(output) = evaluation.finish() else {
                 self.progress = Progress::new(&self.first, self.page_keys);
                 return Step::More;

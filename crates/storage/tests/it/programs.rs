@@ -128,6 +128,7 @@ async fn what_a_program_does_not_compute_is_returned_as_rows() {
             all.split_at(computed),
             "{program}"
         );
+        assert_eq!(page.evaluated, computed as u64, "{program}");
     }
     let other_keys = ScanKeys {
         start: "a".into(),

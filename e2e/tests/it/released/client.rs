@@ -445,6 +445,7 @@ async fn scans(txn: &Txn) -> Result<()> {
     if let Some(RangesPage { outputs, rows, .. }) = RangesScan::next_page(&mut ranges).await? {
         let _: (Vec<Bytes>, Vec<Row>) = (outputs, rows);
     }
+    let _: u64 = RangesPage::default().evaluated;
     Ok(())
 }
 

@@ -9,6 +9,7 @@ mod simple;
 use std::time::Duration;
 
 use meridian_sql_types::SqlError;
+use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Statement, StatementKind};
 use tokio::time::{Instant, timeout_at};
 
@@ -39,6 +40,8 @@ pub(crate) struct Connection {
     is_listening: bool,
     /// When `transaction_timeout` ends the connection, unless the transaction ends first.
     deadline: Option<Instant>,
+    /// Whether the client has said that it leaves.
+    has_terminated: bool,
 }
 
 impl Connection {
@@ -59,6 +62,7 @@ impl Connection {
             is_due: false,
             is_listening: false,
             deadline: None,
+            has_terminated: false,
         }
     }
 
@@ -84,6 +88,12 @@ impl Connection {
         if let Stop::Fatal(error) = &end {
             session.count_error(error.code);
         }
+        let has_terminated = self.has_terminated;
+        session.context().tally.count(|counts| match &end {
+            Stop::Fatal(error) if error.code == state::ADMIN_SHUTDOWN => counts.killed += 1,
+            Stop::Fatal(_) => counts.fatal += 1,
+            _ => counts.abandoned += u64::from(!has_terminated),
+        });
         session.abort();
         drop(session);
         drop(self.interrupts);
@@ -163,7 +173,10 @@ impl Connection {
 
     async fn handle(&mut self, request: Request) -> Result<(), Stop> {
         match request {
-            Request::Terminate => return Err(Stop::Gone),
+            Request::Terminate => {
+                self.has_terminated = true;
+                return Err(Stop::Gone);
+            }
             Request::Sync => self.sync().await,
             _ if self.is_skipping => {}
             Request::Query(text) => {

@@ -248,7 +248,7 @@ impl Run {
             let search = Search::referenced(child, key, &types, &gone);
             let referenced = self.referenced_values(&search, env).await?;
             gone.retain(|values| referenced.contains(&HashKey(values.clone())));
-            let are_back = self.have_parents(parent, key, &gone).await?;
+            let are_back = self.have_parents(parent, key, &gone, env).await?;
             let missing = gone.into_iter().zip(are_back).filter(|(_, is_back)| !is_back);
             let missing: HashSet<HashKey> = missing.map(|(values, _)| HashKey(values)).collect();
             checks.retain(|check| match check {
@@ -269,7 +269,7 @@ impl Run {
             return Ok(());
         };
         let referenced = KeyTypes::new(child, parent, key).referenced(wanted, &env.context);
-        if self.has_parent(parent, key, &referenced).await?
+        if self.has_parent(parent, key, &referenced, env).await?
             || !self.still_refers(child, key, row, wanted, env).await?
         {
             return Ok(());
@@ -302,7 +302,7 @@ impl Run {
         let types = KeyTypes::new(child, parent, key);
         let search = Search::referenced(child, key, &types, std::slice::from_ref(gone));
         if !self.has_referring(&search, env).await?
-            || action == Action::NoAction && self.has_parent(parent, key, gone).await?
+            || action == Action::NoAction && self.has_parent(parent, key, gone, env).await?
         {
             return Ok(());
         }
@@ -342,9 +342,9 @@ impl Run {
     }
 
     /// Whether the row that a foreign key means exists.
-    async fn has_parent(&self, parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<bool> {
+    async fn has_parent(&self, parent: &Table, key: &ForeignKey, wanted: &Row, env: &Env) -> SqlResult<bool> {
         Ok(self
-            .have_parents(parent, key, std::slice::from_ref(wanted))
+            .have_parents(parent, key, std::slice::from_ref(wanted), env)
             .await?
             == [true])
     }

@@ -18,7 +18,7 @@
 //! | `spill` | temporary files, for rows beyond `work_mem` |
 //! | `eval`, `subquery`, `hash_lookup`, `cache` | expressions that can wait |
 //! | `waiting`, `sequence`, `advisory` | functions that wait |
-//! | `sample`, `sizes` | draws rows, at a bounded cost; the sizes of tables and databases |
+//! | `sample` | draws rows, at a bounded cost |
 //! | `signals` | what LISTEN and NOTIFY will do at the commit |
 //! | [`slots`] | replication slots |
 //! | `routines` | calls of the functions and procedures of users |
@@ -33,7 +33,7 @@
 //! | `locks` | the row and table locks of a transaction |
 //! | `additions` | finds updates that commute |
 //! | `claims` | unique indexes while they are built |
-//! | `measure` | EXPLAIN ANALYZE |
+//! | `measure`, `counts` | EXPLAIN ANALYZE; the scans and rows of each table and index |
 //! | `monitoring` | the statistics that a statement has read; its signals and resets |
 //! | `versions` | features that need a raised cluster version |
 #![forbid(unsafe_code)]
@@ -47,6 +47,7 @@ mod checks;
 mod chunks;
 mod claims;
 mod constraint_modes;
+mod counts;
 mod cte;
 mod deferrable;
 mod duplicates;
@@ -85,7 +86,6 @@ mod scan;
 mod sequence;
 mod set;
 mod signals;
-mod sizes;
 pub mod slots;
 mod snapshot;
 mod sort;
@@ -105,6 +105,7 @@ pub use batches::BATCH_BYTES;
 pub use checks::Checks;
 pub use chunks::Chunks;
 pub use constraint_modes::ConstraintModes;
+pub use counts::{ChangesMark, RowChanges};
 pub use deferrable::deferrable_prefix;
 pub use duplicates::constraint_names;
 pub use duplicates::{not_unique, shown};

@@ -138,6 +138,8 @@ impl<'a> NestedLoop<'a> {
             self.chunk = (left.len() / 8).max(1);
             return Ok(0);
         };
+        let searches = wanted.iter().map(Vec::len).sum();
+        self.run.reads(self.env).scan(scan.scan, searches, 0, 0);
         for (row, spans) in left.iter().zip(&wanted) {
             let mut is_matched = false;
             for span in spans {

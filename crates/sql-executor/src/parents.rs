@@ -88,7 +88,7 @@ impl Run {
                 .iter()
                 .map(|values| types.referenced(values, &env.context))
                 .collect();
-            found.extend(self.have_parents(parent, key, &wanted).await?);
+            found.extend(self.have_parents(parent, key, &wanted, env).await?);
         }
         Ok(found)
     }
@@ -100,6 +100,7 @@ impl Run {
         parent: &Table,
         key: &ForeignKey,
         wanted: &[Row],
+        env: &Env,
     ) -> SqlResult<Vec<bool>> {
         let (mut positions, mut keys) = (Vec::new(), Vec::new());
         for (position, values) in wanted.iter().enumerate() {
@@ -117,6 +118,8 @@ impl Run {
         let has_guards = self.locking.snapshot.is_some() && !self.locking.has_new_parents;
         let found = self.txn.get(keys.clone(), !has_guards).await?;
         let index = parent.unique_over(&key.to_columns).unwrap_or_default();
+        let rows = found.iter().flatten().count();
+        self.reads(env).index(parent, index, keys.len(), rows, rows);
         for ((position, key), value) in positions.into_iter().zip(keys).zip(found) {
             let (Some(value), Some(exists)) = (value, exists.get_mut(position)) else {
                 continue;

@@ -6,6 +6,7 @@ pub mod lookups;
 use bytes::Bytes;
 
 use super::BATCH;
+use super::counts::Reads;
 use super::eval::is_plain;
 use super::rows::decode_some;
 use super::scan::{Span, spans};
@@ -77,6 +78,8 @@ pub fn needs_large(plan: &Plan, found: &[Option<Bytes>]) -> bool {
 pub fn rows(plan: &Plan, found: Vec<Option<Bytes>>, env: &Env) -> SqlResult<Vec<Row>> {
     match plan {
         Plan::Scan(scan) => {
+            let count = found.iter().flatten().count();
+            Reads::of(env).scan(scan, found.len().max(1), count, count);
             let rows = found.into_iter().flatten();
             let rows =
                 rows.map(|row| decode_some(&scan.table, &row, &env.catalog, scan.projection.as_deref()));

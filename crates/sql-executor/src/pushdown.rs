@@ -53,6 +53,8 @@ impl Pages<'_> {
         let Some(mut page) = self.pages.next().await? else {
             return Ok(None);
         };
+        let read = page.entries.len() + page.evaluated as usize;
+        self.run.reads(env).entries(self.scan, read, read);
         let entries = page.entries.iter().map(|(key, value)| key.len() + value.len());
         self.held
             .set(page.outputs.iter().map(Bytes::len).chain(entries).sum())?;
@@ -234,23 +236,24 @@ impl Run {
         let Some(ranges) = ascending_ranges(spans(scan, env)?) else {
             return Ok(None);
         };
+        let searches = ranges.len();
         let request = ProgramScan {
             ranges,
             program,
             first_page_rows: first_page(scan, env)?,
             for_update,
         };
-        Ok(self
-            .reader()
-            .scan_with_program(request)
-            .await?
-            .map(|pages| Pages {
-                run: self,
-                scan,
-                pages,
-                unloaded: Vec::new().into_iter(),
-                held: self.memory.hold(),
-            }))
+        let Some(pages) = self.reader().scan_with_program(request).await? else {
+            return Ok(None);
+        };
+        self.reads(env).begin(scan, searches);
+        Ok(Some(Pages {
+            run: self,
+            scan,
+            pages,
+            unloaded: Vec::new().into_iter(),
+            held: self.memory.hold(),
+        }))
     }
 }
 

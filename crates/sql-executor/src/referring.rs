@@ -157,12 +157,14 @@ impl Matcher<'_> {
             .await
     }
 
-    async fn offer_pages(&mut self, mut pages: Box<dyn Pages>) -> SqlResult<()> {
+    async fn offer_pages(&mut self, access: &Access, mut pages: Box<dyn Pages>) -> SqlResult<()> {
         loop {
             let page = pages.next().await?;
             if page.is_empty() {
                 return Ok(());
             }
+            let rows = if self.has_rows { page.len() } else { 0 };
+            access.count(self.run.reads(self.env), self.search.child, 0, page.len(), rows);
             self.offer(page).await?;
         }
     }
@@ -179,6 +181,7 @@ impl Matcher<'_> {
                 is_last = page.is_empty();
                 entries.extend(page.into_iter().map(|(_, value)| value));
             }
+            access.count(self.run.reads(self.env), child, 0, entries.len(), entries.len());
             let keys = row_keys_of(child, access.index, &entries);
             is_checked = is_checked || self.run.check_rows(child, &keys).await?;
             let mut keys = keys.as_slice();
@@ -235,6 +238,7 @@ impl Run {
             self.transaction.locks.note_read(child.storage);
             let access = Access::choose(search, || self.session.definitions.rules(child, env))?;
             let mut ranges = access.ranges(search)?;
+            access.count(self.reads(env), child, ranges.len(), 0, 0);
             // Later scans must not see what the reader has changed meanwhile.
             let needs_view = ranges.len() > MAX_RANGES && source.view.is_none();
             let frozen = needs_view.then(|| self.frozen_view()).transpose()?;
@@ -267,7 +271,7 @@ impl Run {
                     .checked_pages(first, source.view.or(frozen.as_deref()))
                     .await?;
                 match pages {
-                    Some(pages) if is_covered => matcher.offer_pages(pages).await?,
+                    Some(pages) if is_covered => matcher.offer_pages(&access, pages).await?,
                     Some(pages) => matcher.offer_rows(&access, pages).await?,
                     None => {}
                 }

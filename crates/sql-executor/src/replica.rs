@@ -247,6 +247,8 @@ impl Replica {
         assigned: Option<&[usize]>,
     ) -> SqlResult<()> {
         let (run, table) = (writer.run, &*self.table);
+        let reads = run.reads(&self.env);
+        reads.index(table, index, keys.len(), 0, 0);
         if index > 0 {
             let entries = run.txn.get(keys, false).await?;
             (keys, tuples) = (entries.into_iter().zip(tuples))
@@ -260,6 +262,8 @@ impl Replica {
         while let Some(keys) = fetch.next(&mut rest) {
             let all = run.txn.get(keys.to_vec(), false).await?;
             fetch.learn(all.iter().flatten());
+            let rows = all.iter().flatten().count();
+            reads.index(table, index, 0, rows, rows);
             for stored in all {
                 let (Some(stored), Some(tuple)) = (stored, tuples.next()) else {
                     continue;

@@ -7,15 +7,15 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use meridian_sql_ir::catalog::{Catalog, Column, Table};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::TableRules;
-use meridian_sql_ir::statistics::Changes;
 use meridian_sql_ir::store::{Store, Transaction};
 use meridian_sql_types::memory::Memory;
-use meridian_sql_types::{Datum, Oid, SqlResult};
+use meridian_sql_types::{Datum, SqlResult};
 use meridian_types::Addition;
 
 use crate::advisory::{AdvisoryCall, AdvisoryCalls};
 use crate::cache::ResultCache;
 use crate::checks::PostponedChecks;
+use crate::counts::RowChanges;
 use crate::cte::Ctes;
 use crate::locks::WriteLocks;
 use crate::monitoring::{Commands, StatisticsSnapshot};
@@ -73,8 +73,8 @@ pub struct TransactionScope {
     pub constraints: Mutex<crate::ConstraintModes>,
     /// The tables that it has written.
     pub written_tables: Mutex<BTreeSet<u32>>,
-    /// How many rows it has written, by table and storage. Undone ones count too.
-    pub changes: Mutex<BTreeMap<(Oid, u32), Changes>>,
+    /// How many rows it has written.
+    pub changes: RowChanges,
     /// The tables whose definitions must be the same at its commit.
     pub kept_tables: Mutex<BTreeSet<u32>>,
     /// The locks that its commit enforces.
@@ -104,7 +104,7 @@ impl TransactionScope {
             deferred: Mutex::default(),
             constraints: Mutex::default(),
             written_tables: Mutex::default(),
-            changes: Mutex::default(),
+            changes: RowChanges::default(),
             kept_tables: Mutex::default(),
             locks: Locks::default(),
             held,
@@ -114,17 +114,6 @@ impl TransactionScope {
             written: Written::default(),
             next_event: AtomicU64::new(0),
             spill: OnceLock::new(),
-        }
-    }
-
-    /// Counts written rows for the statistics. `sign`: 1 for inserted ones, -1 for deleted ones.
-    pub(crate) fn count_rows(&self, table: &Table, rows: usize, sign: i64) {
-        let changed = i64::try_from(rows).unwrap_or(i64::MAX);
-        if changed > 0 {
-            let mut all = lock(&self.changes);
-            let known = all.entry((table.oid, table.storage)).or_default();
-            let added = sign * changed;
-            *known = *known + Changes { added, changed };
         }
     }
 }

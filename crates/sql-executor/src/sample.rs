@@ -29,6 +29,11 @@ const CONCURRENCY: usize = 8;
 /// How often ranges are halved at most. What is left then is not counted.
 const MAX_DEPTH: usize = 96;
 
+/// A request to the store costs about as much as so many short rows.
+pub const REQUEST_COST: u64 = 50;
+/// So do so many bytes of a row as one.
+const BYTES_PER_COST: u64 = 128;
+
 /// What a sample may cost.
 #[derive(Clone, Copy)]
 pub struct Limits {
@@ -54,6 +59,8 @@ pub struct Sample {
     pub total: f64,
     /// How many bytes the keys and values of these have.
     pub total_bytes: f64,
+    /// What drawing it has cost. A short row that was read counts 1.
+    pub cost: u64,
 }
 
 /// A row of a sample.
@@ -77,6 +84,7 @@ struct Reservoir<'a> {
     total: f64,
     total_bytes: f64,
     blocks: u32,
+    cost: u64,
     held: &'a mut Held,
 }
 
@@ -85,6 +93,7 @@ type Range = (Bytes, Bytes);
 impl Reservoir<'_> {
     /// Offers a row that stands for `weight` rows of the table.
     fn offer(&mut self, (key, stored): &KeyValue, weight: f64) -> SqlResult<()> {
+        self.cost += 1 + stored.len() as u64 / BYTES_PER_COST;
         self.total += weight;
         self.total_bytes += weight * (key.len() + stored.len()) as f64;
         let priority = self.random.fraction() / weight;
@@ -145,6 +154,7 @@ impl Reservoir<'_> {
             let blocks = halves.into_iter().flatten().map(|half| block(txn, half));
             for (rows, rest) in try_join_all(blocks).await? {
                 self.blocks += 1;
+                self.cost += REQUEST_COST;
                 for row in &rows {
                     self.offer(row, weight)?;
                 }
@@ -171,6 +181,7 @@ pub async fn draw(
         total: 0.0,
         total_bytes: 0.0,
         blocks: 0,
+        cost: REQUEST_COST,
         held,
     };
     let mut ranges = Vec::from_iter(reservoir.scan(txn, range).await?);
@@ -189,6 +200,7 @@ pub async fn draw(
         rows,
         total: reservoir.total.round(),
         total_bytes: reservoir.total_bytes,
+        cost: reservoir.cost,
     })
 }
 

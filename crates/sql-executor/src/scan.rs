@@ -112,7 +112,8 @@ impl Run {
             };
             let bounded = evaluated.as_deref().unwrap_or(scan);
             let mut reader = Reader::new(self, scan, for_update, first_page(scan, &env)?, out);
-            reader.env = Some(&env);
+            let reads = self.reads(&env);
+            (reader.env, reader.reads) = (Some(&env), reads);
             if let Some(offset) = &scan.offset {
                 reader.skipped = self.offset(Some(offset), &env).await?;
             }
@@ -123,8 +124,10 @@ impl Run {
                 [] => spans(bounded, &env)?,
                 parts => Box::pin(reader.united(parts, &env)).await?,
             };
+            reads.begin(scan, spans.len());
             match self.prefetched.get(scan, &spans) {
                 Some([complete, others]) => {
+                    reads.entries(scan, complete.len(), complete.len());
                     reader.send(complete).await?;
                     reader.emit(others).await
                 }
@@ -143,7 +146,7 @@ impl Run {
         self.transaction.locks.note_read(scan.table.storage);
         produce(move |out| async move {
             let mut reader = Reader::new(self, scan, false, 0, out).ascending();
-            reader.env = Some(env);
+            (reader.env, reader.reads) = (Some(env), self.reads(env));
             reader.read(spans).await
         })
     }

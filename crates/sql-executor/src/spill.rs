@@ -23,6 +23,7 @@ use meridian_sql_ir::temp::file_error;
 pub use meridian_sql_ir::temp::{TempFile, TempFiles, TempSpace};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Budget, Held, Memory};
+use meridian_sql_types::tally::Tally;
 use meridian_sql_types::{SqlError, SqlResult};
 
 pub use self::key_set::KeySet;
@@ -53,6 +54,7 @@ pub(crate) struct Spill {
     /// The setting `temp_file_limit`.
     max_file_bytes: Option<u64>,
     blocks: Mutex<Blocks>,
+    tally: Tally,
 }
 
 /// The blocks of the file, by their offsets.
@@ -98,6 +100,7 @@ impl Run {
                 rows => rows,
             },
             max_file_bytes: max_file_kib.map(|kib| kib << 10),
+            tally: env.context.tracked().clone(),
             blocks: Mutex::new(Blocks {
                 file: None,
                 bytes: 0,
@@ -179,6 +182,10 @@ impl Spill {
         }
         space.take(self.budget.tenant(), BLOCK_BYTES as u64, length)?;
         blocks.bytes = length;
+        self.tally.count(|counts| {
+            counts.temp_files += u64::from(blocks.file.is_none());
+            counts.temp_bytes += BLOCK_BYTES as u64;
+        });
         blocks.file.get_or_insert_with(|| space.create());
         Ok(offset)
     }

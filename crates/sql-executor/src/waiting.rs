@@ -41,7 +41,6 @@ fn all(of_engine: EngineFunctions) -> impl Iterator<Item = &'static WaitingFunct
         crate::triggers::FUNCTIONS,
         crate::signals::FUNCTIONS,
         crate::passwords::FUNCTIONS,
-        crate::sizes::FUNCTIONS,
         crate::slots::FUNCTIONS,
         crate::locks::view::FUNCTIONS,
         crate::locks::exports::FUNCTIONS,

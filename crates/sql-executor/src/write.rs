@@ -23,7 +23,7 @@ use super::run::lock;
 use super::spill::{KeySet, Spool};
 use super::triggers::Triggers;
 use super::{Checks, Run, check_entry};
-use meridian_sql_ir::catalog::{Table, keys};
+use meridian_sql_ir::catalog::{Event, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::error::{ErrorNames, state};
@@ -145,9 +145,10 @@ impl<'r> Writer<'r> {
         self.run.txn.delete(entry.key).await
     }
 
-    /// Counts rows that are about to change. `sign`: 1 for inserted ones, -1 for deleted ones.
-    fn count_rows(&self, rows: usize, sign: i64) {
-        self.run.transaction.count_rows(&self.table, rows, sign);
+    /// Counts rows that are about to change.
+    fn count_rows(&self, rows: usize, event: Event) {
+        let changes = &self.run.transaction.changes;
+        changes.add(&self.table, event, rows, &self.env.context);
         self.run.transaction.written.add_rows(rows);
         self.env.context.progress.advance(rows);
     }

@@ -27,7 +27,8 @@ pub const MERIDIAN: Oid = Oid(12_998);
 pub const MERIDIAN_ALIAS: &str = "pg_meridian";
 
 /// Computes rows that take waiting. The first argument is the executor's `Run`.
-pub type WaitingRows = for<'a> fn(&'a (dyn Any + Send + Sync), &'a Env) -> BoxFuture<'a, SqlResult<Vec<Row>>>;
+pub type WaitingRows =
+    for<'a> fn(&'a (dyn Any + Send + Sync), &'a Env, &'a Scope) -> BoxFuture<'a, SqlResult<Vec<Row>>>;
 
 /// A relation whose rows are computed from the catalog.
 pub struct Relation {

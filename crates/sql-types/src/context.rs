@@ -7,7 +7,6 @@ use jiff::tz::TimeZone;
 
 use crate::backends::Backend;
 use crate::charset::Charset;
-use crate::counters::Counters;
 use crate::memory::Budget;
 use crate::progress::Progress;
 use crate::random::Random;
@@ -15,6 +14,7 @@ use crate::roles::{Roles, SharedDirectory};
 use crate::session::SessionObjects;
 pub use crate::settings::SettingRequest;
 use crate::settings::Settings;
+use crate::tally::Tally;
 use crate::types::datetime::style::{DateStyle, IntervalStyle};
 
 /// Tells the time, in microseconds since 2000-01-01 UTC.
@@ -64,6 +64,10 @@ pub struct Context {
     pub interval_style: IntervalStyle,
     /// The setting array_nulls.
     pub array_nulls: bool,
+    /// The setting track_counts.
+    pub track_counts: bool,
+    /// What the session has done with its database. See also [`Self::tracked`].
+    pub tally: Tally,
     /// Tells the session from all others in the cluster. Never 0.
     pub session_id: u64,
     /// The current user, whose privileges count.
@@ -102,8 +106,6 @@ pub struct Context {
     pub progress: Arc<Progress>,
     /// What other sessions see of this one.
     pub backend: Arc<Backend>,
-    /// The cumulative statistics of the node.
-    pub counters: Arc<Counters>,
     /// Whether the client wants to cancel the statement. It is for functions, which cannot yield.
     pub is_cancelled: Arc<AtomicBool>,
 }
@@ -159,6 +161,8 @@ impl Default for Context {
             date_style: DateStyle::default(),
             interval_style: IntervalStyle::default(),
             array_nulls: true,
+            track_counts: true,
+            tally: Tally::default(),
             session_id: 1,
             user: "meridian".to_owned(),
             is_definer: false,
@@ -178,7 +182,6 @@ impl Default for Context {
             memory: Arc::default(),
             progress: Arc::default(),
             backend: Arc::default(),
-            counters: Arc::default(),
             is_cancelled: Arc::default(),
         }
     }

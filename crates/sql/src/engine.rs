@@ -99,7 +99,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use futures::future::BoxFuture;
 use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, TempSpace, release_left};
-use meridian_sql_ir::catalog::{Catalog, Job};
+use meridian_sql_ir::catalog::{Catalog, Database, Job};
 use meridian_sql_ir::store::Store;
 pub use meridian_sql_transaction::Clock;
 use meridian_sql_transaction::{Resources, Thresholds, Transactions};
@@ -246,12 +246,14 @@ impl Engine {
         budget: Arc<Budget>,
     ) -> Arc<Self> {
         let catalog = Arc::<Mutex<_>>::default();
+        let statistics = Arc::new(statistics::Statistics::new(
+            store.clone(),
+            clock.clone(),
+            catalog.clone(),
+        ));
+        monitor.databases.add(Database::oid_of(database), &statistics);
         Arc::new(Self {
-            statistics: Arc::new(statistics::Statistics::new(
-                store.clone(),
-                clock.clone(),
-                catalog.clone(),
-            )),
+            statistics,
             transactions: Transactions::new(Resources {
                 store: store.clone(),
                 clock: clock.clone(),

@@ -13,6 +13,7 @@ mod classes;
 mod collations;
 mod comments;
 mod constraints;
+pub(crate) mod counts;
 mod databases;
 pub(crate) mod declare;
 pub(crate) mod dependencies;
@@ -72,6 +73,9 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         collations::RELATIONS,
         comments::RELATIONS,
         constraints::RELATIONS,
+        counts::databases::RELATIONS,
+        counts::relations::RELATIONS,
+        counts::server::RELATIONS,
         databases::RELATIONS,
         dependencies::RELATIONS,
         distributions::RELATIONS,
@@ -116,6 +120,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         classes::FUNCTIONS,
         comments::FUNCTIONS,
         constraints::FUNCTIONS,
+        counts::server::FUNCTIONS,
         dependencies::FUNCTIONS,
         encodings::FUNCTIONS,
         environment::FUNCTIONS,

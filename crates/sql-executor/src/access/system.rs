@@ -60,7 +60,7 @@ impl Run {
 
     async fn rows_within(&self, relation: &Relation, scope: &Scope, env: &Env) -> SqlResult<Vec<Row>> {
         if let Some(rows) = relation.waiting_rows {
-            return rows(self, env).await;
+            return rows(self, env, scope).await;
         }
         let mut env = env.clone();
         match relation.needs {

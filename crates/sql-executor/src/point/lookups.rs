@@ -12,6 +12,7 @@ use meridian_sql_ir::plan::{Join, JoinKind, Plan, TableScan};
 use meridian_sql_types::Datum;
 
 use super::keep;
+use crate::counts::Reads;
 use crate::eval::is_plain;
 use crate::lookup_join::has_equal_keys;
 use crate::rows::row_keys_of;
@@ -68,8 +69,15 @@ pub fn evaluate(plan: &Plan, keys: &[Bytes], values: &[Option<Bytes>], env: &Env
         values,
         used: Vec::new(),
         unknown: 0,
+        counted: [None; MAX_READS],
     };
     let rows = evaluation.rows(plan, env)?;
+    // Only the last evaluation counts. One without keys is never the last.
+    if evaluation.unknown == 0 && !keys.is_empty() {
+        for (scan, searches, found) in evaluation.counted.into_iter().flatten() {
+            Reads::of(env).scan(scan, searches, found, found);
+        }
+    }
     Some(match evaluation.unknown {
         0 => Evaluated::Rows(rows),
         _ => Evaluated::Needs(evaluation.used),
@@ -82,10 +90,12 @@ struct Evaluation<'a> {
     used: Vec<Bytes>,
     /// How many of the used keys were not read. Unless it is 0, rows only lead to further keys.
     unknown: usize,
+    /// Each scan, with how many keys it has looked for, and how many it has found.
+    counted: [Option<(&'a TableScan, usize, usize)>; MAX_READS],
 }
 
 impl<'a> Evaluation<'a> {
-    fn rows(&mut self, plan: &Plan, env: &Env) -> Option<Vec<Row>> {
+    fn rows(&mut self, plan: &'a Plan, env: &Env) -> Option<Vec<Row>> {
         match plan {
             Plan::Scan(scan) => self.scan(scan, env),
             Plan::Filter(input, condition) => keep(self.rows(input, env)?, condition, env).ok(),
@@ -105,9 +115,20 @@ impl<'a> Evaluation<'a> {
         self.values.get(position?)?.as_ref()
     }
 
-    fn scan(&mut self, scan: &TableScan, env: &Env) -> Option<Vec<Row>> {
+    fn count(&mut self, scan: &'a TableScan, searches: usize, found: usize) {
+        let mut slots = self.counted.iter_mut();
+        if let Some(slot) = slots.find(|slot| slot.is_none_or(|(known, ..)| std::ptr::eq(known, scan))) {
+            let (_, all_searches, all_found) = slot.get_or_insert((scan, 0, 0));
+            *all_searches += searches;
+            *all_found += found;
+        }
+    }
+
+    fn scan(&mut self, scan: &'a TableScan, env: &Env) -> Option<Vec<Row>> {
         let (mut rows, mut decoder) = (Vec::new(), None);
-        for span in spans(scan, env).ok()? {
+        let wanted = spans(scan, env).ok()?;
+        let searches = wanted.len();
+        for span in wanted {
             let Span::Key(key) = span else { return None };
             if self.used.len() >= MAX_KEYS {
                 return None;
@@ -126,13 +147,14 @@ impl<'a> Evaluation<'a> {
             decoder.decode(&key, value, &mut row).ok()?;
             rows.push(row);
         }
+        self.count(scan, searches, rows.len());
         match &scan.filter {
             Some(filter) => keep(rows, filter, env).ok(),
             None => Some(rows),
         }
     }
 
-    fn join(&mut self, join: &Join, env: &Env) -> Option<Vec<Row>> {
+    fn join(&mut self, join: &'a Join, env: &Env) -> Option<Vec<Row>> {
         let mut joined = Vec::new();
         for left in self.rows(&join.left, env)? {
             let (left, unknown) = (Arc::new(left), self.unknown);

@@ -1,13 +1,14 @@
 //! Chooses the index in which referring rows are looked for, and its ranges.
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{Index, keys};
+use meridian_sql_ir::catalog::{Index, Table, keys};
 use meridian_sql_ir::expr::{Expr, Kind, Row};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::encoding::key;
 use meridian_sql_types::{Datum, SqlResult};
 
 use super::Search;
+use crate::counts::Reads;
 use crate::foreign_keys::positions;
 use crate::rows::as_stored;
 
@@ -63,6 +64,21 @@ impl Access {
             };
         }
         Ok(best)
+    }
+
+    /// Counts searches, the entries that they have found, and the rows of these.
+    pub(super) fn count(
+        &self,
+        reads: Reads<'_>,
+        table: &Table,
+        searches: usize,
+        entries: usize,
+        rows: usize,
+    ) {
+        match self.prefix {
+            0 => reads.table(table, searches, entries),
+            _ => reads.index(table, self.index, searches, entries, rows),
+        }
     }
 
     /// The ranges that hold the entries of all wanted rows, in ascending order.

@@ -10,6 +10,7 @@ use meridian_sql_types::memory::{Held, size};
 
 use super::spans::{Span, merged, spans};
 use crate::batches::Fetch;
+use crate::counts::Reads;
 use crate::large::has_large_rows;
 use crate::rows::{missing_row, row_keys_of};
 use crate::{Output, Run};
@@ -28,6 +29,8 @@ pub(super) struct Reader<'a> {
     scan: &'a TableScan,
     /// For the large values of rows. `None`: rows are sent as they are stored.
     pub(super) env: Option<&'a Env>,
+    /// Entries that are read ahead are counted by the scan that uses them.
+    pub(super) reads: Reads<'a>,
     for_update: bool,
     fetches_rows: bool,
     is_reverse: bool,
@@ -52,6 +55,7 @@ impl<'a> Reader<'a> {
             run,
             scan,
             env: None,
+            reads: Reads::default(),
             for_update,
             fetches_rows: scan.fetches_rows(),
             is_reverse: scan.is_reverse,
@@ -114,12 +118,16 @@ impl<'a> Reader<'a> {
             for part in parts.iter().filter(|part| part.index == first.index) {
                 all.extend(spans(part, env)?);
             }
+            let searches = all.len();
             let (keys, ranges): (Vec<_>, Vec<_>) = merged(all)
                 .into_iter()
                 .partition(|span| first.index == 0 && matches!(span, Span::Key(_)));
+            self.reads
+                .index(&first.table, first.index, searches, keys.len(), 0);
             found.extend(keys);
             let mut pages = self.run.read_entries(first, ranges, self.for_update);
             while let Some(page) = pages.try_next().await? {
+                self.reads.index(&first.table, first.index, 0, page.len(), 0);
                 let (keys, values): (Vec<_>, Vec<_>) = page.into_iter().unzip();
                 let keys = match first.index {
                     // A key shares the memory of its page.
@@ -209,6 +217,8 @@ impl<'a> Reader<'a> {
         let skipped = entries
             .len()
             .min(usize::try_from(self.skipped).unwrap_or(usize::MAX));
+        self.reads
+            .entries(self.scan, entries.len(), entries.len() - skipped);
         self.skipped -= u64::try_from(entries.drain(..skipped).len()).unwrap_or_default();
         if !self.fetches_rows || entries.is_empty() {
             return self.send(entries).await;

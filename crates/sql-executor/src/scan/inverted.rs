@@ -272,7 +272,10 @@ impl Run {
     ) -> SqlResult<()> {
         let (table, mut lists, mut held) = (&*scan.table, Lists::default(), self.memory.hold());
         let root = lists.of_union(&scan.union, env)?;
-        let Lists(mut lists) = lists;
+        let (Lists(mut lists), reads) = (lists, self.reads(env));
+        for part in &scan.union {
+            reads.index(table, part.index, 1, 0, 0);
+        }
         let max_page = self
             .chunk_rows((ROUND_ENTRIES / lists.len().max(1)).min(MAX_PAGE), env)
             .max(1);
@@ -281,10 +284,14 @@ impl Run {
             let mut read = 0;
             for lists in lists.chunks_mut(MAX_WIDTH) {
                 let mut refills = Vec::with_capacity(lists.len());
-                for list in lists {
+                for list in lists.iter_mut() {
                     refills.push(list.refill(self.reader(), table, &done, page));
                 }
-                read += try_join_all(refills).await?.into_iter().sum::<usize>();
+                let counts = try_join_all(refills).await?;
+                for (list, entries) in lists.iter().zip(counts) {
+                    reads.index(table, list.index, 0, entries, 0);
+                    read += entries;
+                }
             }
             held.set(lists.iter().map(|list| list.bytes).sum())?;
             if let Some(largest) = lists

@@ -74,7 +74,7 @@ impl Writer<'_> {
             let old = changes.iter().map(|(old, _)| old.as_slice()).collect();
             Box::pin(self.require_unchanged(old, Some(assigned), "updated")).await?;
         }
-        self.count_rows(changes.len(), 0);
+        self.count_rows(changes.len(), Event::Update);
         let indexes = self.changed_indexes(assigned);
         let moves = self.rules.changes_entry(&self.table, assigned, 0);
         let is_followed = moves && self.is_followed();
@@ -384,7 +384,7 @@ impl Writer<'_> {
             let old = rows.iter().map(Vec::as_slice).collect();
             Box::pin(self.require_unchanged(old, None, "deleted")).await?;
         }
-        self.count_rows(rows.len(), -1);
+        self.count_rows(rows.len(), Event::Delete);
         if self.run.has_met_large() {
             let keys = rows.iter().map(|row| self.key(row)).collect::<SqlResult<_>>()?;
             Box::pin(self.run.release_large(&self.table, keys, &|_| false)).await?;

@@ -122,7 +122,12 @@ impl Writer<'_> {
             {
                 continue;
             }
-            let found = self.conflicting_row(&row, &entries, conflict, &holders)?;
+            if let Some(conflict) = conflict {
+                self.count_probes(&entries, conflict, &holders);
+            }
+            // PostgreSQL stores a row before it finds that it is a duplicate.
+            let found = (self.conflicting_row(&row, &entries, conflict, &holders))
+                .inspect_err(|_| self.count_rows(inserted + 1, Event::Insert))?;
             let mark = results.marks_updates.then_some(Datum::Bool(found.is_some()));
             let written = match (found, update) {
                 (None, _) => {
@@ -153,7 +158,7 @@ impl Writer<'_> {
                 results.add(|| row, self)?;
             }
         }
-        self.count_rows(inserted, 1);
+        self.count_rows(inserted, Event::Insert);
         self.end_chunk().await?;
         invalid
     }
@@ -231,6 +236,21 @@ impl Writer<'_> {
             holders.extend(keys.into_iter().zip(found));
         }
         Ok(())
+    }
+
+    /// Counts the searches of the arbiter indexes for a row, up to the first that finds one.
+    fn count_probes(&self, entries: &[Entry], conflict: &OnConflict, holders: &Holders) {
+        let arbiters = conflict.indexes.as_ref();
+        let is_arbiter =
+            |entry: &&Entry| entry.is_unique && arbiters.is_none_or(|all| all.contains(&entry.index));
+        for entry in entries.iter().filter(is_arbiter) {
+            let found = usize::from(matches!(holders.get(&entry.key), Some(Some(_))));
+            let reads = self.run.reads(&self.env);
+            reads.index(&self.table, entry.index, 1, found, found);
+            if found > 0 {
+                break;
+            }
+        }
     }
 
     /// The key of the row that has the same values in an arbiter index. A duplicate in other

@@ -73,6 +73,7 @@ pub(super) fn apply(context: &mut Context, name: &str, value: &str) -> SqlResult
         "intervalstyle" => context.interval_style = IntervalStyle::named(value).unwrap_or_default(),
         "seed" => context.random.set_seed(value.parse().unwrap_or(0.0)),
         "timezone" => (context.time_zone, context.time_zone_name) = time_zone(value)?,
+        "track_counts" => context.track_counts = value == "on",
         _ if tenant::is_limit(name)
             && context.memory.tenant().is_some()
             && value != context.settings.text(name) =>

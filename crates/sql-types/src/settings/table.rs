@@ -53,6 +53,8 @@ pub static SETTINGS: &[Setting] = &[
     switch("allow_system_table_mods", "off").superuser().default_only(),
     text("application_name", "").reported(),
     switch("array_nulls", "on"),
+    // Monitors read it. There are no such processes.
+    integer("autovacuum_max_workers", "0", 0, 0).internal(),
     integer("backend_flush_after", "0", 0, 256).unit(Blocks).hint(),
     choice("backslash_quote", "safe_encoding", &["safe_encoding", "on", "off"]),
     text("backtrace_functions", "").superuser().default_only(),
@@ -177,6 +179,8 @@ pub static SETTINGS: &[Setting] = &[
     integer("max_function_args", "100", 100, 100).internal(),
     integer("max_identifier_length", "63", 63, 63).internal(),
     integer("max_index_keys", "32", 32, 32).internal(),
+    // Subscriptions are not limited, so this is the most that PostgreSQL allows.
+    integer("max_logical_replication_workers", "262143", 262_143, 262_143).internal(),
     integer("max_parallel_maintenance_workers", "2", 0, 1_024).hint(),
     integer("max_parallel_workers", "8", 0, 1_024).hint(),
     integer("max_parallel_workers_per_gather", "2", 0, 1_024).hint(),
@@ -185,6 +189,7 @@ pub static SETTINGS: &[Setting] = &[
     integer("max_stack_depth", "2048", 100, MAX).unit(Kilobytes).superuser().hint(),
     // Each has a slot.
     integer("max_wal_senders", "100", 100, 100).internal(),
+    integer("max_worker_processes", "262143", 262_143, 262_143).internal(),
     integer("meridian.batch_rows", "256", 1, 256),
     integer("meridian.database_memory_limit", "-1", -1, MAX).unit(Kilobytes).superuser(),
     integer("meridian.database_temp_file_limit", "-1", -1, MAX).unit(Kilobytes).superuser(),
@@ -258,7 +263,7 @@ pub static SETTINGS: &[Setting] = &[
     switch("trace_sort", "off").default_only(),
     switch("track_activities", "on").superuser().hint(),
     switch("track_commit_timestamp", "off").internal(),
-    switch("track_counts", "on").superuser().hint(),
+    switch("track_counts", "on").superuser(),
     choice("track_functions", "none", &["none", "pl", "all"]).superuser().default_only(),
     switch("track_io_timing", "off").superuser().default_only(),
     switch("track_wal_io_timing", "off").superuser().default_only(),

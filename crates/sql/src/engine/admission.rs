@@ -121,6 +121,7 @@ impl Engine {
             }
         }
         session._counted = Some(counted);
+        session.context.tally.connect(session.context.statement_time);
         session._listed = Some(Backend::list(&session.context, database.oid()));
         Ok(session)
     }

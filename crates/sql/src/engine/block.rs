@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use meridian_sql_executor::{ConstraintModes, TransactionScope};
+use meridian_sql_executor::{ChangesMark, ConstraintModes, TransactionScope};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::store;
 use meridian_sql_parser::ast::{Transaction, TransactionMode};
@@ -49,6 +49,7 @@ pub(super) struct Mark {
     deferred: usize,
     rechecks: usize,
     written: [u64; 2],
+    pub(super) rows: ChangesMark,
     signals: usize,
     /// How many tables were to be dropped at the commit.
     dropped_on_commit: usize,
@@ -72,6 +73,7 @@ impl Mark {
             deferred: lock(&scope.deferred).len(),
             rechecks: lock(&scope.rechecks).len(),
             written: scope.written.mark(),
+            rows: scope.changes.mark(),
             signals: lock(&scope.signals).mark(),
             dropped_on_commit: 0,
             samples: host.statistics.own_samples(),
@@ -99,6 +101,7 @@ impl Mark {
         lock(&scope.deferred).truncate(self.deferred);
         lock(&scope.rechecks).truncate(self.rechecks);
         scope.written.return_to(self.written);
+        scope.changes.roll_back_to(&self.rows);
         lock(&scope.signals).truncate(self.signals);
         // Their checks may be undone, so the next statement adds them again.
         lock(&scope.kept_tables).clear();

@@ -120,7 +120,7 @@ impl EngineSession {
     ) -> SqlResult<Self> {
         let (context, notices) = initial_context(&engine, database, user, address, given)?;
         engine.sessions.fetch_add(1, Ordering::Relaxed);
-        let contention = Recorder::new(&engine);
+        let contention = Recorder::new(&engine, context.tally.clone());
         let mut session = Self {
             locks: engine.session_locks(context.session_id, contention.clone()),
             tracker: Tracker::new(&engine.monitor.statements, database.oid(), &context),
@@ -200,6 +200,7 @@ impl Drop for EngineSession {
     fn drop(&mut self) {
         self.count_ending(false);
         self.engine.sessions.fetch_sub(1, Ordering::Relaxed);
+        self.count_end();
         if let Some(schema) = self.committed_temporary_schema() {
             self.engine.end_temporary(schema);
         }

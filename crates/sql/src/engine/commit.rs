@@ -253,13 +253,13 @@ impl EngineSession {
             }
             Err(error) => {
                 // It may be committed, so it must not be rolled back.
-                if let Some(open) = self.open.take() {
+                if let Some(open) = self.take_ended() {
                     open.release_locks().await;
                 }
                 return Err(error);
             }
         }
-        if let Some(open) = self.open.take() {
+        if let Some(open) = self.take_ended() {
             self.contention.committed(&open, &self.context, began);
             self.commit_listening(&open);
             open.release_locks().await;

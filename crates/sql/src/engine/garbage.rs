@@ -21,6 +21,7 @@ impl Engine {
     /// returned at the end.
     pub fn collect_garbage(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
+            self.statistics.forget_dropped();
             let mut result = self.transactions.keep_leases().await;
             let ended = std::mem::take(&mut *self.ended.lock().unwrap_or_else(PoisonError::into_inner));
             for schema in ended {

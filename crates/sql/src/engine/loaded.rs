@@ -56,6 +56,8 @@ impl Loaded {
             .adopt_load(&old.workspace, self.table.storage)
             .await?;
         open.move_to_storage(&table, self.table.storage).await?;
+        let changes = &open.scope.changes;
+        changes.adopt_load(&old.scope.changes, table.oid, self.table.storage);
         Ok(true)
     }
 }

@@ -110,9 +110,6 @@ pub(super) async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<V
             }
         }
     }
-    if *is_vacuum && !enabled.contains("analyze") {
-        return Ok(warnings);
-    }
     if tables.is_empty() {
         let allowed = catalog.objects().filter(|object| may_maintain(frame, object));
         targets.extend(allowed.map(|object| (object.oid(), Vec::new())));
@@ -122,7 +119,14 @@ pub(super) async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<V
         if let Some(table) =
             table.filter(|table| !catalog.is_of_other_session(table.schema, &frame.env.context))
         {
-            Box::pin(frame.statistics.analyze(table, &columns, frame)).await?;
+            let statistics = &frame.statistics;
+            if *is_vacuum && !enabled.contains("full") {
+                statistics.count_run(table, |totals| &mut totals.vacuums, frame);
+            }
+            if !*is_vacuum || enabled.contains("analyze") {
+                Box::pin(statistics.analyze(table, &columns, frame)).await?;
+                statistics.count_run(table, |totals| &mut totals.analyzes, frame);
+            }
         }
     }
     Ok(warnings)

@@ -14,18 +14,19 @@
 //! | `gather` | asks all nodes at once, and warns of those that do not answer |
 //! | `nodes` | `meridian.sql_nodes` |
 //! | `statements` | `pg_stat_statements`, `meridian.statement_plans` |
+//! | `tables` | the counts of databases, tables and indexes |
 
 pub(crate) mod contention;
 mod gather;
 pub(crate) mod nodes;
 pub(crate) mod statements;
+pub(crate) mod tables;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{Run, WaitingFunction};
 use meridian_sql_types::backends::Backends;
-use meridian_sql_types::counters::Counters;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::peers::{MAX_ANSWER_BYTES, Peer, Peers};
 use meridian_sql_types::{SqlError, SqlResult};
@@ -43,8 +44,13 @@ use super::{Clock, Engines, Options};
 const LOCAL: &str = "local";
 
 /// The functions of all topics.
-pub(crate) static FUNCTIONS: &[&[WaitingFunction]] =
-    &[contention::FUNCTIONS, gather::FUNCTIONS, statements::FUNCTIONS];
+pub(crate) static FUNCTIONS: &[&[WaitingFunction]] = &[
+    contention::FUNCTIONS,
+    gather::FUNCTIONS,
+    statements::FUNCTIONS,
+    super::statistics::sizes::FUNCTIONS,
+    crate::system::counts::functions::FUNCTIONS,
+];
 
 /// What a node can be asked, or told to do.
 pub(crate) trait Question: Serialize + DeserializeOwned + Send + Sync {
@@ -75,9 +81,8 @@ pub(crate) struct Monitor {
     pub(super) role_sessions: RoleSessions,
     version: String,
     pub(crate) backends: Arc<Backends>,
+    pub(super) databases: tables::Databases,
     pub(crate) statements: Arc<StatementTable>,
-    /// Also in the context of each session.
-    pub(crate) counters: Arc<Counters>,
 }
 
 impl Monitor {
@@ -92,8 +97,8 @@ impl Monitor {
             role_sessions: RoleSessions::default(),
             version: options.version.clone(),
             backends: Arc::default(),
+            databases: tables::Databases::default(),
             statements: Arc::new(StatementTable::new(clock())),
-            counters: Arc::default(),
         })
     }
 
@@ -121,6 +126,9 @@ impl Monitor {
             statements::Entries::TOPIC => self.reply::<statements::Entries>(question),
             statements::Evictions::TOPIC => self.reply::<statements::Evictions>(question),
             statements::Reset::TOPIC => self.reply::<statements::Reset>(question),
+            tables::OfDatabases::TOPIC => self.reply::<tables::OfDatabases>(question),
+            tables::OfRelations::TOPIC => self.reply::<tables::OfRelations>(question),
+            tables::ResetCounts::TOPIC => self.reply::<tables::ResetCounts>(question),
             _ => Err(format!(
                 "its release, {}, does not know \"{topic}\"",
                 self.version

@@ -102,7 +102,7 @@ impl EngineSession {
             return Ok(true);
         }
         // Its catalog no longer fits its snapshot, so not even a savepoint helps.
-        if let Some(open) = self.open.take() {
+        if let Some(open) = self.take_ended() {
             open.txn.rollback().await;
             open.release_locks().await;
         }
@@ -172,6 +172,7 @@ impl EngineSession {
         };
         if outdated.is_some() {
             open.roll_back_to(&mark, catalog).await?;
+            open.scope.changes.restart_at(&mark.rows);
             super::lock(&open.host.cursors).restore(&mark.cursors);
         }
         open.release(&mark)?;

@@ -70,7 +70,7 @@ pub(super) fn initial_context(
         session_id,
         progress: engine.presence.sessions.add(session_id, user),
         backend: Arc::new(Backend::new(engine.monitor.backends.clone())),
-        counters: engine.monitor.counters.clone(),
+        tally: engine.statistics.tally.session(session_id),
         user: user.to_owned(),
         client_address: address.to_owned(),
         directory: engine.directory.clone(),

@@ -15,6 +15,8 @@
 //! | `planning` | which statistics a statement needs, and when its plan is outdated |
 //! | `refresh` | the background task |
 //! | `shown` | loads them for `pg_class` and `pg_stats` |
+//! | `live` | how many rows each table has now, for `pg_stat_all_tables` |
+//! | `sizes`, `size_cache` | `pg_relation_size` and its relatives; bounds what they cost |
 //!
 //! Statistics belong to the storage number of a table, so TRUNCATE and rewrites leave them behind.
 //! They are read and written in transactions of their own, which no other one conflicts with.
@@ -24,11 +26,14 @@
 mod analyze;
 mod cache;
 mod distribution;
+mod live;
 mod planning;
 mod policy;
 mod record;
 mod refresh;
 mod shown;
+mod size_cache;
+pub(super) mod sizes;
 mod stored;
 mod transaction;
 
@@ -37,10 +42,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::store::{Begin, Store, Transaction};
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::tally::DatabaseTally;
 
 use self::cache::Cache;
+pub(super) use self::cache::Commit;
 pub(super) use self::planning::{Assumptions, StatementMetadata, has_choice, scanned_tables};
 pub(super) use self::shown::Shown;
+use self::size_cache::SizeCache;
 pub(super) use self::transaction::{OwnSamples, TransactionStatistics};
 use super::{Clock, lock};
 
@@ -51,6 +59,9 @@ pub(super) struct Statistics {
     /// The latest committed catalog that the engine knows.
     catalog: Arc<Mutex<Arc<Catalog>>>,
     cache: Mutex<Cache>,
+    sizes: Mutex<SizeCache>,
+    /// What the sessions of this process have done with the database.
+    pub(super) tally: Arc<DatabaseTally>,
 }
 
 impl Statistics {
@@ -60,6 +71,8 @@ impl Statistics {
             clock,
             catalog,
             cache: Mutex::default(),
+            sizes: Mutex::default(),
+            tally: Arc::default(),
         }
     }
 
@@ -69,6 +82,18 @@ impl Statistics {
 
     fn catalog(&self) -> Arc<Catalog> {
         lock(&self.catalog).clone()
+    }
+
+    /// Forgets the counts of dropped tables and indexes.
+    pub(super) fn forget_dropped(&self) {
+        let catalog = self.catalog();
+        self.tally
+            .retain(|oid| catalog.table(oid).is_some() || catalog.index(oid).is_some());
+    }
+
+    /// What this process has committed and the store does not account for, by storage numbers.
+    pub(super) fn unreported(&self) -> Vec<(u32, Vec<Commit>)> {
+        self.cache().unreported()
     }
 
     /// The latest snapshot. Dropping it ends it.

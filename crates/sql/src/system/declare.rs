@@ -7,6 +7,7 @@ use std::any::Any;
 use futures::future::BoxFuture;
 use meridian_sql_executor::Run;
 use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::system::Scope;
 use meridian_sql_types::value::{Array, Interval};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -28,11 +29,11 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 /// cannot have rows says `empty;` instead of the loop, and has no values.
 ///
 /// A relation whose rows take waiting has `async |run, env| let answers = …; for … in …;`. Only the
-/// `let` may await.
+/// `let` may await. With keys, it has `|run, env, scope|`.
 macro_rules! relation {
     (
         $schema:ident . $name:ident = $oid:expr $(, $field:ident = $option:expr)*;
-        async |$run:ident, $env:ident| let $fetched:pat = $fetch:expr;
+        async |$run:ident, $env:ident $(, $scope:ident)?| let $fetched:pat = $fetch:expr;
         for $item:pat in $items:expr;
         $($column:ident : $ty:ident = $value:expr),+ $(,)?
     ) => {
@@ -42,10 +43,12 @@ macro_rules! relation {
                 fn waiting_rows<'a>(
                     run: &'a $crate::system::declare::AnyRun,
                     $env: &'a $crate::system::declare::RowsEnv,
+                    _scope: &'a $crate::system::declare::RowsScope,
                 ) -> $crate::system::declare::FutureRows<'a> {
                     Box::pin(async move {
                         use $crate::system::declare::{Value, column};
                         let $run = $crate::system::declare::run_of(run)?;
+                        $(let $scope = _scope;)?
                         let $fetched = $fetch;
                         let mut rows = Vec::new();
                         for $item in $items {
@@ -119,6 +122,7 @@ pub(crate) use relation;
 // The signature of `WaitingRows`, under names that no user of the macro imports.
 pub(crate) type AnyRun = dyn Any + Send + Sync;
 pub(crate) type RowsEnv = Env;
+pub(crate) type RowsScope = Scope;
 pub(crate) type FutureRows<'a> = BoxFuture<'a, SqlResult<Vec<Row>>>;
 
 pub(crate) fn run_of(run: &AnyRun) -> SqlResult<&Run> {

@@ -1,7 +1,6 @@
-//! Counters. None are collected, so the objects are listed with NULL for each figure.
+//! Locks, slots, and the counts of blocks. There are no blocks, so those are NULL.
 
 use meridian_sql_ir::catalog::PG_CATALOG;
-use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Needs, Relation};
 use meridian_sql_types::types::cast::cast;
@@ -13,63 +12,24 @@ use crate::system::{classes, indexes, sequences};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
-        PG_CATALOG.pg_stat_all_tables = 12142, keys = &[keys::oid("relid"), keys::name("relname")];
-        |env, scope| for table in classes::all(env, scope).filter(|class| class.is_stored());
-        relid: oid = table.oid,
-        schemaname: name = env.catalog.schema_name(table.schema),
-        relname: name = table.name,
-        seq_scan: int8 = NULL,
-        seq_tup_read: int8 = NULL,
-        idx_scan: int8 = NULL,
-        idx_tup_fetch: int8 = NULL,
-        n_tup_ins: int8 = NULL,
-        n_tup_upd: int8 = NULL,
-        n_tup_del: int8 = NULL,
-        n_tup_hot_upd: int8 = NULL,
-        n_live_tup: int8 = NULL,
-        n_dead_tup: int8 = NULL,
-        n_mod_since_analyze: int8 = NULL,
-        n_ins_since_vacuum: int8 = NULL,
-        last_vacuum: timestamptz = NULL,
-        last_autovacuum: timestamptz = NULL,
-        last_analyze: timestamptz = NULL,
-        last_autoanalyze: timestamptz = NULL,
-        vacuum_count: int8 = NULL,
-        autovacuum_count: int8 = NULL,
-        analyze_count: int8 = NULL,
-        autoanalyze_count: int8 = NULL,
-    },
-    relation! {
-        PG_CATALOG.pg_stat_user_tables = 12161, keys = &[keys::oid("relid"), keys::name("relname")];
-        |env, scope| for table in classes::all(env, scope).filter(|class| class.table().is_some());
-        relid: oid = table.oid,
-        schemaname: name = env.catalog.schema_name(table.schema),
-        relname: name = table.name,
-        seq_scan: int8 = NULL,
-        seq_tup_read: int8 = NULL,
-        idx_scan: int8 = NULL,
-        idx_tup_fetch: int8 = NULL,
-        n_tup_ins: int8 = NULL,
-        n_tup_upd: int8 = NULL,
-        n_tup_del: int8 = NULL,
-        n_tup_hot_upd: int8 = NULL,
-        n_live_tup: int8 = NULL,
-        n_dead_tup: int8 = NULL,
-        n_mod_since_analyze: int8 = NULL,
-        n_ins_since_vacuum: int8 = NULL,
-        last_vacuum: timestamptz = NULL,
-        last_autovacuum: timestamptz = NULL,
-        last_analyze: timestamptz = NULL,
-        last_autoanalyze: timestamptz = NULL,
-        vacuum_count: int8 = NULL,
-        autovacuum_count: int8 = NULL,
-        analyze_count: int8 = NULL,
-        autoanalyze_count: int8 = NULL,
-    },
-    relation! {
         PG_CATALOG.pg_statio_all_tables = 12170,
             keys = &[keys::oid("relid"), keys::name("relname")];
         |env, scope| for table in classes::all(env, scope).filter(|class| class.is_stored());
+        relid: oid = table.oid,
+        schemaname: name = env.catalog.schema_name(table.schema),
+        relname: name = table.name,
+        heap_blks_read: int8 = NULL,
+        heap_blks_hit: int8 = NULL,
+        idx_blks_read: int8 = NULL,
+        idx_blks_hit: int8 = NULL,
+        toast_blks_read: int8 = NULL,
+        toast_blks_hit: int8 = NULL,
+        tidx_blks_read: int8 = NULL,
+        tidx_blks_hit: int8 = NULL,
+    },
+    relation! {
+        PG_CATALOG.pg_statio_sys_tables = 12175;
+        |env, scope| for table in classes::all(env, scope).filter(|it| it.is_stored() && it.table().is_none());
         relid: oid = table.oid,
         schemaname: name = env.catalog.schema_name(table.schema),
         relname: name = table.name,
@@ -97,42 +57,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         toast_blks_hit: int8 = NULL,
         tidx_blks_read: int8 = NULL,
         tidx_blks_hit: int8 = NULL,
-    },
-    relation! {
-        PG_CATALOG.pg_stat_all_indexes = 12183,
-            keys = &[
-                keys::oid("indexrelid"),
-                keys::oid("relid"),
-                keys::name("indexrelname"),
-                keys::name("relname"),
-            ];
-        |env, scope| for (table, index) in indexes::all(env, scope);
-        relid: oid = table.oid,
-        indexrelid: oid = index.oid,
-        schemaname: name = env.catalog.schema_name(table.schema),
-        relname: name = &table.name,
-        indexrelname: name = &index.name,
-        idx_scan: int8 = NULL,
-        idx_tup_read: int8 = NULL,
-        idx_tup_fetch: int8 = NULL,
-    },
-    relation! {
-        PG_CATALOG.pg_stat_user_indexes = 12192,
-            keys = &[
-                keys::oid("indexrelid"),
-                keys::oid("relid"),
-                keys::name("indexrelname"),
-                keys::name("relname"),
-            ];
-        |env, scope| for (table, index) in indexes::all(env, scope);
-        relid: oid = table.oid,
-        indexrelid: oid = index.oid,
-        schemaname: name = env.catalog.schema_name(table.schema),
-        relname: name = &table.name,
-        indexrelname: name = &index.name,
-        idx_scan: int8 = NULL,
-        idx_tup_read: int8 = NULL,
-        idx_tup_fetch: int8 = NULL,
     },
     relation! {
         PG_CATALOG.pg_statio_all_indexes = 12196,
@@ -187,38 +111,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         blks_hit: int8 = NULL,
     },
     relation! {
-        PG_CATALOG.pg_stat_database = 12266, needs = Needs::Databases;
-        |env| for database in &env.catalog.databases;
-        datid: oid = database.oid(),
-        datname: name = &database.name,
-        numbackends: int4 = NULL,
-        xact_commit: int8 = NULL,
-        xact_rollback: int8 = NULL,
-        blks_read: int8 = NULL,
-        blks_hit: int8 = NULL,
-        tup_returned: int8 = NULL,
-        tup_fetched: int8 = NULL,
-        tup_inserted: int8 = NULL,
-        tup_updated: int8 = NULL,
-        tup_deleted: int8 = NULL,
-        conflicts: int8 = NULL,
-        temp_files: int8 = NULL,
-        temp_bytes: int8 = NULL,
-        deadlocks: int8 = NULL,
-        checksum_failures: int8 = NULL,
-        checksum_last_failure: timestamptz = NULL,
-        blk_read_time: float8 = NULL,
-        blk_write_time: float8 = NULL,
-        session_time: float8 = NULL,
-        active_time: float8 = NULL,
-        idle_in_transaction_time: float8 = NULL,
-        sessions: int8 = NULL,
-        sessions_abandoned: int8 = NULL,
-        sessions_fatal: int8 = NULL,
-        sessions_killed: int8 = NULL,
-        stats_reset: timestamptz = NULL,
-    },
-    relation! {
         PG_CATALOG.pg_replication_slots = 12257, needs = Needs::Slots;
         empty;
         slot_name: name, plugin: name, slot_type: text, datoid: oid, database: name,
@@ -236,16 +128,9 @@ pub(super) static RELATIONS: &[Relation] = &[
 ];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
-    Descriptor::catalog("pg_stat_get_numscans", &[Oid::OID], Oid::INT8, unknown),
-    Descriptor::catalog("pg_stat_get_live_tuples", &[Oid::OID], Oid::INT8, unknown),
-    Descriptor::catalog("pg_stat_get_dead_tuples", &[Oid::OID], Oid::INT8, unknown),
     Descriptor::pure("pg_size_pretty", &[Oid::INT8], Oid::TEXT, size_text),
     Descriptor::pure("pg_size_pretty", &[Oid::NUMERIC], Oid::TEXT, size_text),
 ];
-
-fn unknown(_: &Env, _: &[Datum]) -> SqlResult<Datum> {
-    Ok(Datum::Null)
-}
 
 /// A size with the unit in which it has up to five digits, rounded half away from zero.
 fn size_text(context: &Context, args: &[Datum]) -> SqlResult<Datum> {

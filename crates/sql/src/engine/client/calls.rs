@@ -22,8 +22,9 @@ const KEPT_QUERY_BYTES: usize = 16 << 10;
 
 impl EngineSession {
     fn show_waiting(&self) {
-        let context = &self.context;
-        context.backend.wait(context, self.status, (self.engine.clock)());
+        let (context, now) = (&self.context, (self.engine.clock)());
+        context.backend.wait(context, self.status, now);
+        context.tally.enter(Some(self.status), now);
     }
 
     /// Ends a call of the protocol server.
@@ -47,6 +48,10 @@ impl Session for EngineSession {
             &mut self.notices,
         );
         self.filter_notices();
+        if parsed.is_err() && !self.has_transaction() {
+            // PostgreSQL begins one before it parses.
+            self.context.tally.count(|counts| counts.rollbacks += 1);
+        }
         parsed.inspect_err(|_| self.abort())
     }
 
@@ -85,6 +90,7 @@ impl Session for EngineSession {
                 now
             };
             context.backend.begin(&prepared.statement.text, began, now);
+            context.tally.enter(None, now);
             if !self.was_just_described(&prepared) {
                 self.described = Weak::new();
             }

@@ -78,8 +78,40 @@ impl EngineSession {
         if let Some(before) = self.context_before.take() {
             self.restore(before);
         }
+        self.count_transaction(false);
         self.become_idle();
-        self.open.take()
+        self.take_ended()
+    }
+
+    /// Takes the last run of a transaction that ends, and counts the rows that it has written.
+    pub(in crate::engine) fn take_ended(&mut self) -> Option<TransactionState> {
+        let open = self.open.take()?;
+        open.scope.changes.report(&self.context.tally);
+        Some(open)
+    }
+
+    /// Whether PostgreSQL would be in a transaction now.
+    pub(super) fn has_transaction(&self) -> bool {
+        self.has_begun || self.has_snapshot || self.status != TransactionStatus::Idle
+    }
+
+    /// Counts the transaction that ends for `pg_stat_database`, if there is one.
+    fn count_transaction(&self, is_committed: bool) {
+        if self.has_transaction() {
+            self.context.tally.count(|counts| match is_committed {
+                true => counts.commits += 1,
+                false => counts.rollbacks += 1,
+            });
+        }
+    }
+
+    /// Counts the end of the session, which rolls its transaction back.
+    pub(super) fn count_end(&self) {
+        self.count_transaction(false);
+        if let Some(open) = &self.open {
+            open.scope.changes.report(&self.context.tally);
+        }
+        self.context.tally.disconnect();
     }
 
     /// Counts the transaction of a client for the metrics of the node, if it has run a statement.
@@ -168,6 +200,7 @@ impl EngineSession {
         if self.context.settings.has_local() {
             Arc::make_mut(&mut self.context).end_local_settings()?;
         }
+        self.count_transaction(true);
         self.become_idle();
         Ok(())
     }

@@ -8,6 +8,7 @@ use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::{Hop, Observer, Wait};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Statement;
+use meridian_sql_types::tally::Tally;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::objects::{Kind, object_key};
@@ -26,6 +27,7 @@ pub(in crate::engine) struct Recorder {
     /// The latest one that the engine knows.
     catalog: Arc<Mutex<Arc<Catalog>>>,
     database_name: String,
+    tally: Tally,
     /// Whether `met` has anything. Most statements look at nothing else.
     has_met: AtomicBool,
     met: Mutex<Met>,
@@ -56,11 +58,12 @@ fn one(field: impl FnOnce(&mut Counts) -> &mut u64) -> Counts {
 }
 
 impl Recorder {
-    pub(in crate::engine) fn new(engine: &Engine) -> Arc<Self> {
+    pub(in crate::engine) fn new(engine: &Engine, tally: Tally) -> Arc<Self> {
         Arc::new(Self {
             monitor: engine.monitor.clone(),
             catalog: engine.catalog.clone(),
             database_name: engine.options.database.clone(),
+            tally,
             has_met: AtomicBool::new(false),
             met: Mutex::default(),
             is_tracing: AtomicBool::new(false),
@@ -81,6 +84,8 @@ impl Recorder {
         metrics.lock_waits.add(counts.lock_waits);
         metrics.lock_wait_micros.add(counts.wait_micros);
         metrics.deadlocks.add(counts.deadlocks);
+        self.tally
+            .count(|database| database.deadlocks += counts.deadlocks);
         self.rank(key, counts);
     }
 

@@ -10,7 +10,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Descriptor, Implementation, WaitingSetCall};
 use meridian_sql_ir::privileges::inquiry::role_oid;
 use meridian_sql_ir::privileges::refusal;
-use meridian_sql_ir::system::{MERIDIAN, Relation};
+use meridian_sql_ir::system::{MERIDIAN, Relation, Scope};
 use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::types::numeric;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -232,8 +232,9 @@ fn info<'a>(run: &'a AnyRun, env: &'a Env, _: &'a [Datum]) -> FutureRows<'a> {
 }
 
 fn rows_of<'a>(view: &Relation, run: &'a AnyRun, env: &'a Env) -> FutureRows<'a> {
+    static ALL: Scope = Scope::ALL;
     match view.waiting_rows {
-        Some(rows) => rows(run, env),
+        Some(rows) => rows(run, env, &ALL),
         None => Box::pin(async { Err(SqlError::internal("a view of statistics does not wait")) }),
     }
 }

@@ -17,6 +17,12 @@ const IDLE_ROUNDS: u32 = 120;
 /// The optimizer is told a number of rows that is off by at most this fraction.
 const TOLERANCE: f64 = 0.05;
 
+/// How many unreported commits of a table are told apart.
+const MAX_COMMITS: usize = 16;
+
+/// The time of a commit, and how many rows of a table it has added and changed.
+pub(in crate::engine) type Commit = (i64, i64, i64);
+
 /// By the storage numbers of the tables.
 #[derive(Default)]
 pub(super) struct Cache(BTreeMap<u32, Entry>);
@@ -33,7 +39,8 @@ pub(super) struct Entry {
     /// All that the process has committed, and the part that the store accounts for.
     pub(super) total: Changes,
     reported: Changes,
-    changed_time: i64,
+    /// When `total` has reached which value since. Another process may sample between two commits.
+    commits: Vec<(i64, Changes)>,
     idle_rounds: u32,
     /// Held while the table is loaded or sampled for a plan, so that many sessions do it once.
     pub(super) gate: Arc<futures::lock::Mutex<()>>,
@@ -110,6 +117,29 @@ impl Entry {
         self.total - self.reported
     }
 
+    /// The same for each commit.
+    fn unreported_commits(&self) -> impl Iterator<Item = Commit> {
+        self.commits.iter().scan(self.reported, |before, (time, total)| {
+            let Changes { added, changed } = *total - std::mem::replace(before, *total);
+            Some((*time, added, changed))
+        })
+    }
+
+    /// Counts a commit. If there are too many, the two smallest neighbours become one.
+    fn count(&mut self, changes: Changes, time: i64) {
+        let time = self.commits.last().map_or(time, |(last, _)| time.max(*last));
+        (self.total, self.idle_rounds) = (self.total + changes, 0);
+        self.commits.push((time, self.total));
+        if self.commits.len() > MAX_COMMITS {
+            let pairs = self.unreported_commits().zip(self.unreported_commits().skip(1));
+            let sizes = pairs.map(|(first, second)| first.2 + second.2).enumerate();
+            let smallest = sizes
+                .min_by_key(|(_, size)| *size)
+                .map_or(0, |(position, _)| position);
+            self.commits.remove(smallest);
+        }
+    }
+
     /// Whether the stored sample of this time would be no news.
     pub(super) fn has_sample_since(&self, time: i64) -> bool {
         self.known.is_some() && self.stored_time >= Some(time)
@@ -117,9 +147,12 @@ impl Entry {
 
     /// Takes in a stored summary, with the changes of other processes.
     pub(super) fn see(&mut self, summary: &Summary) {
-        if self.changed_time < summary.time {
-            self.reported = self.total;
+        let sampled = self.commits.iter().rfind(|(time, _)| *time < summary.time);
+        if let Some((_, total)) = sampled.filter(|(_, total)| total.changed > self.reported.changed) {
+            self.reported = *total;
         }
+        let reported = self.reported.changed;
+        self.commits.retain(|(_, total)| total.changed > reported);
         let is_current = self.stored_time == Some(summary.time) && !self.is_provisional;
         if let Some(known) = self.known.as_mut().filter(|_| is_current) {
             known.base = self.reported.added.saturating_sub(summary.since.added);
@@ -181,8 +214,25 @@ impl Cache {
 
     /// Counts what a transaction has committed.
     pub(super) fn count(&mut self, table: Oid, storage: u32, changes: Changes, time: i64) {
-        let entry = self.entry_of(table, storage);
-        (entry.total, entry.changed_time, entry.idle_rounds) = (entry.total + changes, time, 0);
+        self.entry_of(table, storage).count(changes, time);
+    }
+
+    /// How many rows the process has changed under a storage number.
+    pub(super) fn changed(&self, storage: u32) -> i64 {
+        self.0.get(&storage).map_or(0, |entry| entry.total.changed)
+    }
+
+    /// The same for all tables.
+    pub(super) fn all_changed(&self) -> i64 {
+        self.0.values().map(|entry| entry.total.changed).sum()
+    }
+
+    /// The commits that the store does not account for, by storage numbers.
+    pub(super) fn unreported(&self) -> Vec<(u32, Vec<Commit>)> {
+        let changed = self.0.iter().filter(|(_, entry)| !entry.commits.is_empty());
+        changed
+            .map(|(storage, entry)| (*storage, entry.unreported_commits().collect()))
+            .collect()
     }
 
     /// Begins a round of the background task. Returns the tables to follow, with their storage.
@@ -217,5 +267,46 @@ impl Cache {
             total -= bytes(entry);
             entry.forget_sample();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn inserted(rows: i64) -> Changes {
+        Changes {
+            added: rows,
+            changed: rows,
+        }
+    }
+
+    fn sampled_at(time: i64) -> Summary {
+        Summary {
+            time,
+            rows: 0.0,
+            row_bytes: 0.0,
+            since: Changes::default(),
+        }
+    }
+
+    #[test]
+    fn the_sample_of_another_process_accounts_for_the_commits_before_it() {
+        let mut entry = Entry::default();
+        entry.count(inserted(100), 10);
+        entry.count(inserted(5), 30);
+        entry.see(&sampled_at(20));
+        assert_eq!(entry.unreported(), inserted(5));
+        assert_eq!(Vec::from_iter(entry.unreported_commits()), [(30, 5, 5)]);
+    }
+
+    #[test]
+    fn many_commits_are_merged_evenly() {
+        let mut entry = Entry::default();
+        (0..10_000).for_each(|time| entry.count(inserted(1), time));
+        assert_eq!(entry.commits.len(), MAX_COMMITS);
+        entry.see(&sampled_at(5_000));
+        let unreported = entry.unreported().added;
+        assert!((5_000..6_500).contains(&unreported), "{unreported}");
     }
 }

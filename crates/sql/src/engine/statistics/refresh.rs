@@ -84,10 +84,11 @@ impl Engine {
             time,
             changed: 0,
         };
-        self.statistics
-            .publish(table, sampled, start, false)
-            .await
-            .map(drop)
+        if self.statistics.publish(table, sampled, start, false).await? {
+            let tally = &self.statistics.tally;
+            tally.count_run(table.oid, |totals| &mut totals.autoanalyzes, (self.clock)());
+        }
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@ use meridian_sql_executor::TransactionScope;
 use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_ir::statistics::{Changes, TableStatistics};
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::tally::RunKind;
 
 use super::analyze::{Effort, analyze};
 use super::cache::Known;
@@ -36,8 +37,7 @@ struct OwnSample {
 
 /// What a transaction has done with the rows of a table.
 fn changes(scope: &TransactionScope, table: &Table) -> Changes {
-    let all = lock(&scope.changes);
-    all.get(&(table.oid, table.storage)).copied().unwrap_or_default()
+    scope.changes.of(table)
 }
 
 /// What a plan lacks.
@@ -245,16 +245,22 @@ impl TransactionStatistics {
         Ok(())
     }
 
+    /// Counts a run of VACUUM or ANALYZE, which no rollback undoes.
+    pub(in crate::engine) fn count_run(&self, table: &Table, kind: RunKind, frame: &Frame) {
+        if frame.env.context.track_counts && !frame.run.is_repeated {
+            self.shared
+                .tally
+                .count_run(table.oid, kind, (self.shared.clock)());
+        }
+    }
+
     /// Counts the rows that the transaction has committed. Returns whether it has samples.
     pub(in crate::engine) fn count_committed(&self, scope: &TransactionScope) -> bool {
-        let changes = lock(&scope.changes);
-        if !changes.is_empty() {
+        if !scope.changes.is_empty() {
             let (time, mut cache) = ((self.shared.clock)(), self.shared.cache());
-            for ((table, storage), changes) in changes.iter() {
-                cache.count(*table, *storage, *changes, time);
-            }
+            let count = |table, storage, changes| cache.count(table, storage, changes, time);
+            scope.changes.for_each(count);
         }
-        drop(changes);
         !lock(&self.own).0.is_empty()
     }
 

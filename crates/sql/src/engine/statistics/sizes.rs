@@ -1,22 +1,25 @@
 //! `pg_relation_size` and its relatives: the bytes of keys and values, from a [sample](draw).
 //!
 //! Anyone may ask for the size of a table. So sizes are whole pages, as in PostgreSQL, which tell
-//! little about single rows.
+//! little about single rows. The [cache](super::size_cache) bounds what repeated calls cost.
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use meridian_sql_executor::sample::{Limits, REQUEST_COST, draw};
+use meridian_sql_executor::{Run, WaitingFunction, declare};
 use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use meridian_sql_ir::catalog::{Catalog, Database, FIRST_OID, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::{Privilege, Protected};
-use meridian_sql_ir::store::{Begin, Scan, Transaction};
+use meridian_sql_ir::store::{Scan, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use crate::Run;
-use crate::sample::{Limits, draw};
-use crate::waiting::{WaitingFunction, declare};
+use super::Statistics;
+use super::size_cache::{Range, Size};
+use crate::engine::lock;
+use crate::engine::monitor::tables::statistics_of;
 
 const PAGE_BYTES: i64 = 8_192;
 /// How many ranges are measured at the same time.
@@ -32,8 +35,6 @@ const LIMITS: Limits = Limits {
 /// `pg_default`, the only tablespace.
 const TABLESPACE: Oid = Oid(1_663);
 
-type Range = (Bytes, Bytes);
-
 /// What counts towards the size of a table.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
@@ -43,7 +44,7 @@ enum Part {
     All,
 }
 
-pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
+pub(in crate::engine) static FUNCTIONS: &[WaitingFunction] = &[
     WaitingFunction {
         descriptor: declare("pg_relation_size", &[Oid::REGCLASS], Oid::INT8),
         call: |run, env, args| Box::pin(relation_size(run, env, args, Part::Rows)),
@@ -90,11 +91,25 @@ async fn relation_size(run: &Run, env: &Env, args: &[Datum], part: Part) -> SqlR
         return Ok(Datum::Null);
     };
     match args.get(1).and_then(Datum::as_text) {
-        None | Some("main") => size(run, &*run.txn, ranges).await.map(Datum::Int8),
+        None | Some("main") => {
+            let statistics = statistics_of(run, env)?;
+            let shared = is_shared(run, &env.catalog, *oid).then_some(&*statistics);
+            Ok(Datum::Int8(size(shared, run, &*run.txn, ranges).await?.bytes))
+        }
         Some("fsm" | "vm" | "init") => Ok(Datum::Int8(0)),
         Some(_) => Err(SqlError::new(state::INVALID_PARAMETER_VALUE, "invalid fork name")
             .hint("Use main, fsm, vm or init.")),
     }
+}
+
+/// Whether other transactions see the same keys in a relation, and no job is filling it.
+fn is_shared(run: &Run, catalog: &Catalog, oid: Oid) -> bool {
+    let table = catalog.table(oid).or_else(|| Some(catalog.index(oid)?.0));
+    run.committed.is_none()
+        && table.is_some_and(|table| {
+            !lock(&run.transaction.written_tables).contains(&table.storage)
+                && table.indexes.iter().all(|index| !index.is_building)
+        })
 }
 
 /// The keys of a relation. `None`: there is no such relation.
@@ -124,7 +139,7 @@ fn parts_of(table: &Table, part: Part) -> Vec<u32> {
 }
 
 async fn database_size(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    let databases = run.databases(env).await?;
+    let databases = Database::listed(&*run.txn, env.catalog.database.number).await?;
     let found = match args {
         [Datum::Oid(oid)] => databases.iter().find(|database| database.oid() == *oid),
         _ => {
@@ -140,7 +155,7 @@ async fn database_size(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum>
     if !env.context.roles.has(&env.context.user, READ_ALL_STATS) {
         Protected::database(database).require(&env.context, Privilege::Connect)?;
     }
-    committed_size(run, env, std::slice::from_ref(database)).await
+    committed_size(run, env, database).await.map(Datum::Int8)
 }
 
 async fn tablespace_size(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
@@ -153,36 +168,46 @@ async fn tablespace_size(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datu
         }
         _ => {}
     }
-    let databases = run.databases(env).await?;
-    committed_size(run, env, &databases).await
+    let mut bytes = 0_i64;
+    for database in Database::listed(&*run.txn, env.catalog.database.number).await? {
+        bytes = bytes.saturating_add(committed_size(run, env, &database).await?);
+    }
+    Ok(Datum::Int8(bytes))
 }
 
-/// The size of the definitions and tables of databases. It reads a snapshot of its own, or a
+/// The size of the definitions and tables of a database. It reads a snapshot of its own, or a
 /// serializable transaction would conflict with all their writers.
-async fn committed_size(run: &Run, env: &Env, databases: &[Database]) -> SqlResult<Datum> {
-    let begin = Begin {
-        read_only: true,
-        ..Begin::default()
+async fn committed_size(run: &Run, env: &Env, database: &Database) -> SqlResult<i64> {
+    let (statistics, own) = (statistics_of(run, env)?, env.catalog.database.number);
+    let named = |key: Bytes| keys::across(own, database.number, &key);
+    let tables = (
+        named(keys::table_version(0)),
+        named(keys::table_version(u32::MAX)),
+    );
+    let changed = match database.number == own {
+        true => statistics.cache().all_changed(),
+        false => 0,
     };
-    let txn = run.session.store.begin(begin).await?;
-    let mut ranges = Vec::new();
-    for database in databases {
-        let named = |key: Bytes| keys::across(env.catalog.database.number, database.number, &key);
-        let descriptor = |oid| named(keys::descriptor(Oid(oid)));
-        ranges.push((descriptor(0), descriptor(u32::MAX)));
-        // Table by table: one estimate for all would be poor if one of many has most rows.
-        let end = named(keys::table_version(u32::MAX));
-        let mut start = named(keys::table_version(0));
-        let length = end.len();
-        while let Some(key) = first_key(&*txn, (start, end.clone())).await? {
-            let table = key.slice(..length.min(key.len()));
-            start = keys::prefix_end(&table);
-            ranges.push((table, start.clone()));
-        }
+    if let Some(known) = statistics.known_size(&tables, changed) {
+        return Ok(known.bytes);
     }
-    let size = size(run, &*txn, ranges).await;
+    let txn = statistics.snapshot().await?;
+    let descriptor = |oid| named(keys::descriptor(Oid(oid)));
+    let mut ranges = vec![(descriptor(0), descriptor(u32::MAX))];
+    // Table by table: one estimate for all would be poor if one of many has most rows.
+    let (mut start, end) = tables.clone();
+    while let Some(key) = first_key(&*txn, (start, end.clone())).await? {
+        let table = key.slice(..end.len().min(key.len()));
+        start = keys::prefix_end(&table);
+        ranges.push((table, start.clone()));
+    }
+    // The tables are paid for on their own.
+    let cost = REQUEST_COST * ranges.len() as u64;
+    let total = size(Some(&*statistics), run, &*txn, ranges).await;
     txn.rollback().await;
-    size.map(Datum::Int8)
+    let total = Size { cost, ..total? };
+    statistics.keep_size(tables, total, changed);
+    Ok(total.bytes)
 }
 
 async fn first_key(txn: &dyn Transaction, (start, end): Range) -> SqlResult<Option<Bytes>> {
@@ -199,19 +224,59 @@ async fn first_key(txn: &dyn Transaction, (start, end): Range) -> SqlResult<Opti
     Ok(page.pop().map(|(key, _)| key))
 }
 
-/// The sum of the sizes of ranges, each in whole pages.
-async fn size(run: &Run, txn: &dyn Transaction, ranges: Vec<Range>) -> SqlResult<i64> {
-    let sizes: Vec<_> = ranges
-        .into_iter()
-        .map(|range| range_size(run, txn, range))
-        .collect();
-    let sizes: Vec<i64> = stream::iter(sizes).buffered(CONCURRENCY).try_collect().await?;
-    Ok(sizes.into_iter().fold(0, i64::saturating_add))
+impl Statistics {
+    fn known_size(&self, range: &Range, changed: i64) -> Option<Size> {
+        let now = (self.clock)();
+        lock(&self.sizes).get(range, changed, now)
+    }
+
+    fn keep_size(&self, range: Range, size: Size, changed: i64) {
+        let now = (self.clock)();
+        lock(&self.sizes).put(range, size, changed, now);
+    }
 }
 
-async fn range_size(run: &Run, txn: &dyn Transaction, range: Range) -> SqlResult<i64> {
+/// The sum of the sizes of ranges, without a cost.
+async fn size(
+    shared: Option<&Statistics>,
+    run: &Run,
+    txn: &dyn Transaction,
+    ranges: Vec<Range>,
+) -> SqlResult<Size> {
+    let mut sizes = Vec::with_capacity(ranges.len());
+    for range in ranges {
+        sizes.push(range_size(shared, run, txn, range));
+    }
+    let sizes: Vec<Size> = stream::iter(sizes).buffered(CONCURRENCY).try_collect().await?;
+    Ok(sizes.into_iter().fold(Size::default(), |sum, size| Size {
+        bytes: sum.bytes.saturating_add(size.bytes),
+        entries: sum.entries.saturating_add(size.entries),
+        cost: 0,
+    }))
+}
+
+/// The size of a range, in whole pages. `shared`: has the cache, if all see the same keys there.
+pub(super) async fn range_size(
+    shared: Option<&Statistics>,
+    run: &Run,
+    txn: &dyn Transaction,
+    range: Range,
+) -> SqlResult<Size> {
+    let changed = shared.zip(keys::storage(&range.0));
+    let changed = changed.map_or(0, |(statistics, storage)| statistics.cache().changed(storage));
+    if let Some(known) = shared.and_then(|statistics| statistics.known_size(&range, changed)) {
+        return Ok(known);
+    }
     let mut held = run.memory.hold();
-    let sample = draw(txn, range, LIMITS, &mut held).await?;
+    let sample = draw(txn, range.clone(), LIMITS, &mut held).await?;
     let pages = (sample.total_bytes / PAGE_BYTES as f64).ceil() as i64;
-    Ok(pages.saturating_mul(PAGE_BYTES))
+    let size = Size {
+        bytes: pages.saturating_mul(PAGE_BYTES),
+        entries: sample.total as u64,
+        cost: sample.cost,
+    };
+    if let Some(statistics) = shared {
+        statistics.keep_size(range, size, changed);
+    }
+    Ok(size)
 }

@@ -1,0 +1,258 @@
+//! The counts of databases, tables and indexes, summed over all nodes, and their resets.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use meridian_sql_executor::Run;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::tally::{DatabaseCounts, RelationTotals};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+use serde::{Deserialize, Serialize};
+
+use super::{Monitor, Question, ask, tell};
+use crate::engine::lock;
+use crate::engine::statistics::{Commit, Statistics};
+
+/// The statistics of the databases that a node has opened. They end with their engines.
+#[derive(Default)]
+pub(in crate::engine) struct Databases(Mutex<Vec<(Oid, Weak<Statistics>)>>);
+
+impl Databases {
+    pub(in crate::engine) fn add(&self, database: Oid, statistics: &Arc<Statistics>) {
+        let mut all = lock(&self.0);
+        all.retain(|(_, known)| known.strong_count() > 0);
+        all.push((database, Arc::downgrade(statistics)));
+    }
+
+    /// Those of one database, or of all. A database that was opened again can be there twice.
+    fn find(&self, only: Option<Oid>) -> Vec<(Oid, Arc<Statistics>)> {
+        let all = lock(&self.0);
+        let wanted = all.iter().filter(|(oid, _)| only.is_none_or(|only| only == *oid));
+        wanted
+            .filter_map(|(oid, known)| Some((*oid, known.upgrade()?)))
+            .collect()
+    }
+}
+
+/// Those of the database in which a statement runs.
+pub(in crate::engine) fn statistics_of(run: &Run, env: &Env) -> SqlResult<Arc<Statistics>> {
+    let found = Monitor::of(run)?
+        .databases
+        .find(Some(env.catalog.database.oid()))
+        .pop();
+    let (_, statistics) = found.ok_or_else(|| SqlError::internal("a database without statistics"))?;
+    Ok(statistics)
+}
+
+/// When the node has started on which a statement runs.
+pub(crate) fn started_at(run: &Run) -> SqlResult<i64> {
+    Ok(Monitor::of(run)?.started_at)
+}
+
+/// Asks for the counts of all databases.
+#[derive(Serialize, Deserialize)]
+pub(super) struct OfDatabases {}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeDatabases {
+    started_at: i64,
+    databases: Vec<(Oid, DatabaseCounts)>,
+}
+
+impl Question for OfDatabases {
+    const TOPIC: &'static str = "databases";
+    type Answer = NodeDatabases;
+
+    fn answer(self, node: &Monitor) -> NodeDatabases {
+        let (all, now) = (node.databases.find(None).into_iter(), (node.clock)());
+        NodeDatabases {
+            started_at: node.started_at,
+            databases: all.map(|(oid, it)| (oid, it.tally.database(now))).collect(),
+        }
+    }
+}
+
+/// Asks for the counts of the tables and indexes of a database.
+#[derive(Serialize, Deserialize)]
+pub(super) struct OfRelations {
+    database: Oid,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeRelations {
+    relations: Vec<(Oid, RelationTotals)>,
+    /// When all of them were last reset.
+    reset: Option<i64>,
+    /// By the storage numbers of the tables.
+    unreported: Vec<(u32, Vec<Commit>)>,
+}
+
+impl Question for OfRelations {
+    const TOPIC: &'static str = "relations";
+    type Answer = NodeRelations;
+
+    fn answer(self, node: &Monitor) -> NodeRelations {
+        let mut answer = NodeRelations::default();
+        for (_, statistics) in node.databases.find(Some(self.database)) {
+            let (relations, reset) = statistics.tally.relations((node.clock)());
+            answer.relations.extend(relations);
+            answer.reset = answer.reset.max(reset);
+            answer.unreported.extend(statistics.unreported());
+        }
+        answer
+    }
+}
+
+/// Resets the counts of a database, or of one of its relations.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ResetCounts {
+    database: Oid,
+    relation: Option<Oid>,
+}
+
+impl Question for ResetCounts {
+    const TOPIC: &'static str = "reset counts";
+    type Answer = ();
+
+    fn answer(self, node: &Monitor) {
+        for (_, statistics) in node.databases.find(Some(self.database)) {
+            statistics.tally.reset(self.relation, (node.clock)());
+        }
+    }
+}
+
+/// Resets counts of the current database on all nodes. Call it within [`Run::once`].
+pub(crate) async fn reset(run: &Run, env: &Env, relation: Option<Oid>) -> SqlResult<()> {
+    let database = env.catalog.database.oid();
+    tell(run, env, &ResetCounts { database, relation })
+        .await
+        .map(drop)
+}
+
+/// The counts of the databases that any node has opened.
+pub(crate) struct DatabaseFigures {
+    counts: BTreeMap<Oid, DatabaseCounts>,
+    /// The latest start of a node, which is a reset of its part.
+    started_at: Option<i64>,
+}
+
+impl DatabaseFigures {
+    pub(crate) async fn gather(run: &Run, env: &Env) -> SqlResult<Self> {
+        let answers = ask(run, env, &OfDatabases {}).await?;
+        let mut counts = BTreeMap::<Oid, DatabaseCounts>::new();
+        for (oid, own) in answers.iter().flat_map(|(_, node)| &node.databases) {
+            *counts.entry(*oid).or_default() += *own;
+        }
+        let started_at = answers.iter().map(|(_, node)| node.started_at).max();
+        Ok(Self { counts, started_at })
+    }
+
+    pub(crate) fn of(&self, database: Oid) -> DatabaseCounts {
+        let counts = self.counts.get(&database).copied().unwrap_or_default();
+        DatabaseCounts {
+            reset: counts.reset.max(self.started_at),
+            ..counts
+        }
+    }
+}
+
+/// What is known of a table or an index.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Figures {
+    pub(crate) totals: RelationTotals,
+    /// How many rows it has.
+    pub(crate) live: i64,
+    /// How many have changed since it was analyzed.
+    pub(crate) modified: i64,
+}
+
+/// What a reader needs of them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Detail {
+    /// What the nodes have in memory.
+    Counts,
+    /// Also the numbers of rows, and the times of samples, which take reads of the store.
+    Rows,
+}
+
+/// Those of all relations of the current database.
+pub(crate) struct RelationFigures(BTreeMap<Oid, Figures>);
+
+impl RelationFigures {
+    /// They are computed once for a statement, which may ask for each row of `pg_class`.
+    pub(crate) fn gather<'a>(
+        run: &'a Run,
+        env: &'a Env,
+        detail: Detail,
+    ) -> BoxFuture<'a, SqlResult<Arc<Self>>> {
+        Box::pin(async move {
+            let key = Bytes::from_static(match detail {
+                Detail::Counts => b"counts of relations".as_slice(),
+                Detail::Rows => b"rows of relations".as_slice(),
+            });
+            let known = run
+                .statistics_snapshot()
+                .answers
+                .get(&key)
+                .map(|known| known.0.clone());
+            if let Some(known) = known.and_then(|known| known.downcast::<Self>().ok()) {
+                return Ok(known);
+            }
+            let (figures, mut held) = (
+                Arc::new(Self::compute(run, env, detail).await?),
+                run.memory.hold(),
+            );
+            held.add(figures.0.len() * size_of::<(Oid, Figures)>())?;
+            let kept: Arc<dyn Any + Send + Sync> = figures.clone();
+            run.statistics_snapshot().answers.insert(key, (kept, held));
+            Ok(figures)
+        })
+    }
+
+    async fn compute(run: &Run, env: &Env, detail: Detail) -> SqlResult<Self> {
+        let (catalog, database) = (&env.catalog, env.catalog.database.oid());
+        // Before the samples are read: a node forgets the commits that a new one has seen.
+        let answers = ask(run, env, &OfRelations { database }).await?;
+        let (mut all, mut reset) = (BTreeMap::<Oid, Figures>::new(), None);
+        let mut unreported = BTreeMap::<u32, Vec<Commit>>::new();
+        for (_, node) in answers.iter() {
+            reset = node.reset.max(reset);
+            for (oid, totals) in &node.relations {
+                all.entry(*oid).or_default().totals += *totals;
+            }
+            for (storage, commits) in &node.unreported {
+                unreported.entry(*storage).or_default().extend(commits);
+            }
+        }
+        all.retain(|oid, _| catalog.table(*oid).is_some() || catalog.index(*oid).is_some());
+        if detail == Detail::Counts {
+            return Ok(Self(all));
+        }
+        let statistics = statistics_of(run, env)?;
+        for (oid, rows) in statistics.estimate_rows(run, catalog, &unreported).await? {
+            let figures = all.entry(oid).or_default();
+            (figures.live, figures.modified) = (rows.live, rows.modified);
+            // The node that took this sample has stopped, and the store does not say who asked for it.
+            let totals = &mut figures.totals;
+            let known = [
+                totals.analyzes.last,
+                totals.autoanalyzes.last,
+                totals.reset,
+                reset,
+            ];
+            if known.iter().all(|time| *time < rows.sampled) {
+                totals.autoanalyzes.last = rows.sampled;
+            }
+        }
+        Ok(Self(all))
+    }
+
+    pub(crate) fn of(&self, relation: Oid) -> Figures {
+        self.0.get(&relation).copied().unwrap_or_default()
+    }
+}

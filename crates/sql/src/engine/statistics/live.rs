@@ -1,0 +1,152 @@
+//! How many rows each table has now: those of its last sample, plus what the processes have reported
+//! since, plus what they have not reported yet.
+//!
+//! Changes are reported only for a table with a sample, so a restart loses those of the others. Such
+//! a table is nearly always tiny, and its rows are counted instead.
+
+use std::collections::BTreeMap;
+
+use meridian_sql_executor::Run;
+use meridian_sql_ir::catalog::{Catalog, Table, keys};
+use meridian_sql_ir::statistics::Changes;
+use meridian_sql_ir::store::Transaction;
+use meridian_sql_types::{Oid, SqlResult};
+
+use super::record::Summary;
+use super::size_cache::Range;
+use super::sizes::range_size;
+use super::stored::summaries;
+use super::{Commit, Statistics};
+
+/// How many summaries or tables are read at once.
+const CHUNK: usize = 1_000;
+/// A table with more rows is not counted to its end.
+const FEW_ROWS: i64 = 1_000;
+/// How much one estimate reads at most in order to count.
+const MAX_COUNTED_BYTES: usize = 8 << 20;
+
+/// The rows of a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::engine) struct RowEstimate {
+    pub(in crate::engine) live: i64,
+    /// How many were inserted, updated or deleted since its last sample.
+    pub(in crate::engine) modified: i64,
+    /// When that was begun.
+    pub(in crate::engine) sampled: Option<i64>,
+}
+
+impl RowEstimate {
+    /// A process may not know yet that the sample has seen some of its commits.
+    fn new(summary: Option<Summary>, unreported: &[Commit]) -> Self {
+        let sampled = summary.map(|summary| summary.time);
+        let later = unreported.iter().filter(|(time, ..)| Some(*time) >= sampled);
+        let reported = summary.map_or_else(Changes::default, |summary| summary.since);
+        let since = later.fold(reported, |sum, &(_, added, changed)| {
+            sum + Changes { added, changed }
+        });
+        let rows = summary.map_or(0, |summary| summary.rows as i64);
+        Self {
+            live: rows.saturating_add(since.added).max(0),
+            modified: since.changed,
+            sampled,
+        }
+    }
+}
+
+fn rows_of(table: &Table) -> Range {
+    keys::entries(table.storage, table.primary().map_or(0, |index| index.id))
+}
+
+impl Statistics {
+    /// For all tables of a catalog. `unreported`: the commits of all processes, by storage numbers.
+    pub(in crate::engine) async fn estimate_rows(
+        &self,
+        run: &Run,
+        catalog: &Catalog,
+        unreported: &BTreeMap<u32, Vec<Commit>>,
+    ) -> SqlResult<BTreeMap<Oid, RowEstimate>> {
+        let txn = self.snapshot().await?;
+        let mut tables: Vec<&Table> = catalog.tables().collect();
+        tables.sort_by_key(|table| table.storage);
+        let (mut estimates, mut unsampled) = (BTreeMap::new(), Vec::new());
+        for tables in tables.chunks(CHUNK) {
+            let found = summaries(&*txn, tables).await?;
+            for (table, summary) in tables.iter().zip(found) {
+                let commits = unreported.get(&table.storage).map(Vec::as_slice);
+                let estimate = RowEstimate::new(summary, commits.unwrap_or_default());
+                if summary.is_none() && estimate.live <= FEW_ROWS {
+                    unsampled.push(*table);
+                }
+                estimates.insert(table.oid, estimate);
+            }
+        }
+        let counts = count_rows(&*txn, &unsampled).await?;
+        for (table, count) in unsampled.into_iter().zip(counts) {
+            let live = match count {
+                Some(rows) => rows,
+                None => range_size(Some(self), run, &*txn, rows_of(table)).await?.entries as i64,
+            };
+            estimates
+                .entry(table.oid)
+                .and_modify(|estimate| estimate.live = live);
+        }
+        Ok(estimates)
+    }
+}
+
+/// The rows of the first of these tables, which are in the order of their storage numbers. `None`
+/// for one that has too many.
+async fn count_rows(txn: &dyn Transaction, tables: &[&Table]) -> SqlResult<Vec<Option<i64>>> {
+    let (mut counts, mut bytes) = (Vec::new(), 0);
+    while counts.len() < tables.len() && bytes < MAX_COUNTED_BYTES {
+        let chunk = &tables[counts.len()..tables.len().min(counts.len() + CHUNK)];
+        let ranges: Vec<Range> = chunk.iter().copied().map(rows_of).collect();
+        let mut pages = txn.scan_ranges(ranges).await?;
+        let (mut rows, mut current) = (vec![0; chunk.len()], 0);
+        let is_complete = loop {
+            let page = pages.next().await?;
+            for (key, value) in &page {
+                while current + 1 < chunk.len() && Some(chunk[current].storage) != keys::storage(key) {
+                    current += 1;
+                }
+                rows[current] += 1;
+                bytes += key.len() + value.len();
+            }
+            if page.is_empty() || rows[current] > FEW_ROWS || bytes >= MAX_COUNTED_BYTES {
+                break page.is_empty();
+            }
+        };
+        if !is_complete {
+            rows.truncate(current);
+        }
+        counts.extend(rows.into_iter().map(Some));
+        counts.extend((!is_complete).then_some(None));
+    }
+    Ok(counts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commits_before_the_sample_are_in_it() {
+        let summary = Summary {
+            time: 20,
+            rows: 100.0,
+            row_bytes: 8.0,
+            since: Changes {
+                added: -10,
+                changed: 30,
+            },
+        };
+        let commits = [(10, 100, 100), (25, 5, 7)];
+        let figures = |estimate: RowEstimate| (estimate.live, estimate.modified, estimate.sampled);
+        assert_eq!(
+            figures(RowEstimate::new(Some(summary), &commits)),
+            (95, 37, Some(20))
+        );
+        assert_eq!(figures(RowEstimate::new(None, &commits)), (105, 107, None));
+        assert_eq!(figures(RowEstimate::new(None, &[(10, -3, 3)])), (0, 3, None));
+    }
+}

@@ -9,7 +9,7 @@ use std::task::Poll;
 
 use futures::task::AtomicWaker;
 
-use crate::session::TransactionStatus;
+use crate::session::{TransactionStatus, WalSender};
 use crate::{Context, Oid};
 
 /// How much of a statement is kept: PostgreSQL's `track_activity_query_size`, less a terminator.
@@ -34,6 +34,7 @@ pub struct Backend {
     cancel: OnceLock<Box<dyn Fn() + Send + Sync>>,
     is_terminated: AtomicBool,
     waker: AtomicWaker,
+    wal_sender: Mutex<Option<WalSender>>,
 }
 
 /// What a session is and does. Times are microseconds since 2000-01-01 UTC.
@@ -114,6 +115,11 @@ impl Backend {
     /// What it is doing now.
     pub fn state(&self) -> BackendState {
         lock(&self.state).clone()
+    }
+
+    /// `None` unless it is a replication connection.
+    pub fn wal_sender(&self) -> MutexGuard<'_, Option<WalSender>> {
+        lock(&self.wal_sender)
     }
 
     /// Notes that a statement begins.

@@ -18,7 +18,7 @@ pub use self::hop::Hop;
 pub use self::inbox::{INBOX_BYTES, Inbox, Notification};
 pub use self::objects::{CursorDeclaration, CursorName, MAX_STATEMENTS, NamedStatement, SessionObjects};
 pub use self::refusal::Refusal;
-pub use self::replication::{Confirm, Replication, Reply, Wal};
+pub use self::replication::{Confirm, Replication, Reply, StandbyStatus, Wal, WalSender};
 use crate::memory::Held;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 

@@ -85,6 +85,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         jobs::RELATIONS,
         monitor::contention::RELATIONS,
         monitor::nodes::RELATIONS,
+        monitor::replication::RELATIONS,
         monitor::statements::RELATIONS,
         operators::RELATIONS,
         policies::RELATIONS,

@@ -144,3 +144,52 @@ async fn borders_are_shown_and_found_by_name() {
     }
     world.cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn owners_report_waits_repeated_additions_and_the_hops_of_a_commit_across_ranges() {
+    let world = World::start().await;
+    let (a, b) = (world.connect("meridian").await, world.connect("meridian").await);
+    let schema = "CREATE TABLE account (id int PRIMARY KEY, balance int);
+        INSERT INTO account SELECT i, 0 FROM generate_series(1, 4) i";
+    assert_eq!(answer(&a, schema).await, "");
+
+    let add = "UPDATE account SET balance = balance + 1 WHERE id = 1";
+    assert_eq!(answer(&a, &format!("BEGIN; {add}; SELECT 7")).await, "7");
+    assert_eq!(answer(&b, add).await, "");
+    assert_eq!(answer(&a, "COMMIT").await, "");
+    let counts = "SELECT concat_ws(' ', key, conflicts, retries) FROM meridian.contended_rows";
+    assert_eq!(answer(&b, counts).await, "(id)=(1) 1 0");
+    let texts = "SELECT query FROM meridian.contended_statements";
+    assert_eq!(
+        answer(&b, texts).await,
+        "UPDATE account SET balance = balance + $1 WHERE id = $2"
+    );
+
+    world.stdout(&["split", "--table", "account", "3"]).await;
+    let settings = "SET meridian.read_committed = on; SET meridian.trace_commits = on";
+    for client in [&a, &b] {
+        assert_eq!(answer(client, settings).await, "");
+    }
+    assert_eq!(
+        answer(&a, "BEGIN; UPDATE account SET balance = 5 WHERE id = 4").await,
+        ""
+    );
+    let release = async {
+        while answer(&a, "SELECT count(*) FROM pg_locks WHERE NOT granted").await == "0" {
+            tokio::task::yield_now().await;
+        }
+        answer(&a, "ROLLBACK").await
+    };
+    let answers = tokio::join!(
+        answer(&b, "BEGIN; UPDATE account SET balance = 6; COMMIT"),
+        release
+    );
+    assert_eq!(answers, (String::new(), String::new()));
+    let waits = "SELECT key FROM meridian.contended_rows WHERE lock_waits > 0 AND total_wait_time > 0";
+    assert_eq!(answer(&a, waits).await, "(id)=(4)");
+
+    let placed = "SELECT DISTINCT step FROM meridian.last_commit
+        WHERE node IS NOT NULL AND step IN ('commit attempt', 'home', 'journal', 'prepare') ORDER BY 1";
+    assert_eq!(answer(&b, placed).await, "commit attempt\nhome\njournal\nprepare");
+    world.cluster.shutdown().await;
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{Replication, Reply};
+use meridian_sql_types::session::{Replication, Reply, WalSender};
 use meridian_sql_types::{SqlError, SqlResult};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
@@ -69,6 +69,7 @@ impl Connection {
         // A stream never ends by itself, so a server that drains does not wait for it.
         let exchange = self.interrupts.between_transactions(0, exchange);
         let ended = self.interrupts.guard(0, exchange).await;
+        *self.channel.session.context().backend.wal_sender() = Some(WalSender::default());
         let mut stored = Ok(());
         if at.flushed > at.stored {
             let storing = (replication.confirm)(at.flushed);
@@ -102,7 +103,13 @@ async fn exchange(
     let (mut heard, mut told, mut confirmed) = (Instant::now(), Instant::now(), Instant::now());
     let (mut told_position, mut has_asked) = (0, false);
     let mut storing = None;
+    let mut shown = WalSender {
+        is_streaming: true,
+        ..WalSender::default()
+    };
     loop {
+        shown.sent = at.sent;
+        *clock.backend.wal_sender() = Some(shown);
         let is_full = io.is_full();
         tokio::select! {
             biased;
@@ -142,8 +149,11 @@ async fn exchange(
                 Some(Request::CopyData(data)) => {
                     let feedback = standby::feedback(&data).map_err(Stop::Fatal)?;
                     (heard, has_asked) = (Instant::now(), false);
-                    // A position from another server must not make the slot skip transactions.
-                    at.flushed = at.flushed.max(feedback.flushed.min(at.sent));
+                    if let Some(status) = feedback.status {
+                        // A position from another server must not make the slot skip transactions.
+                        at.flushed = at.flushed.max(status.flushed.min(at.sent));
+                        (shown.status, shown.heard_at) = (Some(status), clock.clock_time());
+                    }
                     if feedback.wants_reply && !is_full {
                         io.responses.copy_data(standby::keepalive(at.sent, clock.clock_time(), false))?;
                     }

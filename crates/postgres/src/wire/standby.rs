@@ -2,14 +2,14 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::session::StandbyStatus;
 
 use super::violation;
 
 /// What a consumer reports.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Feedback {
-    /// It has stored the transactions before this position; 0: it does not say.
-    pub(crate) flushed: u64,
+    pub(crate) status: Option<StandbyStatus>,
     /// It wants a keepalive at once.
     pub(crate) wants_reply: bool,
 }
@@ -17,9 +17,13 @@ pub(crate) struct Feedback {
 /// Reads a status update, or the feedback of a hot standby, which only shows that it is alive.
 pub(crate) fn feedback(data: &[u8]) -> SqlResult<Feedback> {
     match data {
-        // The written, the flushed and the applied position, and the time.
         [b'r', numbers @ .., wants_reply] if numbers.len() == 32 => Ok(Feedback {
-            flushed: (&numbers[8..]).get_u64(),
+            status: Some(StandbyStatus {
+                written: (&numbers[..8]).get_u64(),
+                flushed: (&numbers[8..]).get_u64(),
+                applied: (&numbers[16..]).get_u64(),
+                sent_at: (&numbers[24..]).get_i64(),
+            }),
             wants_reply: *wants_reply != 0,
         }),
         [b'h', ..] => Ok(Feedback::default()),
@@ -53,11 +57,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_flushed_position_counts() {
+    fn a_status_update_has_three_positions_and_a_time() {
         let numbers = [9_u64, 8, 7, 6].map(u64::to_be_bytes).concat();
         let update = [&b"r"[..], &numbers[..], &b"\x01"[..]].concat();
         let expected = Feedback {
-            flushed: 8,
+            status: Some(StandbyStatus {
+                written: 9,
+                flushed: 8,
+                applied: 7,
+                sent_at: 6,
+            }),
             wants_reply: true,
         };
         assert_eq!(feedback(&update), Ok(expected));

@@ -6,6 +6,7 @@ mod blocks;
 mod chunks;
 mod commits;
 mod concurrent_ddl;
+mod contention;
 mod copy;
 mod databases;
 mod defaults;

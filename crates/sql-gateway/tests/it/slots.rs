@@ -13,7 +13,9 @@ use meridian_sql::publisher::Publisher;
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::error::SqlState;
 
+use crate::peers::Pair;
 use crate::server::{Server, code, rows};
+use crate::waits::script::eventually;
 
 const SETUP: &str = "CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t";
 const CREATE: &str = "SELECT slot_name FROM pg_create_logical_replication_slot('s', 'pgoutput')";
@@ -84,4 +86,28 @@ async fn a_publication_keeps_its_name_while_a_slot_may_read_it() {
     assert_eq!(code(&sql, rename).await, SqlState::OBJECT_IN_USE);
     rows(&sql, "SELECT pg_drop_replication_slot('s')").await;
     rows(&sql, rename).await;
+}
+
+#[tokio::test]
+async fn another_node_shows_how_far_a_consumer_has_come() {
+    let pair = Pair::open().await;
+    let sql = pair.a.connect().await;
+    for text in [SETUP, CREATE, "INSERT INTO t VALUES (1)"] {
+        rows(&sql, text).await;
+    }
+    let state = "SELECT usename, state, sent_lsn IS NOT NULL FROM pg_stat_replication";
+    eventually(&sql, state, "").await;
+    let connection = consumer(&pair.b).await;
+    eventually(&sql, state, "me|startup|f").await;
+    connection.begin_copy(START).await.unwrap();
+    eventually(&sql, state, "me|streaming|t").await;
+
+    let numbers = [3_u64, 2, 0, 0].map(u64::to_be_bytes).concat();
+    let update = [&b"r"[..], &numbers[..], &[0][..]].concat();
+    connection.send(update.into()).await.unwrap();
+    let positions =
+        "SELECT write_lsn, flush_lsn, replay_lsn, flush_lag > '0', replay_lag FROM pg_stat_replication";
+    eventually(&sql, positions, "0/3|0/2|NULL|t|NULL").await;
+    drop(connection);
+    eventually(&sql, state, "").await;
 }

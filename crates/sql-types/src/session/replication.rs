@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use serde::{Deserialize, Serialize};
 
 use super::ResultColumn;
 use crate::{Datum, SqlResult};
@@ -40,3 +41,32 @@ pub struct Replication {
 
 /// See [`Replication::confirm`].
 pub type Confirm = Box<dyn Fn(u64) -> BoxFuture<'static, SqlResult<()>> + Send + Sync>;
+
+/// How far a replication connection has come, for `pg_stat_replication`. A position is 0 until it
+/// is known.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WalSender {
+    /// Whether it runs START_REPLICATION.
+    pub is_streaming: bool,
+    /// The position up to which it has sent.
+    pub sent: u64,
+    /// The last status update of its consumer.
+    pub status: Option<StandbyStatus>,
+    /// When that arrived: microseconds since 2000-01-01 UTC.
+    pub heard_at: i64,
+}
+
+/// What a consumer says about itself. A position is 0 if it does not say.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StandbyStatus {
+    /// It has received the transactions before this position.
+    pub written: u64,
+    /// It has stored those before this one.
+    pub flushed: u64,
+    /// It has applied those before this one.
+    pub applied: u64,
+    /// Its time: microseconds since 2000-01-01 UTC.
+    pub sent_at: i64,
+}

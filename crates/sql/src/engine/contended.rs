@@ -1,5 +1,5 @@
-//! Counts the conflicts, retries and lock waits of a node, by row and by statement. A statement that
-//! meets none of them takes no lock here.
+//! Counts the conflicts, retries and lock waits of a node, by row and by statement. A statement
+//! that meets none of them takes no lock here.
 //!
 //! ```text
 //! owners, commit ─> Recorder of the session ─at once────────────────> rows

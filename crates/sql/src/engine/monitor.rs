@@ -13,12 +13,14 @@
 //! | `contention` | the contended rows and statements; `meridian.last_commit` |
 //! | `gather` | asks all nodes at once, and warns of those that do not answer |
 //! | `nodes` | `meridian.sql_nodes` |
+//! | `replication` | `pg_stat_replication` |
 //! | `statements` | `pg_stat_statements`, `meridian.statement_plans` |
 //! | `tables` | the counts of databases, tables and indexes |
 
 pub(crate) mod contention;
 mod gather;
 pub(crate) mod nodes;
+pub(crate) mod replication;
 pub(crate) mod statements;
 pub(crate) mod tables;
 
@@ -123,6 +125,7 @@ impl Monitor {
             contention::Statements::TOPIC => self.reply::<contention::Statements>(question),
             contention::Reset::TOPIC => self.reply::<contention::Reset>(question),
             nodes::Status::TOPIC => self.reply::<nodes::Status>(question),
+            replication::Senders::TOPIC => self.reply::<replication::Senders>(question),
             statements::Entries::TOPIC => self.reply::<statements::Entries>(question),
             statements::Evictions::TOPIC => self.reply::<statements::Evictions>(question),
             statements::Reset::TOPIC => self.reply::<statements::Reset>(question),

@@ -102,15 +102,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         objoid: oid, classoid: oid, provider: text, label: text,
     },
     relation! {
-        PG_CATALOG.pg_stat_replication = 12227;
-        empty;
-        pid: int4, usesysid: oid, usename: name, application_name: text, client_addr: inet,
-        client_hostname: text, client_port: int4, backend_start: timestamptz, backend_xmin: text,
-        state: text, sent_lsn: text, write_lsn: text, flush_lsn: text, replay_lsn: text,
-        write_lag: interval, flush_lag: interval, replay_lag: interval, sync_priority: int4,
-        sync_state: text, reply_time: timestamptz,
-    },
-    relation! {
         PG_CATALOG.pg_statistic_ext = 3381;
         empty;
         oid: oid, stxrelid: oid, stxname: name, stxnamespace: oid, stxowner: oid,

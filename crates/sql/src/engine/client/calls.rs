@@ -227,6 +227,7 @@ impl Session for EngineSession {
     fn allow_replication(&mut self) -> SqlResult<()> {
         require_walsender(&self.context)?;
         self.is_replication = true;
+        self.context.backend.wal_sender().get_or_insert_default();
         Ok(())
     }
 

@@ -109,7 +109,7 @@ impl Timeline {
     }
 }
 
-/// A part happens at the node of its whole, unless it is the network. One hop tells a node's region.
+/// A part happens at the node of its whole, unless it is the network. Any hop may name the region.
 fn complete_places(hops: &mut [Hop]) {
     let known: Vec<(String, String)> = hops
         .iter()

@@ -253,7 +253,8 @@ impl Api {
 
     async fn inject(&self, login: &Login, fault: Fault) -> Result<Bytes, Failure> {
         let Some(faults) = &self.faults else {
-            let what = "faults can be injected only into a cluster in one process, such as that of kv-cli dev";
+            let what =
+                "faults can be injected only into a cluster in one process, such as that of kv-cli dev";
             return Err(Failure::request(StatusCode::NOT_FOUND, what));
         };
         let is_question = fault.is_question();
@@ -272,5 +273,10 @@ fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
 
 fn encode(value: &impl Serialize) -> Result<Bytes, Failure> {
     let json = serde_json::to_vec(value).map(Bytes::from);
-    json.map_err(|error| Failure::new(Kind::Unavailable, format!("the answer cannot be written: {error}")))
+    json.map_err(|error| {
+        Failure::new(
+            Kind::Unavailable,
+            format!("the answer cannot be written: {error}"),
+        )
+    })
 }

@@ -39,7 +39,10 @@ mod tests {
     fn every_file_is_served() {
         for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/assets")).unwrap() {
             let path = format!("/{}", entry.unwrap().file_name().display());
-            assert!(path.starts_with("/.") || find(&path).is_some(), "add {path} to FILES");
+            assert!(
+                path.starts_with("/.") || find(&path).is_some(),
+                "add {path} to FILES"
+            );
         }
         assert_eq!(find("/"), find("/index.html"));
     }

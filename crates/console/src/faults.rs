@@ -41,7 +41,12 @@ impl Injector {
     }
 
     /// Returns the state of nodes and links afterwards.
-    pub(crate) async fn inject(&self, login: &Login, fault: Fault, tasks: &TaskTracker) -> Result<Value, Failure> {
+    pub(crate) async fn inject(
+        &self,
+        login: &Login,
+        fault: Fault,
+        tasks: &TaskTracker,
+    ) -> Result<Value, Failure> {
         let is_question = fault.is_question();
         let request = FaultRequest {
             action: fault.action,
@@ -61,7 +66,10 @@ impl Injector {
         // A region is not left half killed when the browser goes away.
         let injected = tasks.spawn(async move {
             let _turn = turn;
-            service.inject(tonic::Request::new(request)).await.map_err(Failure::from)
+            service
+                .inject(tonic::Request::new(request))
+                .await
+                .map_err(Failure::from)
         });
         let report = injected.await;
         let report = report.map_err(|error| Failure::new(Kind::Unavailable, error.to_string()))??;

@@ -145,9 +145,8 @@ mod tests {
     #[test]
     fn the_requests_of_a_user_leave_room_for_others() {
         let (requests, place) = (Requests::default(), Connections::new(1).add(address(1)));
-        let fill = |user: &str| -> Vec<Slot> {
-            std::iter::from_fn(|| requests.begin(user, &place).ok()).collect()
-        };
+        let fill =
+            |user: &str| -> Vec<Slot> { std::iter::from_fn(|| requests.begin(user, &place).ok()).collect() };
         let slots = ["a", "b", "c", "d", "e", "f", "g"].map(fill);
         assert_eq!(slots.each_ref().map(Vec::len), [24, 24, 24, 24, 24, 8, 0]);
         drop(slots);

@@ -88,7 +88,12 @@ impl Login {
 
     /// Closes idle sessions, until the login itself has ended.
     async fn sweep(&self) {
-        while self.ended.run_until_cancelled(sleep(SWEEP_INTERVAL)).await.is_some() {
+        while self
+            .ended
+            .run_until_cancelled(sleep(SWEEP_INTERVAL))
+            .await
+            .is_some()
+        {
             self.pool.close_idle();
             self.boxes.close_idle();
             if self.boxes.is_any_running() {
@@ -119,7 +124,12 @@ impl Logins {
     }
 
     /// Returns the token of a new login.
-    pub(crate) fn add(&self, user: &str, address: IpAddr, proof: Option<LoggedIn>) -> Result<String, Failure> {
+    pub(crate) fn add(
+        &self,
+        user: &str,
+        address: IpAddr,
+        proof: Option<LoggedIn>,
+    ) -> Result<String, Failure> {
         let token = random_name()?;
         let login = Arc::new(Login {
             user: user.to_owned(),
@@ -149,7 +159,8 @@ impl Logins {
 
     /// The login of a token, if it still holds.
     pub(crate) fn find(&self, token: Option<&str>) -> Result<Arc<Login>, Failure> {
-        let token = token.ok_or_else(|| Failure::new(Kind::Login, "the request has no bearer token: log in"))?;
+        let token =
+            token.ok_or_else(|| Failure::new(Kind::Login, "the request has no bearer token: log in"))?;
         let login = lock(&self.table).get(&hash(token)).cloned();
         let login = login.filter(|login| !login.ended.is_cancelled());
         let login = login.ok_or_else(|| Failure::new(Kind::Login, "the login has ended: log in again"))?;
@@ -230,6 +241,9 @@ mod tests {
         sleep(Duration::from_secs(1)).await;
         let many = Vec::from_iter((0..2 * LOGINS).map(|number| add(&logins, &(number % 20).to_string())));
         assert!(holds(&logins, &single));
-        assert_eq!(many.iter().filter(|token| holds(&logins, token)).count(), LOGINS - 1);
+        assert_eq!(
+            many.iter().filter(|token| holds(&logins, token)).count(),
+            LOGINS - 1
+        );
     }
 }

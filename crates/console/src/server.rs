@@ -217,7 +217,10 @@ impl Server {
     fn page(&self, head: &Parts, visitor: &Visitor) -> Result<Answer, Failure> {
         let encrypted = self.check(head, visitor)?;
         if head.method != Method::GET && head.method != Method::HEAD {
-            return Err(Failure::request(StatusCode::METHOD_NOT_ALLOWED, "pages need the method GET"));
+            return Err(Failure::request(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "pages need the method GET",
+            ));
         }
         if let Some(url) = encrypted {
             let mut answer = refuse_page(&needs_tls(StatusCode::TEMPORARY_REDIRECT, &url));
@@ -228,7 +231,11 @@ impl Server {
         }
         let (media_type, text) = assets::find(head.uri.path())
             .ok_or_else(|| Failure::request(StatusCode::NOT_FOUND, "there is no such page"))?;
-        Ok(answer(StatusCode::OK, media_type, Bytes::from_static(text.as_bytes())))
+        Ok(answer(
+            StatusCode::OK,
+            media_type,
+            Bytes::from_static(text.as_bytes()),
+        ))
     }
 
     /// Decides by the headers alone, so that a body takes memory only if it will be used.
@@ -237,7 +244,10 @@ impl Server {
             return Err(needs_tls(StatusCode::FORBIDDEN, &url));
         }
         if head.method != Method::POST {
-            return Err(Failure::request(StatusCode::METHOD_NOT_ALLOWED, "calls need the method POST"));
+            return Err(Failure::request(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "calls need the method POST",
+            ));
         }
         require_json(&head.headers)?;
         self.api.admit(name, &head.headers, visitor)
@@ -281,11 +291,19 @@ fn needs_tls(status: StatusCode, url: &str) -> Failure {
 
 fn refuse_page(failure: &Failure) -> Answer {
     let hint = failure.hint.as_deref().unwrap_or_default();
-    answer(failure.status, TEXT, format!("{}\n{hint}\n", failure.message).into())
+    answer(
+        failure.status,
+        TEXT,
+        format!("{}\n{hint}\n", failure.message).into(),
+    )
 }
 
 fn refuse_call(failure: &Failure) -> Answer {
-    let mut answer = answer(failure.status, JSON, json!({ "error": failure }).to_string().into());
+    let mut answer = answer(
+        failure.status,
+        JSON,
+        json!({ "error": failure }).to_string().into(),
+    );
     if failure.kind == Kind::Login {
         let scheme = HeaderValue::from_static("Bearer");
         answer.headers_mut().insert(WWW_AUTHENTICATE, scheme);

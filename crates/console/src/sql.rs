@@ -97,7 +97,9 @@ impl Servers {
             Some(verifier) => gate.open_with_password(user, verifier, address, database, settings),
             None => gate.open(user, address, database, settings),
         };
-        let session = opening.await.inspect_err(|error| gate.refused(Refusal::of(error)))?;
+        let session = opening
+            .await
+            .inspect_err(|error| gate.refused(Refusal::of(error)))?;
         let client = meridian_postgres::local::connect(session, &login.ended, &self.tasks)
             .map_err(|error| Failure::new(Kind::Unavailable, error.to_string()))?;
         Connection::open(client).await

@@ -7,6 +7,7 @@ use crate::text::program;
 
 const DEFAULT_PORT: u16 = 7400;
 const POSTGRES_PORT: u16 = 5433;
+pub(crate) const CONSOLE_PORT: u16 = 7480;
 
 /// Fills in what is missing: this machine as the host, or the default port.
 fn host_and_port(text: &str, default_port: u16) -> Result<(String, u16), String> {
@@ -65,6 +66,11 @@ pub(crate) fn listen(text: &str) -> Result<SocketAddr, String> {
 /// Parses where to listen for PostgreSQL clients.
 pub(crate) fn listen_postgres(text: &str) -> Result<SocketAddr, String> {
     resolve(text, POSTGRES_PORT)
+}
+
+/// Parses where to serve the web console.
+pub(crate) fn listen_console(text: &str) -> Result<SocketAddr, String> {
+    resolve(text, CONSOLE_PORT)
 }
 
 fn resolve(text: &str, default_port: u16) -> Result<SocketAddr, String> {

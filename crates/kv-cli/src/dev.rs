@@ -9,6 +9,7 @@ use meridian::restore::Target;
 use meridian_access::catalogue::RECORD_KEY;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::address::CONSOLE_PORT;
 use crate::args::{Dev, Global};
 use crate::failure::{Code, Failure};
 use crate::postgres;
@@ -19,6 +20,8 @@ use crate::{printer, shell_on};
 
 /// Where PostgreSQL clients connect if no address is given.
 const POSTGRES_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 5433);
+/// Where the web console is served if no address is given.
+const CONSOLE_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), CONSOLE_PORT);
 /// Where `--secure` serves other clients.
 const SECURE_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7400);
 
@@ -35,6 +38,7 @@ pub async fn dev(args: &Dev, global: &Global) -> Result<(), Failure> {
     ));
     show_regions(&cluster);
     show_postgres(&cluster);
+    show_console(&cluster);
     if !args.secure {
         warn_if_open(&cluster, &args.data).await;
     }
@@ -49,21 +53,38 @@ pub async fn dev(args: &Dev, global: &Global) -> Result<(), Failure> {
 }
 
 async fn start(args: &Dev) -> Result<Cluster, Failure> {
-    let mut started = Cluster::start(options(args)?).await;
-    // Nobody has asked for the default port, so any other one will do. Testing it beforehand would
+    const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+    let mut options = options(args)?;
+    // Nobody has asked for a default port, so any other one will do. Testing it beforehand would
     // fail if two clusters start at the same time.
-    if args.postgres.is_none() && matches!(started, Err(meridian::Error::Listen { .. })) {
-        let mut options = options(args)?;
-        options.postgres = Some(SocketAddr::new(POSTGRES_ADDRESS.ip(), 0));
-        started = Cluster::start(options).await;
-    }
-    started.map_err(|error| Failure::new(Code::Failed, format!("the cluster did not start: {error}")))
+    let error = loop {
+        let error = match Cluster::start(options.clone()).await {
+            Ok(cluster) => return Ok(cluster),
+            Err(error) => error,
+        };
+        let meridian::Error::Listen { address, .. } = &error else {
+            break error;
+        };
+        let has_default_console = args.console.is_none() && options.console == Some(CONSOLE_ADDRESS);
+        if has_default_console && address.parse::<SocketAddr>() == Ok(CONSOLE_ADDRESS) {
+            options.console = Some(ANY_PORT);
+        } else if args.postgres.is_none() && options.postgres == Some(POSTGRES_ADDRESS) {
+            options.postgres = Some(ANY_PORT);
+        } else {
+            break error;
+        }
+    };
+    Err(Failure::new(
+        Code::Failed,
+        format!("the cluster did not start: {error}"),
+    ))
 }
 
 pub(crate) fn options(args: &Dev) -> Result<Options, Failure> {
     let mut options = Options::new(&args.data);
     options.listen = args.listen.or_else(|| args.secure.then_some(SECURE_ADDRESS));
     options.postgres = Some(postgres_address(args)?);
+    options.console = console_address(args)?;
     if args.secure {
         options = options.secure();
     }
@@ -129,6 +150,18 @@ fn postgres_address(args: &Dev) -> Result<SocketAddr, Failure> {
         Some(address) if args.secure => Ok(address),
         Some(address) => postgres::check(address).map(|()| address),
         None => Ok(POSTGRES_ADDRESS),
+    }
+}
+
+/// Where the web console is served. Without users, only this machine may reach the address.
+fn console_address(args: &Dev) -> Result<Option<SocketAddr>, Failure> {
+    match args.console {
+        Some(address) if args.secure || address.ip().is_loopback() => Ok(Some(address)),
+        Some(address) => Err(Failure::usage(format!(
+            "other machines can reach {address}, but the console needs no login: use 127.0.0.1:{}, or --secure",
+            address.port()
+        ))),
+        None => Ok((!args.no_console).then_some(CONSOLE_ADDRESS)),
     }
 }
 
@@ -214,13 +247,37 @@ fn show_postgres(cluster: &Cluster) {
     }
 }
 
-/// Shows what to try in another terminal.
-fn show_security(certificates: &Path, address: &SocketAddr) {
+/// Shows the address to open in a browser.
+fn show_console(cluster: &Cluster) {
+    let Some(mut address) = cluster.console_address() else {
+        return;
+    };
+    if address.ip().is_unspecified() {
+        address.set_ip(CONSOLE_ADDRESS.ip());
+    }
+    let (Some(certificates), Some(router)) = (cluster.certificates(), cluster.address()) else {
+        return remark(&format!("web console: http://{address}/"));
+    };
+    remark(&format!("web console: https://{address}/"));
+    let connect = connect_command(&certificates, &router);
+    remark(&format!(
+        "  let the browser trust {}, and set a password: {connect} --user admin user passwd admin",
+        certificates.join("ca.crt").display()
+    ));
+}
+
+/// The beginning of a command for a secure cluster.
+fn connect_command(certificates: &Path, address: &SocketAddr) -> String {
     let program = std::env::args().next().unwrap_or_else(|| "kv-cli".to_owned());
-    let connect = format!(
+    format!(
         "{program} --certs {} --endpoint {address}",
         certificates.display()
-    );
+    )
+}
+
+/// Shows what to try in another terminal.
+fn show_security(certificates: &Path, address: &SocketAddr) {
+    let connect = connect_command(certificates, address);
     remark("TLS and users are on. In another terminal, as the administrator:");
     remark(&format!("  {connect} --user admin user add alice"));
     remark(&format!("  {connect} --user admin user grant alice read public/"));
@@ -268,6 +325,27 @@ mod tests {
         assert_eq!(settings(&["kv-cli", "dev"]), Some(Vec::new()));
         let on = ("meridian.read_committed".to_owned(), "on".to_owned());
         assert_eq!(settings(&["kv-cli", "dev", "--read-committed"]), Some(vec![on]));
+    }
+
+    #[test]
+    fn the_console_is_on_and_local_unless_the_flags_differ() {
+        let console = |flags: &[&str]| {
+            let words = ["kv-cli", "dev"].into_iter().chain(flags.iter().copied());
+            match Cli::try_parse_from(words).ok()?.action {
+                Some(Action::Dev(dev)) => Some(options(&dev).ok()?.console),
+                _ => None,
+            }
+        };
+        assert_eq!(console(&[]), Some(Some(CONSOLE_ADDRESS)));
+        assert_eq!(console(&["--console", "localhost"]), Some(Some(CONSOLE_ADDRESS)));
+        assert_eq!(console(&["--no-console"]), Some(None));
+        assert_eq!(console(&["--no-console", "--console", ":1"]), None);
+        assert_eq!(console(&["--console", "0.0.0.0:1"]), None);
+        let everywhere = SocketAddr::from(([0, 0, 0, 0], 1));
+        assert_eq!(
+            console(&["--console", "0.0.0.0:1", "--secure"]),
+            Some(Some(everywhere))
+        );
     }
 
     #[test]

@@ -22,6 +22,7 @@
 
 mod client_routes;
 mod cluster_file;
+mod console;
 mod faults;
 mod fork;
 mod hub;
@@ -44,6 +45,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use meridian_client::{Builder, Client};
 use meridian_clock::SharedClock;
+use meridian_console::SqlServer;
 use meridian_rpc::{Listener, ServiceFailure};
 use meridian_types::{ClusterId, ClusterVersion, NodeName};
 use rand::rngs::StdRng;
@@ -86,6 +88,8 @@ pub struct Cluster {
     inner: Arc<Inner>,
     listening: Vec<Listening>,
     postgres: Vec<Listening>,
+    sql_servers: Vec<SqlServer>,
+    console: Option<Listening>,
     _lock: DirectoryLock,
 }
 
@@ -129,6 +133,7 @@ impl Cluster {
         file.cluster.settings = options.settings_for(regions.len(), links.longest());
         let sockets = bind_all(&mut file, options.listen).await?;
         let postgres = postgres::bind_all(&active_regions(&file), options.postgres).await?;
+        let console = console::bind_console(&options).await?;
         let of_nodes = file
             .nodes
             .iter()
@@ -152,12 +157,17 @@ impl Cluster {
             inner: Arc::new(inner),
             listening: Vec::new(),
             postgres: Vec::new(),
+            sql_servers: Vec::new(),
+            console: None,
             _lock: lock,
         };
         let ready = started.start_all(sockets).await;
         if let Err(error) = ready.and_then(|()| started.serve_postgres(postgres, &options.data_dir)) {
             started.shutdown().await;
             return Err(error);
+        }
+        if let Some((socket, address)) = console {
+            started.serve_console(socket, address);
         }
         Ok(started)
     }
@@ -325,7 +335,8 @@ impl Cluster {
     /// Stops everything cleanly, the services that face clients first.
     pub async fn shutdown(mut self) {
         let listening = std::mem::take(&mut self.listening);
-        for listening in std::mem::take(&mut self.postgres) {
+        let console = self.console.take().into_iter();
+        for listening in console.chain(std::mem::take(&mut self.postgres)) {
             listening.stop.cancel();
             // Statements that did not end in time are dropped.
             let _ = listening.task.await;
@@ -441,7 +452,7 @@ impl Inner {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for listening in self.listening.iter().chain(&self.postgres) {
+        for listening in self.listening.iter().chain(&self.postgres).chain(&self.console) {
             listening.stop.cancel();
         }
         // The services can call each other through the hub, and would keep each other alive.

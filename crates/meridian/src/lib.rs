@@ -36,6 +36,7 @@
 pub mod certificates;
 mod cluster_version;
 pub mod config;
+mod console;
 pub mod embedded;
 pub mod error;
 mod files;

@@ -128,8 +128,10 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
     let security = Security::open(&file.with_members(&map.members, &section.name), &section, &clock)?;
     let mode = security.as_ref().map(|security| security.mode);
     security::warn_if_open(path, &section, listen, mode);
-    if let Some(postgres) = section.postgres.as_deref().filter(|_| roles.contains(&Role::Sql)) {
-        security::warn_if_open(path, &section, postgres, mode);
+    if roles.contains(&Role::Sql) {
+        for address in section.postgres.iter().chain(&section.console) {
+            security::warn_if_open(path, &section, address, mode);
+        }
     }
     let local = LocalNodes::default();
     local.announce(identity.node.clone());

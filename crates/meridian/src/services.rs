@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{NodeSection, Role};
+use crate::console::Console;
 use crate::error::Error;
 use crate::init;
 use crate::node::NodeStart;
@@ -248,7 +249,10 @@ async fn sql(
         meridian_sql_gateway::budget(node.node.settings.memory_bytes.or_else(crate::memory::available));
     let data_dir = node.node.data_dir.clone().filter(|dir| dir.is_dir());
     let temp_dir = data_dir.unwrap_or_else(std::env::temp_dir);
+    let entrance = meridian_sql_gateway::Entrance::default();
+    let console = Console::bind(node, common, &entrance).await?;
     let options = meridian_sql_gateway::Options::within(budget)
+        .entrance(entrance)
         .settings(node.file.cluster.sql.clone())
         .subscriptions(
             node.cluster.to_string(),
@@ -263,9 +267,13 @@ async fn sql(
         common.env.clone(),
         node.access.clone(),
         tls,
-        shutdown,
+        shutdown.clone(),
     );
-    Ok(started.await?)
+    let started = started.await?;
+    Ok(match console {
+        Some(console) => console.serve_beside(started, &shutdown),
+        None => started,
+    })
 }
 
 fn archive(

@@ -62,6 +62,13 @@ tls:
   # Further DNS names by which clients reach the Services.
   hosts: []
 
+# The web console, on port 7480 of each pod with the role sql. A login holds at one pod only, so
+# there is no Service: use `kubectl port-forward`, or an Ingress with session affinity.
+console:
+  enabled: false
+  # The DNS names by which browsers reach it, besides localhost and those of the certificate.
+  hosts: []
+
 service:
   type: ClusterIP
   annotations: {}

@@ -206,7 +206,10 @@ impl Collector {
     /// `transaction`: `None` if the session has ended.
     pub(super) fn finish(mut self, transaction: Option<Transaction>) -> Answer {
         self.keep_current();
-        for (count, what) in [(self.omitted_results, "results"), (self.omitted_notices, "notices")] {
+        for (count, what) in [
+            (self.omitted_results, "results"),
+            (self.omitted_notices, "notices"),
+        ] {
             if count > 0 {
                 let message = format!("{what} that are not shown: {count}");
                 self.answer.notices.push(Note::new("WARNING", message));
@@ -257,7 +260,10 @@ mod tests {
         let answer = collector.finish(None);
         assert!(answer.is_ended && answer.results.len() == RESULTS);
         let last = Vec::from_iter(answer.notices[NOTICES..].iter().map(|note| note.message.as_str()));
-        assert_eq!(last, ["results that are not shown: 5", "notices that are not shown: 805"]);
+        assert_eq!(
+            last,
+            ["results that are not shown: 5", "notices that are not shown: 805"]
+        );
     }
 
     #[test]

@@ -83,7 +83,17 @@ struct Hop {
 
 impl Hop {
     fn parse(row: &[Option<String>]) -> Option<Self> {
-        let [depth, step, node, region, start_ms, duration_ms, is_parallel, detail] = row else {
+        let [
+            depth,
+            step,
+            node,
+            region,
+            start_ms,
+            duration_ms,
+            is_parallel,
+            detail,
+        ] = row
+        else {
             return None;
         };
         Some(Self {
@@ -211,7 +221,12 @@ impl Boxes {
                 let busy = Failure::new(Kind::Busy, "the session is still running a statement");
                 (running, Err(busy.hint("Wait for it, or cancel it.")))
             }
-            None => return Err(Failure::new(Kind::Ended, "the session was closed, or idle for too long")),
+            None => {
+                return Err(Failure::new(
+                    Kind::Ended,
+                    "the session was closed, or idle for too long",
+                ));
+            }
         };
         all.insert(name.to_owned(), state);
         lent
@@ -231,12 +246,15 @@ impl Boxes {
     }
 
     pub(crate) fn close_idle(&self) {
-        let is_due = |state: &State| matches!(state, State::Idle(_, since) if since.elapsed() >= IDLE_TIMEOUT);
+        let is_due =
+            |state: &State| matches!(state, State::Idle(_, since) if since.elapsed() >= IDLE_TIMEOUT);
         lock(&self.0).retain(|_, state| !is_due(state));
     }
 
     pub(crate) fn is_any_running(&self) -> bool {
-        lock(&self.0).values().any(|state| matches!(state, State::Running(_)))
+        lock(&self.0)
+            .values()
+            .any(|state| matches!(state, State::Running(_)))
     }
 }
 
@@ -269,7 +287,11 @@ impl Session {
     async fn new_hops(&mut self, answer: &Answer) -> Vec<Hop> {
         // A query would fix the snapshot of the user's transaction.
         if answer.transaction != Transaction::Idle {
-            if answer.results.iter().any(|result| result.tag.as_deref() == Some("COMMIT")) {
+            if answer
+                .results
+                .iter()
+                .any(|result| result.tag.as_deref() == Some("COMMIT"))
+            {
                 self.last_commit = None;
             }
             return Vec::new();
@@ -277,7 +299,9 @@ impl Session {
         let now = self.ask(HOPS).await;
         let before = std::mem::replace(&mut self.last_commit, now);
         match (&before, &self.last_commit) {
-            (Some(before), Some(now)) if before != now => now.iter().filter_map(|row| Hop::parse(row)).collect(),
+            (Some(before), Some(now)) if before != now => {
+                now.iter().filter_map(|row| Hop::parse(row)).collect()
+            }
             _ => Vec::new(),
         }
     }

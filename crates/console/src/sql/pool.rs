@@ -73,7 +73,12 @@ impl Default for Pool {
 }
 
 impl Pool {
-    pub(crate) async fn query(&self, servers: &Servers, login: &Login, query: Query) -> Result<Rows, Failure> {
+    pub(crate) async fn query(
+        &self,
+        servers: &Servers,
+        login: &Login,
+        query: Query,
+    ) -> Result<Rows, Failure> {
         let request = Request::extended(&query.sql, query.params.as_deref().unwrap_or_default())?;
         let database = query.database.as_deref().unwrap_or(FIRST_DATABASE);
         let answer = timeout(TIMEOUT, self.run(servers, login, database, &request)).await;

@@ -50,6 +50,13 @@ pub struct Dev {
     /// default 127.0.0.1:5433, or a free port if another program has that one.
     #[arg(long, value_name = "ADDR", value_parser = address::listen_postgres)]
     pub postgres: Option<SocketAddr>,
+    /// Where to serve the web console. By default 127.0.0.1:7480, or a free port if another program
+    /// has that one.
+    #[arg(long, value_name = "ADDR", value_parser = address::listen_console)]
+    pub console: Option<SocketAddr>,
+    /// Do not serve the web console.
+    #[arg(long, conflicts_with = "console")]
+    pub no_console: bool,
     /// Let SQL transactions wait for each other as with PostgreSQL's READ COMMITTED: the default
     /// of the setting meridian.read_committed is on.
     #[arg(long)]

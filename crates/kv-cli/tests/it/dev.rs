@@ -35,6 +35,29 @@ async fn serve(data: &str, options: &[&str]) -> (Child, String) {
 }
 
 #[tokio::test]
+async fn the_console_takes_a_free_port_only_in_place_of_its_default() {
+    // If this fails, another program has the port, which serves the test as well.
+    let _default = std::net::TcpListener::bind("127.0.0.1:7480");
+    let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = socket.local_addr().unwrap().to_string();
+    let dir = tempfile::tempdir().unwrap();
+    let dev = ["dev", "--data", dir.path().to_str().unwrap(), "-e", "count"];
+    let run = run_at(NOWHERE, &dev, b"").await;
+    assert!(
+        run.expect(0, "0\n").contains("\nweb console: http://127.0.0.1:"),
+        "{run:?}"
+    );
+    let run = run_at(NOWHERE, &[&dev[..], &["--no-console"]].concat(), b"").await;
+    assert!(!run.expect(0, "0\n").contains("web console"), "{run:?}");
+    let run = run_at(NOWHERE, &[&dev[..], &["--console", taken.as_str()]].concat(), b"").await;
+    assert!(
+        run.expect(1, "")
+            .contains(&format!("could not listen on {taken}")),
+        "{run:?}"
+    );
+}
+
+#[tokio::test]
 async fn a_script_runs_on_an_embedded_cluster_that_keeps_its_data() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");

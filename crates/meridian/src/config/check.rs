@@ -1,6 +1,7 @@
 //! Checks a configuration as a whole: finds each problem, its line, and what to do about it.
 
 mod bounds;
+mod console;
 mod members;
 mod regions;
 mod storage;
@@ -54,6 +55,7 @@ pub(crate) fn check_as(file: &File, text: &str, is_whole: bool) -> Vec<Problem> 
     checker.addresses();
     checker.metrics();
     checker.postgres();
+    console::check(&mut checker);
     checker.roles();
     checker.directories();
     checker.disk_ids();

@@ -85,6 +85,8 @@ fn section_of(member: &Member) -> NodeSection {
         address: member.address.clone(),
         metrics: None,
         postgres: None,
+        console: None,
+        console_hosts: Vec::new(),
         roles: member.roles.iter().copied().collect(),
         data_dir: None,
         disk_id: None,

@@ -131,6 +131,14 @@ pub struct NodeSection {
     /// Where PostgreSQL clients connect, if the node has the role `sql`: `host:port` to listen on.
     #[serde(default)]
     pub postgres: Option<String>,
+    /// Where to serve the web console, if the node has the role `sql`: `host:port` to listen on.
+    /// Default: not at all.
+    #[serde(default)]
+    pub console: Option<String>,
+    /// Further names by which browsers reach the console. IP addresses, `localhost`, and the names
+    /// in the node's addresses and certificate need no entry.
+    #[serde(default)]
+    pub console_hosts: Vec<String>,
     /// What the node does.
     #[serde(deserialize_with = "roles")]
     pub roles: Vec<Role>,

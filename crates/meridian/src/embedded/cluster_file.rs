@@ -228,6 +228,8 @@ fn configuration(options: &Options, state: &ClusterFile) -> File {
         address: "in process".to_owned(),
         metrics: None,
         postgres: None,
+        console: None,
+        console_hosts: Vec::new(),
         roles: vec![node.role],
         data_dir: node.role.keeps_files().then(|| options.data_dir.join(&node.name)),
         disk_id: state.disks.get(&node.name).map(|id| DiskId(*id)),

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use meridian_sql_gateway::Responder;
+use meridian_console::SqlServer;
+use meridian_sql_gateway::{Entrance, Responder};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -99,6 +100,12 @@ impl Cluster {
             };
             let responder = servers.get(&region).cloned().unwrap_or_default();
             let options = options.peers(Arc::new(peers), responder);
+            let entrance = Entrance::default();
+            self.sql_servers.push(SqlServer {
+                region: region.clone(),
+                entrance: entrance.clone(),
+            });
+            let options = options.entrance(entrance);
             let served = meridian_sql_gateway::serve_with(options, socket, client, access, tls, stop.clone());
             self.postgres.push(Listening {
                 region,

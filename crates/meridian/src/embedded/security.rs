@@ -45,7 +45,11 @@ pub(super) fn open(options: &Options, clock: &SharedClock) -> Result<Security, E
     if !certificates.has_authority() {
         certificates.create_authority(AUTHORITY_DAYS)?;
     }
-    let addresses = options.listen.into_iter().chain(options.postgres);
+    let addresses = options
+        .listen
+        .into_iter()
+        .chain(options.postgres)
+        .chain(options.console);
     let mut hosts: Vec<String> = addresses.map(|address| address.ip().to_string()).collect();
     hosts.dedup();
     certificates.create_server(SERVER, hosts, CERTIFICATE_DAYS)?;

@@ -6,6 +6,7 @@ mod certificates;
 #[cfg(target_os = "linux")]
 mod clocks;
 mod command;
+mod console;
 mod contention;
 mod embedded;
 mod init;

@@ -97,6 +97,10 @@ roles = {{ toJson $pool.roles }}
 metrics = "0.0.0.0:9400"
 {{- if has "sql" $pool.roles }}
 postgres = "0.0.0.0:5432"
+{{- if ($root.Values.console).enabled }}
+console = "0.0.0.0:7480"
+console_hosts = {{ toJson ($root.Values.console.hosts | default list) }}
+{{- end }}
 {{- end }}
 {{ $pool.configuration }}
 {{- end }}

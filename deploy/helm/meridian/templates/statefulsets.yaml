@@ -86,6 +86,9 @@ spec:
             - {name: metrics, containerPort: 9400}
             {{- if has "sql" $pool.roles }}
             - {name: postgres, containerPort: 5432}
+            {{- if ($.Values.console).enabled }}
+            - {name: console, containerPort: 7480}
+            {{- end }}
             {{- end }}
           # A node listens only when it has joined and recovered its log. A restart speeds up neither.
           startupProbe:

@@ -24,9 +24,9 @@ pub struct Config {
     /// the quorum.
     pub lease_length_ms: u64,
     /// A range that was not used for this many milliseconds lets its lease lapse and sends no
-    /// closures.
+    /// closed timestamps.
     pub idle_after_ms: u64,
-    /// Time between two periodic closures of a range in use (R15), in milliseconds.
+    /// The interval at which a range in use is closed (R15), in milliseconds.
     pub closed_interval_ms: u64,
     /// How far ahead of the present transactions commit (R16).
     pub lead: Lead,

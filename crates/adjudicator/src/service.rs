@@ -87,7 +87,7 @@ impl AdjudicatorService {
             .and_then(Result::ok))
     }
 
-    /// R15: asks the stream's owner for a closure.
+    /// R15: asks the stream's owner for a closed timestamp.
     async fn close(&self, request: CloseThroughRequest) -> Result<CloseThroughResponse, Status> {
         let CloseThroughRequest {
             stream,

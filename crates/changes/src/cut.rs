@@ -20,12 +20,12 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Cut {
     /// The lowest closed timestamp of all ranges.
     pub through: Timestamp,
-    /// The last entry of each stream that the closures name.
+    /// The last entry of each stream that the closed timestamps name.
     pub ends: BTreeMap<StreamId, Lsn>,
 }
 
 impl Cut {
-    /// Combines closures whose ranges cover all keys (R13).
+    /// Combines closed timestamps whose ranges cover all keys (R13).
     fn of(closures: &[Closure]) -> Self {
         let mut ends = BTreeMap::new();
         for after in closures.iter().flat_map(|closure| &closure.after) {
@@ -43,7 +43,8 @@ impl Cut {
         }
     }
 
-    /// A cut near the present. An old range map is harmless: an ended stream gives no closure.
+    /// A cut near the present. An old range map is harmless: an ended stream gives no closed
+    /// timestamp.
     pub async fn take(env: &Env, owners: &Owners) -> Result<Self, String> {
         let map = owners.map();
         let closures = map.entries.iter().map(|range| async move {
@@ -68,7 +69,7 @@ pub(crate) fn request(stream: StreamId, through: Timestamp) -> CloseThroughReque
     CloseThroughRequest {
         stream: stream.0,
         timestamp: through.0,
-        // No read waits for this closure, so it must not influence the lead (R16).
+        // No read waits for this closed timestamp, so it must not influence the lead (R16).
         journal: String::new(),
         // Spares the owner the list of keys in flight.
         applied: u64::MAX,
@@ -76,8 +77,8 @@ pub(crate) fn request(stream: StreamId, through: Timestamp) -> CloseThroughReque
     }
 }
 
-/// Gets a closure from the stream's owner with `call`. After a failure the next one looks for the
-/// owner again.
+/// Gets a closed timestamp from the stream's owner with `call`. After a failure the next one looks
+/// for the owner again.
 pub(crate) async fn ask_owner<F: Future<Output = Result<CloseThroughResponse, Status>>>(
     owners: &Owners,
     stream: StreamId,

@@ -1,7 +1,7 @@
 //! Reads the committed transactions of all ranges, whole and in commit order (R21).
 //!
 //! ```text
-//! owners ── closures ──> cut: "everything up to x lies in these entries"
+//! owners ── closed timestamps ──> cut: "everything up to x lies in these entries"
 //! journal nodes ── entries of each stream ──> merge by commit timestamp ──> batches
 //! ```
 //! The position of a reader is one timestamp. It names no node, stream or epoch, so it stays valid

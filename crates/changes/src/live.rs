@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!              caught up
-//! fetching ───────────────> following: journal nodes send their entries and closures
+//! fetching ───────────────> following: journal nodes send their entries and closed timestamps
 //!     ^                         │
 //!     └── a feed breaks, the range map changes, or nothing has been released for a while
 //! ```
@@ -10,7 +10,7 @@
 //!
 //! With one range, an entry is released when it arrives. With several, the others must be closed
 //! through its timestamp. Their owners are asked at once if the caller waits for that transaction;
-//! otherwise the periodic closures do.
+//! otherwise the periodic closed timestamps do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -77,7 +77,7 @@ impl Marks {
         each.min().unwrap_or_default()
     }
 
-    /// The streams that need a closure to become complete through `wanted`.
+    /// The streams that need a closed timestamp to become complete through `wanted`.
     pub fn lacking(&self, wanted: Timestamp) -> impl Iterator<Item = StreamId> {
         let lacking = self.0.iter().filter(move |(_, mark)| {
             mark.complete < wanted && mark.promises.iter().all(|(_, closed)| *closed < wanted)
@@ -134,7 +134,7 @@ mod tests {
         }
         marks.on_entry(A, Lsn(4), Timestamp::ZERO);
         assert_eq!(marks.complete(), Timestamp(40));
-        // After a takeover, a later closure can name an earlier entry.
+        // After a takeover, a later closed timestamp can name an earlier entry.
         marks.on_closed(A, Lsn(4), Timestamp(2_000));
         assert_eq!(marks.complete(), Timestamp(2_000));
     }

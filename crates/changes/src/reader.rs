@@ -17,8 +17,8 @@ use crate::cut::Cut;
 use crate::merge::Merge;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// A closure can name entries that are still in flight. The reader waits this long for them before
-/// each round over the journal nodes.
+/// A closed timestamp can name entries that are still in flight. The reader waits this long for
+/// them before each round over the journal nodes.
 const PAUSES_MS: [u64; 5] = [0, 5, 20, 100, 300];
 
 /// Why no batch was read. The position is unchanged.

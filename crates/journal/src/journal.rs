@@ -68,7 +68,7 @@ pub struct Journal {
     /// Wakes the writer's thread, or its task.
     work: Condvar,
     work_task: Notify,
-    /// Changes whenever entries are committed or a closure arrives.
+    /// Changes whenever entries are committed or a closed timestamp arrives.
     progress: watch::Sender<u64>,
     segments: Segments,
     /// Limits the bytes that wait for the disk.

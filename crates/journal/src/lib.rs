@@ -4,7 +4,7 @@
 //! ```text
 //! owner ── Append ──> journal::append: ReplicaLog decides ──> queue ──> writer: one write, one fdatasync
 //!       <── reply ── journal::complete <──────────────────────────────────┘
-//!                        └── committed ──> service::feed: entries, then the closures that depend on them ──> storage
+//!                        └── committed ──> service::feed: entries, then the closed timestamps that depend on them ──> storage
 //! ```
 //! | module | what |
 //! |---|---|

@@ -101,8 +101,8 @@ impl MinLatency {
 
     /// A read by a client in region `from` in a range whose owner is in region `home`.
     ///
-    /// With a lead it need not wait. Without one it waits for a closure from the owner, which sends
-    /// them all the time while the range is in use.
+    /// With a lead it need not wait. Without one it waits for a closed timestamp from the owner,
+    /// which sends them all the time while the range is in use.
     pub fn read(&self, from: &str, home: &str, with_lead: bool) -> Duration {
         if with_lead {
             Duration::ZERO

@@ -66,7 +66,7 @@ pub struct AdjudicationLimits {
     pub checked_reads: usize,
     /// R20: the widest clock bound in the cluster.
     pub max_clock_error: Duration,
-    /// The newest commits of this owner to remember for closures.
+    /// The newest commits of this owner to remember for closed timestamps.
     pub recent_commits: usize,
     /// The most attempts across ranges that may be open: this many as participant and as many again
     /// as home. It also bounds the votes that arrive before their attempt. Twice as many ended
@@ -117,7 +117,7 @@ pub struct Opening {
 
 /// The state of one range's owner in one epoch.
 ///
-/// Invariants: `floor` is at least every commit timestamp handed out, every closure and
+/// Invariants: `floor` is at least every commit timestamp handed out, every closed timestamp and
 /// `window_low` at the opening, and never decreases; lsns are handed out without gaps.
 #[derive(Clone, Debug, Hash)]
 pub struct Adjudication {
@@ -341,8 +341,8 @@ impl Adjudication {
         self.recent.raise_window_low(to);
     }
 
-    /// Makes closures wait for an entry of another stream: the record of a home, or an answer to
-    /// R19.
+    /// Makes closed timestamps wait for an entry of another stream: the record of a home, or an
+    /// answer to R19.
     pub fn note_dependency(&mut self, stream: StreamId, lsn: Lsn) {
         self.dependencies.note(stream, lsn);
     }

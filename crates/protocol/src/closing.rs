@@ -4,8 +4,8 @@
 //! owner: OwnCommits, Dependencies ──> Closure{x, after} ──message──> journal node: FeedGate
 //!   ── when all of `after` was sent ──> storage node: ClosedMap ── closed >= s ──> read at s
 //! ```
-//! A closure is a message, not a log record: its safety rests on the durable lease (R18).
-//! [`crate::adjudication::Adjudication::close`] creates closures.
+//! A closed timestamp is a message, not a log record: its safety rests on the durable lease (R18).
+//! [`crate::adjudication::Adjudication::close`] creates closed timestamps.
 
 mod gate;
 mod owner;
@@ -21,12 +21,12 @@ use meridian_types::{Epoch, Lsn, RangeId, StreamId, Timestamp};
 pub struct Closure {
     /// The range.
     pub range: RangeId,
-    /// The owner's epoch, for display and to drop old messages. A closure stays true under
+    /// The owner's epoch, for display and to drop old messages. A closed timestamp stays true under
     /// later owners.
     pub epoch: Epoch,
     /// Complete up to and including this timestamp.
     pub x: Timestamp,
-    /// What a subscriber must have applied before it may rely on this closure. At most one lsn per
-    /// stream, ordered by stream.
+    /// What a subscriber must have applied before it may rely on this closed timestamp. At most one
+    /// lsn per stream, ordered by stream.
     pub after: Vec<(StreamId, Lsn)>,
 }

@@ -36,7 +36,7 @@
 //! | `released` | adjudicator | stream, epoch, lsn, floor, sealed, window_low | it appends `Released` or `Sealed`, its last record in the epoch |
 //! | `mapped` | adjudicator | stream, epoch, lsn, map | the range map is this one from the record at `lsn` on, if that is committed; encoded as in the record |
 //! | `answered` | adjudicator | stream, epoch, lsn, commit | it reports that the transaction's record, an entry of `epoch`, is committed |
-//! | `closed` | adjudicator | stream, range, epoch, x, after | it sends a closure (R13) |
+//! | `closed` | adjudicator | stream, range, epoch, x, after | it sends a closed timestamp (R13) |
 //! | `stopped` | adjudicator | stream, epoch | it decides and closes nothing more in this epoch |
 //! | `counted` | adjudicator, journal node | stream, owner_epoch, epoch, lsn | according to the owner of `owner_epoch`, its log is committed up to this entry |
 //! | `mounted` | journal node | disk | it starts on this disk |
@@ -51,8 +51,8 @@
 //! | `applied` | storage node | stream, epoch, lsn, commit, written, deleted | it applies an entry; `commit` is 0 and the lists are empty unless it is a transaction's |
 //! | `skipped` | storage node | stream, after_lsn, epoch, lsn, commit | it passes the entries after `after_lsn` up to this one, which write none of its keys (R37); `commit` is the last commit timestamp of the stream up to there |
 //! | `checkpointed` | storage node | node, stream, epoch, lsn, horizon | a checkpoint is durable and was read back; up to this entry, it holds every write of its keys that reads from the horizon on can see. One event per stream, also for the checkpoint that it finds when it starts |
-//! | `complete` | storage node | range, epoch, x, after | it accepts a closure, after everything that it was sent before (R14) |
-//! | `nearly_complete` | storage node | range, epoch, x, after, in_flight | it accepts a closure except for these keys, which entries in flight of the range's own stream may write |
+//! | `complete` | storage node | range, epoch, x, after | it accepts a closed timestamp, after everything that it was sent before (R14) |
+//! | `nearly_complete` | storage node | range, epoch, x, after, in_flight | it accepts a closed timestamp except for these keys, which entries in flight of the range's own stream may write |
 //! | `looked_up` | storage node | at, key, newest | it has read a key at a timestamp; `newest` is the version that it found, 0 for none |
 //! | `scanned` | storage node | at, start, end, newest | it has read these keys at a timestamp, all after `start` if there is no `end`; `newest` is the newest version in the scan so far |
 //! | `shown` | storage node | at, newest | it answers a read, after the wait of R4 |

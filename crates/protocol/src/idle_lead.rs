@@ -1,10 +1,10 @@
 //! How far past the present an owner closes a range on demand (R15) while no transaction writes it.
 //!
-//! A closure that reaches a little past the present also answers the next reads, which then need
-//! not ask the owner again. The next write pays for it: it commits after the closure (R13) and is
-//! acknowledged only once that time has passed (R3). The lead is therefore bounded by a share of
-//! the time since the last write, and by the number of closures that readers asked for since then.
-//! A write never waits for more than a fiftieth of the idle time before it.
+//! A closed timestamp a little past the present also answers the next reads, which then need not
+//! ask the owner again. The next write pays for it: it commits after the closed timestamp (R13) and
+//! is acknowledged only once that time has passed (R3). The lead is therefore bounded by a share of
+//! the time since the last write, and by how often readers have asked to close it since then. A
+//! write never waits for more than a fiftieth of the idle time before it.
 //!
 //! ```text
 //!          idle for 500 ms                      closed 10 ms ahead
@@ -16,15 +16,15 @@ use std::time::Duration;
 
 use meridian_types::{Interval, Timestamp};
 
-/// The longest lead of a closure on demand.
+/// The longest lead when a range is closed on demand.
 pub const LONGEST: Duration = Duration::from_millis(10);
 /// The lead is at most the idle time divided by this.
 const IDLE_SHARE: u32 = 50;
-/// The lead is at most this for each closure requested since the last write. So a client that reads
+/// The lead is at most this for each request to close since the last write. So a client that reads
 /// once and then writes does not wait for the benefit of other readers.
 const PER_REQUEST: Duration = Duration::from_micros(100);
 
-/// Tracks the time since a range was last written and the closures requested since then.
+/// Tracks the time since a range was last written and the requests to close it since then.
 #[derive(Clone, Copy, Debug)]
 pub struct IdleLead {
     last_write: Timestamp,
@@ -45,7 +45,7 @@ impl IdleLead {
         *self = Self::new(now);
     }
 
-    /// Records a request for a closure and returns how far past the present it may reach.
+    /// Records a request to close the range and returns how far past the present it may reach.
     pub fn on_request(&mut self, now: Interval) -> Duration {
         self.requests = self.requests.saturating_add(1);
         let idle = now.latest.since(self.last_write) / IDLE_SHARE;

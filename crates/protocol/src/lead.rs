@@ -1,9 +1,9 @@
 //! Measures how far past the present to place commits (R16).
 //!
-//! The lead is the time until the readers' journal nodes know of a commit, plus the interval
-//! between closures. Then a strong read at the present never waits for a commit in flight. Only
-//! journal nodes whose feeds are read count: not a witness, and not a region where the range is not
-//! read.
+//! The lead is the time until the readers' journal nodes know of a commit, plus the interval at
+//! which the range is closed. Then a strong read at the present never waits for a commit in flight.
+//! Only journal nodes whose feeds are read count: not a witness, and not a region where the range
+//! is not read.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub struct LeadPolicy {
     pub longest: Duration,
     /// How long a measurement counts.
     pub window: Duration,
-    /// Time between periodic closures of a range that is read nearby or not at all.
+    /// The interval at which a range is closed that is read nearby or not at all.
     pub closed_interval: Duration,
 }
 
@@ -30,9 +30,9 @@ pub struct Lead {
     /// How far past the present transactions commit at least (R2).
     pub commit: Duration,
     /// How far past the present the range is closed (R13): one interval further than commits,
-    /// because a closure must last until the next one arrives.
+    /// because a closed timestamp must last until the next one arrives.
     pub close: Duration,
-    /// Time between periodic closures (R15).
+    /// The interval at which the range is closed (R15).
     pub interval: Duration,
 }
 
@@ -74,7 +74,7 @@ impl LeadPolicy {
 
 /// Readers that need at least this long to know of a commit are far.
 const FAR: Duration = Duration::from_millis(8);
-/// The least number of closures during the time that an entry takes to reach a far reader.
+/// How often a range is closed, at least, in the time that an entry takes to reach a far reader.
 const INTERVALS: u32 = 10;
 
 /// Tunes the lead of one range from the measurements in a sliding window. The caller numbers the

@@ -55,7 +55,7 @@ impl Lease {
         self.policy.length = length;
     }
 
-    /// Notes a use of the range: a commit, or a read that needs a closure.
+    /// Notes a use of the range: a commit, or a read that needs a closed timestamp.
     pub fn on_use(&mut self, now: Interval) {
         self.last_use = self.last_use.max(now.latest);
     }

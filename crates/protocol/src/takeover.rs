@@ -57,8 +57,8 @@ pub fn choose_log(answers: &[(usize, Position)], quorum: usize) -> Option<usize>
     Some(best.0)
 }
 
-/// R18: the first `floor` and `window_low` of a new owner. They lie above every promise and closure
-/// that a predecessor can have made, so the new owner need not know them.
+/// R18: the first `floor` and `window_low` of a new owner. They lie above every promise and closed
+/// timestamp that a predecessor can have made, so the new owner need not know them.
 ///
 /// `released` is the floor of a `Released` record if that is the last entry of the log. It then
 /// replaces the lease.

@@ -1,5 +1,5 @@
-//! Carries requests for closures to owners. Under writes nearly every read needs one, so each range
-//! keeps a stream open: a message on it costs much less than a call.
+//! Asks owners for closed timestamps. Under writes nearly every read needs one, so each range keeps
+//! a stream open: a message on it costs much less than a call.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

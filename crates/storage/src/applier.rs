@@ -2,7 +2,7 @@
 //! `closed`.
 //!
 //! ```text
-//! feeds ── entries, closures ──> Intake ── batch ──> store ── then ──> closed (wakes reads)
+//! feeds ── entries, closed timestamps ──> Intake ── batch ──> store ── then ──> closed (wakes reads)
 //! closer ── owners' answers ───────^
 //! ```
 //! No timer gathers larger batches: that saves little work, and reads would wait for it.
@@ -44,7 +44,7 @@ pub(crate) struct Applier {
     map: Arc<RangeMap>,
     urgent: UrgentStreams,
     intake: Intake,
-    /// Closures that owners have answered with.
+    /// Closed timestamps that owners have answered with.
     answers: mpsc::Receiver<OwnerAnswer>,
     /// The streams that were known at the start or followed since.
     known: BTreeSet<StreamId>,
@@ -235,7 +235,8 @@ impl Applier {
     }
 
     fn offer(&mut self, answer: OwnerAnswer) {
-        // The journal may have been replaced since its feed broke. The closure is requested again.
+        // The journal may have been replaced since its feed broke. The closed timestamp is
+        // requested again.
         if !self.feeds.follows(answer.stream) {
             return;
         }

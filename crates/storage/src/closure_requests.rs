@@ -1,6 +1,6 @@
 //! Asks owners to close ranges for waiting reads (R15). All reads of a range share one request. The
-//! answer contains the closure, which goes to the applier and is checked like closures from the
-//! feed (R14). The node also sends a request from time to time when no read waits: it tells the
+//! answer contains the closed timestamp, which goes to the applier and is checked like those from
+//! the feed (R14). The node also sends a request from time to time when no read waits: it tells the
 //! owner where its range is read (R16).
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use crate::intake::{InFlight, OwnerAnswer};
 use crate::shared::{Figures, Shared};
 use crate::wanted_closures::WantedClosure;
 
-/// The most streams that one closure may depend on. A closure can depend on every stream that has
+/// The most streams that one closed timestamp may depend on. It can depend on every stream that has
 /// ever ended, and a node holds at most this many (`max_streams`).
 const MAX_DEPENDENCIES: usize = 100_000;
 /// The most keys in flight that one answer may name.
@@ -57,7 +57,7 @@ struct RangeRequests {
 
 /// The result of one request.
 enum CloseAnswer {
-    /// The owner's answer: the closed timestamp, and the closure.
+    /// The owner's answer: the closed timestamp, and the message with its dependencies.
     Closed(Timestamp, Option<OwnerAnswer>),
     /// Another process is the owner. `is_known` says whether the answer named it.
     NotOwner { is_known: bool },
@@ -216,14 +216,14 @@ impl ClosureRequester {
             CloseAnswer::Closed(closed, answered) => {
                 self.shared.announce(range, *closed);
                 if let Some(answered) = answered {
-                    // If the queue is full, the closure is requested again.
+                    // If the queue is full, the closed timestamp is requested again.
                     let _ = self.answers.try_send(answered.clone());
                 }
                 if *closed >= wanted {
                     (close_again, 0)
                 } else {
                     // The rest takes only a moment: clocks differ a little, and open prepares hold
-                    // closures back.
+                    // closed timestamps back.
                     let missing = wanted.since(*closed).clamp(SHORT_PAUSE.0, SHORT_PAUSE.1);
                     (self.jittered(missing), 1)
                 }

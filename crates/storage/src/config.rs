@@ -103,8 +103,8 @@ pub struct Config {
     pub apply_batch_bytes: usize,
     /// The timeout of one request to close a range, in milliseconds.
     pub close_timeout_ms: u64,
-    /// If the owner reported a closure and it has not arrived after this many milliseconds, the
-    /// node asks again.
+    /// If the owner reported a closed timestamp and it has not arrived after this many
+    /// milliseconds, the node asks again.
     pub close_again_ms: u64,
     /// How often applied batches are written to the engine's files, in milliseconds. Batches lost
     /// in a crash are read from the journal again.

@@ -1,9 +1,9 @@
 //! Finds owners for streams that ended in a split or merge, while this node lacks their last
 //! entries.
 //!
-//! Such streams have no owner, but closures wait for their last records. After a restart, journal
-//! nodes know how much of a log is committed only when an owner reports it. So a storage node that
-//! lacks the end of such a stream asks for an owner.
+//! Such streams have no owner, but closed timestamps wait for their last records. After a restart,
+//! journal nodes know how much of a log is committed only when an owner reports it. So a storage
+//! node that lacks the end of such a stream asks for an owner.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -139,7 +139,7 @@ impl Feeds {
         self.publish();
     }
 
-    /// Whether closures may be accepted.
+    /// Whether closed timestamps may be accepted.
     pub fn may_read(&self, intake: &Intake) -> bool {
         self.following > 0 && (intake.has_closed() || self.following == self.feeds.len())
     }

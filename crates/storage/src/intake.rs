@@ -21,21 +21,21 @@ use meridian_types::{Epoch, Key, KeyRange, Lsn, Position, RangeId, RangeMap, Str
 use crate::error::FeedFault;
 use crate::store::{AppliedBatch, Progress, VersionWrite};
 
-/// Gathers the events of a feed in order. The caller must apply a batch before it uses the closures
-/// that came with it.
+/// Gathers the events of a feed in order. The caller must apply a batch before it uses the closed
+/// timestamps that came with it.
 pub(crate) struct Intake {
     /// The keys of this node. Writes of other keys are dropped.
     keys: KeyRange,
     progress: BTreeMap<StreamId, Progress>,
-    /// The closed timestamp of each range, including closures that are not applied yet. No later
-    /// write may be at or below it.
+    /// The closed timestamp of each range, including those that are not applied yet. No later write
+    /// may be at or below it.
     closed: ClosedMap,
-    /// Whether a closure was accepted, so that reads may have been answered.
+    /// Whether a closed timestamp was accepted, so that reads may have been answered.
     has_closed: bool,
     gathered: Gathered,
-    /// Holds back closures from owners until their entries have arrived.
+    /// Holds back closed timestamps from owners until their entries have arrived.
     gate: FeedGate,
-    /// Whether there are several feeds, so that their closures may have to wait too.
+    /// Whether there are several feeds, so that their closed timestamps may have to wait too.
     pub has_partial_feeds: bool,
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct ClosedExcept {
     pub keys: Arc<BTreeSet<Key>>,
 }
 
-/// A batch to apply, and the closures that count afterwards.
+/// A batch to apply, and the closed timestamps that count afterwards.
 #[derive(Debug, Default)]
 pub(crate) struct Gathered {
     pub batch: AppliedBatch,
@@ -106,12 +106,12 @@ impl Intake {
         &self.progress
     }
 
-    /// Whether a closure was accepted, so that reads may have been answered.
+    /// Whether a closed timestamp was accepted, so that reads may have been answered.
     pub fn has_closed(&self) -> bool {
         self.has_closed
     }
 
-    /// Whether a closure waits for an entry of one of these streams.
+    /// Whether a closed timestamp waits for an entry of one of these streams.
     pub fn awaits(&self, is_among: impl Fn(StreamId) -> bool) -> bool {
         self.gate.awaits(is_among)
     }
@@ -132,9 +132,9 @@ impl Intake {
         }
     }
 
-    /// Accepts a closure from an owner's answer. Unlike in the feed, it can arrive before the
-    /// entries that it depends on, so it waits here for them (R14). Meanwhile the range is closed
-    /// except for the keys that these entries may write.
+    /// Accepts a closed timestamp from an owner's answer. Unlike in the feed, it can arrive before
+    /// the entries that it depends on, so it waits here for them (R14). Meanwhile the range is
+    /// closed except for the keys that these entries may write.
     pub fn offer(&mut self, answered: OwnerAnswer) {
         let closure = from_wire(answered.closure);
         if let Some(closure) = self.gate.offer(closure.clone()) {
@@ -298,9 +298,9 @@ impl Intake {
         Ok(())
     }
 
-    /// I6: a deletion below a closure would change what reads have found. No closure may except
-    /// some keys only while a whole range is being deleted, so it does not matter which keys it
-    /// excepts.
+    /// I6: a deletion below a closed timestamp would change what reads have found. No closed
+    /// timestamp may except some keys only while a whole range is being deleted, so it does not
+    /// matter which keys it excepts.
     fn check_deletion(
         &self,
         stream: StreamId,
@@ -355,12 +355,12 @@ impl Intake {
             }
             return Ok(());
         }
-        // The journal node must ensure R14. Check it, because with an early closure reads would
-        // miss writes.
+        // The journal node must ensure R14. Check it, because with a premature closed timestamp
+        // reads would miss writes.
         for after in &closure.after {
             if self.lsn(StreamId(after.stream)) < Lsn(after.lsn) && !is_broken(Rule::ClosureOrder) {
                 return Err(FeedFault::Broken(format!(
-                    "the closure of range {} through {} came before entry {} of stream {} (R14)",
+                    "range {} was closed through {} before entry {} of stream {} arrived (R14)",
                     RangeId(closure.range),
                     closure.closed,
                     after.lsn,

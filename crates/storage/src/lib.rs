@@ -13,7 +13,7 @@
 //! | `applier`, `intake` | follow the journal's feed, check it (R14, I3, I6) and apply it |
 //! | [`store`] | keeps the versions, in fjall, in sled or in memory |
 //! | `feeds` | keeps a feed open to the nearest node of each journal group |
-//! | `reads` | answers reads: waits for closures (R5), evaluates (R6), waits for the clock (R4) |
+//! | `reads` | answers reads: waits for closed timestamps (R5), evaluates (R6), waits for the clock (R4) |
 //! | `closure_requests` | asks owners to close ranges for waiting reads (R15) |
 //! | `retention` | removes versions that no read can see any more |
 //!

@@ -161,7 +161,7 @@ impl Retention {
     }
 
     /// No version of the range arrives at or below this any more. A range without keys of this
-    /// replica gets neither versions nor closures (R37).
+    /// replica gets neither versions nor closed timestamps (R37).
     fn complete_through(&self, range: &RangeMapEntry) -> Timestamp {
         match self.shared.config.keys.overlaps(&range.keys) {
             true => self.shared.closed(range.id),

@@ -45,7 +45,7 @@ pub(crate) struct Shared {
     pub owners: Owners,
     pub store: Arc<dyn VersionStore>,
     /// The closed timestamps (R5). Only the applier raises them, after it has applied everything
-    /// that a closure depends on.
+    /// that a closed timestamp depends on.
     pub closed: watch::Sender<ClosedMap>,
     pub wanted: WantedClosures,
     /// What it shares with the other replicas of its node.
@@ -71,8 +71,8 @@ pub(crate) struct Shared {
     pub shutdown: CancellationToken,
     /// Reads below this are refused (R6). Raised before any version below it is removed.
     horizon: AtomicU64,
-    /// The closed timestamps that owners reported since the feed was opened. The closures may still
-    /// be on their way.
+    /// The closed timestamps that owners reported since the feed was opened. Their messages may
+    /// still be on their way.
     announced: Mutex<ClosedMap>,
     /// The last applied entry of each stream.
     applied: Mutex<BTreeMap<StreamId, Lsn>>,
@@ -133,7 +133,7 @@ pub(crate) struct Times {
     pub apply: Histogram,
     /// One slice of work on reads.
     pub read: Histogram,
-    /// The wait for a closure (R5), of reads that have to wait.
+    /// The wait for a closed timestamp (R5), of reads that have to wait.
     pub wait: Histogram,
 }
 
@@ -368,8 +368,8 @@ impl Shared {
             .any(|range| announced.closed(range.id) > closed.closed(range.id))
     }
 
-    /// Called when a feed is opened: closures that were announced before may have been lost with
-    /// the previous feed.
+    /// Called when a feed is opened: closed timestamps that were announced before may have been
+    /// lost with the previous feed.
     pub fn forget_announced(&self) {
         *lock(&self.announced) = ClosedMap::new();
     }

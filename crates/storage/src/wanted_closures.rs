@@ -1,4 +1,4 @@
-//! The closures that waiting reads need, and the ranges that are read here.
+//! The closed timestamps that waiting reads need, and the ranges that are read here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -90,7 +90,7 @@ impl WantedClosures {
         std::mem::take(&mut *lock(&self.to_notify))
     }
 
-    /// The closures that reads still wait for. Drops those that have arrived or expired.
+    /// The closed timestamps that reads still wait for. Drops those that have arrived or expired.
     pub fn open(&self, closed: &ClosedMap) -> BTreeMap<RangeId, WantedClosure> {
         let now = Instant::now();
         let mut wants = lock(&self.wanted);

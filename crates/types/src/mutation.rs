@@ -72,7 +72,8 @@ pub enum Rule {
     HomePromise,
     /// An outcome raises the participants' floors to the commit timestamp.
     OutcomeFloor,
-    /// R13: a participant's closures wait for the records of the outcomes that it has applied.
+    /// R13: a participant's closed timestamps wait for the records of the outcomes that it has
+    /// applied.
     OutcomeDependency,
     /// Outcomes are matched by the attempt's whole name.
     AttemptName,
@@ -82,13 +83,14 @@ pub enum Rule {
     /// R19: a new owner closes nothing before the owners of the other streams have raised their
     /// floors.
     RaiseFloor,
-    /// R13: a closure does not reach beyond the durable lease.
+    /// R13: a closed timestamp does not reach beyond the durable lease.
     ClosureLease,
-    /// R13: a closure raises the floor.
+    /// R13: a closed timestamp raises the floor.
     ClosureFloor,
-    /// R14: a closure is sent, and relied on, only after everything that it depends on.
+    /// R14: a closed timestamp is sent, and relied on, only after everything that it depends on.
     ClosureOrder,
-    /// R14: a storage node holds a closure back until it has the entries of other journal groups.
+    /// R14: a storage node holds a closed timestamp back until it has the entries of other journal
+    /// groups.
     GroupDependency,
     /// R37: a filtered feed has every deleted range that overlaps its keys (broken: only those that
     /// begin there).
@@ -103,10 +105,10 @@ pub enum Rule {
     ReleaseFloor,
     /// A sealed stream commits and closes nothing.
     SealedStream,
-    /// A stream that takes over keys begins above every commit, closure, promise and lease of its
-    /// sources.
+    /// A stream that takes over keys begins above every commit, closed timestamp, promise and lease
+    /// of its sources.
     OriginFloor,
-    /// Closures of a stream that took over keys wait for the last records of its sources.
+    /// Closed timestamps of a stream that took over keys wait for the last records of its sources.
     SourceDependency,
     /// I9: a stream that takes over keys bars the transactions that its sources have barred.
     InheritedBars,

@@ -33,8 +33,8 @@ use crate::run::{Check, Step};
 
 const RULE: &str = "stream";
 const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
-/// A closure can name entries that are still in flight. These are the pauses before a journal node
-/// is asked for them again.
+/// A closed timestamp can name entries that are still in flight. These are the pauses before a
+/// journal node is asked for them again.
 const PAUSES_MS: [u64; 5] = [5, 20, 100, 400, 1_500];
 /// A step reads further streams until it has so many bytes, so that many quiet ones take few steps.
 const STEP_BYTES: usize = 1 << 20;

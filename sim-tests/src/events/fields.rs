@@ -188,7 +188,7 @@ impl Fields {
         pairs.ok_or_else(|| format!("earlier is {text}, not a list of timestamps with key ranges"))
     }
 
-    /// The positions that a closure depends on.
+    /// The positions that a closed timestamp depends on.
     pub fn after(&self) -> Result<Vec<(StreamId, Lsn)>, String> {
         let text = self.text("after")?;
         let numbers = numbers("after", text)?;

@@ -124,14 +124,14 @@ fn judge(
     }
     let open = open_from(log, node, at, keys).filter(|_| !versions.is_empty())?;
     let what = format!(
-        "a read at {}, although no closure covers {open} (R5)",
+        "a read at {}, although no closed timestamp covers {open} (R5)",
         Seconds(at)
     );
     Some(Violation::shown(NAME, what, log.events, [read]))
 }
 
 /// The first key that is in no range closed through `at`. Ranges that were split or merged count,
-/// because a closure stays true after its range is gone.
+/// because a closed timestamp stays true after its range is gone.
 fn open_from(log: &Log<'_>, node: &Node<'_>, at: Timestamp, keys: &KeyRange) -> Option<Key> {
     let closed = log
         .ranges

@@ -13,12 +13,12 @@ use super::{Log, Violation};
 use crate::events::{Event, Seconds, Short, Voted};
 
 const HELD: &str = "R11 promises hold";
-const CLOSED: &str = "R12 closures wait for votes";
+const CLOSED: &str = "R12 closed timestamps wait for votes";
 
 /// The open votes of an owner, by attempt, with their events.
 type Open<'a> = BTreeMap<(TxnId, u32, StreamId, Epoch), (usize, &'a Voted)>;
 
-/// Checks every decision, vote and closure against the votes that are open at the time.
+/// Checks every decision, vote and closed timestamp against the votes that are open at the time.
 pub fn check(log: &Log<'_>) -> Vec<Violation> {
     let mut owners: BTreeMap<(StreamId, Epoch), Open<'_>> = BTreeMap::new();
     let mut violations = Vec::new();

@@ -1,9 +1,9 @@
-//! R13. For every closure (x, after): a lease with lease_end >= x was durable when it left. And
-//! every committed record with commit <= x, of the range's own stream or of another stream if it
-//! writes a key of the range, is at or before the position that `after` names. This holds for
-//! ranges before and after a split or merge. R14. Every closure that a storage node takes was sent
-//! by an owner, and the node had already received everything in its `after`. Storage nodes receive
-//! only entries that an owner or a journal node counted as committed.
+//! R13. For every closed timestamp (x, after): a lease with lease_end >= x was durable when it
+//! left. And every committed record with commit <= x, of the range's own stream or of another
+//! stream if it writes a key of the range, is at or before the position that `after` names. This
+//! holds for ranges before and after a split or merge. R14. Every closed timestamp that a storage
+//! node takes was sent by an owner, and the node had already received everything in its `after`.
+//! Storage nodes receive only entries that an owner or a journal node counted as committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +13,11 @@ use meridian_types::{Lsn, RangeId, StreamId, Timestamp};
 use super::{Log, Violation};
 use crate::events::{Decided, Event, LoggedEvent, Seconds};
 
-const GIVEN: &str = "R13 closures";
+const GIVEN: &str = "R13 closed timestamps";
 const FED: &str = "R14 only what is committed is fed";
-const TAKEN: &str = "R14 closures come after what they name";
+const TAKEN: &str = "R14 closed timestamps come after what they name";
 
-/// Checks every closure where it is sent.
+/// Checks every closed timestamp where it is sent.
 pub fn check(log: &Log<'_>) -> Vec<Violation> {
     let commits = commits(log);
     let mut leases: BTreeMap<(&str, StreamId), (Timestamp, usize)> = BTreeMap::new();
@@ -49,7 +49,7 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
     violations
 }
 
-/// The records that closures of each range must cover, by stream and commit timestamp.
+/// The records that closed timestamps of each range must cover, by stream and commit timestamp.
 type Commits<'a> = BTreeMap<RangeId, BTreeMap<StreamId, BTreeMap<Timestamp, (usize, &'a Decided)>>>;
 
 fn commits<'a>(log: &Log<'a>) -> Commits<'a> {
@@ -71,7 +71,7 @@ fn lsn_of(closure: &Closure, stream: StreamId) -> Lsn {
     own.map_or(Lsn(0), |(_, lsn)| *lsn)
 }
 
-/// Checks R14 where closures and entries arrive.
+/// Checks R14 where closed timestamps and entries arrive.
 fn taken(log: &Log<'_>) -> Vec<Violation> {
     let mut applied: BTreeMap<(&str, StreamId), Lsn> = BTreeMap::new();
     let mut given: BTreeSet<(RangeId, Timestamp)> = BTreeSet::new();
@@ -104,12 +104,12 @@ fn taken(log: &Log<'_>) -> Vec<Violation> {
                 let missing = closure.after.iter().find(|(stream, lsn)| has(*stream) < *lsn);
                 if let Some((stream, lsn)) = missing {
                     let what = format!(
-                        "{node} has {stream} up to {}, the closure names {lsn}",
+                        "{node} has {stream} up to {}, the closed timestamp names {lsn}",
                         has(*stream)
                     );
                     violations.push(Violation::shown(TAKEN, what, log.events, [index]));
                 } else if !given.contains(&(closure.range, closure.x)) {
-                    let what = format!("{node} takes a closure that no owner sent");
+                    let what = format!("{node} takes a closed timestamp that no owner sent");
                     violations.push(Violation::shown(TAKEN, what, log.events, [index]));
                 }
             }
@@ -162,7 +162,7 @@ mod tests {
             ("a-1", decided(1, 4, 3, 5, 18, "y")),
             ("a-1", counted(1, 1, 4)),
         ];
-        assert_eq!(history(later).len(), 1, "decided below a closure that was given");
+        assert_eq!(history(later).len(), 1, "decided below a closed timestamp that was given");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! R18. For every owner that opens epoch e anew: its floor and window_low are at or above every
-//! closure sent and every lease durable in earlier epochs, and every commit in the adopted log. If
-//! the adopted log ends with `Released`, the floor in that record replaces the leases. Every commit
-//! of the owner is above its floor.
+//! closed timestamp sent and every lease durable in earlier epochs, and every commit in the adopted
+//! log. If the adopted log ends with `Released`, the floor in that record replaces the leases.
+//! Every commit of the owner is above its floor.
 //!
 //! After a handover, the new owner continues with its predecessor's state instead: the adopted log
 //! ends with that owner's `Released`, `window_low` is not below the value at the release, and open
@@ -199,7 +199,7 @@ fn below_the_floor(
     violations
 }
 
-/// Finds decisions and closures of owners that have stopped or hold no lease.
+/// Finds decisions and closed timestamps of owners that have stopped or hold no lease.
 pub fn acts_after_the_end(log: &Log<'_>) -> Vec<Violation> {
     let mut stopped: BTreeMap<(&str, StreamId), (Epoch, usize)> = BTreeMap::new();
     let mut leases: BTreeMap<(&str, StreamId), (Timestamp, usize)> = BTreeMap::new();
@@ -341,7 +341,7 @@ mod tests {
             [""; 0],
             "below the floor of the record"
         );
-        assert_eq!(history(handover((1, 3), 39, 45)).len(), 1, "below a closure");
+        assert_eq!(history(handover((1, 3), 39, 45)).len(), 1, "below a closed timestamp");
         assert_eq!(history(handover((1, 3), 40, 44)).len(), 1, "below the window");
         assert_eq!(
             history(handover((1, 2), 100, 100)).len(),

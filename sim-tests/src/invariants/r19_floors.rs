@@ -1,9 +1,9 @@
 //! R19. For every answer (floor y, lsn) to `RaiseFloor` whose lsn is committed: no committed record
 //! of that stream after the lsn has a commit timestamp at or below y, in any epoch. And for every
-//! closure x of an owner that opened anew with floor F: since the opening, the owner of every other
-//! stream of the map version in its `Opened` record has promised min(x, F), and the closure names
-//! the lsn of such a promise. If that stream has ended, the closure names its last record instead.
-//! The stream `meta` holds no keys and is exempt.
+//! closed timestamp x of an owner that opened anew with floor F: since the opening, the owner of
+//! every other stream of the map version in its `Opened` record has promised min(x, F), and the
+//! closed timestamp names the lsn of such a promise. If that stream has ended, the closed timestamp
+//! names its last record instead. The stream `meta` holds no keys and is exempt.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,14 @@ use super::{Log, Violation};
 use crate::events::{Event, Seconds};
 
 const RAISED: &str = "R19 raised floors stay";
-const ASKED: &str = "R19 closures wait for raised floors";
+const ASKED: &str = "R19 closed timestamps wait for raised floors";
 
 /// An owner that opened anew: the event, its floor, and the map version in its record.
 type Opened = (usize, Timestamp, u64);
 /// A raised floor: the event, the floor, and the lsn after which it holds.
 type Raise = (usize, Timestamp, Lsn);
 
-/// Checks every closure against the promises before it.
+/// Checks every closed timestamp against the promises before it.
 pub fn asked(log: &Log<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut opened: BTreeMap<(StreamId, Epoch), Opened> = BTreeMap::new();
@@ -67,7 +67,7 @@ pub fn asked(log: &Log<'_>) -> Vec<Violation> {
     violations
 }
 
-/// Finds a stream that did not promise what the closure needs.
+/// Finds a stream that did not promise what the closed timestamp needs.
 fn unasked(
     log: &Log<'_>,
     raised: &BTreeMap<StreamId, Vec<Raise>>,
@@ -88,8 +88,8 @@ fn unasked(
             raises.filter(|(index, y, lsn)| *index > opening && *y >= needed && *lsn <= named(other));
         fit.next().is_some()
     };
-    // A stream that has ended needs no promise. The closure names its last record, or an earlier
-    // promise.
+    // A stream that has ended needs no promise. The closed timestamp names its last record, or an
+    // earlier promise.
     let has_ended = |other: StreamId| log.retired(other).is_some_and(|last| last <= named(other));
     let map = log.maps.get(&version)?;
     let mut live = map.entries.iter().map(|range| range.stream);

@@ -1,11 +1,11 @@
 //! Splits and merges. If the log of a stream S has a `Sealed` record at lsn l, no owner with that
-//! log decides a transaction after l, sends a closure, or votes.
+//! log decides a transaction after l, sends a closed timestamp, or votes.
 //!
 //! For every stream T that took over keys, and every source S of it:
 //! - T opens with a floor at or above the floor in S's `Sealed` record, every commit of S, every
-//!   closure sent for it, and every promise that was open when it was sealed. (R18 requires the
-//!   same of T's `window_low`.)
-//! - Every closure of T names the `Sealed` entry of S, or a later one.
+//!   closed timestamp sent for it, and every promise that was open when it was sealed. (R18
+//!   requires the same of T's `window_low`.)
+//! - Every closed timestamp of T names the `Sealed` entry of S, or a later one.
 //!
 //! An owner votes only for a home that holds keys in the map version of its last durable `Opened`
 //! or `Lease` record, and every such version is committed.
@@ -19,7 +19,7 @@ use crate::events::{Event, Seconds, Short};
 
 const SEALED: &str = "a sealed stream orders nothing";
 const ORIGIN: &str = "new streams begin above their sources";
-const SOURCES: &str = "closures wait for their sources";
+const SOURCES: &str = "closed timestamps wait for their sources";
 const HOMES: &str = "votes are for known homes";
 
 /// Checks all range changes.
@@ -157,7 +157,7 @@ fn highest(log: &Log<'_>, sealed: &AllSealed, source: StreamId, last: Lsn) -> Op
     bounds.into_iter().max_by_key(|(_, bound)| *bound)
 }
 
-/// Checks every closure of a stream that took over keys.
+/// Checks every closed timestamp of a stream that took over keys.
 fn closures(log: &Log<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (index, logged) in log.all() {

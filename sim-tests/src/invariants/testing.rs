@@ -327,7 +327,7 @@ pub fn prepare_ended(epoch: u64, number: u128, outcome: Outcome) -> Event {
     }
 }
 
-/// A closure of the first range that names entries of several streams.
+/// A closed timestamp of the first range that names entries of several streams.
 pub fn closed_after(epoch: u64, x: u64, after: Vec<(StreamId, Lsn)>) -> Event {
     Event::Closed {
         stream: STREAM,

@@ -1,4 +1,4 @@
-//! Closures (R13): how far ahead to close the range, when, and for which readers.
+//! Closed timestamps (R13): how far ahead to close the range, when, and for which readers.
 //!
 //! The owner passes in its adjudication, which knows how far the range may be closed. This part
 //! returns the answers that are due and the streams to ask for a higher floor; the owner sends
@@ -31,14 +31,14 @@ use crate::request::CloseQuestion;
 use lead_meter::LeadMeter;
 use raises::FloorRaises;
 
-/// Reads that may wait for a closure that something holds back.
+/// Reads that may wait while something holds the closed timestamp back.
 const MAX_WAITING_READS: usize = 1_024;
 /// How long they wait before the answer says how far the range is closed.
 const READ_PATIENCE: Duration = Duration::from_millis(100);
 /// How long a journal node counts as followed by watches after they have said so.
 const FOLLOWED_FOR: Duration = Duration::from_secs(3);
 
-/// The closures of one range.
+/// The closed timestamps of one range.
 pub(super) struct Closing {
     ctx: Arc<Context>,
     stream: StreamId,
@@ -49,15 +49,15 @@ pub(super) struct Closing {
     idle_lead: IdleLead,
     /// How far ahead of the present the range was last closed.
     last_lead: Duration,
-    /// Reads that wait for a closure that an open prepare or another stream holds back.
+    /// Reads that wait while an open prepare or another stream holds the closed timestamp back.
     waiting_reads: Vec<WaitingRead>,
-    /// Something that held a closure back is gone since the waiting reads were checked.
+    /// Something that held the closed timestamp back is gone since the waiting reads were checked.
     is_released: bool,
     raises: FloorRaises,
     last: Option<internal::Closure>,
     next_at: Instant,
-    /// When the next closure is due that goes to every journal node, and not only to those through
-    /// which the range is read.
+    /// When the next closed timestamp is due that goes to every journal node, and not only to those
+    /// through which the range is read.
     next_for_all_at: Instant,
 }
 
@@ -70,7 +70,7 @@ pub(super) struct WaitingRead {
     pub(super) reply: oneshot::Sender<CloseThroughResponse>,
 }
 
-/// Reads to answer now, with the newest closure.
+/// Reads to answer now, with the newest closed timestamp.
 #[derive(Default)]
 pub(super) struct AnsweredReads {
     pub(super) reads: Vec<WaitingRead>,
@@ -111,12 +111,12 @@ impl Closing {
         self.last_lead
     }
 
-    /// The last closure that was sent to the journal nodes.
+    /// The last closed timestamp that was sent to the journal nodes.
     pub(super) fn last(&self) -> Option<&internal::Closure> {
         self.last.as_ref()
     }
 
-    /// When the next periodic closure is due.
+    /// When the range is next closed periodically.
     pub(super) fn next_at(&self) -> Instant {
         self.next_at
     }
@@ -182,14 +182,14 @@ impl Closing {
                 .is_none_or(|until| *until < now.latest)
     }
 
-    /// Something that held closures back is gone: the waiting reads are checked with the end of
-    /// this step.
+    /// Something that held the closed timestamp back is gone: the waiting reads are checked with
+    /// the end of this step.
     pub(super) fn on_released(&mut self) {
         self.is_released = true;
     }
 
     /// R15: closes as far as possible for a read. Returns nothing if the read has to wait, because
-    /// something other than the clock holds the closure back; that does not take long.
+    /// something other than the clock holds the closed timestamp back; that does not take long.
     pub(super) fn close_through(
         &mut self,
         question: &CloseQuestion,
@@ -250,8 +250,8 @@ impl Closing {
         self.waiting_reads.clear();
     }
 
-    /// R15: closes the range when the periodic closure is due. Journal nodes through which no
-    /// storage node reads it receive closures less often.
+    /// R15: closes the range when its interval has passed. Journal nodes through which no storage
+    /// node reads it receive closed timestamps less often.
     pub(super) fn close_periodically(
         &mut self,
         at: Instant,
@@ -285,7 +285,7 @@ impl Closing {
     }
 
     /// Closes for a reader, further ahead while the range is not written. The journal nodes learn
-    /// of it with the next periodic closure.
+    /// of it with the next periodic closed timestamp.
     fn close_on_demand(&mut self, adjudication: &mut Adjudication) -> Option<Closure> {
         let now = self.ctx.now();
         let lead = self.lead(now).close;
@@ -341,14 +341,14 @@ impl Closing {
         let pause = answer.map(|raised| {
             adjudication.on_raised(stream, raised.floor, raised.lsn);
             self.is_released = true;
-            // Later closures need a higher floor, so ask as often as there are closures.
+            // Later closed timestamps need a higher floor, so ask whenever the range is closed.
             self.ctx.config.closed_interval() / 2
         });
         self.raises.end(stream, pause);
     }
 }
 
-/// How far a closure reaches; zero without one.
+/// The timestamp of a [`Closure`]; zero without one.
 pub(super) fn closed(closure: Option<&Closure>) -> Timestamp {
     closure.map_or(Timestamp::ZERO, |closure| closure.x)
 }

@@ -2,8 +2,8 @@
 //!
 //! The owner consists of parts that do not depend on each other. It passes inputs to them, and
 //! carries out what they return: it appends records, sends messages and answers requests. The order
-//! matters: a record is appended before its answer waits for it, and a floor rises before a closure
-//! relies on it.
+//! matters: a record is appended before its answer waits for it, and a floor rises before a closed
+//! timestamp relies on it.
 //!
 //! | part | holds |
 //! |---|---|

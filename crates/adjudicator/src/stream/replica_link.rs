@@ -34,7 +34,7 @@ pub(crate) struct SentAppend {
 pub(crate) struct ReplicaLink {
     connection: Option<Connection>,
     sent: VecDeque<SentAppend>,
-    /// The newest closure that was not sent to this node yet.
+    /// The newest closed timestamp that was not sent to this node yet.
     pub(crate) closure: Option<Closure>,
     /// The node is to learn now what is committed, even if nothing waits for that there.
     pub(crate) is_announcement_due: bool,
@@ -86,7 +86,7 @@ impl ReplicaLink {
         self.connection.as_ref()?.outgoing.try_reserve().ok()
     }
 
-    /// Sends the newest closure if the node does not have it yet and there is room.
+    /// Sends the newest closed timestamp if the node does not have it yet and there is room.
     pub(crate) fn send_closure(&mut self, now: Instant) {
         let Some(closure) = &self.closure else {
             return;

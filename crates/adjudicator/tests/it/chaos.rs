@@ -1,5 +1,5 @@
-//! Random faults: acknowledged commits stay in the log, the first committer wins, closures hold,
-//! and answers about outcomes agree with the log.
+//! Random faults: acknowledged commits stay in the log, the first committer wins, closed timestamps
+//! hold, and answers about outcomes agree with the log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

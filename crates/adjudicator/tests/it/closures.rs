@@ -1,4 +1,4 @@
-//! Closures (R13, R15, R16).
+//! Closed timestamps (R13, R15, R16).
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use tokio::time::sleep;
 
 use super::cluster::{Cluster, REGION, STREAM, Txn};
 
-/// Checks R13 for everything in the journal nodes: each commit at or below a closure is at or
-/// before the lsn that the closure names.
+/// Checks R13 for everything in the journal nodes: each commit at or below a closed timestamp is at
+/// or before the lsn that the closed timestamp names.
 pub fn check_closures(cluster: &Cluster) -> usize {
     let log = cluster.journals[0].entries();
     let mut checked = 0;
@@ -38,7 +38,7 @@ pub fn check_closures(cluster: &Cluster) -> usize {
             let lease_end = leased.map(|entry| entry.timestamp).max().unwrap();
             assert!(
                 closure.closed <= lease_end,
-                "a closure is above the durable lease"
+                "a closed timestamp is above the durable lease"
             );
             checked += 1;
         }
@@ -79,7 +79,7 @@ async fn commits_and_closures(lead: Lead) {
     sleep(Duration::from_millis(100)).await;
     assert!(check_closures(&cluster) > 300);
     let all = cluster.journals.iter().map(|journal| journal.closures().len());
-    assert!(all.min().unwrap() > 60, "every journal node receives closures");
+    assert!(all.min().unwrap() > 60, "every journal node receives closed timestamps");
     cluster.kill("a1").await;
     let mut decider = cluster.decider("a2").await;
     sleep(Duration::from_secs(2)).await;
@@ -149,10 +149,10 @@ async fn journal_nodes_learn_of_a_commit_at_once_only_where_something_may_wait_f
         (REGION, Waits::ReaderAt("j2"), [false, true, false]),
     ];
     for (region, waits, at_once) in cases {
-        // Begin right after a periodic closure.
+        // Begin right after the range was closed periodically.
         let closures = cluster.journals[0].closures().len();
         let is_closed = |cluster: &Cluster| cluster.journals[0].closures().len() > closures;
-        cluster.until("a closure", is_closed).await;
+        cluster.until("a closed timestamp", is_closed).await;
         let mut decider = cluster.open_from(region, "a1", epoch).await;
         let txn = Txn::writing(cluster.new_txn(), cluster.now(), "k");
         let lsn = decider.commit(&txn).await.lsn;
@@ -232,7 +232,7 @@ async fn closures_on_demand_reach_further_ahead_while_the_range_is_not_written()
         (Duration::from_millis(8)..=Duration::from_millis(11)).contains(&many),
         "{many:?}"
     );
-    // The next transaction commits above the closure.
+    // The next transaction commits above the closed timestamp.
     let closed = cluster.close_through("a1", Timestamp(0)).await.closed;
     let commit = Txn::writing(cluster.new_txn(), cluster.now(), "k");
     assert!(decider.commit(&commit).await.commit > closed);

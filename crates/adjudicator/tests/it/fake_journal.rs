@@ -167,7 +167,7 @@ impl FakeJournal {
         log.map(|log| log.entries.clone()).unwrap_or_default()
     }
 
-    /// The last closure of a range that arrived here.
+    /// The last closed timestamp of a range that arrived here.
     pub fn closure_of(&self, range: u64) -> Option<Closure> {
         let inner = self.lock();
         let of_range = inner.closures.iter().rev();

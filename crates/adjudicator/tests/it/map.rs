@@ -109,8 +109,8 @@ async fn the_map_outlives_the_owner_of_its_stream() {
     assert_eq!(names, ["a2", "a3", "a1"]);
 }
 
-/// The next closure of the range that a storage node receives, after the entries that it depends
-/// on.
+/// The next closed timestamp of the range that a storage node receives, after the entries that it
+/// depends on.
 async fn next_closure(cluster: &Cluster, range: u64) -> Closure {
     let streams = (1..=4).map(|stream| FeedStart { stream, after_lsn: 0 });
     let request = FeedRequest {

@@ -105,7 +105,7 @@ impl Copy<'_> {
         let began = Instant::now();
         let snapshot = archiver.env.clock.now().earliest;
         if snapshot < self.span.from {
-            // Closures, and with them the archive, can be ahead of the clocks.
+            // Closed timestamps, and with them the archive, can be ahead of the clocks.
             sleep(self.span.from.since(snapshot).min(self.session.retry_pause())).await;
             return Ok(true);
         }

@@ -24,7 +24,7 @@ use crate::disk;
 use crate::stream::{Acked, OwnerInfo, Replicas, Stream, Undo};
 use crate::wal::format::Body;
 
-/// The most streams that one closure may depend on. A closure can depend on every stream that has
+/// The most streams that one closed timestamp may depend on. It can depend on every stream that has
 /// ever ended, and a node holds at most this many (`max_streams`).
 const MAX_DEPENDENCIES: usize = 100_000;
 /// The longest name of an owner in bytes.

@@ -1,28 +1,28 @@
-//! The newest closures, which subscribers fetch at their own pace.
+//! The newest closed timestamps, which subscribers fetch at their own pace.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use meridian_protocol::closing::Closure;
 use meridian_types::RangeId;
 
-/// The most closures kept per range. A subscriber that is further behind misses some, which
-/// later ones imply.
+/// The most closed timestamps kept per range. A subscriber that is further behind misses some,
+/// which later ones imply.
 const KEPT_PER_RANGE: usize = 16;
-/// The most dependencies that all kept closures may have together (64 MiB). Beyond it, the node
-/// drops old closures of the range, and then the new one.
+/// The most dependencies that all kept closed timestamps may have together (64 MiB). Beyond it, the
+/// node drops old closed timestamps of the range, and then the new one.
 const MAX_KEPT_DEPENDENCIES: usize = 4 << 20;
 
-/// The newest closures of each range, numbered in order of arrival.
+/// The newest closed timestamps of each range, numbered in order of arrival.
 #[derive(Default)]
 pub struct RecentClosures {
     by_range: BTreeMap<RangeId, VecDeque<(u64, Closure)>>,
     arrived: u64,
-    /// The number of dependencies of all kept closures.
+    /// The number of dependencies of all kept closed timestamps.
     dependencies: usize,
 }
 
 impl RecentClosures {
-    /// Adds a closure. Drops it if there are already `max_ranges` other ranges.
+    /// Adds a closed timestamp. Drops it if there are already `max_ranges` other ranges.
     pub fn push(&mut self, closure: Closure, max_ranges: usize) {
         if self.by_range.len() >= max_ranges && !self.by_range.contains_key(&closure.range) {
             return;
@@ -42,7 +42,7 @@ impl RecentClosures {
         kept.push_back((self.arrived, closure));
     }
 
-    /// The closures of the `wanted` ranges after number `seen`, and the newest number.
+    /// The closed timestamps of the `wanted` ranges after number `seen`, and the newest number.
     pub fn after(&self, seen: u64, wanted: impl Fn(RangeId) -> bool) -> (Vec<Closure>, u64) {
         if seen == self.arrived {
             return (Vec::new(), seen);

@@ -49,7 +49,7 @@ pub struct Seen {
 
 impl Journal {
     /// Calls `on_committed` for each stream whose committed position rose since `seen`, and returns
-    /// the new closures of the `wanted` ranges.
+    /// the new closed timestamps of the `wanted` ranges.
     pub fn changes(
         &self,
         seen: &mut Seen,

@@ -259,7 +259,8 @@ fn replies_have_the_order_of_the_appends() {
     thread.join().unwrap().unwrap();
 }
 
-/// The memory for closures is bounded, whatever an owner sends. The newest of each range are kept.
+/// The memory for closed timestamps is bounded, whatever an owner sends. The newest of each range
+/// are kept.
 #[test]
 fn the_dependencies_of_closures_are_bounded() {
     let mut closures = RecentClosures::default();

@@ -1,4 +1,4 @@
-//! Feeds one subscriber: committed entries of its streams, merged with closures (R14).
+//! Feeds one subscriber: committed entries of its streams, merged with closed timestamps (R14).
 
 mod filter;
 
@@ -25,7 +25,7 @@ use filter::Filter;
 
 /// The approximate size of an event without its payload, in bytes.
 const OVERHEAD_BYTES: usize = 64;
-/// The approximate size of one dependency of a closure, in bytes.
+/// The approximate size of one dependency of a closed timestamp, in bytes.
 const DEPENDENCY_BYTES: usize = 16;
 
 /// The progress of one subscriber.
@@ -40,7 +40,7 @@ struct Subscriber {
     /// does not delay the others.
     behind: VecDeque<StreamId>,
     seen: Seen,
-    /// Closures whose dependencies were all sent, at most one per range.
+    /// Closed timestamps whose dependencies were all sent, at most one per range.
     ready: VecDeque<Closure>,
 }
 
@@ -139,7 +139,7 @@ impl Subscriber {
         Ok(FeedBatch { events })
     }
 
-    /// Learns which streams have new entries, and gives new closures to the gate.
+    /// Learns which streams have new entries, and gives new closed timestamps to the gate.
     fn note_changes(&mut self) -> Result<(), KvError> {
         let wanted = |range| self.filter.as_ref().is_none_or(|filter| filter.has_range(range));
         let on_committed = |stream, lsn: Lsn| {
@@ -182,7 +182,8 @@ impl Subscriber {
         }
     }
 
-    /// Queues a closure for sending. It replaces an earlier one of its range, which it implies.
+    /// Queues a closed timestamp for sending. It replaces an earlier one of its range, which it
+    /// implies.
     fn make_ready(&mut self, closure: Closure) {
         match self.ready.iter_mut().find(|ready| ready.range == closure.range) {
             Some(earlier) => *earlier = closure,
@@ -190,7 +191,7 @@ impl Subscriber {
         }
     }
 
-    /// Adds the queued closures to the batch, as far as there is room.
+    /// Adds the queued closed timestamps to the batch, as far as there is room.
     fn take_ready(&mut self, events: &mut Vec<FeedEvent>, budget: &mut usize) {
         while *budget > 0
             && let Some(closure) = self.ready.pop_front()

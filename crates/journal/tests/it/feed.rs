@@ -1,4 +1,4 @@
-//! The feed of committed entries and closures: from memory, from files, and resumed.
+//! The feed of committed entries and closed timestamps: from memory, from files, and resumed.
 
 use std::sync::Arc;
 
@@ -91,7 +91,8 @@ async fn a_closure_waits_for_the_entries_it_depends_on() {
     assert_eq!(feed.next_lsn().await, 2);
     assert_eq!(feed.next_closure().await, closure(NOW + 9, 2));
     assert!(feed.is_silent().await);
-    // A subscriber that has all entries gets the newest closure at once. It implies the older ones.
+    // A subscriber that has all entries gets the newest closed timestamp at once. It implies the
+    // older ones.
     let mut late = world.feed("j1", 2).await;
     assert_eq!(late.next_closure().await, closure(NOW + 9, 2));
 }
@@ -176,7 +177,7 @@ async fn entries_far_ahead_of_the_clock_or_of_unknown_kind_are_refused() {
     assert_eq!(world.read_all("j1").await.len(), 1);
 }
 
-/// Many ranges with many dependencies each: the kept closures do not fit into one message.
+/// Many ranges with many dependencies each: the kept closed timestamps do not fit into one message.
 #[tokio::test]
 async fn many_closures_are_sent_in_several_messages() {
     let world = World::default();
@@ -191,7 +192,7 @@ async fn many_closures_are_sent_in_several_messages() {
         };
         link.send(vec![], vec![closure]).await;
     }
-    // The reply comes after the node received all closures.
+    // The reply comes after the node received all closed timestamps.
     let opened = append(1, (0, 0), vec![opened(1, 1)], 0);
     assert_eq!(link.append(opened).await, matched(1, 1));
     let mut feed = world.feed("j1", 0).await;

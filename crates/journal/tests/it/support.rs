@@ -228,7 +228,7 @@ impl Feed {
     pub async fn next_closure(&mut self) -> Closure {
         match self.next().await {
             Event::Closure(closure) => closure,
-            other => panic!("{other:?} before a closure"),
+            other => panic!("{other:?} before a closed timestamp"),
         }
     }
 

@@ -60,7 +60,7 @@ pub enum AttemptAnswer {
     Aborted,
     /// Its outcome may have been forgotten. This does not mean *aborted*. Its record, if there is
     /// one, is at or before `lsn`. Send `lsn` with the answer, and only when it is committed: the
-    /// closures of a participant wait for it.
+    /// closed timestamps of a participant wait for it.
     Forgotten {
         /// The last lsn that was assigned.
         lsn: Lsn,

@@ -33,8 +33,8 @@ pub struct RaiseAnswer {
 
 impl Adjudication {
     /// R13: closes the range as far as possible now, and raises the floor so that it stays closed.
-    /// The closure stays below every open vote that writes here (R12), and at or below the answers
-    /// of the other streams' owners (R19).
+    /// The closed timestamp stays below every open vote that writes here (R12), and at or below the
+    /// answers of the other streams' owners (R19).
     ///
     /// `None` if the owner was stopped or the stream is sealed. If `x` is below what a read needs,
     /// try again when the lease was renewed or the clock has moved.
@@ -59,8 +59,8 @@ impl Adjudication {
         if let Some(lower) = self.lowest_open().filter(|_| !is_broken(Rule::PrepareClosure)) {
             x = x.min(Timestamp(lower.0.saturating_sub(1)));
         }
-        // An earlier closure stays true. Repeating it costs nothing, and a subscriber may have
-        // missed it.
+        // An earlier closed timestamp stays true. Repeating it costs nothing, and a subscriber may
+        // have missed it.
         let x = x.max(self.closed);
         self.closed = x;
         if !is_broken(Rule::ClosureFloor) {

@@ -6,9 +6,9 @@
 //!                                                          └──lost──> open(): begins above everything (R18)
 //! ```
 //! The successor continues as if it had been the owner all the time: with the same floor, recent
-//! writes and `window_low`, the open votes (R11, R12), the dependencies of closures, and the
-//! answers to R19. Outcomes are not sent, because all of them are in the log. Attempts that waited
-//! for votes are not sent either: they name an epoch that is over.
+//! writes and `window_low`, the open votes (R11, R12), the dependencies of closed timestamps, and
+//! the answers to R19. Outcomes are not sent, because all of them are in the log. Attempts that
+//! waited for votes are not sent either: they name an epoch that is over.
 //!
 //! Invariant: an owner uses the state only if the log that it adopted ends with the `Released`
 //! record that belongs to it. Then no owner has decided, voted or closed anything in between.
@@ -43,7 +43,7 @@ pub struct HandedOver {
     pub recent: Vec<CommittedWrite>,
     /// The open votes for attempts of other homes.
     pub votes: Vec<HandedVote>,
-    /// The entries of other streams that closures must wait for.
+    /// The entries of other streams that closed timestamps must wait for.
     pub dependencies: Vec<(StreamId, Lsn)>,
     /// R19: the opening floor, up to which other streams must raise their floors.
     pub raise_floor: Timestamp,

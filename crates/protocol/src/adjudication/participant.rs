@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! prepare ──> Yes{lower, promise} ──vote──> home ··· decides ···> end_prepare(Committed | Aborted | Forgotten)
-//!    │            its keys are protected (R11), closures stay below `lower` (R12)
+//!    │            its keys are protected (R11), closed timestamps stay below `lower` (R12)
 //!    └─> No(why): nothing is stored
 //! ```
 //! Apply only a final outcome: *committed* when the home's record is known to be committed,
@@ -196,7 +196,7 @@ impl Adjudication {
     }
 
     /// Applies the end of an attempt in one step: to its keys, the floor, the dependencies of
-    /// closures, and R12.
+    /// closed timestamps, and R12.
     ///
     /// `false` if no attempt of exactly this name is open here; then nothing changes.
     pub fn end_prepare(&mut self, attempt: &Attempt, end: AttemptEnd) -> bool {

@@ -93,7 +93,7 @@ impl Prepares {
 
     /// Remembers how an attempt ended, for at most `limit` attempts. A late copy of a request that
     /// was forgotten may get a second vote. That is safe, because its home knows how it ended, but
-    /// it holds closures back until the home was asked.
+    /// it holds the closed timestamp back until the home was asked.
     pub(super) fn note_end(&mut self, attempt: Attempt, end: Ended, limit: usize) {
         if self.ended.insert(attempt, end).is_none() {
             self.ended_order.push_back(attempt);

@@ -1,4 +1,5 @@
-//! The subscriber's side: a closure counts only after the entries that it depends on (R14).
+//! The subscriber's side: a closed timestamp counts only after the entries that it depends on
+//! (R14).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -8,17 +9,17 @@ use meridian_types::{Key, KeyRange, Lsn, RangeId, StreamId, Timestamp};
 
 use super::Closure;
 
-/// The most closures held back per range. Beyond that, a new one replaces the newest. The older
-/// ones stay, because a steady flow of closures, each a little ahead of what was sent, could
-/// otherwise starve a reader.
+/// The most closed timestamps held back per range. Beyond that, a new one replaces the newest. The
+/// older ones stay, because a steady flow of closed timestamps, each a little ahead of what was
+/// sent, could otherwise starve a reader.
 const MAX_HELD_PER_RANGE: usize = 8;
 
-/// R14 for one subscriber: holds a closure back until every entry in its `after` was sent.
+/// R14 for one subscriber: holds a closed timestamp back until every entry in its `after` was sent.
 ///
 /// A journal node sends committed entries only, in lsn order, from all streams that the
 /// subscriber's ranges depend on, and reports them with [`Self::on_sent`]. An entry without
 /// anything for these ranges counts as sent when the feed has passed it. A storage node uses the
-/// same gate for closures that an owner sends it directly; there, "sent" means applied.
+/// same gate for closed timestamps that an owner sends it directly; there, "sent" means applied.
 #[derive(Clone, Debug, Default)]
 pub struct FeedGate {
     sent: BTreeMap<StreamId, Lsn>,
@@ -26,10 +27,11 @@ pub struct FeedGate {
     /// The highest `x` let through, per range.
     passed: BTreeMap<RangeId, Timestamp>,
     backfilling: BTreeSet<RangeId>,
-    /// The lowest entry of a stream that a held closure of a range waits for. Each held closure has
-    /// at least one, so that an entry need not be compared with all closures.
+    /// The lowest entry of a stream that a held closed timestamp of a range waits for. Each held
+    /// closed timestamp has at least one, so that an entry need not be compared with all closed
+    /// timestamps.
     awaited: BTreeMap<(StreamId, RangeId), Lsn>,
-    /// Closures wait only for the streams in `sent`.
+    /// Closed timestamps wait only for the streams in `sent`.
     is_partial: bool,
 }
 
@@ -42,8 +44,8 @@ impl FeedGate {
         }
     }
 
-    /// The same for a subscriber that gets the other streams from other journal groups. Closures do
-    /// not wait for those here, so the subscriber needs a gate of its own.
+    /// The same for a subscriber that gets the other streams from other journal groups. Closed
+    /// timestamps do not wait for those here, so the subscriber needs a gate of its own.
     pub fn partial(positions: impl IntoIterator<Item = (StreamId, Lsn)>) -> Self {
         Self {
             is_partial: true,
@@ -56,8 +58,8 @@ impl FeedGate {
         self.sent.get(&stream).copied().unwrap_or_default()
     }
 
-    /// Takes a closure. Returns it if it may be sent now, after everything that was sent before.
-    /// Otherwise the gate holds it, or drops it if it says nothing new.
+    /// Takes a closed timestamp. Returns it if it may be sent now, after everything that was sent
+    /// before. Otherwise the gate holds it, or drops it if it says nothing new.
     pub fn offer(&mut self, closure: Closure) -> Option<Closure> {
         if self.passed.get(&closure.range).is_some_and(|x| closure.x <= *x) {
             return None;
@@ -79,8 +81,9 @@ impl FeedGate {
         None
     }
 
-    /// Reports that committed entries of a stream were sent up to `lsn`. Returns the closures that
-    /// may follow now, at most one per range: the highest, which implies the others.
+    /// Reports that committed entries of a stream were sent up to `lsn`. Returns the closed
+    /// timestamps that may follow now, at most one per range: the highest, which implies the
+    /// others.
     pub fn on_sent(&mut self, stream: StreamId, lsn: Lsn) -> Vec<Closure> {
         let sent = self.sent.entry(stream).or_default();
         if lsn <= *sent {
@@ -99,13 +102,14 @@ impl FeedGate {
         ranges.into_iter().filter_map(release).collect()
     }
 
-    /// Whether a held closure lacks an entry of one of these streams.
+    /// Whether a held closed timestamp lacks an entry of one of these streams.
     pub fn awaits(&self, is_among: impl Fn(StreamId) -> bool) -> bool {
         let mut after = self.held.values().flatten().flat_map(|closure| &closure.after);
         after.any(|(stream, lsn)| is_among(*stream) && self.lacks(*stream, *lsn))
     }
 
-    /// Holds back the closures of a newly subscribed range until its older entries were sent.
+    /// Holds back the closed timestamps of a newly subscribed range until its older entries were
+    /// sent.
     pub fn start_backfill(&mut self, range: RangeId) {
         self.backfilling.insert(range);
     }
@@ -116,8 +120,8 @@ impl FeedGate {
         self.release(range)
     }
 
-    /// Whether all that a closure still needs are later entries of this stream. `had` is the last
-    /// entry that the subscriber had when it asked for the closure.
+    /// Whether all that a closed timestamp still needs are later entries of this stream. `had` is
+    /// the last entry that the subscriber had when it asked for the closed timestamp.
     pub fn lacks_only(&self, closure: &Closure, stream: StreamId, had: Lsn) -> bool {
         let mut others = closure.after.iter().filter(|(other, _)| *other != stream);
         !self.backfilling.contains(&closure.range)
@@ -125,7 +129,8 @@ impl FeedGate {
             && others.all(|(other, lsn)| self.sent(*other) >= *lsn)
     }
 
-    /// Passes the highest held closure that is satisfied, and notes what the others wait for.
+    /// Passes the highest held closed timestamp that is satisfied, and notes what the others wait
+    /// for.
     fn release(&mut self, range: RangeId) -> Option<Closure> {
         let held = self.held.get(&range)?.iter();
         let satisfied = held.filter(|held| self.is_satisfied(held));
@@ -179,7 +184,7 @@ impl FeedGate {
 /// R5: up to which timestamp each range is complete at a storage node.
 ///
 /// This is kept in memory only: after a restart, the applied positions may lie behind those that a
-/// closure depended on.
+/// closed timestamp depended on.
 ///
 /// While a range is being written, its newest part is complete for all keys except those that
 /// entries in flight may write. [`Self::close_except`] records that, so that reads of other keys do
@@ -206,8 +211,8 @@ impl ClosedMap {
         Self::default()
     }
 
-    /// Notes a closure after everything that it depends on was applied. Returns whether the range
-    /// is complete further than before.
+    /// Notes a closed timestamp after everything that it depends on was applied. Returns whether
+    /// the range is complete further than before.
     pub fn close(&mut self, range: RangeId, x: Timestamp) -> bool {
         let closed = self.closed.entry(range).or_default();
         let rose = x > *closed;
@@ -230,7 +235,7 @@ impl ClosedMap {
         true
     }
 
-    /// Up to which timestamp the range is complete; zero without a closure.
+    /// Up to which timestamp the range is complete; zero without a closed timestamp.
     pub fn closed(&self, range: RangeId) -> Timestamp {
         self.closed.get(&range).copied().unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! The owner's side: the entries that a closure depends on.
+//! The owner's side: the entries that a closed timestamp depends on.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -67,7 +67,8 @@ pub struct Dependencies {
 }
 
 impl Dependencies {
-    /// Makes closures wait for this entry of another stream, and so for all entries before it.
+    /// Makes closed timestamps wait for this entry of another stream, and so for all entries before
+    /// it.
     pub fn note(&mut self, stream: StreamId, lsn: Lsn) {
         let highest = self.highest.entry(stream).or_default();
         *highest = (*highest).max(lsn);
@@ -78,8 +79,8 @@ impl Dependencies {
         self.highest.iter().map(|(stream, lsn)| (*stream, *lsn))
     }
 
-    /// The `after` of a closure for a range in stream `own`: its own last lsn and those of the
-    /// others, ordered by stream.
+    /// The `after` of a closed timestamp for a range in stream `own`: its own last lsn and those of
+    /// the others, ordered by stream.
     pub fn after(&self, own: StreamId, last: Lsn) -> Vec<(StreamId, Lsn)> {
         let mut all = self.highest.clone();
         let own = all.entry(own).or_default();

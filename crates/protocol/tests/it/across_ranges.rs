@@ -217,7 +217,7 @@ fn an_outcome_updates_keys_floor_and_closures() {
     };
     assert!(owner.end_prepare(&open, end) && !owner.end_prepare(&open, end));
     assert_eq!(owner.floor(), Timestamp(150));
-    let closure = owner.close(at(155), Duration::ZERO).expect("a closure");
+    let closure = owner.close(at(155), Duration::ZERO).expect("a closed timestamp");
     assert_eq!(
         (closure.x, closure.after),
         (Timestamp(155), vec![(HERE, Lsn(1)), (THERE, Lsn(7))])
@@ -253,7 +253,7 @@ fn a_forgotten_outcome_keeps_the_promise() {
     );
     assert!(owner.end_prepare(&open, AttemptEnd::Forgotten { home_last: Lsn(30) }));
     assert_eq!((owner.floor(), owner.lowest_open()), (Timestamp(160), None));
-    let closure = owner.close(at(120), Duration::ZERO).expect("a closure");
+    let closure = owner.close(at(120), Duration::ZERO).expect("a closed timestamp");
     assert_eq!(closure.after, vec![(HERE, Lsn(1)), (THERE, Lsn(30))]);
     assert_eq!(
         conflict_with(&commit_at(&mut owner, 4, 159, "a", 170)),
@@ -588,7 +588,7 @@ fn a_new_owner_closes_only_as_far_as_other_streams_raised_their_floors() {
     let limits = AdjudicationLimits::default();
     let mut owner = Adjudication::open(opening(300), limits).with_streams([HERE, THERE, StreamId(3)]);
     let close = |owner: &mut Adjudication, now| {
-        let closure = owner.close(at(now), Duration::from_nanos(10)).expect("a closure");
+        let closure = owner.close(at(now), Duration::from_nanos(10)).expect("a closed timestamp");
         (closure.x, closure.after)
     };
     let own = (HERE, Lsn(1));

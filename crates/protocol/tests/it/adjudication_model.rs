@@ -257,7 +257,8 @@ impl World {
         assert!(closure.x <= owner.real.lease_end().max(owner.real.floor()));
         let after = closure.after.first().map_or(Lsn(0), |(_, lsn)| *lsn);
         self.stream.closures.push((closure.x, after));
-        // Closures are checked against what commits in the end: the log of the current owner.
+        // Closed timestamps are checked against what commits in the end: the log of the current
+        // owner.
         stream::check_closure(&self.owner.log, closure.x, after);
     }
 

@@ -1,5 +1,6 @@
-//! A formal model of commits across ranges, closures, takeovers and refreshed snapshots. stateright
-//! visits every state that it can reach, for small sizes. docs/model.md says how to read it.
+//! A formal model of commits across ranges, closed timestamps, takeovers and refreshed snapshots.
+//! stateright visits every state that it can reach, for small sizes. docs/model.md says how to read
+//! it.
 
 mod invariants;
 mod scenarios;

@@ -117,7 +117,7 @@ fn a_range_is_complete_except_for_keys_in_flight() {
         !closed.close_except(RANGE, Timestamp(20), in_flight(&[])),
         "nothing new"
     );
-    // A lower closure changes nothing; one that reaches as far replaces the partial one.
+    // A lower closed timestamp changes nothing; one that reaches as far replaces the partial one.
     assert!(closed.close(RANGE, Timestamp(15)));
     assert!(covers(&closed, 15, "b") && !covers(&closed, 16, "b") && covers(&closed, 20, "c"));
     assert!(closed.close(RANGE, Timestamp(20)));

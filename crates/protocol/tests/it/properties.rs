@@ -106,8 +106,8 @@ proptest! {
         }
     }
 
-    /// R14: a closure passes only after everything that it names, closures never go backwards, and
-    /// none is held back once everything is sent.
+    /// R14: a closed timestamp passes only after everything that it names, closed timestamps never
+    /// go backwards, and none is held back once everything is sent.
     #[test]
     fn the_gate_passes_only_what_is_complete(
         steps in vec((any::<bool>(), 1..3_u64, 1..12_u64, 1..12_u64), 0..60)
@@ -141,7 +141,7 @@ proptest! {
                 check(&closure, &sent, &mut passed);
             }
         }
-        prop_assert_eq!(passed, highest, "the newest closure is never the one that is given up");
+        prop_assert_eq!(passed, highest, "the newest closed timestamp is never the one that is given up");
     }
 
     /// R16: the lead covers the measurements in the window at the journal nodes that are read from,

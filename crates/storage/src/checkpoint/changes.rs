@@ -156,7 +156,8 @@ impl Recording {
 }
 
 impl Changes {
-    /// Called after the store has applied the batch, and before closures count that depend on it.
+    /// Called after the store has applied the batch, and before closed timestamps count that depend
+    /// on it.
     pub fn record(&self, batch: &AppliedBatch) {
         let bytes = batch
             .versions

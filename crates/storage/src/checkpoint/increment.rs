@@ -56,7 +56,8 @@ pub(super) async fn write(
     }
     let (began, held) = (Instant::now(), &current.header.progress);
     changes::resume(shared)?;
-    // Before the changes are taken, so that they include all that these closures depend on.
+    // Before the changes are taken, so that they include all that these closed timestamps depend
+    // on.
     let closed = closed(shared);
     match checkpoints.changes.take(held) {
         Some(Taken::Recorded(increment)) => {

@@ -67,8 +67,9 @@ impl Subscription {
 
 /// The streams whose positions reads wait for, even where the entries write other keys (R37).
 ///
-/// They are learnt from the closures that owners answer with, because these depend on any stream
-/// that was the home of a commit across ranges. A range that is read asks its owner every second.
+/// They are learnt from the closed timestamps that owners answer with, because these depend on any
+/// stream that was the home of a commit across ranges. A range that is read asks its owner every
+/// second.
 #[derive(Default)]
 pub(crate) struct UrgentStreams {
     /// The highest entry of each stream that an answer has named.

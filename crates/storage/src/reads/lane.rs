@@ -57,8 +57,8 @@ impl Lane {
         !self.reads.has_work() && !self.reads.has_waiting() && self.prefetcher.is_empty()
     }
 
-    /// Whether a closure that reads wait for has arrived, or data from the disk. If not, the task
-    /// is woken when that happens.
+    /// Whether a closed timestamp that reads wait for has arrived, or data from the disk. If not,
+    /// the task is woken when that happens.
     pub fn has_news(&mut self, cx: &mut Context<'_>) -> bool {
         let mut has_news = false;
         if self.reads.has_waiting()

@@ -105,7 +105,7 @@ impl OpenReads {
         self.has_running() || !self.replies.is_empty()
     }
 
-    /// Whether a read waits for a closure or for the clock.
+    /// Whether a read waits for a closed timestamp or for the clock.
     pub fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
@@ -147,7 +147,7 @@ impl OpenReads {
         [timely, self.waiting.next_deadline()].into_iter().flatten().min()
     }
 
-    /// Takes a read, or refuses it with a reply. Returns whether it waits for a closure.
+    /// Takes a read, or refuses it with a reply. Returns whether it waits for a closed timestamp.
     pub fn admit(&mut self, read: StorageRead) -> bool {
         let id = read.id;
         self.try_admit(read).unwrap_or_else(|error| {

@@ -20,8 +20,8 @@ use crate::journal::{Fact, Log};
 /// How an owner answers a request to close.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Manner {
-    /// Closes as requested, and sends the closure to the journal too, as a periodic closure soon
-    /// would.
+    /// Closes as requested, and sends the closed timestamp to the journal too, as periodic closing
+    /// soon would.
     Closes,
     /// Closes as requested, but only answers the caller.
     Answers,
@@ -29,7 +29,7 @@ pub enum Manner {
     Waits,
     /// Cannot close beyond this timestamp yet.
     OnlyThrough(u64),
-    /// Reports that it has closed the range, but the closure is lost.
+    /// Reports that it has closed the range, but the closed timestamp is lost.
     Loses,
     /// Names another owner.
     Deposed(&'static str),

@@ -31,7 +31,7 @@ async fn a_read_waits_for_the_closure_and_then_misses_nothing() {
     let mut reader = node.reader().await;
     let id = reader.send(vec![get("k", NOW - 100)]).await[0];
     assert!(reader.is_unanswered(id, A_WHILE).await, "not closed through it");
-    // A transaction decided before the closure and recorded while the read waits.
+    // A transaction decided before the range was closed and recorded while the read waits.
     world.commit(NOW - 100, &[("k", Some("new"))]);
     eventually("applied", || node.applied_lsn() == 2).await;
     assert!(

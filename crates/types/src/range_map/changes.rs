@@ -46,9 +46,10 @@ pub struct RetiredStream {
 /// What a stream that took over keys begins with. No owner may serve it with less.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamOrigin {
-    /// At or above every commit, promise, closure and lease_end of the sources.
+    /// At or above every commit, promise, closed timestamp and lease_end of the sources.
     pub floor: Timestamp,
-    /// The last entry of each source that can hold a transaction. Every closure depends on them.
+    /// The last entry of each source that can hold a transaction. Every closed timestamp depends on
+    /// them.
     pub after: Vec<(StreamId, Lsn)>,
     /// Transactions that the sources have barred. Clients that asked for the outcome without naming
     /// a home were told that no stream commits them, which now includes this one. Empty when the
@@ -59,7 +60,7 @@ pub struct StreamOrigin {
 /// How a stream ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamEnd {
-    /// At or above every commit, promise, closure and lease_end of the stream.
+    /// At or above every commit, promise, closed timestamp and lease_end of the stream.
     pub floor: Timestamp,
     /// Its last entry that can hold a transaction.
     pub last: Lsn,
@@ -236,8 +237,8 @@ impl RangeMap {
             after: Vec::new(),
             barred: barred.collect(),
         };
-        // Closures depend on the last entries of all retired streams, so this need not name the
-        // sources of the sources.
+        // Closed timestamps depend on the last entries of all retired streams, so this need not
+        // name the sources of the sources.
         origin
             .after
             .extend(done.sealed.iter().map(|(stream, end)| (*stream, end.last)));

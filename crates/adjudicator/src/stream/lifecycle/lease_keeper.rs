@@ -41,7 +41,7 @@ impl LeaseKeeper {
         self.lease.set_length(length);
     }
 
-    /// The range was used: the lease is kept, and closures are sent.
+    /// The range was used: the lease is kept, and closed timestamps are sent.
     pub(in crate::stream) fn on_use(&mut self, now: Interval) {
         self.lease.on_use(now);
         self.last_use = Some(Instant::now());

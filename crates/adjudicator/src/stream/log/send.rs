@@ -27,7 +27,7 @@ impl OwnerLog {
     }
 
     /// Sends each journal node what it lacks, as far as its connection has room, and then the
-    /// newest closure.
+    /// newest closed timestamp.
     ///
     /// R15: an empty append announces commits. If nothing can wait for them at that node, and it
     /// `may_lag`, they are left to the next append with entries or the next periodic announcement.

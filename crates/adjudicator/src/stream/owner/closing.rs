@@ -1,4 +1,4 @@
-//! The owner's part in closures (R13, R15) and in raising floors (R19).
+//! The owner's part in closing the range (R13, R15) and in raising floors (R19).
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ impl Owner {
         }
     }
 
-    /// Answers the reads that waited for a closure, as far as that is possible now.
+    /// Answers the reads that waited for a closed timestamp, as far as that is possible now.
     pub(in crate::stream) fn answer_waiting_reads(&mut self, at: Instant) {
         let is_serving = self.is_serving();
         let answered = self
@@ -82,7 +82,7 @@ impl Owner {
     }
 
     /// The keys that the records after `applied` write. A reader that has the stream up to there
-    /// need not wait for the closure if it reads none of them.
+    /// need not wait for the closed timestamp if it reads none of them.
     fn in_flight(&self, closure: &Closure, applied: Lsn) -> Option<InFlight> {
         let own = closure.after.iter().find(|(stream, _)| *stream == self.stream);
         if own.is_none_or(|(_, lsn)| *lsn <= applied) {
@@ -95,7 +95,8 @@ impl Owner {
         (bytes <= most_bytes).then_some(InFlight { keys })
     }
 
-    /// Asks the owners of other streams to raise their floors as far as the next closure needs it.
+    /// Asks the owners of other streams to raise their floors as far as the next closed timestamp
+    /// needs it.
     pub(super) fn request_floor_raises(&mut self, at: Instant) {
         let wanted = self.closing.take_wanted_raises(at, &mut self.adjudication);
         for (stream, floor) in wanted {
@@ -130,7 +131,7 @@ impl Owner {
             target: events::TARGET, event = "raised", stream = self.stream.0, epoch = self.log.epoch().0,
             floor = raised.floor.0, lsn = lsn.0
         );
-        // The other range's closures will depend on these records.
+        // The other range's closed timestamps will depend on these records.
         self.log.watch_all();
         self.pending.request_check();
         let answer = RaiseFloorResponse {

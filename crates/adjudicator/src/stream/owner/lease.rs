@@ -10,7 +10,7 @@ use crate::records;
 use crate::stream::pending_answers::Answer;
 
 impl Owner {
-    /// The range was used: its lease is kept, and closures are sent.
+    /// The range was used: its lease is kept, and closed timestamps are sent.
     pub(super) fn note_use(&mut self, now: Interval) {
         self.lease.on_use(now);
     }

@@ -114,7 +114,7 @@ impl Owner {
             }
         }
         // The streams that ordered these keys before have ended, and so may have streams that a
-        // predecessor voted for (R19): closures wait for their last records.
+        // predecessor voted for (R19): closed timestamps wait for their last records.
         for (ended, retired) in reshaping.retired.iter().filter(|(ended, _)| **ended != stream) {
             if is_broken(Rule::SourceDependency) {
                 break;

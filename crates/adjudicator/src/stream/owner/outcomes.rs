@@ -105,8 +105,8 @@ impl Owner {
         self.answer_at(seal, Answer::Outcome(reply, answer));
     }
 
-    /// The forgotten record, if there is one, is at `lsn` at the latest: a participant's closures
-    /// have to wait for it.
+    /// The forgotten record, if there is one, is at `lsn` at the latest: a participant's closed
+    /// timestamps have to wait for it.
     fn answer_forgotten(&mut self, reply: oneshot::Sender<OutcomeAnswer>, lsn: Lsn) {
         let answer = OutcomeAnswer {
             lsn: lsn.0,

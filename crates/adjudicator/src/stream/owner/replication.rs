@@ -18,7 +18,7 @@ impl Owner {
         if let Some(last) = self.log.begin_batch(now) {
             self.closing.on_batch_sent(last, now);
         }
-        // Without periodic closures there is no later announcement.
+        // If the range is not closed periodically, there is no later announcement.
         let (is_closing, time) = (self.closes_periodically(now), self.ctx.now());
         let may_lag = |journal| is_closing && self.closing.may_lag(journal, time);
         self.log.send(links, now, may_lag);
@@ -30,7 +30,7 @@ impl Owner {
     }
 
     /// A connection opened: whatever was in flight on the old one is sent again, and the last
-    /// closure too.
+    /// closed timestamp too.
     pub(in crate::stream) fn on_connected(&mut self, replica: usize, link: &mut ReplicaLink) {
         self.log.on_disconnected(replica);
         self.closing.skip_batches(replica, self.log.last().lsn);

@@ -5,8 +5,8 @@
 //! feed   └─┘ 3 4 └─────┘      two runs of skipped entries, and two entries cut to its keys
 //! ```
 //! A run costs a message and a write to the store, so it stays open until something needs it: an
-//! entry or a closure after it, or reads that wait for its stream. Otherwise it is sent after a
-//! while, for the replica's checkpoint and for closures from other journal groups.
+//! entry or a closed timestamp after it, or reads that wait for its stream. Otherwise it is sent
+//! after a while, for the replica's checkpoint and for closed timestamps from other journal groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -55,7 +55,7 @@ impl Filter {
         }
     }
 
-    /// Whether the subscriber wants the closures of the range.
+    /// Whether the subscriber wants the closed timestamps of the range.
     pub fn has_range(&self, range: RangeId) -> bool {
         self.ranges.contains(&range)
     }
@@ -96,7 +96,7 @@ impl Filter {
         }
     }
 
-    /// R14: adds the runs with entries that the closure depends on.
+    /// R14: adds the runs with entries that the closed timestamp depends on.
     pub fn before_closure(&mut self, closure: &Closure, events: &mut Vec<FeedEvent>) {
         for (stream, lsn) in &closure.after {
             if self.runs.get(stream).is_some_and(|run| run.after_lsn < lsn.0) {

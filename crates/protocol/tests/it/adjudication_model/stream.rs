@@ -46,7 +46,7 @@ pub enum Record {
     Released { floor: Timestamp },
 }
 
-/// The entries on a quorum, and every closure that an owner gave.
+/// The entries on a quorum, and every closed timestamp that an owner gave.
 #[derive(Default)]
 pub struct Stream {
     pub committed: Vec<Record>,

@@ -14,7 +14,7 @@ use super::steps::snapshots;
 pub const CONFLICTS: &str = "I2, I2s: no key of a commit was written since its first snapshot";
 pub const ORDER: &str = "R2, I3: a commit is above its start, and above those before it in its log";
 pub const PROMISES: &str = "I5: a commit lies within a vote, and a promise within a durable lease";
-pub const CLOSURES: &str = "I4, I6: a closure names every commit of its range at or below it";
+pub const CLOSURES: &str = "I4, I6: a closed timestamp names every commit of its range at or below it";
 pub const OUTCOMES: &str = "I9: a transaction commits at most once, and never by an aborted attempt";
 pub const ASSERTIONS: &str = "the assertions of the protocol's code hold";
 
@@ -107,7 +107,7 @@ pub const CLOSED_OVER_A_VOTE: Witness = ("B is closed over a commit in the log o
 });
 
 pub const A_SUCCESSOR_CLOSES: Witness = ("a new owner of B closes over a commit of A", |_, state| {
-    // Its closures name its `Opened` record.
+    // Its closed timestamps name its `Opened` record.
     let opened = Lsn(2);
     let mut closures = state
         .closures

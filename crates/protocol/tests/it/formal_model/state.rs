@@ -105,7 +105,7 @@ pub struct Raised {
     pub lsn: Lsn,
 }
 
-/// R13: a closure.
+/// R13: a closed timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Closed {
     pub range: Range,

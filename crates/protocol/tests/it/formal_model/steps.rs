@@ -440,7 +440,7 @@ fn resolve(state: &mut State, attempt: AttemptId, voter: OwnerId, asked: OwnerId
     Some(())
 }
 
-/// Keeps only the closures that no other one implies.
+/// Keeps only the closed timestamps that no other one implies.
 fn note_closure(state: &mut State, new: Closed) {
     let implies = |a: &Closed, b: &Closed| {
         a.range == b.range && a.x >= b.x && a.after[0] <= b.after[0] && a.after[1] <= b.after[1]

@@ -1,5 +1,5 @@
 //! Commands about the journal: what a node accepts, what is committed, which log is adopted, which
-//! closures pass.
+//! closed timestamps pass.
 
 use meridian_protocol::closing::{Closure, FeedGate};
 use meridian_protocol::fencing::{AppendDecision, ReplicaLog};

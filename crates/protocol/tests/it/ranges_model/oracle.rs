@@ -63,10 +63,10 @@ pub struct Yes {
     pub lease_end: Timestamp,
 }
 
-/// A closure: the range, how far, and after what.
+/// A closed timestamp: the range, how far, and after what.
 type Closed = (usize, Timestamp, Vec<(u64, Lsn)>);
 
-/// Every vote, closure and answer of the run, and what quorums hold.
+/// Every vote, closed timestamp and answer of the run, and what quorums hold.
 #[derive(Default)]
 pub struct Oracle {
     /// Per stream.
@@ -176,8 +176,8 @@ impl Oracle {
         }
     }
 
-    /// R13, and with it I4 and I6: everything that commits at or below a closure lies at or before
-    /// the positions that it names.
+    /// R13, and with it I4 and I6: everything that commits at or below a closed timestamp lies at
+    /// or before the positions that it names.
     fn check_closures(&self) {
         for (range, x, after) in &self.closures {
             for (stream, log) in self.committed.iter().enumerate() {

@@ -43,7 +43,7 @@ train() {
     bench run --system meridian --clients 1,64 "${short[@]}"
     bench run --system meridian-tls --divided --workload put,get,txn --clients 1,64 "${short[@]}"
     bench run --system meridian --regions 3 --workload get,txn --clients 64 "${short[@]}"
-    # Long enough for merges and checkpoints.
+    # Long enough for compaction and checkpoints.
     bench run --system meridian --workload put,get --clients 256 --keys 1000000 --seconds 15 --warm-up 0 \
         --set storage.checkpoint_interval_ms=10000
     bench sql --systems meridian --scale 1 --keys 20000 --clients 1,16 "${short[@]}"

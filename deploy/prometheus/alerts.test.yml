@@ -385,7 +385,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, node: j1}
             exp_annotations:
-              summary: 'the log of j1 has grown by 1.676GiB in three hours, and was not trimmed'
+              summary: 'the write-ahead log of j1 has grown by 1.676GiB in three hours, and was not trimmed'
               cause: 'A storage node or a whole region is down, a storage node writes no checkpoints, or the archive is behind.'
               remedy: '`kv-cli doctor` says which. Repair it before the disk is full, or decommission the storage node.'
 

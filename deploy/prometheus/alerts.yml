@@ -248,7 +248,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'the log writer of {{ $labels.node }} is busy for {{ $value | humanizePercentage }} of the time'
+          summary: 'the writer of the write-ahead log of {{ $labels.node }} is busy for {{ $value | humanizePercentage }} of the time'
           cause: 'The disk is near its limit. Groups of records grow first, then commits wait.'
           remedy: 'Use a faster disk, or reduce the number of commits.'
       - alert: MeridianJournalRefuses
@@ -264,7 +264,7 @@ groups:
           and increase(meridian_journal_trimmed_bytes_total[3h]) == 0
         labels: {severity: warning}
         annotations:
-          summary: 'the log of {{ $labels.node }} has grown by {{ $value | humanize1024 }}B in three hours, and was not trimmed'
+          summary: 'the write-ahead log of {{ $labels.node }} has grown by {{ $value | humanize1024 }}B in three hours, and was not trimmed'
           cause: 'A storage node or a whole region is down, a storage node writes no checkpoints, or the archive is behind.'
           remedy: '`kv-cli doctor` says which. Repair it before the disk is full, or decommission the storage node.'
   - name: meridian-disks

@@ -235,12 +235,14 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::LayerSpan => "SQL: a write between the validation and the publication of a layer is lost",
         Rule::LayerLease => "SQL: a transaction publishes keys that were collected as garbage",
         Rule::ReadHorizon => "R6: reads below the horizon are answered",
-        Rule::SweepVisible => "storage: sweeps remove the values that are visible at the horizon",
+        Rule::SweepVisible => {
+            "storage: garbage collection removes the values that are visible at the horizon"
+        }
         Rule::SweepPurge => "storage: a deleted range is forgotten before its keys are removed",
         Rule::MergeVisible => "storage: compaction drops versions that only a later horizon would hide",
         Rule::RunRead => "storage: reads miss the versions in superseded runs",
         Rule::RunExpiry => "storage: a superseded run is deleted when the horizon reaches it",
-        Rule::RunSweep => "storage: sweeps remove tombstones that hide versions in superseded runs",
+        Rule::RunSweep => "storage: garbage collection removes tombstones that hide versions in runs",
         Rule::ShortcutCut => "storage: the shortcut takes the first rows of a long scan for all",
         Rule::DirectReplies => "rpc: a direct call reads its replies from the empty body",
         Rule::ReplayTriggers => "SQL: a replay loses deferred triggers and checks",

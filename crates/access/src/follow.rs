@@ -15,7 +15,7 @@ use crate::store::Store;
 /// A change must reach all nodes within two seconds. This leaves room for a slow read.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a caller waits for a read.
-const PATIENCE: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Lets callers wait for a read that begins after they have asked. One read answers all who asked
 /// before it began.
@@ -39,7 +39,7 @@ impl Reads {
             own = *last;
         });
         let mut answered = self.answered.subscribe();
-        match timeout(PATIENCE, answered.wait_for(|last| *last >= own)).await {
+        match timeout(READ_TIMEOUT, answered.wait_for(|last| *last >= own)).await {
             Ok(_) => Ok(()),
             Err(_) => Err(KvError::unavailable(
                 "the users of the cluster cannot be read now: try again",

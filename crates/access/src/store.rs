@@ -113,12 +113,12 @@ impl Store {
 
     /// Runs a transaction at the first query processor that answers. Only a transaction that was
     /// certainly not applied is tried again.
-    async fn execute(&self, request: ExecuteRequest, patience: Duration) -> KvResult<ExecuteResponse> {
+    async fn execute(&self, request: ExecuteRequest, max_wait: Duration) -> KvResult<ExecuteResponse> {
         let mut last = KvError::unavailable("no query processor is configured");
         for query in &self.network.nearest(meridian_types::Role::Query, &self.queries) {
             let mut client = KvClient::new(self.network.transport(query))
                 .max_decoding_message_size(meridian_types::limits::MAX_MESSAGE_BYTES);
-            let status = match timeout(patience, client.execute(request.clone())).await {
+            let status = match timeout(max_wait, client.execute(request.clone())).await {
                 Ok(Ok(answer)) => return Ok(answer.into_inner()),
                 Ok(Err(status)) => status,
                 Err(_) => tonic::Status::deadline_exceeded("no answer in time"),

@@ -1,4 +1,4 @@
-//! Slows down repeated wrong passwords, for each user and address. The same user can still log in
+//! Throttles repeated wrong passwords, for each user and address. The same user can still log in
 //! from another address, so nobody can lock a user out.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The adjudicators decide which transactions commit: one decision loop per key range.
+//! The adjudicators decide which transactions commit, by optimistic concurrency control: one
+//! decision loop per key range.
 //!
 //! ```text
 //! query processor ──DecideBatch──> connection ──> stream task: decide ──records──> links ──> journal nodes

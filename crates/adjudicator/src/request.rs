@@ -1,4 +1,4 @@
-//! Requests to a stream's task, and the way back for the answers.
+//! Requests to a stream's task, and the channels for their replies.
 
 mod contention;
 mod locks;
@@ -178,8 +178,8 @@ impl AddingWrites {
     }
 }
 
-/// The way back for the answer to one request: a reserved place in its connection's outgoing queue,
-/// so that answering never waits.
+/// The reply channel of one request: a reserved place in its connection's outgoing queue, so that
+/// answering never waits.
 pub(crate) struct ReplyTo {
     pub(crate) id: u64,
     pub(crate) permit: OwnedPermit<Decision>,

@@ -1,4 +1,4 @@
-//! Taking over a stream (R17, R18): find out whether the owner is gone, fence a majority, read the
+//! Taking over a stream (R17, R18): find out whether the owner is gone, fence a quorum, read the
 //! log.
 //!
 //! ```text

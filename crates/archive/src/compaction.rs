@@ -1,5 +1,5 @@
-//! Keeps the number of files small that any moment needs: packs recent files into a log and a
-//! delta, and merges deltas.
+//! Compaction: keeps the number of files small that any moment needs. It packs recent files into a
+//! log and a delta, and merges deltas.
 //!
 //! Invariant: a recent file is deleted only after a listing has shown logs that cover it, or
 //! after it was copied to `damaged/`.

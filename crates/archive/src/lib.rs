@@ -1,5 +1,5 @@
-//! The continuous archive of a cluster: its files, how they are read, and the service that writes
-//! them. docs/archive.md is the manual.
+//! The continuous archive of a cluster, for point-in-time recovery: its files, how they are read,
+//! and the service that writes them. docs/archive.md is the manual.
 //!
 //! ```text
 //! time ───────────────────────────────────────────────────────────────────────────>

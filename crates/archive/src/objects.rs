@@ -2,8 +2,8 @@
 //! store, or memory.
 
 mod address;
+mod idle_timeout;
 mod memory;
-mod patience;
 mod real;
 
 use bytes::Bytes;

@@ -20,7 +20,7 @@ use crate::system::{Client, ClientOptions, Region, System};
 use crate::workload::{Generator, Generators, Op, bank};
 
 /// An open loop gives up an operation that could not start within this time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the clients of one measurement do.
 #[derive(Clone, Copy, Debug)]
@@ -129,7 +129,7 @@ async fn run(
             None => closed::run(workers, window.end, recorder).boxed(),
             Some(rate) => {
                 let schedule = Schedule::new([(rate, times.warm_up + times.length)]);
-                open::run(workers, schedule, begin, PATIENCE, timer.clone(), recorder).boxed()
+                open::run(workers, schedule, begin, START_TIMEOUT, timer.clone(), recorder).boxed()
             }
         });
     }

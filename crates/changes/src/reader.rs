@@ -27,7 +27,7 @@ pub enum ReadError {
     /// Try again.
     #[error("{0}")]
     Unavailable(String),
-    /// Transactions after the position are gone. A reader can only begin anew, at `through` or
+    /// Transactions after the position are gone. A reader can only start over, at `through` or
     /// later.
     #[error("the journal has trimmed the transactions up to {through}")]
     Trimmed {

@@ -19,7 +19,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// | [`KvError::Conflict`] | no | run the transaction again: it then sees the other one's write |
 /// | [`KvError::Aborted`], [`KvError::SnapshotTooOld`] | no | run the transaction again |
 /// | [`KvError::Unavailable`], [`KvError::Overloaded`] | no | try again after [`Error::retry_after`] |
-/// | [`Error::Refused`] | no, it was not sent | send fewer operations at a time, open more [sessions](crate::Builder::sessions), or raise the [patience](crate::Builder::patience) |
+/// | [`Error::Refused`] | no, it was not sent | send fewer operations at a time, open more [sessions](crate::Builder::sessions), or raise the [queue timeout](crate::Builder::patience) |
 /// | [`KvError::OutcomeUnknown`] | unknown | ask with [`Client::outcome`](crate::Client::outcome) and [`Error::token`]; run it again only after *aborted* |
 /// | [`KvError::DeadlineExceeded`] | a transaction: no; a change of ranges: unknown | try again, or allow more time |
 /// | [`KvError::PreconditionFailed`] | no | a condition of an [`Execute`](crate::Execute) does not hold: read the key and decide |
@@ -36,7 +36,7 @@ pub enum Error {
     /// a [`KvError::Overloaded`]. Nothing was applied.
     ///
     /// The library does not retry it: the operation has waited for the whole
-    /// [patience](crate::Builder::patience) already.
+    /// [queue timeout](crate::Builder::patience) already.
     #[error(transparent)]
     Refused(KvError),
     /// The connection failed during a call, so the call may or may not have been carried out.

@@ -26,7 +26,7 @@ use crate::transaction::Committed;
 /// The pause of a call that outlasts outages, after its retries have failed.
 pub(crate) const OUTAGE_PAUSE: Duration = Duration::from_millis(200);
 /// The shortest wait for the answer to a renewal. The longest is the time between two.
-const LEAST_PATIENCE: Duration = Duration::from_secs(1);
+const MIN_RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Names a lease. As text it has 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -173,9 +173,9 @@ impl Client {
         loop {
             sleep_until(next).await;
             let began = Instant::now();
-            let patience = ttl.map(|ttl| LEAST_PATIENCE.max(ttl / 3));
+            let max_wait = ttl.map(|ttl| MIN_RENEWAL_TIMEOUT.max(ttl / 3));
             match self
-                .call_lease(request(Action::Renew, lease), patience)
+                .call_lease(request(Action::Renew, lease), max_wait)
                 .await
                 .map(only)
             {
@@ -245,12 +245,12 @@ impl Client {
     }
 
     /// Repeats the request even if its outcome is unknown: at worst that grants a second lease,
-    /// which expires unused. `patience`: the longest wait for one answer.
-    async fn call_lease(&self, request: LeaseRequest, patience: Option<Duration>) -> Result<LeaseResponse> {
+    /// which expires unused. `max_wait`: the longest wait for one answer.
+    async fn call_lease(&self, request: LeaseRequest, max_wait: Option<Duration>) -> Result<LeaseResponse> {
         let mut retries = CallRetries::new(&self.inner);
         loop {
             let longest = retries.next_deadline();
-            let deadline = patience.map_or(longest, |patience| longest.min(Instant::now() + patience));
+            let deadline = max_wait.map_or(longest, |max_wait| longest.min(Instant::now() + max_wait));
             let answer = match self.inner.pool.session(deadline).await {
                 Ok(session) => session.call(0, deadline, Op::Lease(request.clone())).await,
                 Err(error) => Err(Failure::Kv(error)),

@@ -5,7 +5,7 @@
 //! where giving up costs nothing.
 //!
 //! Waiting helps with a burst. With more load than the server can serve, a plain queue makes every
-//! caller wait until it has almost given up. So the queue is bounded in time, by the *patience*:
+//! caller wait until it has almost given up. So the queue has a timeout, the client's *patience*:
 //!
 //! - While the oldest waiter has waited for less than half of the patience, slots go out in the
 //!   order of arrival.

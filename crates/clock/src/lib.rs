@@ -1,7 +1,7 @@
 //! Clocks that know how wrong they may be.
 //!
-//! Every service gets a [`SharedClock`]; nothing else in the project reads the time of day.
-//! Timeouts do not use it: they use tokio's monotonic timer.
+//! Every service gets a [`SharedClock`], so that a simulation can replace the time of day. Timeouts
+//! do not use it: they use tokio's monotonic timer.
 #![forbid(unsafe_code)]
 
 mod bound;

@@ -2,7 +2,7 @@
 //! queued (group commit).
 //!
 //! The writer does not run the tasks that send its replies: they could delay the next sync. It
-//! writes through the page cache, because `O_DIRECT` made syncs no faster.
+//! writes through the page cache: the sync dominates, with or without `O_DIRECT`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,20 +70,20 @@ impl LogWriter {
     /// Writes on the calling thread until the node is closed or fails.
     pub fn run_on_thread(mut self) -> Result<(), String> {
         let idle = self.idle_sync();
-        let mut patience = idle;
+        let mut max_wait = idle;
         loop {
-            match self.journal.wait_for_work(patience) {
+            match self.journal.wait_for_work(max_wait) {
                 Work::Write(group) => {
                     let began = Instant::now();
                     let written = self.write(group);
                     self.acknowledge(written)?;
                     self.busy.record(began.elapsed());
-                    patience = idle;
+                    max_wait = idle;
                 }
                 Work::Idle => {
                     self.sync_mark()?;
                     // Nothing to do until the next append.
-                    patience = Duration::MAX;
+                    max_wait = Duration::MAX;
                 }
                 Work::Close => return self.end(),
             }

@@ -59,11 +59,11 @@ pub struct Global {
     /// The format of results. For import and export: the format of the file.
     #[arg(long, global = true, value_enum)]
     pub format: Option<Format>,
-    /// The time limit of each command, in seconds (at most 60).
+    /// The timeout of each command, in seconds (at most 60).
     #[arg(long, global = true, env = "MERIDIAN_TIMEOUT", default_value = DEFAULT_TIMEOUT_S)]
     #[arg(value_parser = seconds)]
     pub timeout: Duration,
-    /// Use TLS, and trust servers with a certificate of this authority.
+    /// Use TLS, and trust servers with a certificate of this certificate authority (CA).
     #[arg(long, global = true, env = "MERIDIAN_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
     /// Your certificate. Its common name is the user.
@@ -185,7 +185,8 @@ pub enum Action {
     /// caught up. The cluster keeps following the source until --cutover or --abandon. After ^C or
     /// a crash, run it again. It needs pg_dump.
     Migrate(Migrate),
-    /// Archive the cluster continuously, check the archive, and restore any moment of it.
+    /// Archive the cluster continuously, check the archive, and restore any moment of it
+    /// (point-in-time recovery).
     #[cfg(feature = "embedded")]
     #[command(subcommand)]
     Archive(crate::archive::ArchiveAction),

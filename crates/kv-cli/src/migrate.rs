@@ -4,9 +4,9 @@
 //! check ─► schema ─► publication ─► subscription ─► follow ─► cutover ─► release
 //! ```
 //!
-//! The subscription copies and follows within the cluster. This command only issues SQL, and keeps
-//! nothing itself: each step looks into the two databases to see whether it is still needed. So a
-//! run continues wherever an earlier one has ended.
+//! The subscription copies and follows within the cluster. This command only issues SQL, and is
+//! stateless: each step looks into the two databases to see whether it is still needed. So a run
+//! continues wherever an earlier one has ended.
 
 mod args;
 mod check;

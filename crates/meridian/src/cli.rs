@@ -9,7 +9,8 @@ use meridian::certificates::{AUTHORITY_DAYS, CERTIFICATE_DAYS};
 use meridian::config::Role;
 use meridian::logging::LogFormat;
 
-/// Meridian, a transactional key-value store: the server.
+/// Meridian, a distributed transactional store with a key-value and a PostgreSQL interface: the
+/// server.
 #[derive(Debug, Parser)]
 #[command(version, arg_required_else_help = true)]
 pub struct Cli {
@@ -27,8 +28,8 @@ pub enum Command {
     Init(InitArgs),
     /// Ask a node whether it is ready; exit code 1 if not. For health checks.
     Health(HealthArgs),
-    /// Create certificates: an authority, then certificates for nodes and users. Run it again to
-    /// renew one: running nodes notice it.
+    /// Create certificates: a certificate authority (CA), then certificates for nodes and users.
+    /// Run it again to renew one: running nodes notice it.
     #[command(subcommand)]
     Cert(CertCommand),
     /// Work with a configuration file.
@@ -114,7 +115,7 @@ impl From<ReleaseArgs> for meridian::statefulset::Release {
 /// The subcommands of `meridian cert`.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
-    /// Create the authority that signs all further certificates.
+    /// Create the certificate authority (CA) that signs all further certificates.
     Ca {
         /// Where the certificates are.
         #[command(flatten)]

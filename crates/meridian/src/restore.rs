@@ -1,4 +1,4 @@
-//! Creates a new cluster that begins with the keys of an archive.
+//! Point-in-time recovery: creates a new cluster that begins with the keys of an archive.
 //!
 //! The keys do not pass through the journal: they become the first checkpoint of each storage node.
 //! The steps, each of which an interrupted run repeats or continues:

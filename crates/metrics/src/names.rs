@@ -131,7 +131,7 @@ families! {
          (kernel), an assumed bound because no source was found (assumed), or a growing bound because the source \
          has gone (lost).";
     CERTIFICATE: GAUGE "meridian_certificate_valid_seconds" [] ALL_ROLES USES_TLS,
-        "Time until the node's certificate or its authority expires.";
+        "Time until the node's certificate or its certificate authority (CA) expires.";
     LOG_LOST: COUNTER "meridian_log_lines_lost_total" [] ALL_ROLES ALWAYS,
         "Log lines that were dropped because standard error was full, closed or not read.";
     PANICS: COUNTER "meridian_panics_total" [] ALL_ROLES ALWAYS,
@@ -318,20 +318,20 @@ families! {
         "Records that this journal node has not acknowledged yet.";
 
     JOURNAL_SYNC: LATENCY "meridian_journal_sync_seconds" [] JOURNAL ALWAYS,
-        "Time to write a group of records and sync it to the disk.";
+        "Time to write a group of records to the write-ahead log and sync it.";
     JOURNAL_GROUP: SIZE "meridian_journal_group_records" [] JOURNAL ALWAYS,
-        "Records per sync.";
+        "Records per sync (group commit).";
     JOURNAL_BUSY: PASS "meridian_journal_writer_pass_seconds" [] JOURNAL ALWAYS,
         "Passes of the log's writer, from taking a group to acknowledging it, sync included. The sum is the time \
          that the writer was busy.";
     JOURNAL_REFUSED: COUNTER "meridian_journal_refused_messages_total" [] JOURNAL ALWAYS,
         "Messages from owners that were refused because the disk was full.";
     JOURNAL_TRIMMED_SEGMENTS: COUNTER "meridian_journal_trimmed_segments_total" [] JOURNAL ALWAYS,
-        "Segments of the log that were removed because they were not needed any more.";
+        "Segments of the write-ahead log that were trimmed.";
     JOURNAL_TRIMMED_BYTES: COUNTER "meridian_journal_trimmed_bytes_total" [] JOURNAL ALWAYS,
-        "Size of the removed segments.";
+        "Size of the trimmed segments.";
     JOURNAL_LOG: GAUGE "meridian_journal_log_bytes" [] JOURNAL ALWAYS,
-        "Size of the log on the disk, including the base file. It grows without limit while a storage node writes \
+        "Size of the write-ahead log, including the base file. It grows without limit while a storage node writes \
          no checkpoints.";
     JOURNAL_WAITING: GAUGE "meridian_journal_waiting_messages" [] JOURNAL ALWAYS,
         "Messages whose records wait for their sync.";
@@ -353,7 +353,7 @@ families! {
     STORAGE_VERSIONS: COUNTER "meridian_storage_versions_applied_total" [] STORAGE ALWAYS,
         "Versions of keys that those records wrote.";
     STORAGE_DROPPED: COUNTER "meridian_storage_versions_dropped_total" [] STORAGE ALWAYS,
-        "Old versions that were removed after the retention time.";
+        "Old versions that compaction and garbage collection have removed.";
     STORAGE_BUSY: PASS "meridian_storage_apply_pass_seconds" [] STORAGE ALWAYS,
         "Batches that were applied to the store. The sum is the time that the applier was busy.";
     STORAGE_READ_BUSY: PASS "meridian_storage_read_pass_seconds" [] STORAGE ALWAYS,
@@ -370,10 +370,10 @@ families! {
     STORAGE_TIMED_OUT: COUNTER "meridian_storage_reads_timed_out_total" [] STORAGE ALWAYS,
         "Reads that reached their deadline.";
     STORAGE_HITS: COUNTER "meridian_storage_newest_hits_total" [] STORAGE ALWAYS,
-        "Lookups that were answered from the memory for the newest versions (newest_cache_bytes).";
+        "Lookups that were answered from the cache of newest versions (newest_cache_bytes).";
     STORAGE_MISSES: COUNTER "meridian_storage_newest_misses_total" [] STORAGE ALWAYS,
-        "Lookups that had to use the storage engine, because the key was not in that memory or its version there \
-         was newer than the snapshot. Both counters stay 0 without that memory.";
+        "Lookups that had to use the storage engine, because the key was not in that cache or its version there \
+         was newer than the snapshot. Both counters stay 0 without that cache.";
     STORAGE_OPEN: GAUGE "meridian_storage_open_reads" [] STORAGE ALWAYS,
         "Reads in progress.";
     STORAGE_OPEN_BYTES: GAUGE "meridian_storage_open_read_bytes" [] STORAGE ALWAYS,
@@ -396,7 +396,7 @@ families! {
     STORAGE_CHECKPOINT_SECONDS: GAUGE "meridian_storage_checkpoint_write_seconds" [] STORAGE ALWAYS,
         "Time to write and verify the last checkpoint.";
     STORAGE_FILLS: COUNTER "meridian_storage_fills_total" [] STORAGE ALWAYS,
-        "Times that the store was filled from a checkpoint.";
+        "Times that the store was restored from a checkpoint.";
     STORAGE_REPLICAS: GAUGE "meridian_storage_replicas" ["state"] STORAGE ALWAYS,
         "Replicas of shards on this node: ready, starting (restoring or catching up), or failed and waiting for a \
          restart.";

@@ -1,5 +1,5 @@
-//! Decides whether a transaction commits, and at which timestamp (R2, R11 to R13, R18 to R20,
-//! R24 to R26).
+//! Optimistic concurrency control: decides whether a transaction commits, and at which timestamp
+//! (R2, R11 to R13, R18 to R20, R24 to R26).
 //!
 //! ```text
 //! request ──> decide ──> Commit{commit, lsn} ──> append the record at lsn ──quorum──> wait (R3) ──> "committed"

@@ -5,7 +5,7 @@
 //!   ── when all of `after` was sent ──> storage node: ClosedMap ── closed >= s ──> read at s
 //! ```
 //! A closed timestamp is a message, not a log record: its safety rests on the durable lease (R18).
-//! [`crate::adjudication::Adjudication::close`] creates closed timestamps.
+//! [`crate::adjudication::Adjudication::close`] creates them.
 
 mod gate;
 mod owner;

@@ -312,7 +312,7 @@ impl RecentWrites {
             .check(txn, start, is_blind, written, [reads, deleted]);
         let with_runs = self.check_runs(txn, start, is_blind, written, [reads, deleted]);
         let found = with_reads.into_iter().chain(with_deletions).chain(with_runs);
-        // Shortcut for most transactions: no write is newer than the start.
+        // The fast path of most transactions: no write is newer than the start.
         if self
             .by_time
             .last_key_value()

@@ -4,7 +4,7 @@
 //! ```text
 //! probing ──Matched──> streaming (sends ahead of the replies)
 //!    ^  └─Mismatch: walk back─┘  │
-//!    └──── connection lost ──────┘      Refused, Rejoining: nothing is sent until the owner fences anew
+//!    └──── connection lost ──────┘      Refused, Rejoining: nothing is sent until the owner fences again
 //! ```
 //! This holds positions only. The caller keeps the bytes of the entries, or reads old ones back
 //! from a journal node.

@@ -1,5 +1,5 @@
-//! Finds the version that a read at a timestamp returns, and the versions that no read can return
-//! any more (R4, R6).
+//! MVCC visibility: finds the version that a read at a timestamp returns, and the versions that no
+//! read can return any more (R4, R6).
 
 use std::time::Duration;
 

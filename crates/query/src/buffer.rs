@@ -1,4 +1,4 @@
-//! The buffered writes of a transaction, with savepoints.
+//! The write set of a transaction: its buffered writes, with savepoints.
 
 use std::collections::BTreeMap;
 

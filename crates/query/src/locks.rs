@@ -53,7 +53,7 @@ pub(crate) fn response(status: Status) -> LockResponse {
     }
 }
 
-/// The time limits of a request.
+/// The timeouts of a request.
 #[derive(Clone, Copy)]
 struct Limits {
     /// Owners may hold their answers back until then.
@@ -90,13 +90,13 @@ impl Processor {
         }
         let now = Instant::now();
         let steps = now + POLL.min(deadline.saturating_duration_since(now) / 2);
-        let patience = match request.answer_within_ms {
+        let max_wait = match request.answer_within_ms {
             _ if !may_wait => Duration::ZERO,
             0 => POLL,
             millis => POLL.min(Duration::from_millis(millis)),
         };
         let limits = Limits {
-            wait: steps.min(now + patience),
+            wait: steps.min(now + max_wait),
             steps,
             deadline,
         };

@@ -325,15 +325,15 @@ impl Processor {
     /// half of that time, because a client needs a moment to open another session.
     pub(crate) async fn drain(&self) {
         let began = Instant::now();
-        let patience = Duration::from_millis(self.config.drain_ms);
+        let drain_timeout = Duration::from_millis(self.config.drain_ms);
         loop {
             let passed = began.elapsed();
             let all_left = self.sessions.available_permits() >= self.config.max_sessions;
-            if all_left || passed >= patience / 2 {
+            if all_left || passed >= drain_timeout / 2 {
                 self.no_new_transactions.cancel();
             }
             let is_idle = self.no_new_transactions.is_cancelled() && self.registry.open() == 0;
-            if is_idle || passed >= patience {
+            if is_idle || passed >= drain_timeout {
                 break;
             }
             tokio::time::sleep(DRAIN_POLL).await;

@@ -1,4 +1,5 @@
-//! The keys that a transaction has read and wants checked at commit, as merged ranges.
+//! The read set: the keys that a transaction has read and wants checked at commit, as merged
+//! ranges.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Pauses between retries, and deadlines.
+//! Backoff between retries, and deadlines.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

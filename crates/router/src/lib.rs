@@ -17,8 +17,7 @@
 //! | `placement` | splits shards, and places their replicas on the storage nodes |
 //! | `version` | raises the cluster version |
 //!
-//! Invariant: the router does not know what a transaction means, and holds nothing that must
-//! survive a restart.
+//! Invariant: the router is stateless, and does not know what a transaction means.
 #![forbid(unsafe_code)]
 
 mod admin;

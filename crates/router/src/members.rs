@@ -31,7 +31,7 @@ use crate::{placement, ranges, version};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a decommission waits for other nodes to be able to take over. Storage nodes find that
 /// out every 2 s.
-const PATIENCE: Duration = Duration::from_secs(4);
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the range map may take from its owner to a node.
 const MAP_DELAY: Duration = Duration::from_secs(1);
 /// A leaving node that still answers this long after its last duty is removed anyway. By default, a
@@ -94,7 +94,7 @@ pub(crate) async fn join(router: &Arc<Router>, node: Member) -> KvResult<Members
 /// Lets a node leave, if others can do its work. Returns whether it is removed already.
 pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResult<bool> {
     prepare(router).await?;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + SUCCESSOR_TIMEOUT;
     loop {
         let map = router.map_with_members();
         let members = &map.members;

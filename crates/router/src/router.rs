@@ -136,11 +136,11 @@ impl Router {
     /// and cuts the rest.
     pub(crate) async fn run(&self) {
         let interval = Duration::from_millis(self.config.probe_interval_ms);
-        let patience = Duration::from_millis(self.config.probe_timeout_ms);
+        let probe_timeout = Duration::from_millis(self.config.probe_timeout_ms);
         tokio::select! {
             biased;
             () = self.shutdown.cancelled() => {}
-            () = self.backends.probe(interval, patience) => {}
+            () = self.backends.probe(interval, probe_timeout) => {}
         }
         // The log line below reports what is left in either case.
         let _ = timeout(Duration::from_millis(self.config.drain_ms), self.idle()).await;

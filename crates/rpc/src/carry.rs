@@ -72,8 +72,7 @@ pub fn carried(future: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'
 
 /// Wakes the current task through the runtime, which also gets this thread's queue. A task that the
 /// runtime itself polls thus goes behind all that are ready. One that another task carries runs
-/// again next: putting it behind the others made nothing faster. The caller must return
-/// `Poll::Pending`.
+/// again next. The caller must return `Poll::Pending`.
 pub(crate) fn yield_to_runtime(cx: &Context<'_>) {
     stop_carrying();
     cx.waker().wake_by_ref();

@@ -2,7 +2,7 @@
 //! and back. What a client does with each is in `docs/sessions.md`.
 //!
 //! Both conversions match exhaustively: a new error does not compile until it has a code, a reason
-//! and a way back.
+//! and the reverse conversion.
 
 use std::collections::HashMap;
 use std::time::Duration;

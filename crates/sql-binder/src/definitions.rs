@@ -69,7 +69,7 @@ enum Tree {
     Condition(ast::Expr),
     /// RETURN in the body of a routine.
     Return(ast::Expr),
-    /// INSERT, UPDATE or DELETE there. Only the names of objects in its text are printed anew.
+    /// INSERT, UPDATE or DELETE there. Only the names of objects in its text are printed again.
     Change(String),
     /// The condition of a policy, with the range of its table.
     Policy(ast::Expr, usize),

@@ -1,4 +1,4 @@
-//! WITH queries, the working tables of recursive ones, and the caller's input.
+//! CTEs, the working tables of recursive ones, and the caller's input.
 //!
 //! A WITH query runs only as far as it is read. Its stream belongs to the `With` operator, through
 //! which all of its readers are polled. A reader that has run out of rows asks for more and is

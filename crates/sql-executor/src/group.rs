@@ -1,4 +1,4 @@
-//! GROUP BY, by hashing.
+//! GROUP BY, by hash aggregation.
 //!
 //! When memory is full, the groups in it go on, and the rows of all others are spilled to
 //! partitions by the hashes of their keys. Each partition is then grouped in the same way. So no

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! write   row with all values ─store_row─> chunks, and a row with references to them
-//! read    row with references ─load_row──> row with the needed values, and stand-ins for others
+//! read    row with references ─load_row──> row with the needed values, and placeholders for others
 //! ```
 //! So operators see only plain rows. A writer finds the references of the rows that it changes by
 //! reading these again, which it does only if the statement has met such a row.
 //!
-//! The optimizer lists the columns that a change only carries along. They get the stand-ins, and
+//! The optimizer lists the columns that a change only carries along. They get the placeholders, and
 //! the writer keeps their references. Entries of indexes hold values, never references.
 //!
 //! Invariant: a chunk is never changed, and exists exactly as long as one row refers to it.

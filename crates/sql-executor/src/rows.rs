@@ -212,15 +212,15 @@ pub fn decode(table: &Table, bytes: &[u8], catalog: &Catalog) -> SqlResult<Row> 
     decode_some(table, bytes, catalog, None)
 }
 
-/// The same, but the columns that are not needed are NULL. `None`: all are needed.
+/// The same, but the columns outside the projection are NULL. `None`: all columns.
 pub(crate) fn decode_some(
     table: &Table,
     bytes: &[u8],
     catalog: &Catalog,
-    needed: Option<&[bool]>,
+    projection: Option<&[bool]>,
 ) -> SqlResult<Row> {
     let mut values = Row::new();
-    RowDecoder::of_index(table, 0, needed, catalog).decode(&[], bytes, &mut values)?;
+    RowDecoder::of_index(table, 0, projection, catalog).decode(&[], bytes, &mut values)?;
     Ok(values)
 }
 

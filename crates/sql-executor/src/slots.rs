@@ -66,7 +66,7 @@ pub fn lost(name: &str) -> SqlError {
             "The journal no longer has its changes: it has exceeded slot_hold_bytes, or the cluster was \
              restored or forked.",
         )
-        .hint("Drop the slot, create it again, and copy the tables anew.")
+        .hint("Drop the slot, create it again, and repeat the initial copy of the tables.")
 }
 
 fn unknown(name: &str) -> SqlError {

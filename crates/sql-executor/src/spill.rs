@@ -1,4 +1,4 @@
-//! Rows that do not fit into memory.
+//! Spilling: rows that do not fit into memory.
 //!
 //! ```text
 //! TempSpace      of the process: creates files, within a quota

@@ -20,7 +20,7 @@ const MAX_MEMBERS: usize = 128;
 /// A reader with more keys reads alone.
 const MAX_KEYS: usize = 8;
 /// How long a group waits for its answer. The range of one key may be unavailable.
-const PATIENCE: Duration = Duration::from_millis(50);
+const GROUP_TIMEOUT: Duration = Duration::from_millis(50);
 /// How long all read alone after a group has waited in vain.
 const SUSPENSION: Duration = Duration::from_secs(1);
 
@@ -122,7 +122,7 @@ impl SharedReads {
         let mut all: Vec<Bytes> = all.cloned().collect();
         all.sort_unstable();
         all.dedup();
-        let Ok(found) = timeout(PATIENCE, self.request(&all)).await else {
+        let Ok(found) = timeout(GROUP_TIMEOUT, self.request(&all)).await else {
             self.state().suspended_until = Some(Instant::now() + SUSPENSION);
             return None;
         };
@@ -183,7 +183,7 @@ mod tests {
         let (_cluster, reads) = cluster().await;
         let mut early = Box::pin(join_all(["a", "b"].map(|key| read(&reads, key))));
         assert!(poll!(&mut early).is_pending() && poll!(&mut early).is_pending());
-        tokio::time::sleep(PATIENCE / 2).await;
+        tokio::time::sleep(GROUP_TIMEOUT / 2).await;
         reads.client.put("a", "new").await.unwrap();
         let (late, early) = join(read(&reads, "a"), early).await;
         assert_eq!([&early[0], &late], ["a", "new"]);

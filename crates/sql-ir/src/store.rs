@@ -220,10 +220,10 @@ pub trait Transaction: Send + Sync {
     fn frozen(&self) -> Option<Arc<dyn Transaction>> {
         None
     }
-    /// Takes a number for the rows of a table that no other transaction sees. Writes under it are
-    /// not limited: they are committed ahead, and count if the transaction commits. `None`: not
-    /// possible.
-    fn write_ahead(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
+    /// Begins a bulk load: takes a number for the rows of a table that no other transaction sees.
+    /// Writes under it are not limited: they are a bulk load, which is committed early and counts
+    /// if the transaction commits. `None`: not possible.
+    fn begin_bulk_load(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
         Box::pin(async { Ok(None) })
     }
     /// Whether so many more writes, with so many bytes, bring the transaction near its limits.

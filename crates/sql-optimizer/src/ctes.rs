@@ -1,4 +1,5 @@
-//! Inlines WITH queries, so that conditions reach their tables, and drops unused ones.
+//! Inlines common table expressions (CTEs), so that conditions reach their tables, and drops unused
+//! ones.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Column pruning: what nothing uses is not computed, and so cannot fail. Volatile calls stay.
+//! Column pruning (projection pushdown): what nothing uses is not computed, and so cannot fail.
+//! Volatile calls stay.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Moves projections above filters and joins. They are then computed only for the rows that
-//! remain, and the tables of views take part in the joins of the query around them.
+//! Projection pull-up: moves projections above filters and joins. They are then computed only for
+//! the rows that remain, and the tables of views take part in the joins of the query around them.
 
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{ColumnId, ColumnSet, JoinKind, Plan, free_columns};

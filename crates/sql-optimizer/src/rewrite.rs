@@ -2,7 +2,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `ctes` | inlines WITH queries, and drops unused ones |
+//! | `ctes` | inlines CTEs, and drops unused ones |
 //! | `aliases` | removes columns that only rename another |
 //! | `prune` | removes columns that nothing uses |
 //! | `fold` | constant folding |

@@ -27,8 +27,8 @@
 //! | `outbox` | deletes the row events that no replication slot needs |
 //! | `subscriptions` | logical replication from a publisher |
 //! | `limits` | the limits of Aurora DSQL, for tests |
-//! | `build` | builds indexes while others write their tables |
-//! | `garbage` | deletes the rows of dropped tables |
+//! | `build` | online index builds and their backfill |
+//! | `garbage` | garbage collection of dropped tables |
 //! | `presence` | shows progress to other processes; finds temporary tables of dead ones |
 //! | `monitor` | the sessions and statistics of all SQL nodes |
 //! | `tracking` | counts and logs statements |

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! feeds ── entries, closed timestamps ──> Intake ── batch ──> store ── then ──> closed (wakes reads)
-//! closer ── owners' answers ───────^
+//! closer ── owners' answers ────────────────^
 //! ```
 //! No timer gathers larger batches: that saves little work, and reads would wait for it.
 

@@ -49,8 +49,8 @@ pub struct Config {
     /// whose files are in the directory, and fjall if it is empty. Files of the other engine are
     /// refused.
     pub engine: Option<Engine>,
-    /// Memory for the engine's cached pages or blocks, in bytes. With fjall, key filters take up to
-    /// half as much again.
+    /// Memory for the engine's cached pages or blocks, in bytes. With fjall, Bloom filters take up
+    /// to half as much again.
     pub cache_bytes: u64,
     /// Memory for the newest versions of keys that are read, in bytes, about, in front of either
     /// engine: half for single keys, half for scans. 0 for none.
@@ -68,11 +68,12 @@ pub struct Config {
     /// Measures the file system of a directory. Not an operator's setting.
     #[serde(skip)]
     pub disk_space: Option<DiskSpace>,
-    /// The pause between two sweeps, in milliseconds. Each sweep looks at all versions.
+    /// The pause between two passes of garbage collection, in milliseconds. Each pass looks at all
+    /// versions.
     pub sweep_interval_ms: u64,
-    /// The pause between two chunks of a sweep, in milliseconds, which leaves time for reads.
+    /// The pause between two chunks of such a pass, in milliseconds, which leaves time for reads.
     pub sweep_pause_ms: u64,
-    /// The versions in one chunk of a sweep.
+    /// The versions in one chunk of garbage collection.
     pub sweep_chunk: usize,
     /// The default size of one page of a scan in bytes, about.
     pub page_bytes: usize,

@@ -1,5 +1,5 @@
-//! A storage node: it applies the journal's entries as versions of keys, and answers reads at a
-//! timestamp. It runs one replica for each of its shards; most modules see only one.
+//! A storage node: it applies the journal's entries as versions of keys (MVCC), and answers reads
+//! at a timestamp. It runs one replica for each of its shards; most modules see only one.
 //!
 //! | module | does |
 //! |---|---|

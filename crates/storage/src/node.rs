@@ -35,7 +35,7 @@ pub(crate) struct Common {
     pub other_requests: AtomicU64,
     /// The size of all stores.
     pub disk_bytes: AtomicU64,
-    /// Held during the pauses of a sweep.
+    /// Held during the pauses of garbage collection.
     pub sweeping: tokio::sync::Mutex<()>,
     /// Held while a replica walks through its store to measure it.
     pub measuring: tokio::sync::Mutex<()>,

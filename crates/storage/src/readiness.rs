@@ -32,7 +32,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two checks.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Usually the feed delivers what is missing within this time, so that no owner needs to be asked.
-const PATIENCE: Duration = Duration::from_millis(200);
+const FEED_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long a request to close a range stays active after each check.
 const ASKED: Duration = Duration::from_secs(1);
 /// A placed replica is ready when catching up has taken less than this, or after so many rounds.
@@ -92,7 +92,7 @@ async fn catch_up(shared: &Shared, network: &Network, journals: &[NodeName]) -> 
         if open.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
         }
-        if is_filled && (began.elapsed() >= PATIENCE || has_groups()) {
+        if is_filled && (began.elapsed() >= FEED_TIMEOUT || has_groups()) {
             for range in open.into_iter().flatten() {
                 shared.wanted.add(range, start, Instant::now() + ASKED);
             }

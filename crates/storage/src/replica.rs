@@ -24,7 +24,7 @@ use crate::store::{VersionStore, aside};
 use crate::{ended_streams, readiness, usage};
 
 /// How long to wait for the tasks of a failed replica or node.
-const FAILED_PATIENCE: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The most answers of owners that wait for the applier.
 const CLOSURES: usize = 256;
@@ -158,5 +158,5 @@ pub(crate) async fn gave_up(shutdown: &CancellationToken, has_failed: impl Fn() 
     while !has_failed() {
         sleep(FAILURE_CHECK_INTERVAL).await;
     }
-    sleep(FAILED_PATIENCE).await;
+    sleep(STOP_TIMEOUT).await;
 }

@@ -1,9 +1,9 @@
-//! Removes versions that no read can see any more, in small steps, and moves the horizon (R6).
-//! Pins hold it back (R27).
+//! Garbage collection of MVCC versions: removes those that no read can see, in small steps, and
+//! moves the horizon (R6). Pins hold it back (R27).
 //!
 //! ```text
-//! horizon = now - retention  ──>  in force for reads  ──>  the engine drops what is hidden there (fjall, while it merges files)
-//!                                                     ──>  a sweep drops the rest, and tombstones
+//! horizon = now - retention  ──>  in force for reads  ──>  fjall's compaction drops what is hidden there
+//!                                                     ──>  a garbage collection pass drops the rest, and tombstones
 //!                                                     ──>  what deletions of key ranges hide, then these deletions
 //! ```
 
@@ -31,15 +31,15 @@ pub(crate) struct Retention {
     shared: Arc<Shared>,
     /// When to move the horizon next.
     next_horizon: Instant,
-    /// Sweeps and purges remove nothing after this: the horizon, or a little less.
+    /// Garbage collection removes nothing after this: the horizon, or a little less.
     removable: Timestamp,
     /// The number of applied versions when the engine last got a horizon.
     told: Option<u64>,
     effort: Effort,
-    /// When the current sweep of all ranges began.
+    /// When the current pass over all ranges began.
     sweep_began: Instant,
-    /// For each range that the last sweep left clean, the number of applied versions when that
-    /// sweep began. A clean range has no versions that a later horizon would release.
+    /// For each range that the last pass left clean, the number of applied versions when that pass
+    /// began. A clean range has no versions that a later horizon would release.
     clean: BTreeMap<RangeId, u64>,
 }
 
@@ -100,7 +100,7 @@ impl Retention {
         Ok(())
     }
 
-    /// Moves the horizon and updates the figures when that is due, also during a long sweep.
+    /// Moves the horizon and updates the figures when that is due, also during a long pass.
     fn move_horizon(&mut self) -> Result<(), StoreError> {
         if Instant::now() < self.next_horizon {
             return Ok(());
@@ -110,7 +110,7 @@ impl Retention {
         let shared = &self.shared;
         // Refuse older reads before anything below the horizon is removed.
         let horizon = shared.advance_horizon();
-        // An engine without new versions has nothing to merge.
+        // An engine without new versions has nothing to compact.
         let applied = Some(self.applied());
         if self.told != applied {
             self.told = applied;
@@ -206,7 +206,7 @@ impl Retention {
     }
 
     /// Waits until no checkpoint copies the store. That can take minutes, so the horizon moves on:
-    /// otherwise merges would keep rewriting versions that no read needs.
+    /// otherwise compaction would keep rewriting versions that no read needs.
     async fn turn<'a>(&mut self, shared: &'a Shared) -> Result<MutexGuard<'a, ()>, StoreError> {
         let mut lock = pin!(shared.checkpoints.sweep_lock.lock());
         loop {

@@ -26,7 +26,7 @@ use crate::supervisor::{Keeper, Supervisor};
 
 const ROLE: &str = "storage";
 /// How long to wait for a previous instance to release the directory.
-const LOCK_PATIENCE: Duration = Duration::from_secs(5);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
 /// Starts a storage node in `config.data_dir`. Returns when the store of its configured replica is
@@ -42,14 +42,14 @@ pub fn start(
     Box::pin(async move {
         config.check().map_err(failure)?;
         let disks = Arc::new(RealDisks::new(&config, &env.node));
-        let mut patience = LOCK_PATIENCE;
+        let mut time_left = LOCK_TIMEOUT;
         loop {
             match launch(&config, &env, &owners, &journals, disks.clone(), &shutdown) {
                 Err(OpenError::Store(StoreError::Locked { .. }))
-                    if !patience.is_zero() && !shutdown.is_cancelled() => {}
+                    if !time_left.is_zero() && !shutdown.is_cancelled() => {}
                 started => return started.map_err(failure),
             }
-            patience = patience.saturating_sub(LOCK_PAUSE);
+            time_left = time_left.saturating_sub(LOCK_PAUSE);
             sleep(LOCK_PAUSE).await;
         }
     })

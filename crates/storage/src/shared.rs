@@ -45,7 +45,7 @@ pub(crate) struct Shared {
     pub owners: Owners,
     pub store: Arc<dyn VersionStore>,
     /// The closed timestamps (R5). Only the applier raises them, after it has applied everything
-    /// that a closed timestamp depends on.
+    /// that they depend on.
     pub closed: watch::Sender<ClosedMap>,
     pub wanted: WantedClosures,
     /// What it shares with the other replicas of its node.

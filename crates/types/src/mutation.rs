@@ -181,8 +181,8 @@ pub enum Rule {
     /// SQL: a transaction that is run again after a conflict commits only if every result is what
     /// the client has received.
     SameResults,
-    /// SQL: rows that are committed ahead are durable before the table that shows them (broken:
-    /// after it).
+    /// SQL: the rows of a bulk load are durable before the table that shows them (broken: after
+    /// it).
     RowsFirst,
     /// SQL: a large load replaces the rows of a table only if it is still empty at the commit.
     EmptyTable,
@@ -264,7 +264,7 @@ pub enum Rule {
     LayerLease,
     /// R6: a read below the horizon is refused.
     ReadHorizon,
-    /// R6: a sweep keeps the value of each key that is visible at the horizon.
+    /// R6: garbage collection keeps the value of each key that is visible at the horizon.
     SweepVisible,
     /// The deletion of a range is forgotten only after what it hides is removed.
     SweepPurge,
@@ -274,7 +274,7 @@ pub enum Rule {
     RunRead,
     /// A run is deleted only when the horizon has left its periods.
     RunExpiry,
-    /// Sweeps stay out of a period while a run has versions of it.
+    /// Garbage collection stays out of a period while a run has versions of it.
     RunSweep,
     /// A scan that the shortcut has cut short is sent again on the stream.
     ShortcutCut,

@@ -55,7 +55,7 @@ pub(crate) struct Call<'a> {
 
 impl Call<'_> {
     pub(crate) async fn run(&self, kind: VerifyCheck, mut check: Box<dyn Check>) {
-        let patience = if self.is_continuous {
+        let max_attempts = if self.is_continuous {
             CONTINUOUS_ATTEMPTS
         } else {
             ATTEMPTS
@@ -71,7 +71,7 @@ impl Call<'_> {
             if let Some(failure) = step.failure.take() {
                 step.findings
                     .extend(failures.is_multiple_of(ATTEMPTS).then_some(failure));
-                step.ends_pass = failures.is_multiple_of(patience) && check.skip();
+                step.ends_pass = failures.is_multiple_of(max_attempts) && check.skip();
             }
             self.figures.count(kind, &step);
             shorten(&mut step.findings);

@@ -1,11 +1,11 @@
 //! The versions of a storage node: in memory that loses unflushed changes in a crash, in fjall, or
 //! in sled.
 //!
-//! fjall runs without its threads: the simulation says when it writes out and compacts its tables.
-//! sled writes from threads of its own, so a copy of its directory at a random moment would differ
-//! between two runs of a seed. A simulated crash therefore leaves either everything that was
-//! applied (the engine is closed and opened again), or the last flush: the simulation copies the
-//! directory right after each flush, when no write is under way.
+//! fjall runs without its threads: the simulation says when it flushes and compacts. sled writes
+//! from threads of its own, so a copy of its directory at a random moment would differ between two
+//! runs of a seed. A simulated crash therefore leaves either everything that was applied (the
+//! engine is closed and opened again), or the last flush: the simulation copies the directory right
+//! after each flush, when no write is under way.
 
 use std::fs;
 use std::io::{self, Read};
@@ -131,7 +131,7 @@ impl Versions {
         }
     }
 
-    /// Lets an open fjall write its table in memory to a file, compact its files, or both.
+    /// Lets an open fjall write its memtable to a file, compact its files, or both.
     pub fn merge(&self, writes_out: bool, compacts: bool) -> Result<(), StoreError> {
         if let Self::OnDisk { open, .. } = self
             && let Some(Open::Fjall(store)) = &*lock(open)

@@ -1,7 +1,7 @@
 //! A store that tells the checkers what it is given and what it removes.
 //!
-//! Sweeps, compaction and thin checkpoints remove versions, so at the end of a run no store has
-//! them all. The record does.
+//! Garbage collection, compaction and thin checkpoints remove versions, so at the end of a run no
+//! store has them all. The record does.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -71,7 +71,7 @@ impl Faults {
         self.restart_later(index);
     }
 
-    /// When it is due, flushes some stores, and lets some write out or compact their tables.
+    /// When it is due, flushes some stores, and lets some flush their memtables or compact.
     pub(super) fn step_stores(&mut self, cluster: &Cluster) {
         let now = self.shared.time.elapsed();
         if now < self.next_flush {

@@ -162,7 +162,11 @@ mod tests {
             ("a-1", decided(1, 4, 3, 5, 18, "y")),
             ("a-1", counted(1, 1, 4)),
         ];
-        assert_eq!(history(later).len(), 1, "decided below a closed timestamp that was given");
+        assert_eq!(
+            history(later).len(),
+            1,
+            "decided below a closed timestamp that was given"
+        );
     }
 
     #[test]

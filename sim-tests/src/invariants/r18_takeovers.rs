@@ -1,7 +1,7 @@
-//! R18. For every owner that opens epoch e anew: its floor and window_low are at or above every
-//! closed timestamp sent and every lease durable in earlier epochs, and every commit in the adopted
-//! log. If the adopted log ends with `Released`, the floor in that record replaces the leases.
-//! Every commit of the owner is above its floor.
+//! R18. For every owner that opens epoch e without a handover: its floor and window_low are at or
+//! above every closed timestamp sent and every lease durable in earlier epochs, and every commit in
+//! the adopted log. If the adopted log ends with `Released`, the floor in that record replaces the
+//! leases. Every commit of the owner is above its floor.
 //!
 //! After a handover, the new owner continues with its predecessor's state instead: the adopted log
 //! ends with that owner's `Released`, `window_low` is not below the value at the release, and open
@@ -341,7 +341,11 @@ mod tests {
             [""; 0],
             "below the floor of the record"
         );
-        assert_eq!(history(handover((1, 3), 39, 45)).len(), 1, "below a closed timestamp");
+        assert_eq!(
+            history(handover((1, 3), 39, 45)).len(),
+            1,
+            "below a closed timestamp"
+        );
         assert_eq!(history(handover((1, 3), 40, 44)).len(), 1, "below the window");
         assert_eq!(
             history(handover((1, 2), 100, 100)).len(),

@@ -1,9 +1,9 @@
 //! R19. For every answer (floor y, lsn) to `RaiseFloor` whose lsn is committed: no committed record
 //! of that stream after the lsn has a commit timestamp at or below y, in any epoch. And for every
-//! closed timestamp x of an owner that opened anew with floor F: since the opening, the owner of
-//! every other stream of the map version in its `Opened` record has promised min(x, F), and the
-//! closed timestamp names the lsn of such a promise. If that stream has ended, the closed timestamp
-//! names its last record instead. The stream `meta` holds no keys and is exempt.
+//! closed timestamp x of an owner that opened without a handover, with floor F: since the opening,
+//! the owner of every other stream of the map version in its `Opened` record has promised min(x,
+//! F), and the closed timestamp names the lsn of such a promise. If that stream has ended, it names
+//! the stream's last record instead. The stream `meta` holds no keys and is exempt.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ use crate::events::{Event, Seconds};
 const RAISED: &str = "R19 raised floors stay";
 const ASKED: &str = "R19 closed timestamps wait for raised floors";
 
-/// An owner that opened anew: the event, its floor, and the map version in its record.
+/// An owner that opened without a handover: the event, its floor, and the map version in its
+/// record.
 type Opened = (usize, Timestamp, u64);
 /// A raised floor: the event, the floor, and the lsn after which it holds.
 type Raise = (usize, Timestamp, Lsn);

@@ -2,8 +2,9 @@
 //! with commit <= s. A scan finds no version after s, and finds the newest version of every key
 //! that it covers.
 //!
-//! Reads find deletions too, until a sweep may have removed them: when a horizon has reached them.
-//! A read below the horizon of its node is not judged, because it is refused afterwards.
+//! Reads find deletions too, until garbage collection may have removed them: when a horizon has
+//! reached them. A read below the horizon of its node is not judged, because it is refused
+//! afterwards.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ use crate::events::{Event, Seconds};
 
 const NAME: &str = "R6 the newest version";
 
-/// Whether sweeps up to `horizon` may have removed all that a read of the key at `at` finds.
+/// Whether garbage collection up to `horizon` may have removed all that a read of the key at `at`
+/// finds.
 fn may_be_swept(
     log: &Log<'_>,
     key: &[u8],

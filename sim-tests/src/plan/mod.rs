@@ -121,7 +121,8 @@ pub struct Plan {
     pub checkpoints: (Duration, usize),
     /// A retention of seconds; `None` to use the default, which is longer than a run.
     pub short_retention: Option<Duration>,
-    /// The pause between two sweeps, and how many versions they examine at a time.
+    /// The pause between two passes of garbage collection, and how many versions it examines at a
+    /// time.
     pub sweeps: (Duration, usize),
     /// The period of fjall's superseded versions.
     pub period: Duration,

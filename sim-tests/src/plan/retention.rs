@@ -11,9 +11,9 @@ use super::{Plan, pick};
 const PIN_LEASE: Duration = Duration::from_secs(3);
 
 impl Plan {
-    /// Shortens the retention to seconds, so that horizons move, sweeps and compaction remove
-    /// versions, and checkpoints are thin. Clocks must keep their bounds: one that is far ahead
-    /// would move a horizon beyond the present.
+    /// Shortens the retention to seconds, so that horizons move, garbage collection and compaction
+    /// remove versions, and checkpoints are thin. Clocks must keep their bounds: one that is far
+    /// ahead would move a horizon beyond the present.
     pub fn shorten_retention(&mut self, rng: &mut StdRng) {
         let is_slow = self.regions.distances.is_some() || self.latency.1 > Duration::from_millis(20);
         let retention = Duration::from_secs(if is_slow || self.sql.is_some() { 2 } else { 1 });

@@ -16,7 +16,7 @@ use crate::workload::{Connect, Connector, Phase};
 
 /// The longest pause between two checks.
 const PAUSE: Duration = Duration::from_millis(800);
-/// Rows that were committed ahead, for tables that nobody published, are deleted after a day.
+/// Bulk-loaded rows, for tables that nobody published, are deleted after a day.
 const TOMORROW: Duration = Duration::from_secs(25 * 3_600);
 
 /// Works until everything is checked.

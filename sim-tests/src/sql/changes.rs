@@ -45,7 +45,7 @@ const fn changes(work: Work) -> &'static [&'static str] {
              ALTER TABLE child ADD CONSTRAINT family FOREIGN KEY (parent) REFERENCES parent",
             "ALTER TABLE child DROP CONSTRAINT family;
              ALTER TABLE child ADD CONSTRAINT family FOREIGN KEY (parent) REFERENCES parent ON DELETE CASCADE",
-            // Writes all rows anew, at another place.
+            // Rewrites all rows, at another place.
             "ALTER TABLE parent ADD COLUMN IF NOT EXISTS token uuid DEFAULT gen_random_uuid()",
             "ALTER TABLE parent DROP COLUMN IF EXISTS token",
             "ALTER TABLE child ADD COLUMN IF NOT EXISTS token uuid DEFAULT gen_random_uuid()",

@@ -1,4 +1,4 @@
-//! COPY into a table that was emptied in the same transaction. Its rows are committed ahead.
+//! COPY into a table that was emptied in the same transaction. It is a bulk load.
 //!
 //! ```text
 //! in every snapshot: the table is empty, or has all rows of one COPY

@@ -14,7 +14,7 @@ use super::cuts::Sample;
 use crate::config::Balance;
 
 /// A change is made when so many rounds in a row have proposed it.
-const PATIENCE: u64 = 3;
+const CONFIRMING_ROUNDS: u64 = 3;
 /// A range that was moved is neither moved nor merged for so many rounds. It may be split, or a hot
 /// range would wait so long at each new owner; `max_ranges` bounds that.
 const REST: u64 = 15;
@@ -159,7 +159,7 @@ impl Policy {
             (a, b) => a == b,
         });
         let (_, since) = wanted.insert(earlier.unwrap_or_else(|| (proposal.change.clone(), self.round)));
-        (self.round + 1 >= *since + PATIENCE).then_some(proposal)
+        (self.round + 1 >= *since + CONFIRMING_ROUNDS).then_some(proposal)
     }
 
     fn merge(&self, map: &RangeMap, left: &Range<'_>, right: &Range<'_>) -> Option<Proposal> {

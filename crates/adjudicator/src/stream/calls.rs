@@ -60,16 +60,16 @@ pub(super) struct RaisedFloor {
 }
 
 /// Waits until this region's journal node knows the record at `at` to be committed, but no longer
-/// than `patience`.
+/// than `max_wait`.
 pub(super) async fn check_record(
     ctx: Arc<Context>,
     attempt: Attempt,
     commit: Timestamp,
     at: Position,
-    patience: Duration,
+    max_wait: Duration,
 ) -> CallResult {
     let known = ctx.committed.wait(attempt.home, at.epoch, at.lsn);
-    let known = tokio::time::timeout(patience, known).await;
+    let known = tokio::time::timeout(max_wait, known).await;
     ctx.env.reached("adjudicator: outcome known").await;
     CallResult::RecordChecked {
         attempt,

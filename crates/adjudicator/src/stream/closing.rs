@@ -34,7 +34,7 @@ use raises::FloorRaises;
 /// Reads that may wait while something holds the closed timestamp back.
 const MAX_WAITING_READS: usize = 1_024;
 /// How long they wait before the answer says how far the range is closed.
-const READ_PATIENCE: Duration = Duration::from_millis(100);
+const READ_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a journal node counts as followed by watches after they have said so.
 const FOLLOWED_FOR: Duration = Duration::from_secs(3);
 
@@ -56,8 +56,8 @@ pub(super) struct Closing {
     raises: FloorRaises,
     last: Option<internal::Closure>,
     next_at: Instant,
-    /// When the next closed timestamp is due that goes to every journal node, and not only to those
-    /// through which the range is read.
+    /// When a closed timestamp is next sent to every journal node, and not only to those through
+    /// which the range is read.
     next_for_all_at: Instant,
 }
 
@@ -204,7 +204,7 @@ impl Closing {
         let read = WaitingRead {
             through,
             applied: question.applied,
-            until: Instant::now() + READ_PATIENCE,
+            until: Instant::now() + READ_TIMEOUT,
             reply,
         };
         if waits {
@@ -348,7 +348,7 @@ impl Closing {
     }
 }
 
-/// The timestamp of a [`Closure`]; zero without one.
+/// The timestamp of a `Closure`; zero without one.
 pub(super) fn closed(closure: Option<&Closure>) -> Timestamp {
     closure.map_or(Timestamp::ZERO, |closure| closure.x)
 }

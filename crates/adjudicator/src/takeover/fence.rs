@@ -1,4 +1,4 @@
-//! Fencing: a majority of the journal nodes promises to refuse older epochs.
+//! Fencing: a quorum of the journal nodes promises to refuse older epochs.
 
 use std::collections::BTreeMap;
 

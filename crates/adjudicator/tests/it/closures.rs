@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::cluster::{Cluster, REGION, STREAM, Txn};
 
 /// Checks R13 for everything in the journal nodes: each commit at or below a closed timestamp is at
-/// or before the lsn that the closed timestamp names.
+/// or before the lsn that it names.
 pub fn check_closures(cluster: &Cluster) -> usize {
     let log = cluster.journals[0].entries();
     let mut checked = 0;
@@ -79,7 +79,10 @@ async fn commits_and_closures(lead: Lead) {
     sleep(Duration::from_millis(100)).await;
     assert!(check_closures(&cluster) > 300);
     let all = cluster.journals.iter().map(|journal| journal.closures().len());
-    assert!(all.min().unwrap() > 60, "every journal node receives closed timestamps");
+    assert!(
+        all.min().unwrap() > 60,
+        "every journal node receives closed timestamps"
+    );
     cluster.kill("a1").await;
     let mut decider = cluster.decider("a2").await;
     sleep(Duration::from_secs(2)).await;

@@ -17,7 +17,7 @@ use crate::layer::{LayerWriter, Row};
 use crate::name::{Kind, Span};
 use crate::retention::ABANDONED_AFTER;
 
-/// A copy continues where it was after this many failures in a row, and then begins anew.
+/// A copy continues where it was after this many failures in a row, and then starts over.
 const MAX_FAILURES: u32 = 300;
 /// One read fills this many parts.
 const PARTS_PER_READ: usize = 4;

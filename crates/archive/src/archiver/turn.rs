@@ -12,7 +12,7 @@ use crate::contents::Contents;
 
 pub(super) struct Turn {
     name: String,
-    patience: Duration,
+    takeover_after: Duration,
     is_writing: bool,
     /// The end of the archive, and when it was first seen.
     seen: Option<(Timestamp, Instant)>,
@@ -24,7 +24,7 @@ impl Turn {
     pub fn new(name: String, interval: Duration) -> Self {
         Self {
             name,
-            patience: interval * 3 / 2 + Duration::from_secs(1),
+            takeover_after: interval * 3 / 2 + Duration::from_secs(1),
             is_writing: false,
             seen: None,
             preferred: None,
@@ -40,7 +40,7 @@ impl Turn {
         self.is_writing = match self.seen {
             None => newest.is_none_or(|file| file.tag == self.name),
             Some(_) if preferred > self.preferred => false,
-            Some((seen, since)) => self.is_writing || (seen == head && now - since >= self.patience),
+            Some((seen, since)) => self.is_writing || (seen == head && now - since >= self.takeover_after),
         };
         self.preferred = self.preferred.max(preferred);
         self.seen = self.seen.filter(|(seen, _)| *seen == head).or(Some((head, now)));

@@ -11,7 +11,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 
 use super::address::{Address, Bucket, is_endpoint};
-use super::patience::Patience;
+use super::idle_timeout::IdleTimeout;
 use super::{Listed, Objects};
 use crate::envelope::MAX_FILE_BYTES;
 use crate::error::{Error, Result};
@@ -20,7 +20,7 @@ use crate::error::{Error, Result};
 const RETRIES: usize = 4;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a request may make no progress.
-const PATIENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct RealObjects {
     store: Box<dyn ObjectStore>,
@@ -83,7 +83,7 @@ fn bucket(bucket: Bucket) -> Opened {
         .iter()
         .all(|name| std::env::var_os(name).is_none())
     {
-        builder = builder.with_http_connector(Patience(PATIENCE));
+        builder = builder.with_http_connector(IdleTimeout(IDLE_TIMEOUT));
     }
     for (setting, value) in [
         (Setting::S3Endpoint, bucket.endpoint),

@@ -73,13 +73,13 @@ impl Schedule {
 }
 
 /// Runs all arrivals of the schedule. Each worker runs one at a time. An arrival that could start
-/// only `patience` after it was due is given up. Returns when the last operation has ended.
+/// only `start_timeout` after it was due is given up. Returns when the last operation has ended.
 /// Dropping the future stops the workers.
 pub async fn run<S: Sink>(
     workers: Vec<Box<dyn Worker>>,
     schedule: Schedule,
     begin: Instant,
-    patience: Duration,
+    start_timeout: Duration,
     timer: ArrivalTimer,
     sink: Arc<S>,
 ) {
@@ -95,9 +95,9 @@ pub async fn run<S: Sink>(
                 let due = begin + due;
                 timer.wait_until(due).await;
                 let now = Instant::now();
-                if now > due + patience {
+                if now > due + start_timeout {
                     let first_in_time =
-                        schedule.first_due_from((now - patience).saturating_duration_since(begin));
+                        schedule.first_due_from((now - start_timeout).saturating_duration_since(begin));
                     let old = next.fetch_max(first_in_time, Ordering::Relaxed)..first_in_time;
                     let old = std::iter::once(taken).chain(old);
                     let mut old = old.filter_map(|number| Some(begin + schedule.due(number)?));
@@ -127,7 +127,7 @@ mod tests {
     use super::super::{Failure, Recorder, Success, Window};
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const START_TIMEOUT: Duration = Duration::from_secs(10);
 
     /// An operation takes a millisecond. One that ends during the stall waits for the end of the
     /// stall.
@@ -171,7 +171,7 @@ mod tests {
             workers,
             schedule,
             begin,
-            PATIENCE,
+            START_TIMEOUT,
             ArrivalTimer::Runtime,
             recorder.clone(),
         )
@@ -201,12 +201,12 @@ mod tests {
         let schedule = Schedule::new([(10.0, Duration::from_secs(5))]);
         // The only worker hangs for the first four seconds; arrivals wait for one second.
         let workers = stalling(1, begin, Duration::from_secs(4));
-        let patience = Duration::from_secs(1);
+        let start_timeout = Duration::from_secs(1);
         run(
             workers,
             schedule,
             begin,
-            patience,
+            start_timeout,
             ArrivalTimer::Runtime,
             recorder.clone(),
         )
@@ -254,12 +254,12 @@ mod tests {
             (1_000.0, Duration::from_secs(1)),
         ]);
         let arrivals = Arc::new(Arrivals::default());
-        let patience = Duration::from_millis(50);
+        let start_timeout = Duration::from_millis(50);
         run(
             workers,
             schedule.clone(),
             begin,
-            patience,
+            start_timeout,
             ArrivalTimer::Runtime,
             arrivals.clone(),
         )

@@ -27,7 +27,7 @@ const DIGITS: usize = 20;
 /// So many clients have all watches: equally many for each of two or three nodes.
 const WATCHING_CLIENTS: u32 = 6;
 /// How long the last events may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// What the clients of one measurement do.
@@ -227,14 +227,14 @@ pub async fn measure(system: &dyn System, load: WatchLoad) -> Result<Delivered> 
     let window = Window::new(Instant::now() + load.warm_up, load.length);
     let recorder = Arc::new(Recorder::closed(window));
     closed::run(workers, window.end, recorder.clone()).await;
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + EVENT_TIMEOUT;
     while load.watchers > 0 && puts.missing() > 0 {
         if let Some(Ok(failure)) = receivers.try_join_next() {
             return Err(failed(format!("a watch has failed: {failure}")));
         }
         if Instant::now() >= until {
             return Err(failed(format!(
-                "{} puts have no event after {PATIENCE:?}",
+                "{} puts have no event after {EVENT_TIMEOUT:?}",
                 puts.missing()
             )));
         }

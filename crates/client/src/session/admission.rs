@@ -1,5 +1,5 @@
-//! What an operation waits for before it is sent: a slot, if it is to be answered, and room in the
-//! send queue.
+//! Admission control. What an operation waits for before it is sent: a slot, if it is to be
+//! answered, and room in the send queue.
 //!
 //! The queue is bounded in operations and in bytes. While the server is busy, operations wait here
 //! for a slot ([`crate::slots`]) and not at the server, so one whose caller gives up costs the
@@ -118,7 +118,7 @@ impl Session {
         let retry_after = slots.patience();
         Err(Failure::Refused(KvError::overloaded(
             format!(
-                "{reason}, so this one was not sent; send fewer at a time, open more sessions, or raise the client's patience"
+                "{reason}, so this one was not sent; send fewer at a time, open more sessions, or raise the queue timeout (Builder::patience)"
             ),
             retry_after,
         )))

@@ -151,8 +151,8 @@ impl Txn {
         if request.locks.is_empty() {
             return Ok(());
         }
-        let patience = self.open.deadline().saturating_duration_since(Instant::now()) / 2;
-        let grant = match timeout(patience, locker.lock(request)).await {
+        let max_wait = self.open.deadline().saturating_duration_since(Instant::now()) / 2;
+        let grant = match timeout(max_wait, locker.lock(request)).await {
             Ok(Ok(LockOutcome::Granted(grant))) => grant,
             Ok(Ok(LockOutcome::Unsupported)) => {
                 if let Some(locking) = &mut self.open.lock().locking {

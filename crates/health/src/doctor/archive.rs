@@ -116,7 +116,7 @@ fn absent(found: &mut Findings, nodes: &[NodeStatus]) {
             Severity::Note,
             "no-archive",
             format!("archive lag (RPO): {}", without_archive(nodes)),
-            "replicas repeat a mistake at once; to be able to go back, run: kv-cli archive start URL",
+            "replicas repeat a mistake at once; for point-in-time recovery, run: kv-cli archive start URL",
         ),
     }
 }

@@ -9,7 +9,7 @@ use meridian_types::RangeId;
 /// which later ones imply.
 const KEPT_PER_RANGE: usize = 16;
 /// The most dependencies that all kept closed timestamps may have together (64 MiB). Beyond it, the
-/// node drops old closed timestamps of the range, and then the new one.
+/// node drops old ones of the range, and then the new one.
 const MAX_KEPT_DEPENDENCIES: usize = 4 << 20;
 
 /// The newest closed timestamps of each range, numbered in order of arrival.

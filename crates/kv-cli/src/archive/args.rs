@@ -19,7 +19,8 @@ pub enum ArchiveAction {
     Stop,
     /// Show which moments can be restored, the checkpoints, and the forks.
     List(Source),
-    /// Restore a moment into a new cluster, or one prefix into the running one.
+    /// Point-in-time recovery: restore a moment into a new cluster, or one prefix into the running
+    /// one.
     Restore(Restore),
     /// Restore a sample to a temporary place and compare it with the cluster.
     Check(Check),
@@ -59,13 +60,13 @@ pub struct Start {
     /// Encrypt with the key in this file of the archivers: 64 hexadecimal digits.
     #[arg(long, env = "MERIDIAN_ARCHIVE_KEY_FILE", value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// How often new transactions are written. At first 1s.
+    /// How often new transactions are written, which sets the archive lag (RPO). At first 1s.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub interval: Option<Duration>,
-    /// How often all keys are copied. At first 1d.
+    /// How often a checkpoint of all keys is written. At first 1d.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub checkpoint_interval: Option<Duration>,
-    /// How far back every moment can be restored. At first 7d.
+    /// The retention: how far back every moment can be restored. At first 7d.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub keep: Option<Duration>,
     /// Also keep one moment of each of the last N days.

@@ -17,7 +17,7 @@ use crate::shell::remark;
 const POLL: Duration = Duration::from_millis(200);
 const REMARK_EVERY: Duration = Duration::from_secs(10);
 /// How much longer than its interval a working archive may take to reach the present.
-const PATIENCE: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn start(client: &Client, args: Start) -> Result<(), Failure> {
     let url = objects::resolve(&args.url, Path::new(""));
@@ -77,12 +77,12 @@ pub(super) async fn reach_present_soon(client: &Client) -> Result<Timestamp, Fai
     let Some(settings) = client.archive().await? else {
         return Err(failed("the cluster does not archive").advise("begin with: kv-cli archive start URL"));
     };
-    let patience = PATIENCE + Settings::from(settings).interval;
-    timeout(patience, reach_present(client))
+    let max_wait = CATCH_UP_TIMEOUT + Settings::from(settings).interval;
+    timeout(max_wait, reach_present(client))
         .await
         .unwrap_or_else(|_| {
             Err(failed(format!(
-                "the archive did not reach the present within {patience:?}"
+                "the archive did not reach the present within {max_wait:?}"
             ))
             .advise("`kv-cli doctor` names the cause"))
         })

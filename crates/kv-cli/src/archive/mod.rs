@@ -1,4 +1,4 @@
-//! `archive` and `fork`: start and stop the archive, look into it, and bring its past back.
+//! `archive` and `fork`: start and stop the archive, inspect it, and restore from it.
 
 mod args;
 mod beside;

@@ -13,7 +13,7 @@ use crate::stop::Stop;
 use crate::wire::request::Request;
 
 /// For how long the end of a transaction waits for the notifications that were committed before it.
-const PATIENCE: Duration = Duration::from_secs(1);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Connection {
     /// After a transaction: sends what has been committed by now, also by this session.
@@ -22,7 +22,7 @@ impl Connection {
         self.is_listening = received.is_some();
         if let Some(received) = received.filter(|_| self.channel.is_idle()) {
             // Otherwise they follow when the client is idle.
-            let _ = Box::pin(timeout(PATIENCE, received)).await;
+            let _ = Box::pin(timeout(DELIVERY_TIMEOUT, received)).await;
             self.channel.follow_encoding();
             send(
                 &mut self.channel.io,

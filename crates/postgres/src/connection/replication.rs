@@ -95,7 +95,7 @@ async fn exchange(
     replication: &mut Replication,
     at: &mut Positions,
 ) -> Result<(), Stop> {
-    let patience = Duration::from_millis(channel.session.timeout_ms("wal_sender_timeout"));
+    let sender_timeout = Duration::from_millis(channel.session.timeout_ms("wal_sender_timeout"));
     let clock = channel.session.context().clone();
     let io = &mut channel.io;
     let mut ticks = interval(TICK);
@@ -114,8 +114,8 @@ async fn exchange(
         tokio::select! {
             biased;
             _ = ticks.tick() => {
-                let is_late = !patience.is_zero() && heard.elapsed() >= patience / 2;
-                if is_late && heard.elapsed() >= patience {
+                let is_late = !sender_timeout.is_zero() && heard.elapsed() >= sender_timeout / 2;
+                if is_late && heard.elapsed() >= sender_timeout {
                     let what = "terminating walsender process due to replication timeout";
                     let error = SqlError::new(state::CONNECTION_FAILURE, what);
                     return Err(Stop::Fatal(error.hint("Send status updates, or raise wal_sender_timeout.")));

@@ -69,7 +69,7 @@ impl Responses {
         if self.charset.is_plain() {
             return Ok(None);
         }
-        // The type stays, and the length is computed anew.
+        // The type stays, and the length is recomputed.
         let written = self.bytes.split_off(start + 1);
         let (head, mut rest) = written.split_at_checked(4 + before).unwrap_or_default();
         let (mut body, mut lost) = (head.get(4..).unwrap_or_default().to_vec(), None);

@@ -10,8 +10,8 @@ use meridian_types::{Key, KeyRange, Lsn, RangeId, StreamId, Timestamp};
 use super::Closure;
 
 /// The most closed timestamps held back per range. Beyond that, a new one replaces the newest. The
-/// older ones stay, because a steady flow of closed timestamps, each a little ahead of what was
-/// sent, could otherwise starve a reader.
+/// older ones stay, because a steady flow of them, each a little ahead of what was sent, could
+/// otherwise starve a reader.
 const MAX_HELD_PER_RANGE: usize = 8;
 
 /// R14 for one subscriber: holds a closed timestamp back until every entry in its `after` was sent.
@@ -27,9 +27,8 @@ pub struct FeedGate {
     /// The highest `x` let through, per range.
     passed: BTreeMap<RangeId, Timestamp>,
     backfilling: BTreeSet<RangeId>,
-    /// The lowest entry of a stream that a held closed timestamp of a range waits for. Each held
-    /// closed timestamp has at least one, so that an entry need not be compared with all closed
-    /// timestamps.
+    /// The lowest entry of a stream that a held closed timestamp of a range waits for. Each has at
+    /// least one, so that an entry need not be compared with all of them.
     awaited: BTreeMap<(StreamId, RangeId), Lsn>,
     /// Closed timestamps wait only for the streams in `sent`.
     is_partial: bool,
@@ -121,7 +120,7 @@ impl FeedGate {
     }
 
     /// Whether all that a closed timestamp still needs are later entries of this stream. `had` is
-    /// the last entry that the subscriber had when it asked for the closed timestamp.
+    /// the last entry that the subscriber had when it asked for it.
     pub fn lacks_only(&self, closure: &Closure, stream: StreamId, had: Lsn) -> bool {
         let mut others = closure.after.iter().filter(|(other, _)| *other != stream);
         !self.backfilling.contains(&closure.range)

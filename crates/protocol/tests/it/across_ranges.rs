@@ -588,7 +588,9 @@ fn a_new_owner_closes_only_as_far_as_other_streams_raised_their_floors() {
     let limits = AdjudicationLimits::default();
     let mut owner = Adjudication::open(opening(300), limits).with_streams([HERE, THERE, StreamId(3)]);
     let close = |owner: &mut Adjudication, now| {
-        let closure = owner.close(at(now), Duration::from_nanos(10)).expect("a closed timestamp");
+        let closure = owner
+            .close(at(now), Duration::from_nanos(10))
+            .expect("a closed timestamp");
         (closure.x, closure.after)
     };
     let own = (HERE, Lsn(1));

@@ -106,8 +106,8 @@ proptest! {
         }
     }
 
-    /// R14: a closed timestamp passes only after everything that it names, closed timestamps never
-    /// go backwards, and none is held back once everything is sent.
+    /// R14: a closed timestamp passes only after everything that it names, none goes backwards, and
+    /// none is held back once everything is sent.
     #[test]
     fn the_gate_passes_only_what_is_complete(
         steps in vec((any::<bool>(), 1..3_u64, 1..12_u64, 1..12_u64), 0..60)

@@ -20,7 +20,7 @@ use crate::processor::Processor;
 /// Time reserved before the deadline to abort an attempt that was refused temporarily.
 const ABORT_RESERVE: Duration = Duration::from_millis(100);
 
-/// The time limits of a commit.
+/// The timeouts of a commit.
 #[derive(Clone, Copy)]
 pub(super) struct Deadlines {
     /// When the client stops waiting.

@@ -48,7 +48,7 @@ const REWIND: (Duration, Duration) = (Duration::from_secs(5), Duration::from_sec
 /// This often a pass skips nothing.
 const FULL_PASS: Duration = Duration::from_secs(60);
 /// How long one read or transaction may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most leases that are ended at a time. Each has its own commit, so that none holds up the others.
 const CONCURRENT_LEASES: usize = 32;
 
@@ -106,11 +106,11 @@ impl Reaper<'_> {
     }
 
     fn read_at(&self, at: Timestamp) -> Stored<'_> {
-        Stored::new(self.processor, at, Instant::now() + PATIENCE)
+        Stored::new(self.processor, at, Instant::now() + STEP_TIMEOUT)
     }
 
     async fn begin(&self) -> KvResult<Update<'_>> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + STEP_TIMEOUT;
         Update::begin(self.processor, &self.client, Timestamp::ZERO, deadline).await
     }
 

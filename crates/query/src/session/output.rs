@@ -46,16 +46,16 @@ pub(super) struct Output {
 struct ReplyQueue {
     sender: mpsc::Sender<Queued>,
     /// How long a reply waits for room.
-    patience: Duration,
+    max_wait: Duration,
     /// Each reply that waits has a clone. Later replies must not overtake it.
     waiters: Arc<()>,
 }
 
 impl ReplyQueue {
-    fn new(sender: mpsc::Sender<Queued>, patience: Duration) -> Self {
+    fn new(sender: mpsc::Sender<Queued>, max_wait: Duration) -> Self {
         Self {
             sender,
-            patience,
+            max_wait,
             waiters: Arc::default(),
         }
     }
@@ -67,9 +67,9 @@ impl ReplyQueue {
             room.send(queued);
             return Either::Left(ready(true));
         }
-        let (sender, patience, waiter) = (self.sender.clone(), self.patience, self.waiters.clone());
+        let (sender, max_wait, waiter) = (self.sender.clone(), self.max_wait, self.waiters.clone());
         Either::Right(Box::pin(async move {
-            let sent = sender.send_timeout(queued, patience).await;
+            let sent = sender.send_timeout(queued, max_wait).await;
             drop(waiter);
             sent.is_ok()
         }))

@@ -12,7 +12,7 @@ use tokio::time::{Instant, Sleep, sleep};
 use super::output::Queued;
 
 /// How long interim replies wait at most.
-const PATIENCE: Duration = Duration::from_millis(20);
+const MAX_DELAY: Duration = Duration::from_millis(20);
 
 /// The messages to a client. Replies keep their order.
 pub(super) struct Piggyback<S> {
@@ -30,7 +30,7 @@ impl<S> Piggyback<S> {
             batches,
             held: Vec::new(),
             max_held,
-            due: Box::pin(sleep(PATIENCE)),
+            due: Box::pin(sleep(MAX_DELAY)),
         }
     }
 }
@@ -54,7 +54,7 @@ impl<S: Stream<Item = Vec<Queued>> + Unpin> Stream for Piggyback<S> {
                 break;
             }
             if is_first {
-                this.due.as_mut().reset(Instant::now() + PATIENCE);
+                this.due.as_mut().reset(Instant::now() + MAX_DELAY);
             }
         }
         Poll::Ready(Some(std::mem::take(&mut this.held)))
@@ -87,7 +87,7 @@ mod tests {
         send(1, true);
         send(2, false);
         assert_eq!(next(&mut messages).await, (vec![1, 2], 0));
-        sleep(PATIENCE * 2).await;
+        sleep(MAX_DELAY * 2).await;
         (3..=6).for_each(|id| send(id, true));
         assert_eq!(next(&mut messages).await, (vec![3, 4, 5], 0), "too many");
         assert_eq!(next(&mut messages).await, (vec![6], 20), "for too long");

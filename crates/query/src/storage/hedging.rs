@@ -1,4 +1,4 @@
-//! Decides when a slow read goes to a second storage node too. No I/O.
+//! Hedged reads: decides when a slow read goes to a second storage node too. No I/O.
 //!
 //! Hedges have a budget: when all nodes are slow, more reads would only make them slower. The
 //! threshold follows the latency that half as many reads exceed as the budget allows, so the rest

@@ -34,7 +34,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// For so long no voter must have answered before the learners are followed.
-const VOTER_PATIENCE: Duration = Duration::from_millis(500);
+const VOTER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a journal node is followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -133,7 +133,7 @@ impl Follower {
         let mut voters = self.open_voters.subscribe();
         while voters.wait_for(|open| *open == 0).await.is_ok() {
             let stand_in = async {
-                sleep(VOTER_PATIENCE).await;
+                sleep(VOTER_TIMEOUT).await;
                 self.follow_again_and_again().await;
             };
             tokio::select! {

@@ -1,8 +1,8 @@
 //! Privileges for single columns.
 //!
-//! In the range of a relation, a column that the user may not read has a stand-in for its value. So
-//! no plan can contain the column, however a statement gets at it. Naming a stand-in fails the
-//! binding, and evaluating one fails the statement.
+//! In the range of a relation, a column that the user may not read has a placeholder for its value.
+//! So no plan can contain the column, however a statement gets at it. Naming a placeholder fails
+//! the binding, and evaluating one fails the statement.
 
 use meridian_sql_ir::catalog::{Object, Table};
 use meridian_sql_ir::expr::{Env, Expr, Kind};

@@ -82,7 +82,7 @@ impl Deparser<'_> {
         let element = oid.element().unwrap_or(oid);
         self.depend_on_value(value, element);
         let is_rewritten = match has_style(oid) {
-            // Version 1 reads them anew in every statement, and may say 'now'.
+            // Version 1 reads them again in every statement, and may say 'now'.
             true if self.is_legacy => !self.is_stored() && written.contains(|c: char| c.is_ascii_digit()),
             true => true,
             false => {

@@ -13,8 +13,8 @@ use crate::records::field;
 const MAX_COPIED_NODES: usize = 12;
 
 impl Binder<'_> {
-    /// Builds an expression that evaluates each of `values` once. `body` gets stand-ins for them,
-    /// which it may copy freely.
+    /// Builds an expression that evaluates each of `values` once. `body` gets placeholders for
+    /// them, which it may copy freely.
     pub(crate) fn sharing(
         &mut self,
         mut values: Vec<Expr>,

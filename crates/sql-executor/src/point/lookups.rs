@@ -1,7 +1,7 @@
 //! Queries whose single rows depend on each other: through a unique index, or joined by their keys.
 //!
 //! A plan is evaluated on the values of one snapshot. If it needs further keys, all are read again
-//! in a new snapshot, and the evaluation begins anew. So no result mixes two snapshots.
+//! in a new snapshot, and the evaluation starts over. So no result mixes two snapshots.
 
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@
 //! ```text
 //! POSTGRES=127.0.0.1:5432 SCRIPTS=2000 cargo test --test it blocks::live -- --ignored
 //! ```
-//! With `RECORD=1` and without `SCRIPTS`, this writes the file anew.
+//! With `RECORD=1` and without `SCRIPTS`, this rewrites the file.
 //!
 //! `blocks/utility.txt` has the same for settings, cursors and other utility statements. Add
 //! messages there, and record their responses with `blocks::record_utility`.

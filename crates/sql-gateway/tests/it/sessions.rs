@@ -233,7 +233,7 @@ async fn large_tables_get_indexes_and_cross_joins_let_others_work() {
     let (a, b) = (server.connect().await, server.connect().await);
     let create = "CREATE TABLE big AS SELECT i AS id, i % 7 AS n FROM generate_series(1, 3000) i;";
     a.batch_execute(create).await.unwrap();
-    // With this many rows, the table is written anew.
+    // With this many rows, the table is rewritten.
     a.batch_execute("CREATE INDEX big_n ON big (n); ALTER TABLE big ADD UNIQUE (id);")
         .await
         .unwrap();

@@ -183,7 +183,7 @@ pub fn merge(
     theirs: &Arc<Catalog>,
     mentioned: Mentioned<'_>,
 ) -> Option<Catalog> {
-    // What ours has changed and changed back is written all the same. Theirs may be loaded anew.
+    // What ours has changed and changed back is written all the same. Theirs may be reloaded.
     let own = Side::new(base, ours, Arc::ptr_eq);
     let other = Side::new(base, theirs, |old, new| Arc::ptr_eq(old, new) || old == new);
     let has_changed_database = ours.database != base.database;
@@ -227,7 +227,7 @@ pub fn created_since(
     let mut fitting: BTreeMap<Oid, (&Arc<Object>, BTreeSet<Oid>)> = latest
         .objects()
         .filter(|object| is_new(object.oid()))
-        // An old snapshot could see some batches of a bulk load, which were committed ahead.
+        // An old snapshot could see some batches of a bulk load, which were committed early.
         .filter(|object| object.as_table().is_none_or(|table| table.storage < FIRST_AHEAD))
         .map(|object| (object.oid(), (object, needs(latest, object, mentioned))))
         .collect();

@@ -190,7 +190,7 @@ impl Table {
         constraints.map(|(position, index)| (index, position == 0 || index.is_primary))
     }
 
-    /// Says that all indexes are complete: the rows are written anew, or there are none.
+    /// Says that all indexes are complete: the rows are rewritten, or there are none.
     /// `may_include`: whether entries may hold included columns.
     pub fn set_built(&mut self, may_include: bool) {
         self.indexes.retain(|index| index.replaces.is_none());

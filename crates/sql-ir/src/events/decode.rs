@@ -120,7 +120,7 @@ fn damaged() -> SqlError {
         state::DATA_CORRUPTED,
         "the row events of a transaction are damaged",
     )
-    .hint("Create the replication slot again, and copy the tables anew.")
+    .hint("Create the replication slot again, and repeat the initial copy of the tables.")
 }
 
 fn take(bytes: &mut Bytes) -> Option<Bytes> {
@@ -210,7 +210,7 @@ impl Decoder {
         let part = part.ok_or_else(|| {
             let what = "the row events of a large transaction were already deleted";
             SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
-                .hint("Create the replication slot again, and copy the tables anew.")
+                .hint("Create the replication slot again, and repeat the initial copy of the tables.")
         })?;
         if self.parts.next().is_none() {
             return Err(SqlError::internal("a part of row events was not asked for"));

@@ -47,7 +47,7 @@ pub enum RowEvent<'a> {
         old: &'a [Datum],
         /// The new one.
         new: &'a [Datum],
-        /// The positions of the large values that it keeps. The rows may have stand-ins there.
+        /// The positions of the large values that it keeps. The rows may have placeholders there.
         unchanged: &'a [usize],
     },
     /// With the old row.

@@ -1,4 +1,4 @@
-//! Shortcuts for the most common operators, which copy no value and call no function. Each gives
+//! Fast paths for the most common operators, which copy no value and call no function. Each gives
 //! `None` for all else, also for NULL and for errors, and the operator itself then decides.
 
 use std::cmp::Ordering;

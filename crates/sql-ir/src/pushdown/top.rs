@@ -1,4 +1,4 @@
-//! Keeps the first entries of a page in an order.
+//! Top-N: keeps the first entries of a page in an order.
 
 use std::cmp::Ordering;
 

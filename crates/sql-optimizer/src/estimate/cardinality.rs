@@ -64,7 +64,7 @@ impl Estimator<'_> {
             }),
             Plan::Distinct(input, keys) => over(input, cost::BUILD, &|rows| self.groups(keys.iter(), rows)),
             Plan::Limit(input, limit) => over(input, 0.0, &|rows| {
-                self.limit(limit).map_or(rows, |most| most.min(rows))
+                self.limit(limit).map_or(rows, |count| count.min(rows))
             }),
             Plan::Sort(input, _) | Plan::Window(input, _) => over(input, 2.0 * cost::BUILD, &|rows| rows),
             Plan::Project(input, _) | Plan::Barrier(input) | Plan::Lock(input, _) => self.estimate(input),

@@ -255,14 +255,14 @@ impl<'p> Graph<'p> {
                 None => tables.push((side.inputs, distinct)),
             }
         }
-        let most = |inputs: Inputs| {
+        let max_rows = |inputs: Inputs| {
             members(inputs)
                 .map(|input| self.input(input).all_rows)
                 .fold(1.0, f64::max)
         };
         tables
             .into_iter()
-            .map(|(inputs, distinct)| distinct.min(most(inputs)))
+            .map(|(inputs, distinct)| distinct.min(max_rows(inputs)))
             .product()
     }
 }

@@ -1,4 +1,5 @@
-//! Turns subqueries into joins, which can be reordered, hashed and looked up in batches.
+//! Decorrelation: turns subqueries into joins, which can be reordered, hashed and looked up in
+//! batches.
 //!
 //! A subquery becomes a join only if an equality connects it to the enclosing query, and nothing
 //! else in it refers to that query. Within a plan that runs repeatedly, subqueries stay: their hash

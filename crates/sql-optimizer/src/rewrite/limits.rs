@@ -1,5 +1,5 @@
-//! Lets ORDER BY with LIMIT discard rows early: before the select list is computed, before left
-//! joins, and in each input of UNION ALL.
+//! Limit pushdown: lets ORDER BY with LIMIT discard rows early: before the select list is computed,
+//! before left joins, and in each input of UNION ALL.
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnSet, JoinKind, Limit, Plan, Set, SetOperation, SortKey, free_columns};

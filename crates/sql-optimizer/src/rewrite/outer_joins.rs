@@ -1,5 +1,5 @@
-//! An outer join need not add rows with NULLs that a filter or a join above it rejects. Right joins
-//! become left ones.
+//! Outer join simplification: such a join need not add rows with NULLs that a filter or a join
+//! above it rejects. Right joins become left ones.
 
 use meridian_sql_ir::logical::{ColumnSet, Join, JoinKind, Plan};
 use meridian_sql_types::stack::with_stack;

@@ -79,7 +79,7 @@ impl Transaction for Workspace {
         Some(Arc::new(self.freeze()?))
     }
 
-    fn write_ahead(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
+    fn begin_bulk_load(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
         self.begin_load().map(|number| number.map(Some)).boxed()
     }
 

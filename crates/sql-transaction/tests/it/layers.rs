@@ -188,7 +188,7 @@ async fn a_load_is_published_only_while_its_lease_holds() {
     for is_renewed in [true, false] {
         let (store, transactions) = cluster();
         let txn = begin(&transactions).await;
-        let storage = txn.write_ahead().await.unwrap().unwrap();
+        let storage = txn.begin_bulk_load().await.unwrap().unwrap();
         fill(&*txn, storage, 0..20, 1).await;
         for _ in 0..10 {
             store.pass(30);
@@ -300,7 +300,7 @@ async fn an_older_cluster_refuses_the_write_that_passes_its_limit() {
 async fn rows_that_are_loaded_after_the_end_of_their_lease_are_garbage() {
     let (store, transactions) = cluster();
     let txn = begin(&transactions).await;
-    let storage = txn.write_ahead().await.unwrap().unwrap();
+    let storage = txn.begin_bulk_load().await.unwrap().unwrap();
     store.pass(300);
     let collector = store.begin(Begin::default()).await.unwrap();
     collector.delete(keys::garbage(storage)).await.unwrap();

@@ -151,7 +151,7 @@ async fn a_transaction_reads_and_commits_what_a_copy_of_the_store_would() {
         for _ in 0..4 {
             let txn = begin(&transactions).await;
             if rng.random_ratio(1, 3) {
-                tables.extend(txn.write_ahead().await.unwrap());
+                tables.extend(txn.begin_bulk_load().await.unwrap());
             }
             spills += usize::from(run(rng, &txn, &tables, &mut model).await);
             txn.commit().await.unwrap();

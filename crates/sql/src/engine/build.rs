@@ -1,4 +1,4 @@
-//! Builds indexes of large tables while others write them.
+//! Online index builds: backfills the indexes of large tables while others write them.
 //!
 //! ```text
 //! the statement   descriptor: the index exists, writers keep it, nobody reads it; and a job
@@ -45,7 +45,7 @@ use super::Engine;
 /// How many rows the first step reads at most.
 const FIRST_ROWS: u64 = 500;
 /// After so many conflicts in a row, a builder locks the next row.
-const PATIENCE: usize = 3;
+const CONFLICTS_BEFORE_LOCK: usize = 3;
 /// How often a builder tries again while the store fails.
 const ATTEMPTS: usize = 30;
 /// How often a builder looks at a job that another one has, before it takes over.
@@ -83,7 +83,7 @@ impl Pace {
     }
 
     fn is_starving(self) -> bool {
-        self.conflicts > PATIENCE
+        self.conflicts > CONFLICTS_BEFORE_LOCK
     }
 
     fn refused(self) -> Self {

@@ -135,7 +135,7 @@ impl EngineSession {
             recorder.end_step(Phase::Replay, began);
             match replayed {
                 Ok(Some(again)) => {
-                    // Deletes rows that were committed ahead, unless the next run has them now.
+                    // Deletes the rows of bulk loads, unless the next run has them now.
                     std::mem::replace(open, again).txn.rollback().await;
                     return Ok(());
                 }

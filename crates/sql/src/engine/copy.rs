@@ -421,7 +421,7 @@ impl EngineSession {
     }
 
     /// Lets the transaction run again although the data was sent once, if it has no other effect
-    /// than rows that were committed ahead.
+    /// than a bulk load.
     async fn keep_loaded(&mut self, copy: &CopyIn) -> SqlResult<()> {
         let (Some(table), Some(open)) = (&copy.bulk_load, &mut self.open) else {
             return Ok(());

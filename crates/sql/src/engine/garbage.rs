@@ -1,5 +1,5 @@
-//! Deletes the rows of dropped and truncated tables, the entries of dropped indexes, and the
-//! temporary tables of sessions that have ended.
+//! Garbage collection: deletes the rows of dropped and truncated tables, the entries of dropped
+//! indexes, and the temporary tables of sessions that have ended.
 
 use std::sync::{Arc, PoisonError};
 
@@ -146,8 +146,8 @@ impl Engine {
     }
 }
 
-/// Whether the transaction is committed that has written these rows ahead. Deletes the key that
-/// says so.
+/// Whether the transaction is committed that has bulk-loaded these rows. Deletes the key that says
+/// so.
 async fn take_kept(txn: &dyn Transaction, storage: u32) -> SqlResult<bool> {
     let kept = keys::kept(storage);
     let is_kept = txn

@@ -1,8 +1,8 @@
-//! Bulk loads: which tables can have their rows committed ahead, and how COPY survives a conflict.
+//! Bulk loads: which tables can have their rows committed early, and how COPY survives a conflict.
 //!
-//! The client has sent the data of COPY, and will not send it again. But if the rows were committed
-//! ahead, they are all there. So the repeated transaction publishes them, if its table has the
-//! definition under which they were written.
+//! The client has sent the data of COPY, and will not send it again. But if the rows were
+//! bulk-loaded, they are all there. So the repeated transaction publishes them, if its table has
+//! the definition under which they were written.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use super::lock;
 use super::transaction::TransactionState;
 
-/// The rows that a COPY has committed ahead.
+/// The rows that a COPY has bulk-loaded.
 #[derive(Clone)]
 pub(super) struct Loaded {
     /// How many statements of the transaction were before it.
@@ -63,10 +63,10 @@ impl Loaded {
 }
 
 impl TransactionState {
-    /// Lets the rows of a table be committed ahead, instead of being buffered. Returns the table
-    /// in this case. It must be one that this transaction has created or emptied. In a cluster
-    /// without layers, and for a subscription, a large load also takes another one without rows,
-    /// and then conflicts with all its writers.
+    /// Lets the rows of a table be bulk-loaded, instead of being buffered. Returns the table in
+    /// this case. It must be one that this transaction has created or emptied. In a cluster without
+    /// layers, and for a subscription, a large load also takes another one without rows, and then
+    /// conflicts with all its writers.
     pub(super) async fn begin_bulk_load(
         &mut self,
         table: &Table,
@@ -83,7 +83,7 @@ impl TransactionState {
         if self.is_shared(table) && !(is_needed && self.is_empty(table).await?) {
             return Ok(None);
         }
-        match self.txn.write_ahead().await? {
+        match self.txn.begin_bulk_load().await? {
             Some(storage) => self.move_to_storage(table, storage).await.map(Some),
             None => Ok(None),
         }

@@ -23,7 +23,7 @@ use super::{Engine, lock};
 
 /// Statements that have run for so long are shown to other processes.
 const LONG_MICROS: i64 = 1_000_000;
-/// How long a stored report counts. It is stored anew every second.
+/// How long a stored report counts. It is refreshed every second.
 const REPORT_MICROS: i64 = 5_000_000;
 const BEAT_MICROS: i64 = 20_000_000;
 /// A schema is abandoned if so many looks, over so long, have found the same heartbeat.
@@ -220,7 +220,7 @@ impl Engine {
             let abandoned = lock(&self.presence.state).look(found, now);
             let mut result = Ok(());
             for (schema, heartbeat) in abandoned.into_iter().filter(|_| all_beat) {
-                // After an error, the next look decides anew.
+                // After an error, the next look decides again.
                 result = result.and(self.drop_temporary(schema, Some(heartbeat)).await);
             }
             let ended = reports

@@ -117,7 +117,7 @@ impl Engine {
             .await
     }
 
-    /// Begins a transaction anew, with its locks, in a snapshot that shows what it has locked.
+    /// Restarts a transaction, with its locks, in a snapshot that shows what it has locked.
     pub(super) async fn reopen(&self, old: &TransactionState) -> SqlResult<TransactionState> {
         let held = old.scope.held.clone();
         let begin = Begin {

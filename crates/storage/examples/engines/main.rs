@@ -5,8 +5,8 @@
 //! engines [--rounds 3] [--versions 1000000] [--cache-mib 128] [--dir DIR]
 //! ```
 //! Each engine runs in separate processes, so that their memory can be measured: one process
-//! applies, reads, and ends without closing the store, another opens the store and sweeps it. The
-//! engines take turns, and the results are the medians of the rounds.
+//! applies, reads, and ends without closing the store, another opens the store and collects its
+//! garbage. The engines take turns, and the results are the medians of the rounds.
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout)]
 
@@ -38,7 +38,7 @@ const FIGURES: [(&str, &str); 16] = [
     ("memory_after", "MiB resident after the restart"),
     ("cold_p50", "us, random key after the restart"),
     ("sweep", "versions dropped/s"),
-    ("disk_swept", "MiB of files after the sweep"),
+    ("disk_swept", "MiB of files after garbage collection"),
 ];
 
 type Figures = BTreeMap<String, f64>;

@@ -147,9 +147,9 @@ pub(crate) struct Checkpoints {
     pub changes: Changes,
     /// Held while a checkpoint is written, a merge is published, or the store is restored.
     pub write_lock: Mutex<()>,
-    /// Held by each chunk of a sweep, and while the store is copied. Otherwise a sweep could remove
-    /// a tombstone that is not copied yet, and the journal could bring back the version that it
-    /// hid.
+    /// Held by each chunk of garbage collection, and while the store is copied. Otherwise the
+    /// collector could remove a tombstone that is not copied yet, and the journal could bring back
+    /// the version that it hid.
     pub sweep_lock: Mutex<()>,
     /// Notified when a task or a peer waits for a checkpoint, or for `write_lock`.
     requested: Notify,

@@ -1,4 +1,4 @@
-//! Slows down work on checkpoints, to leave the processor to reads and the applier.
+//! Throttles the work on checkpoints, to leave the processor to reads and the applier.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// fifth of a processor.
 const PAUSES: u32 = 4;
 /// The same while a checkpoint is spread: a twelfth of a processor. That is still more than the
-/// share of the time that checkpoints get, so sweeps run between two of them.
+/// share of the time that checkpoints get, so garbage collection runs between two of them.
 const SPREAD_PAUSES: u32 = 11;
 
 /// Pauses between the steps of a long task.

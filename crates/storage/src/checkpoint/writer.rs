@@ -2,13 +2,13 @@
 //!
 //! Invariants: the positions are read before the first version, so the checkpoint contains every
 //! write of the entries up to them that its horizon does not hide. The deletions of key ranges are
-//! read between both. No sweep runs until the last version is read. A thin checkpoint counts only
-//! when what it lacks has expired, and is not pinned. A checkpoint is replaced only by one that
-//! the journal is known to continue.
+//! read between both. Garbage collection waits until the last version is read. A thin checkpoint
+//! counts only when what it lacks has expired, and is not pinned. A checkpoint is replaced only by
+//! one that the journal is known to continue.
 //!
 //! The result is no snapshot of one moment: it may have writes after its positions, which the
-//! journal delivers again. If a sweep removed a tombstone together with the version that it hides
-//! meanwhile, the journal could bring back only the version.
+//! journal delivers again. If garbage collection removed a tombstone together with the version that
+//! it hides meanwhile, the journal could bring back only the version.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -213,7 +213,8 @@ async fn copy_and_sync(
     horizon: Timestamp,
 ) -> Result<(), WriteError> {
     let sweeping = shared.checkpoints.sweep_lock.lock().await;
-    // An earlier change must not come again: a sweep may have removed the tombstone that hid it.
+    // An earlier change must not come again: garbage collection may have removed the tombstone that
+    // hid it.
     match horizon == Timestamp::ZERO {
         true => changes::restart(shared)?,
         false => shared.checkpoints.changes.stop(),

@@ -44,8 +44,8 @@ enum State {
     Opening {
         attempt: BoxFuture<'static, Result<Messages<FeedBatch>, FeedEnd>>,
         is_checking: bool,
-        /// The subscription has changed meanwhile. The attempt goes on: if each change began it
-        /// anew, a node that does not answer might never be given up.
+        /// The subscription has changed meanwhile. The attempt goes on: if each change restarted
+        /// it, a node that does not answer might never be given up.
         is_outdated: bool,
     },
     Open(Open),
@@ -279,7 +279,7 @@ impl Open {
             return Poll::Ready(message);
         }
         let quiet = Duration::from_millis(parts.shared.config.feed_quiet_ms);
-        // The timer is set anew only when it has ended, not for each message.
+        // The timer is reset only when it has ended, not for each message.
         while self.silence.poll_unpin(cx).is_ready() {
             if self.heard.elapsed() >= quiet {
                 // What is missing may have to come from another group.

@@ -1,4 +1,4 @@
-//! Fetches from the disk, on other threads, what reads are about to need.
+//! Prefetching: reads from the disk, on other threads, what reads are about to need.
 //!
 //! Engines read their files synchronously. That is fastest while the files are in memory. Beyond
 //! that, the disk would get one request at a time, and every read would wait for all before it. So

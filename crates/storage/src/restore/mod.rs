@@ -116,7 +116,7 @@ impl StoreRestorer {
             None if is_incomplete => {
                 tracing::warn!(
                     node = %shared.node,
-                    "the store was being restored, but the checkpoint is gone: starting anew"
+                    "the store was being restored, but the checkpoint is gone: starting over"
                 );
                 self.start_anew().await?;
                 true

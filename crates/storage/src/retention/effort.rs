@@ -1,8 +1,8 @@
-//! Decides how much of a processor sweeps take. No I/O.
+//! Decides how much of a processor garbage collection takes. No I/O.
 //!
-//! While a store is written, merges drop its hidden versions at no cost. A sweep would get there
-//! first, and write a removal for each. But only sweeps remove tombstones, and what deleted ranges
-//! hide.
+//! While a store is written, compaction drops its hidden versions at no cost. The collector would
+//! get there first, and write a removal for each. But only the collector removes tombstones, and
+//! what deleted ranges hide.
 
 use std::time::Duration;
 
@@ -10,9 +10,10 @@ use meridian_types::Timestamp;
 
 /// The pause after a chunk is this many times as long as its work: a tenth of a processor.
 const PAUSES: u32 = 9;
-/// The same while merges do the work. The sweep goes on, for keys that are not merged any more.
+/// The same while compaction does the work. The pass goes on, for keys that are not compacted any
+/// more.
 const PAUSES_BESIDE_MERGES: u32 = 99;
-/// A sweep is slow for at most this long: keys that are added faster would never let it end.
+/// A pass is slow for at most this long: keys that are added faster would never let it end.
 const SLOW_FOR: Duration = Duration::from_secs(3_600);
 /// A chunk that was stalled must not hold up the horizon for many times as long.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
@@ -20,20 +21,20 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// What the engine does about hidden versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Merges {
-    /// It has no merges that drop them.
+    /// It has no compaction that drops them.
     None,
-    /// Nothing was applied lately, so it does not merge.
+    /// Nothing was applied lately, so it does not compact.
     Idle,
-    /// It is written, and merges.
+    /// It is written, and compacts.
     Running,
 }
 
-/// What is known about the work that is left to sweeps.
+/// What is known about the work that is left to garbage collection.
 pub(super) struct Effort {
     pub merges: Merges,
     /// When the node started. Any older deletion may be in the store.
     started: Timestamp,
-    /// The last complete sweep has removed the deletions before this.
+    /// The last complete pass has removed the deletions before this.
     swept_below: Timestamp,
 }
 
@@ -46,12 +47,12 @@ impl Effort {
         }
     }
 
-    /// Notes a sweep of all keys.
+    /// Notes a pass over all keys.
     pub fn on_swept(&mut self, below: Timestamp) {
         self.swept_below = below;
     }
 
-    /// The pause after `work`, in a sweep that has taken `so_far`. `newest_deletion`: of a key or a
+    /// The pause after `work`, in a pass that has taken `so_far`. `newest_deletion`: of a key or a
     /// range, since the node started.
     pub fn pause_after(&self, work: Duration, so_far: Duration, newest_deletion: Timestamp) -> Duration {
         let has_deletions = self.swept_below <= newest_deletion.max(self.started);
@@ -77,15 +78,15 @@ mod tests {
     }
 
     #[test]
-    fn sweeps_slow_down_only_while_merges_can_do_their_work() {
+    fn garbage_collection_slows_down_only_while_compaction_can_do_its_work() {
         let mut effort = Effort::new(Timestamp(100));
-        assert_eq!(pause(&effort, 0), 0, "the engine depends on sweeps");
+        assert_eq!(pause(&effort, 0), 0, "the engine depends on garbage collection");
         effort.merges = Merges::Running;
         effort.on_swept(Timestamp(90));
         assert_eq!(pause(&effort, 0), 9, "deletions from before the start");
         effort.on_swept(Timestamp(150));
         assert_eq!(pause(&effort, 0), 99);
-        assert_eq!(pause(&effort, 149), 99, "the sweep has removed it");
+        assert_eq!(pause(&effort, 149), 99, "the last pass has removed it");
         assert_eq!(pause(&effort, 150), 9, "a deletion is left");
         assert_eq!(effort.pause_after(WORK, SLOW_FOR, Timestamp::ZERO), WORK * 9);
         let stalled = Duration::from_secs(60);
@@ -94,6 +95,6 @@ mod tests {
             LONGEST_PAUSE
         );
         effort.merges = Merges::Idle;
-        assert_eq!(pause(&effort, 0), 9, "no merge will come");
+        assert_eq!(pause(&effort, 0), 9, "no compaction will come");
     }
 }

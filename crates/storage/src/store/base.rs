@@ -1,4 +1,5 @@
-//! Lays a store over keys that are kept elsewhere and never change: the past of a fork.
+//! Copy-on-write: lays a store over keys that are kept elsewhere and never change: the past of a
+//! fork.
 //!
 //! Every version in the store is newer than the base. So a key is looked up in the base only if the
 //! store has no version of it, and tombstones must stay for ever.

@@ -2,8 +2,8 @@
 //!
 //! | | what |
 //! |---|---|
-//! | shared | fjall's block cache; also pins, the limits on reads, and the processor share of sweeps |
-//! | divided equally | the cache of newest versions, key filters, fjall's table in memory; sled's cache when a store opens |
+//! | shared | fjall's block cache; also pins, the limits on reads, and the processor share of garbage collection |
+//! | divided equally | the cache of newest versions, Bloom filters, fjall's memtable; sled's cache when a store opens |
 //! | not shared | seven mostly idle threads with fjall, the write buffer, the indexes of runs |
 //!
 //! A node with 40 MB of data, written twice and scanned, used 278 MiB with one replica and 555 MiB

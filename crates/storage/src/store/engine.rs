@@ -23,7 +23,7 @@ use crate::error::StoreError;
 pub enum Engine {
     /// sled: a tree of pages.
     Sled,
-    /// fjall: a log-structured tree.
+    /// fjall: an LSM tree.
     #[default]
     Fjall,
 }

@@ -1,9 +1,9 @@
-//! Keeps versions in fjall, a log-structured tree: a log, tables in memory, and sorted files that
-//! background threads merge.
+//! Keeps versions in fjall, an LSM tree: a write-ahead log, memtables, and sorted files that
+//! background threads compact.
 //!
-//! Versions, positions and the horizon share one keyspace. fjall writes out a table in memory as a
-//! whole, and only after it has synced the log of its content. So a crash never separates positions
-//! or the horizon from their versions.
+//! Versions, positions and the horizon share one keyspace. fjall flushes a memtable as a whole, and
+//! only after it has synced the log of its content. So a crash never separates positions or the
+//! horizon from their versions.
 //!
 //! Caveat: batches wait in a [`Buffered`] table, and are then passed to the operating system but
 //! not synced. What a crash loses is read from the journal again.
@@ -42,9 +42,9 @@ pub(super) const BEGUN: &str = "fjall.begun";
 /// The directory of superseded versions, within that of fjall: both are moved or deleted together.
 const SUPERSEDED: &str = "superseded";
 const KEYSPACE: &str = "versions";
-/// The size at which a table in memory is written out, in bytes. Smaller tables cause more merging:
-/// at 16 MiB a transaction takes a tenth to a fifth more processor time, at 4 MiB half as much
-/// again. Larger ones do not help.
+/// The size at which a memtable is flushed, in bytes. Smaller ones cause more compaction: at 16 MiB
+/// a transaction takes a tenth to a fifth more processor time, at 4 MiB half as much again. Larger
+/// ones do not help.
 const TABLE_BYTES: u64 = 32 << 20;
 /// The stores of a node divide `TABLE_BYTES`, but each gets this much.
 const LEAST_TABLE_BYTES: u64 = 2 << 20;
@@ -54,18 +54,18 @@ const LEAST_OPEN_FILES: u64 = 64;
 /// Every this many keys, a block on disk stores a complete key; the others store only the
 /// difference to their predecessor. Few, because nearly every read looks for one key.
 const KEYS_TO_A_RESTART: u8 = 4;
-/// The threads that write out and merge tables. The first thread never merges; while all others do,
-/// it keeps a processor busy by requeueing merges. So there must be more threads than concurrent
-/// merges.
+/// The threads that flush and compact. The first thread never compacts; while all others do, it
+/// keeps a processor busy by requeueing compactions. So there must be more threads than concurrent
+/// compactions.
 const WORKERS: usize = 4;
-/// fjall blocks a commit while 4 tables in memory wait to be written out or 30 runs of files wait
-/// to be merged. If its threads have ended, as after a full disk, the commit would block for ever.
-/// So no commit starts when that is close.
+/// fjall blocks a commit while 4 memtables wait to be flushed or 30 runs of files wait to be
+/// compacted. If its threads have ended, as after a full disk, the commit would block for ever. So
+/// no commit starts when that is close.
 const WAITING_TABLES: usize = 3;
 const WAITING_RUNS: usize = 26;
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
-/// Longer than any merge on a slow disk.
-const ROOM_PATIENCE: Duration = Duration::from_secs(300);
+/// Longer than any compaction on a slow disk.
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A version store in fjall.
 pub type FjallStore = TreeStore<Buffered<FjallTree>>;
@@ -79,8 +79,8 @@ pub struct FjallTree {
     superseded: Arc<Superseded>,
     sharers: Sharers,
     /// How long a commit waits without progress.
-    patience: Duration,
-    /// No thread merges, so a commit does that when it must.
+    stall_timeout: Duration,
+    /// No thread compacts, so a commit does that when it must.
     is_stepped: bool,
 }
 
@@ -92,8 +92,7 @@ pub struct FjallBatch {
 
 impl FjallStore {
     /// Opens or creates the store in `dir`. Uses `cache_bytes` of memory for blocks and up to half
-    /// as much for filters, plus the tables in memory of `TABLE_BYTES` each, and two of the write
-    /// buffer.
+    /// as much for filters, plus the memtables of `TABLE_BYTES` each, and two of the write buffer.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<Self> {
         Self::open_with(dir, cache_bytes, BufferLimits::default())
     }
@@ -124,17 +123,17 @@ impl FjallStore {
         Self::on(dir, tree)
     }
 
-    /// Opens a store without fjall's threads, which never writes tables out, and whose commits wait
-    /// for `patience`.
+    /// Opens a store without fjall's threads, which never flushes a memtable, and whose commits
+    /// wait for `stall_timeout`.
     #[cfg(test)]
-    pub(super) fn open_stuck(dir: &Path, patience: Duration) -> Self {
+    pub(super) fn open_stuck(dir: &Path, stall_timeout: Duration) -> Self {
         let mut tree = FjallTree::open(&dir.join(DIRECTORY), &Budget::new(1 << 20), 0).unwrap();
-        tree.patience = patience;
+        tree.stall_timeout = stall_timeout;
         Self::buffered(dir, tree, BufferLimits::default()).unwrap()
     }
 
-    /// Opens a store whose merges move even a single superseded version, and that builds filters at
-    /// once.
+    /// Opens a store whose compactions move even a single superseded version, and that builds
+    /// filters at once.
     #[cfg(test)]
     pub(super) fn open_eager(dir: &Path) -> Result<Self> {
         let path = dir.join(DIRECTORY);
@@ -143,7 +142,7 @@ impl FjallStore {
         Self::buffered(dir, tree, BufferLimits::default())
     }
 
-    /// Makes the current table in memory wait to be written out.
+    /// Makes the current memtable wait to be flushed.
     #[cfg(test)]
     pub(super) fn rotate(&self) {
         if let Ok(fjall) = self.tree.drained() {
@@ -151,7 +150,7 @@ impl FjallStore {
         }
     }
 
-    /// Writes out all tables and merges all files, as fjall does in the background.
+    /// Flushes all memtables and compacts all files, as fjall does in the background.
     #[cfg(test)]
     pub(super) fn merge(&self) {
         let versions = &self.tree.drained().unwrap().versions;
@@ -162,9 +161,9 @@ impl FjallStore {
 
 /// For simulations, in which no thread may change what a read finds.
 impl FjallStore {
-    /// Opens a store that writes to fjall only when it is flushed, and writes out and merges tables
-    /// only when it is told to. Merges move even a single superseded version. `period` replaces
-    /// that of the format, so a directory must always be opened with the same.
+    /// Opens a store that writes to fjall only when it is flushed, and flushes memtables and
+    /// compacts only when it is told to. Compactions move even a single superseded version.
+    /// `period` replaces that of the format, so a directory must always be opened with the same.
     pub fn open_stepped(dir: &Path, cache_bytes: u64, period: Duration) -> Result<Self> {
         let path = dir.join(DIRECTORY);
         let period = u64::try_from(period.as_nanos()).unwrap_or(u64::MAX);
@@ -181,17 +180,17 @@ impl FjallStore {
         Self::buffered(dir, tree, BufferLimits::flushed_every(u32::MAX.into()))
     }
 
-    /// Flushes a stepped store, and writes its table in memory to a file.
+    /// Flushes a stepped store, and writes its memtable to a file.
     pub fn write_out(&self) -> Result<()> {
         self.step(|fjall| {
             fjall.flush()?;
-            // Only this lets fjall's merges drop what was overwritten or removed.
+            // Only this lets fjall's compactions drop what was overwritten or removed.
             fjall.versions.rotate_memtable()?;
             Ok(fjall.versions.tree.flush_active_memtable(0)?)
         })
     }
 
-    /// Flushes a stepped store, and merges all of its files.
+    /// Flushes a stepped store, and compacts all of its files.
     pub fn compact(&self) -> Result<()> {
         self.step(|fjall| fjall.flush().and_then(|()| fjall.versions.major_compact()))
     }
@@ -275,12 +274,12 @@ impl FjallTree {
             database,
             merges,
             superseded,
-            patience: ROOM_PATIENCE,
+            stall_timeout: STALL_TIMEOUT,
             is_stepped: false,
         })
     }
 
-    /// Has the table in memory written out early, if it exceeds this store's part of the memory.
+    /// Has the memtable flushed early, if it exceeds this store's part of the memory.
     fn keep_to_share(&self) -> fjall::Result<()> {
         let share = self.sharers.part_of(TABLE_BYTES).max(LEAST_TABLE_BYTES);
         if share < TABLE_BYTES && self.versions.tree.active_memtable().size() > share {
@@ -305,8 +304,8 @@ impl FjallTree {
         while before.0 >= WAITING_TABLES || before.1 >= WAITING_RUNS {
             // Fails if one of fjall's threads has failed.
             self.database.persist(PersistMode::Buffer)?;
-            if since.elapsed() >= self.patience {
-                let what = format!("nothing was written out in {:?}", self.patience);
+            if since.elapsed() >= self.stall_timeout {
+                let what = format!("no memtable was flushed in {:?}", self.stall_timeout);
                 return Err(io::Error::new(io::ErrorKind::TimedOut, what).into());
             }
             sleep(ROOM_PAUSE);
@@ -335,7 +334,7 @@ impl Tree for FjallTree {
         direction: Direction,
     ) -> impl Iterator<Item = fjall::Result<(Slice, Slice)>> + 'static {
         // The keyspace's own range would show later batches. A search with filters needs no
-        // snapshot, but an idle fjall frees merged files only after it has counted many of them.
+        // snapshot, but an idle fjall frees compacted files only after it has counted many of them.
         let snapshot = self.database.snapshot();
         if direction == Direction::Forward
             && let Some(records) = self.filters.search(&start, &end)
@@ -370,8 +369,8 @@ impl Tree for FjallTree {
         self.keep_to_share()
     }
 
-    /// Writes a sorted file, without the log and the table in memory. fjall writes out that table
-    /// first and then gives the file the next sequence number, so no earlier removal hides it.
+    /// Writes a sorted file, without the log and the memtable. fjall flushes the latter first and
+    /// then gives the file the next sequence number, so no earlier removal hides it.
     fn ingest(&self, records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> fjall::Result<()> {
         self.wait_for_room()?;
         let mut file = self.versions.start_ingestion()?;
@@ -394,7 +393,7 @@ impl Tree for FjallTree {
     }
 
     fn disk_bytes(&self) -> u64 {
-        // A merge may delete files during the count.
+        // A compaction may delete files during the count.
         self.database.disk_space().unwrap_or_default()
     }
 
@@ -416,7 +415,7 @@ impl Tree for FjallTree {
     }
 }
 
-/// Tells fjall's merges which versions to leave out, and which to move.
+/// Tells fjall's compactions which versions to leave out, and which to move.
 #[derive(Clone)]
 struct Filter(MergeHorizon, Arc<Superseded>);
 
@@ -441,8 +440,8 @@ impl CompactionFilter for FilteredMerge {
         Ok(if goes { Verdict::Destroy } else { Verdict::Keep })
     }
 
-    /// fjall calls this before it replaces the merged files, and takes no error. Unwinding keeps
-    /// these files, and makes fjall refuse further writes as after any failed merge.
+    /// fjall calls this before it replaces the compacted files, and takes no error. Unwinding keeps
+    /// these files, and makes fjall refuse further writes as after any failed compaction.
     fn finish(self: Box<Self>) {
         if let Err(error) = self.1.finish() {
             tracing::error!(%error, "cannot write superseded versions: check the disk of the store");

@@ -273,7 +273,7 @@ impl VersionStore for MemoryStore {
         Ok((swept, remaining.map(|range| range.start)))
     }
 
-    /// Behaves as if files with every other key had just been merged.
+    /// Behaves as if files with every other key had just been compacted.
     fn expire(&self, horizon: Timestamp) -> Result<Option<u64>> {
         let mut inner = self.lock();
         inner.now.horizon = inner.now.horizon.max(horizon);

@@ -1,4 +1,4 @@
-//! The store: keeps all versions of keys, behind one trait.
+//! The multiversion (MVCC) store: keeps all versions of keys, behind one trait.
 //!
 //! ```text
 //! user key k:   k@50   k@30 (tombstone)   k@10        newest first
@@ -147,13 +147,13 @@ pub enum Direction {
     Reverse,
 }
 
-/// The result of one chunk of a sweep.
+/// The result of one chunk of garbage collection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Swept {
     /// Versions removed.
     pub dropped: u64,
     /// Versions that a later horizon will release. If there are none and nothing is applied, no
-    /// sweep is needed.
+    /// further pass is needed.
     pub aging: u64,
 }
 

@@ -19,7 +19,7 @@ use crate::error::StoreError;
 
 /// The file that sled locks while the directory is open.
 const LOCK_FILE: &str = "db";
-const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_PAUSE: Duration = Duration::from_millis(1);
 
 /// A version store in sled.
@@ -116,7 +116,7 @@ impl Tree for SledTree {
         let lock_file = dir.join(LOCK_FILE);
         drop(self);
         let began = Instant::now();
-        while began.elapsed() < CLOSE_PATIENCE && is_locked(&lock_file) {
+        while began.elapsed() < CLOSE_TIMEOUT && is_locked(&lock_file) {
             std::thread::sleep(CLOSE_PAUSE);
         }
     }

@@ -266,7 +266,7 @@ fn a_walk_seeks_past_many_versions_of_one_key() {
 }
 
 #[test]
-fn a_sweep_keeps_the_versions_that_later_reads_need() {
+fn garbage_collection_keeps_the_versions_that_later_reads_need() {
     each(|name, store| {
         store
             .apply(&batch(&[
@@ -333,7 +333,7 @@ fn merges_of_fjall_leave_out_hidden_versions_but_no_tombstones() {
     assert_eq!(
         sweep_all(&store, 45, 100).dropped,
         3,
-        "what only a sweep can drop"
+        "what only garbage collection can drop"
     );
 }
 
@@ -373,8 +373,8 @@ fn versions_that_fjall_left_out_do_not_return_from_its_log() {
     let store = FjallStore::open(dir.path(), CACHE_BYTES).unwrap();
     store.expire(Timestamp(35)).unwrap();
     store.apply(&batch(&[("a", 30, None)])).unwrap();
-    // A batch of which merges leave nothing, and which is the last one in the files. fjall replays
-    // its log after the last batch in the files.
+    // A batch of which compactions leave nothing, and which is the last one in the files. fjall
+    // replays its log after the last batch in the files.
     store.apply(&batch(&[("a", 20, Some("x"))])).unwrap();
     store.merge();
     assert_eq!(sweep_all(&store, 45, 100).dropped, 1, "the tombstone");
@@ -384,7 +384,7 @@ fn versions_that_fjall_left_out_do_not_return_from_its_log() {
 }
 
 #[test]
-fn many_old_versions_of_one_key_are_swept_in_small_chunks() {
+fn many_old_versions_of_one_key_are_collected_in_small_chunks() {
     each(|name, store| {
         for timestamp in 1..=300 {
             store

@@ -53,7 +53,7 @@ async fn closures_do_not_outlive_a_restart() {
     let world = World::new();
     let store = Arc::new(MemoryStore::new());
     world.commit(AGO, &[("k", Some("1"))]);
-    // The sweep flushes the store.
+    // Garbage collection flushes the store.
     let config = meridian_storage::Config {
         sweep_interval_ms: 3_600_000,
         ..world.config()

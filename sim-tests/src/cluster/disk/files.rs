@@ -116,7 +116,7 @@ impl FaultyFiles {
         Self { files, dir, state }
     }
 
-    /// Opens a directory on the same disk. Its user finds out anew what it holds.
+    /// Opens a directory on the same disk. Its user finds out again what it holds.
     pub(super) fn subdirectory(&self, dir: String) -> Self {
         lock(&self.state).failed.remove(&dir);
         let (files, state) = (self.files.clone(), self.state.clone());

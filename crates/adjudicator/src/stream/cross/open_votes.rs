@@ -33,7 +33,7 @@ pub(in crate::stream) struct OutcomeQuestion {
 pub(in crate::stream) struct OpenVotes {
     by_attempt: BTreeMap<Attempt, OpenVote>,
     /// How long to wait for a home before asking it.
-    patience: Duration,
+    outcome_timeout: Duration,
     questions: Deadlines,
     /// How many questions are under way.
     asking: usize,
@@ -42,10 +42,10 @@ pub(in crate::stream) struct OpenVotes {
 }
 
 impl OpenVotes {
-    pub(in crate::stream) fn new(patience: Duration) -> Self {
+    pub(in crate::stream) fn new(outcome_timeout: Duration) -> Self {
         Self {
             by_attempt: BTreeMap::new(),
-            patience,
+            outcome_timeout,
             questions: Deadlines::default(),
             asking: 0,
             round_trips: BTreeMap::new(),
@@ -53,8 +53,8 @@ impl OpenVotes {
     }
 
     /// How long to wait for a home before asking it.
-    pub(in crate::stream) fn patience(&self) -> Duration {
-        self.patience
+    pub(in crate::stream) fn outcome_timeout(&self) -> Duration {
+        self.outcome_timeout
     }
 
     /// How long an outcome takes to come back from this home; zero while that is not known.
@@ -65,7 +65,7 @@ impl OpenVotes {
 
     /// The owner of another stream has answered a call of another kind, after so long.
     pub(in crate::stream) fn on_call_answered(&mut self, home: StreamId, took: Duration) {
-        if took <= self.patience {
+        if took <= self.outcome_timeout {
             self.round_trips.entry(home).or_default().on_call(took);
         }
     }
@@ -73,7 +73,7 @@ impl OpenVotes {
     /// This owner votes yes. A repeated yes is the same vote.
     pub(in crate::stream) fn add(&mut self, attempt: Attempt, start: Timestamp) {
         let now = Instant::now();
-        let ask_at = now + self.patience;
+        let ask_at = now + self.outcome_timeout;
         self.by_attempt.entry(attempt).or_insert_with(|| {
             self.questions.add(ask_at, attempt);
             OpenVote::new(start, now, ask_at)
@@ -103,7 +103,7 @@ impl OpenVotes {
     /// The next question about an outcome that is overdue.
     pub(in crate::stream) fn next_question(&mut self, at: Instant) -> Option<OutcomeQuestion> {
         while let Some(attempt) = self.questions.pop(at) {
-            let again = at + self.patience;
+            let again = at + self.outcome_timeout;
             if let Some(vote) = self.by_attempt.get_mut(&attempt) {
                 vote.ask_at = again;
                 self.questions.add(again, attempt);
@@ -149,7 +149,7 @@ impl OpenVotes {
         self.questions.remove(vote.ask_at, *attempt);
         if is_committed {
             // An outcome that had to be asked for says nothing about the round trip.
-            let took = vote.voted_at.elapsed().min(self.patience);
+            let took = vote.voted_at.elapsed().min(self.outcome_timeout);
             self.round_trips.entry(attempt.home).or_default().on_outcome(took);
         }
     }

@@ -22,12 +22,12 @@ const REQUESTED_FOR: Duration = Duration::from_secs(30);
 /// A range that comes back to this node within this time after it was handed back stays longer the
 /// next time.
 const SOON: Duration = Duration::from_secs(60);
-const LONGEST_PATIENCE: Duration = Duration::from_secs(60);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// What this process knows of the range's preferred owner while it owns the range itself.
 #[derive(Default)]
 pub(in crate::stream) struct Placement {
-    /// An operator asked for the move: it needs no patience, and is tried at least until then.
+    /// An operator asked for the move: it begins at once, and is tried at least until then.
     requested_until: Option<Instant>,
     next_question: Option<Instant>,
     /// The epoch of the owner whose question is under way.
@@ -37,7 +37,7 @@ pub(in crate::stream) struct Placement {
     /// Up to where the log was committed at the last question but one, and at the last.
     committed: (Lsn, Lsn),
     /// For how long every answer must have been yes.
-    patience: Duration,
+    backoff: Duration,
     /// When this process last handed the range to the preferred owner without a request.
     returned_at: Option<Instant>,
 }
@@ -46,12 +46,12 @@ impl Placement {
     /// This process has become the owner.
     pub(in crate::stream) fn begin(&mut self, at: Instant, return_after: Duration) {
         let is_soon = self.returned_at.is_some_and(|returned| at < returned + SOON);
-        let patience = match is_soon {
-            true => (self.patience * 2).min(LONGEST_PATIENCE),
+        let backoff = match is_soon {
+            true => (self.backoff * 2).min(MAX_BACKOFF),
             false => return_after,
         };
         *self = Self {
-            patience: patience.max(return_after),
+            backoff: backoff.max(return_after),
             returned_at: self.returned_at,
             ..Self::default()
         };
@@ -104,7 +104,7 @@ impl Placement {
             return false;
         }
         let since = *self.ready_since.get_or_insert(at);
-        self.is_requested(at) || at >= since + self.patience
+        self.is_requested(at) || at >= since + self.backoff
     }
 
     /// Too many ranges are being moved: asks again soon.

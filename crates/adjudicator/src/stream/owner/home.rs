@@ -46,8 +46,10 @@ impl Owner {
         let RangeRole::Home(home) = work.role else {
             return;
         };
-        let patience = Instant::now() + self.ctx.config.prepare_timeout() / 2;
-        let deadline = work.deadline.map_or(patience, |deadline| deadline.min(patience));
+        let vote_deadline = Instant::now() + self.ctx.config.prepare_timeout() / 2;
+        let deadline = work
+            .deadline
+            .map_or(vote_deadline, |deadline| deadline.min(vote_deadline));
         let mut written = work.written;
         written.extend(home.elsewhere);
         let pending = PendingCommit {

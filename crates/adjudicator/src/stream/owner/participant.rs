@@ -132,8 +132,8 @@ impl Owner {
     /// the record to be committed.
     pub(in crate::stream) fn on_decided(&mut self, attempt: Attempt, commit: Timestamp, at: Position) {
         if self.votes.begin_check(&attempt) {
-            let patience = self.votes.patience();
-            let check = calls::check_record(self.ctx.clone(), attempt, commit, at, patience);
+            let outcome_timeout = self.votes.outcome_timeout();
+            let check = calls::check_record(self.ctx.clone(), attempt, commit, at, outcome_timeout);
             self.calls.push(check.boxed());
         }
     }

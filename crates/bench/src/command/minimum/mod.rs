@@ -24,7 +24,7 @@ use crate::system::SystemKind;
 use crate::timer;
 use crate::workload::{Generators, Workload};
 
-/// The target for a put: at most this many times the minimum.
+/// The multiple of its minimum that a put may take, as the JSON form reports it.
 const TARGET: f64 = 1.5;
 const WORKLOADS: [Workload; 3] = [Workload::Put, Workload::Get, Workload::Txn];
 
@@ -147,10 +147,7 @@ async fn measure_all(running: &RunningSystems, args: &MinimumArgs, dir: &Path) -
 
 impl MinimumLatency {
     fn table(&self) -> String {
-        let put = format!(
-            "{}, {:.2} floors (aimed at: at most {})",
-            self.put_us, self.put_over_minimum, self.target
-        );
+        let put = format!("{}, {:.2} floors", self.put_us, self.put_over_minimum);
         let rows = [
             ("a record written and synced", self.fdatasync_us.to_string()),
             (

@@ -28,7 +28,7 @@ use crate::service::push::Wait;
 const RUN_DELAY: Duration = Duration::from_millis(100);
 /// How long a feed without urgent streams gathers entries. So a replica that is not read costs at
 /// most twenty batches a second, however many the node commits. A first read does not wait for it,
-/// because it opens the feed anew.
+/// because it reopens the feed.
 const GATHER: Duration = Duration::from_millis(50);
 
 pub(super) struct Filter {

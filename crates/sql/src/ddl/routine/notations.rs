@@ -311,7 +311,7 @@ impl Ddl<'_> {
         let oid = self.oid().await?;
         (routine.oid, routine.schema) = (oid, PG_CATALOG);
         self.put(Object::Routine(Arc::new(routine)));
-        // Definitions are bound anew for each statement, so they would follow it.
+        // Definitions are bound again for each statement, so they would follow it.
         let env = self.env();
         let users = may_redefine.then(|| Graph::new(&env).dependents(Target::Object(oid)));
         match users.unwrap_or_default().first() {

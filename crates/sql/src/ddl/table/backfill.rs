@@ -218,7 +218,7 @@ impl Ddl<'_> {
                 .filter(|column| column.id >= old.next_column)
                 .cloned(),
         );
-        new.storage = match self.run.txn.write_ahead().await? {
+        new.storage = match self.run.txn.begin_bulk_load().await? {
             Some(number) => number,
             None => self.oid().await?.0,
         };

@@ -93,7 +93,7 @@ impl Ddl<'_> {
     }
 
     pub(super) async fn load_result(&mut self, mut table: Table, query: &Nested) -> SqlResult<()> {
-        if let Some(number) = self.run.txn.write_ahead().await? {
+        if let Some(number) = self.run.txn.begin_bulk_load().await? {
             table.storage = number;
         }
         self.put_table(table.clone());

@@ -182,7 +182,7 @@ impl Ddl<'_> {
                     "a deferrable constraint on an index that a foreign key uses",
                 ));
             }
-            // Its entries have another form, so they are built anew.
+            // Its entries have another form, so they are rebuilt.
             self.delete_index(table, index.id).await?;
             index.id = next_index_id(table);
             table.indexes.retain(|known| known.oid != index.oid);

@@ -1,4 +1,4 @@
-//! REINDEX: builds indexes anew while others write.
+//! REINDEX: rebuilds indexes while others write.
 //!
 //! A new index is built beside the old one, as for CREATE INDEX. When it is complete, the old one
 //! takes over its entries, and keeps its name, number and constraint. The index that holds the rows
@@ -119,7 +119,7 @@ impl Ddl<'_> {
         Ok((tables, None))
     }
 
-    /// Builds one index of a table anew, or all.
+    /// Rebuilds one index of a table, or all.
     async fn rebuild(&mut self, old: Table, only: Option<Oid>, is_verbose: bool) -> SqlResult<()> {
         let is_replaced = |id: u32| old.indexes.iter().any(|index| index.replaces == Some(id));
         let is_wanted = |index: &&Index| {

@@ -108,10 +108,10 @@ impl Engine {
         }
         let mut built = None;
         match open.catalog.index(index) {
-            // With its table, the old index was built anew, too.
+            // With its table, the old index was rebuilt, too.
             None if job.is_replacement => job.state = JobState::Done,
             None => job.state = JobState::Dropped,
-            // The table was emptied or written anew.
+            // The table was truncated or rewritten.
             Some((_, found)) if !found.is_building => job.state = JobState::Done,
             Some(_) if job.builder != builder && job.builder != 0 && !takes_over => {
                 return Ok(Written::Nothing(Step::Busy(job)));

@@ -25,7 +25,7 @@ const MAX_ROW: usize = 1 << 30;
 /// A larger buffer is given back once its row is read.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// A table whose rows are not committed ahead yet.
+/// A table whose bulk load has not begun yet.
 pub(super) struct CopyTable {
     pub(super) table: Arc<Table>,
     /// The positions of the columns.
@@ -61,7 +61,7 @@ pub(in crate::engine) struct CopyIn {
     pub(super) refusal: Option<SqlError>,
     /// The table until the first rows are written.
     pub(super) target: Option<CopyTable>,
-    /// The table if its rows are committed ahead, and the transaction could run again before.
+    /// The table if it is bulk-loaded, and the transaction could run again before.
     pub(super) bulk_load: Option<Arc<Table>>,
     pub(super) has_filter: bool,
     pub(super) has_triggers: bool,

@@ -211,8 +211,8 @@ impl Transaction for DatabaseTransaction {
         self.inner.count(start, end)
     }
 
-    fn write_ahead(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
-        self.inner.write_ahead()
+    fn begin_bulk_load(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
+        self.inner.begin_bulk_load()
     }
 
     fn may_overflow(&self, count: usize, bytes: usize) -> bool {

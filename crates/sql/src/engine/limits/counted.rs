@@ -122,7 +122,7 @@ impl Transaction for Counted {
     }
 
     /// DSQL has no bulk loads.
-    fn write_ahead(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
+    fn begin_bulk_load(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
         Box::pin(async { Ok(None) })
     }
 

@@ -1,4 +1,4 @@
-//! A short cut for functions in SQL that compute one expression from their arguments.
+//! A fast path for functions in SQL that compute one expression from their arguments.
 //!
 //! The first call takes the usual way, which checks rights and makes the plan. Further calls from
 //! the same place evaluate its expression directly, while nothing has changed that it depends on.
@@ -64,7 +64,7 @@ impl Spi {
 }
 
 impl Host {
-    /// The result of a call, if the short cut applies.
+    /// The result of a call, if the fast path applies.
     pub(super) fn by_formula(
         &self,
         env: &Env,

@@ -1,8 +1,8 @@
 //! Checkpoints of a store that changes while it is copied: entries are applied, ranges closed, and
-//! versions swept.
+//! garbage collected.
 //!
 //! Two streams write the same keys, as after a split or merge, so versions of a key are applied out
-//! of order. Of the versions that a sweep removes together, the journal may deliver only some
+//! of order. Of the versions that the collector removes together, the journal may deliver only some
 //! again.
 
 use std::collections::{BTreeMap, BTreeSet};

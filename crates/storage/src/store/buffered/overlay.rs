@@ -1,4 +1,4 @@
-//! Lays changes over older records.
+//! Overlays older records with changes.
 
 use std::cmp::Ordering;
 

@@ -113,7 +113,7 @@ impl<S: AsRef<[u8]> + Clone> Table<S> {
 }
 
 /// The changes between two bounds. It may show later values, but no later removals: a removal can
-/// rely on a merge that the reader's snapshot of the engine does not have yet.
+/// rely on a compaction that the reader's snapshot of the engine does not have yet.
 pub(super) fn range<S: Clone>(
     table: Option<Arc<Table<S>>>,
     start: &Bound<Vec<u8>>,

@@ -224,8 +224,8 @@ impl VersionStore for CachedStore {
         walk.run()
     }
 
-    /// The cache stays valid: of the newest versions, a sweep removes only tombstones, with
-    /// everything that they hide.
+    /// The cache stays valid: of the newest versions, garbage collection removes only tombstones,
+    /// with everything that they hide.
     fn sweep(
         &self,
         range: &KeyRange,

@@ -209,7 +209,7 @@ impl Spans {
     }
 
     /// Removes the spans of these keys that are empty or hold tombstones which the engine has
-    /// swept. Scans of a queue would otherwise step over every row that it ever had.
+    /// removed. Scans of a queue would otherwise step over every row that it ever had.
     pub fn swept(&mut self, keys: &KeyRange, below: Timestamp) {
         self.changes += 1;
         let first = self

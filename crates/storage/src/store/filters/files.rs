@@ -1,4 +1,4 @@
-//! Builds a filter for each file that is often searched in vain.
+//! Builds a Bloom filter for each file that is often searched in vain.
 //!
 //! A filter costs a reading of its file. So a store that is only written builds none, and the
 //! oldest files, in which most searches succeed, get theirs only if missing keys are looked up.
@@ -39,7 +39,8 @@ pub(in crate::store) struct FileFilters {
 }
 
 struct Builder {
-    /// Takes a file only while the thread is idle: a waiting file would stay on disk after a merge.
+    /// Takes a file only while the thread is idle: a waiting file would stay on disk after a
+    /// compaction.
     wanted: SyncSender<(Table, Arc<FileState>)>,
     thread: JoinHandle<()>,
 }
@@ -59,7 +60,7 @@ impl FileFilters {
             for (file, state) in files {
                 match build(&file) {
                     Ok(filter) => drop(state.filter.set(filter)),
-                    // A read or a merge that needs the same block reports the error.
+                    // A read or a compaction that needs the same block reports the error.
                     Err(error) => tracing::debug!(%error, file = file.id(), "no filter was built"),
                 }
             }
@@ -107,7 +108,7 @@ impl FileFilters {
         }
     }
 
-    /// Begins to count for a file, and forgets those that were merged away.
+    /// Begins to count for a file, and forgets those that were compacted away.
     fn add(&self, file: &Table, tree: &AnyTree) -> Arc<FileState> {
         let current = tree.current_version();
         let mut files = self.files.write().unwrap_or_else(PoisonError::into_inner);

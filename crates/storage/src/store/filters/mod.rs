@@ -4,7 +4,7 @@
 //! of every level. So these filters hold keys without their timestamps. They are only in memory.
 //!
 //! ```text
-//! key ──> perhaps in a table in memory? ──yes──> fjall's own search
+//! key ──> perhaps in a memtable? ──yes──> fjall's own search
 //!              └─no──> the files whose filters admit it, merged as fjall merges them
 //! ```
 //! Caveat: this uses parts of lsm-tree, the tree within fjall, that are hidden from its
@@ -43,7 +43,7 @@ impl FilterLimits {
             file_bytes: cache_bytes / 2,
             // Searches in vain on a disk have then cost about as much as reading the whole file.
             records_per_miss: 256,
-            // Fewer than a table in memory usually holds.
+            // Fewer than a memtable usually holds.
             unflushed_records: 100_000,
         }
     }
@@ -134,7 +134,7 @@ impl KeyFilters {
         }
         let newest = MvccStream::new(Merger::new(found));
         Some(newest.filter_map(move |record| {
-            // fjall deletes a merged file when its last reader lets go of it.
+            // fjall deletes a compacted file when its last reader lets go of it.
             let _held = &files;
             match record {
                 Ok(record) if record.key.is_tombstone() => None,

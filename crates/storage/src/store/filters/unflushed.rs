@@ -1,7 +1,7 @@
-//! Knows which keys may be in fjall's tables in memory, which only fjall can search by range.
+//! Knows which keys may be in fjall's memtables, which only fjall can search by range.
 //!
 //! Invariant: from before its commit until it is in a file, the key of a record is in one of the
-//! filters. fjall writes out its tables in the order of their sequence numbers, also before it
+//! filters. fjall flushes its memtables in the order of their sequence numbers, also before it
 //! ingests a file. So if any file has a number, all records with lower numbers are in files too.
 
 use std::sync::atomic::{AtomicBool, Ordering};

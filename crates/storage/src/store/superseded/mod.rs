@@ -1,11 +1,11 @@
-//! Keeps superseded versions in files that no merge rewrites, so that a store which holds minutes
-//! of versions costs no more to write than a new one.
+//! Keeps superseded versions in files that no compaction rewrites, so that a store which holds
+//! minutes of versions costs no more to write than a new one.
 //!
 //! ```text
 //! periods        │ 12:00                  │ 12:02
 //! versions of k  │ k@10   k@40   k@90     │ k@130   k@150
 //! the engine     │               k@90     │         k@150     the last one of each period stays
-//! runs           │ k@10   k@40            │ k@130             written once, by a merge
+//! runs           │ k@10   k@40            │ k@130             written once, by a compaction
 //! ```
 //! A run is deleted whole when the horizon has left its periods. A read needs only the runs of its
 //! own period, and a read of the present needs none.
@@ -13,8 +13,8 @@
 //! Invariants:
 //! - A run is durable and readable before the engine loses its versions. So a reader must open the
 //!   engine's range first, and the runs afterwards.
-//! - Sweeps and purges do not see runs. So they stay out of a period while a run may hold a version
-//!   at or before the horizon, and runs are not read for periods that the horizon has left.
+//! - Garbage collection does not see runs. So it stays out of a period while a run may hold a
+//!   version at or before the horizon, and runs are not read for periods that the horizon has left.
 //!
 //! Before its first run, a store takes format 3. Older programs refuse it, but can still restore
 //! the store from its checkpoint.
@@ -39,10 +39,11 @@ use run::Run;
 
 /// The length of a period in nanoseconds. Part of the format.
 pub(super) const PERIOD: u64 = 120_000_000_000;
-/// At these limits, as with a retention of hours, merges keep all versions in the engine.
+/// At these limits, as with a retention of hours, compactions keep all versions in the engine.
 const MAX_RUNS: usize = 256;
 const MAX_INDEX_BYTES: usize = 64 << 20;
-/// A merge first keeps so many bytes that it could move, because small runs would save nothing.
+/// A compaction first keeps so many bytes that it could move, because small runs would save
+/// nothing.
 const KEPT_BYTES: usize = 1 << 20;
 
 /// The runs of one store.
@@ -53,7 +54,7 @@ pub struct Superseded {
     until: AtomicU64,
     /// Held while the list of runs is written.
     control: Mutex<Control>,
-    /// A merge would have begun a run, but the store's format does not allow it yet.
+    /// A compaction would have begun a run, but the store's format does not allow it yet.
     is_wanted: AtomicBool,
     is_allowed: AtomicBool,
     kept_bytes: usize,
@@ -63,7 +64,7 @@ pub struct Superseded {
 
 #[derive(Default)]
 struct Control {
-    /// Merges may move the versions after this. `None` until [`Superseded::advance`].
+    /// Compactions may move the versions after this. `None` until [`Superseded::advance`].
     after: Option<Timestamp>,
     /// The newest commit that a restore has removed.
     cleared: Timestamp,
@@ -87,13 +88,13 @@ impl Superseded {
         }
     }
 
-    /// Lets merges move even a single version.
+    /// Lets compactions move even a single version.
     #[cfg(test)]
     pub(super) fn eager(dir: &Path) -> Self {
         Self::eager_with_period(dir, PERIOD)
     }
 
-    /// Lets merges move even a single version, with periods of so many nanoseconds.
+    /// Lets compactions move even a single version, with periods of so many nanoseconds.
     pub(super) fn eager_with_period(dir: &Path, period: u64) -> Self {
         Self {
             kept_bytes: 0,
@@ -130,7 +131,7 @@ impl Superseded {
         list::create(&self.dir)
     }
 
-    /// Opens the runs of a store that has the format, and allows merges to add more.
+    /// Opens the runs of a store that has the format, and allows compactions to add more.
     pub(super) fn open(&self) -> io::Result<()> {
         let mut control = self.control();
         let listed = list::read(&self.dir)?;
@@ -142,8 +143,8 @@ impl Superseded {
         Ok(())
     }
 
-    /// Keeps merges from moving versions at or before `through`. A merge can meet records that
-    /// were removed, and must not revive them.
+    /// Keeps compactions from moving versions at or before `through`. A compaction can meet records
+    /// that were removed, and must not revive them.
     ///
     /// The first call after a start or a restore also rules out everything until `now`: earlier
     /// programs and unfinished restores leave no note of what they removed.

@@ -1,4 +1,4 @@
-//! Chooses the versions that one merge moves out of the engine, and writes them to a run.
+//! Chooses the versions that one compaction moves out of the engine, and writes them to a run.
 
 use std::fs;
 use std::io;
@@ -18,8 +18,8 @@ struct Successors {
 }
 
 impl Successors {
-    /// The successor of this version. Must be called for the versions in order. A merge may meet
-    /// one twice, if the journal delivered it again.
+    /// The successor of this version. Must be called for the versions in order. A compaction may
+    /// meet one twice, if the journal delivered it again.
     fn of(&mut self, prefix: &[u8], timestamp: Timestamp) -> Option<Timestamp> {
         let previous = std::mem::replace(&mut self.previous, timestamp);
         if self.prefix != prefix {
@@ -30,7 +30,7 @@ impl Successors {
     }
 }
 
-/// The part of one merge that moves versions. If it is dropped unfinished, its run is removed.
+/// The part of one compaction that moves versions. If it is dropped unfinished, its run is removed.
 pub struct Mover {
     store: Arc<Superseded>,
     successors: Successors,
@@ -44,7 +44,7 @@ pub struct Mover {
 }
 
 impl Mover {
-    /// Begins a merge. Takes no lock, because fjall's readers may wait for this call.
+    /// Begins a compaction. Takes no lock, because fjall's readers may wait for this call.
     pub fn new(store: Arc<Superseded>) -> Self {
         Self {
             store,
@@ -75,7 +75,7 @@ impl Mover {
         }
     }
 
-    /// Makes the run durable and readable. If this fails, the merge must not count.
+    /// Makes the run durable and readable. If this fails, the compaction must not count.
     pub fn finish(mut self) -> io::Result<()> {
         let Some(writer) = self.writer.take() else {
             return Ok(());

@@ -89,7 +89,8 @@ proptest! {
     }
 }
 
-/// A sweep removes a tombstone when what it hides is gone. An older range may still have that.
+/// Garbage collection removes a tombstone when what it hides is gone. An older range may still have
+/// that.
 #[test]
 fn an_open_range_sees_no_later_removal() {
     // Whether the table goes to the engine after the first value, the second one, and the removals.

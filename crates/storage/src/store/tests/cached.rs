@@ -110,7 +110,7 @@ fn scans_are_cached_unless_a_write_overtakes_them() {
     cached.apply(&batch(&[("k", 30, None)])).unwrap();
     assert_eq!(count(35), 1);
     sweep_all(&*cached, 35, 9);
-    assert_eq!(count(35), 0, "a swept tombstone leaves the cache too");
+    assert_eq!(count(35), 0, "a collected tombstone leaves the cache too");
 }
 
 #[test]

@@ -1,5 +1,6 @@
-//! Kills a process while fjall's own threads compact beside sweeps, purges and the expiry of runs,
-//! and compares what is left with a model. Simulations run all this too, but one step at a time.
+//! Kills a process while fjall's own threads compact beside garbage collection and the expiry of
+//! runs, and compares what is left with a model. Simulations run all this too, but one step at a
+//! time.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -43,7 +43,7 @@ fn value(at: u64) -> Bytes {
     format!("{at:08}").repeat(200).into()
 }
 
-/// Batch `lsn`: five versions at five timestamps. They are large, so that tables are written out
+/// Batch `lsn`: five versions at five timestamps. They are large, so that memtables are flushed
 /// during the test.
 fn entry(lsn: u64) -> AppliedBatch {
     let versions = (lsn * WIDTH..(lsn + 1) * WIDTH).map(|at| VersionWrite {
@@ -119,7 +119,7 @@ fn a_killed_process_leaves_whole_batches_without_gaps() {
     }
 }
 
-/// Runs in the process that is killed. It spends most of its time in merges that write runs.
+/// Runs in the process that is killed. It spends most of its time in compactions that write runs.
 #[test]
 fn merges_until_it_is_killed() {
     let Some(dir) = std::env::var_os(DIR) else {
@@ -231,8 +231,8 @@ fn a_commit_does_not_block_on_an_engine_without_progress() {
         store.rotate();
         failed
     });
-    let failed = failed.expect("nothing is written out").to_string();
-    assert!(failed.contains("nothing was written out"), "{failed}");
+    let failed = failed.expect("no memtable is flushed").to_string();
+    assert!(failed.contains("no memtable was flushed"), "{failed}");
 }
 
 fn copy(from: &Path, to: &Path) {

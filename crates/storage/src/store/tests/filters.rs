@@ -214,7 +214,7 @@ fn a_search_sees_every_finished_commit_while_files_come_and_go() {
 enum Step {
     Commit(BTreeMap<Place, bool>),
     Ingest(Place),
-    /// The table in memory is full, and waits to be written out.
+    /// The memtable is full, and waits to be flushed.
     Seal,
     /// Writes out only the tables that wait.
     FlushSealed,

@@ -1,4 +1,4 @@
-//! Applies, sweeps partly, flushes and crashes in any order.
+//! Applies, collects some garbage, flushes and crashes in any order.
 
 use proptest::prelude::*;
 
@@ -8,8 +8,8 @@ use super::*;
 enum Step {
     /// Applies this many more entries of the log in one batch.
     Apply(usize),
-    /// Sweeps below this fraction of the applied entries, in chunks of this many steps, but runs
-    /// only the first few chunks.
+    /// Collects the garbage below this fraction of the applied entries, in chunks of this many
+    /// steps, but runs only the first few chunks.
     Sweep {
         below: prop::sample::Index,
         max_steps: usize,
@@ -17,7 +17,7 @@ enum Step {
     },
     /// Raises the horizon to this fraction of the applied entries.
     Expire(prop::sample::Index),
-    /// Lets the engine merge its files, if it does that.
+    /// Lets the engine compact its files, if it does that.
     Merge,
     Flush,
     /// Crashes. This many changes since the last flush survive.
@@ -114,7 +114,7 @@ fn run_steps(store: &dyn VersionStore, act: impl Fn(&Step), log: &[(bool, bool)]
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
-    /// Positions, horizon and versions match after any crash and after a partial sweep.
+    /// Positions, horizon and versions match after any crash and after partial garbage collection.
     #[test]
     fn positions_horizon_and_versions_always_match(
         log in prop::collection::vec((prop::bool::weighted(0.2), any::<bool>()), 1..60),

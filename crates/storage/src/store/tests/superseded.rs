@@ -69,7 +69,7 @@ fn one_busy_key() -> Model {
     }
 }
 
-/// A store with [`one_busy_key`]. Its next merge moves versions.
+/// A store with [`one_busy_key`]. Its next compaction moves versions.
 fn written(dir: &Path) -> (FjallStore, Model) {
     let store = FjallStore::open_eager(dir).unwrap();
     store.release(at(0), at(0)).unwrap();
@@ -222,8 +222,8 @@ fn a_missing_or_changed_file_is_damage() {
 }
 
 /// Replaces the versions at the ticks 3 and 4 by another journal's at 2, while the clock is at 1.
-/// Then merges with this horizon, and with the removed records still in the files. The position in
-/// the old journal is at `last_commit`: an unfinished restore leaves versions beyond it.
+/// Then compacts with this horizon, and with the removed records still in the files. The position
+/// in the old journal is at `last_commit`: an unfinished restore leaves versions beyond it.
 fn merges_after_a_restore_keep_the_new_journal(horizon: u64, restarts: bool, last_commit: u64) {
     let dir = tempfile::tempdir().unwrap();
     let mut store = FjallStore::open_eager(dir.path()).unwrap();
@@ -261,7 +261,7 @@ fn merges_after_a_restore_keep_the_new_journal(horizon: u64, restarts: bool, las
     store.end_restore(&BTreeMap::new(), at(0)).unwrap();
     store.expire(at(horizon)).unwrap();
     store.release(at(horizon), at(1)).unwrap();
-    // No reader outlives a restart, so fjall's own merge may not meet the removed record then.
+    // No reader outlives a restart, so fjall's own compaction may not meet the removed record then.
     let mut merge = store.tree.merges().unwrap().begin();
     let drops = [4, 2].map(|ticks| merge.drops(&encoding::version(&key(0).0, at(ticks))));
     store.merge();
@@ -284,7 +284,7 @@ fn removed_versions_of_another_journal_hide_nothing() {
     }
 }
 
-/// Runs without an engine, which allow merges to move the versions after tick 0.
+/// Runs without an engine, which allow compactions to move the versions after tick 0.
 fn runs(dir: &Path) -> Arc<Superseded> {
     let runs = Arc::new(Superseded::eager(dir));
     runs.create().and_then(|()| runs.open()).unwrap();
@@ -292,7 +292,7 @@ fn runs(dir: &Path) -> Arc<Superseded> {
     runs
 }
 
-/// Which of these versions of one key the merge moves.
+/// Which of these versions of one key the compaction moves.
 fn moved(mover: &mut Mover, ticks: &[u64]) -> Vec<u64> {
     let takes = |ticks: &u64| mover.takes(&encoding::version(b"k", at(*ticks)), b"v").unwrap();
     ticks.iter().copied().filter(takes).collect()
@@ -387,7 +387,7 @@ fn reads_of_the_past_are_right_while_merges_move_their_versions() {
     });
 }
 
-/// `fixtures/store-3.tar.gz` is the store of [`written`] after its merge.
+/// `fixtures/store-3.tar.gz` is the store of [`written`] after its compaction.
 #[test]
 fn a_released_store_with_runs_opens() {
     let dir = tempfile::tempdir().unwrap();
@@ -408,7 +408,7 @@ enum Step {
     /// The journal delivers so many of the last versions again.
     Redeliver(usize),
     Merge,
-    /// Moves the horizon to so many ticks ago, and sweeps and purges as retention does.
+    /// Moves the horizon to so many ticks ago, and collects garbage as retention does.
     Retain(u64),
     Restart,
     /// Restores the store from a journal that lacks this key.

@@ -1,12 +1,14 @@
-//! Decides which versions an engine leaves out when it merges its files: those that no read can see
-//! any more (R6). This needs no write, while a sweep must read and delete each version.
+//! Decides which versions an engine leaves out when it compacts its files: those that no read can
+//! see any more (R6). This needs no write, while garbage collection must read and delete each
+//! version.
 //!
 //! ```text
-//! k@50   k@30   k@20   k@10        a merge meets the newest first; horizon 35
+//! k@50   k@30   k@20   k@10        compaction meets the newest first; horizon 35
 //! keep   keep   drop   drop        reads from 35 on see k@30, which hides the rest
 //! ```
-//! Caveat: a merge sees only some of the files. So the version that hides others always stays, even
-//! if it is a tombstone, because a hidden version may be in another file. Sweeps remove tombstones.
+//! Caveat: a compaction sees only some of the files. So the version that hides others always stays,
+//! even if it is a tombstone, because a hidden version may be in another file. Garbage collection
+//! removes tombstones.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,8 +18,8 @@ use meridian_types::mutation::{Rule, is_broken};
 
 use crate::store::encoding;
 
-/// The horizon for all merges of a store, and the number of versions that they left out. Clones
-/// share it.
+/// The horizon for all compactions of a store, and the number of versions that they left out.
+/// Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct MergeHorizon(Arc<MergeState>);
 
@@ -29,14 +31,15 @@ struct MergeState {
 }
 
 impl MergeHorizon {
-    /// Raises the horizon for merges that begin later. It must be durable already, because versions
-    /// that merges leave out do not come back if a crash loses the last batches.
+    /// Raises the horizon for compactions that begin later. It must be durable already, because
+    /// versions that compactions leave out do not come back if a crash loses the last batches.
     pub(super) fn raise_horizon(&self, to: Timestamp) {
         self.0.horizon.fetch_max(to.0, Ordering::SeqCst);
     }
 
-    /// Tells merges that begin later the newest commit that a restore has removed. A merge can meet
-    /// a removed version, which may be of another journal. So versions up to it hide nothing.
+    /// Tells compactions that begin later the newest commit that a restore has removed. A
+    /// compaction can meet a removed version, which may be of another journal. So versions up to it
+    /// hide nothing.
     pub(super) fn raise_cleared(&self, to: Timestamp) {
         self.0.cleared.fetch_max(to.0, Ordering::SeqCst);
     }
@@ -46,7 +49,7 @@ impl MergeHorizon {
         self.0.dropped.swap(0, Ordering::Relaxed)
     }
 
-    /// Begins a merge.
+    /// Begins a compaction.
     pub fn begin(&self) -> Merge {
         Merge {
             horizon: Timestamp(self.0.horizon.load(Ordering::SeqCst)),
@@ -58,7 +61,7 @@ impl MergeHorizon {
     }
 }
 
-/// One merge.
+/// One compaction.
 #[derive(Debug)]
 pub struct Merge {
     horizon: Timestamp,
@@ -114,8 +117,8 @@ mod tests {
     }
 
     proptest! {
-        /// Each merge sees only some versions, and none changes the result of a read at or after
-        /// the horizon.
+        /// Each compaction sees only some versions, and none changes the result of a read at or
+        /// after the horizon.
         #[test]
         fn merges_leave_out_only_invisible_versions(
             versions in prop::collection::btree_set((0..3_u8, 1..20_u64), 1..40),
@@ -148,7 +151,7 @@ mod tests {
             places.retain(|place| !last.drops(place));
             let old = |key| versions.range((key, 0)..=(key, horizon)).count();
             let hidden: usize = (0..3).map(|key| old(key).saturating_sub(1)).sum();
-            prop_assert_eq!(places.len(), all.len() - hidden, "a merge of all files leaves no hidden version");
+            prop_assert_eq!(places.len(), all.len() - hidden, "a full compaction leaves no hidden version");
         }
     }
 }

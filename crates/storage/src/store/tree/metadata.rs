@@ -34,8 +34,8 @@ impl<T: Tree> TreeStore<T> {
         })
     }
 
-    /// The newest commit that a restore has removed. Merges may still meet versions up to it, which
-    /// may be those of another journal.
+    /// The newest commit that a restore has removed. Compactions may still meet versions up to it,
+    /// which may be those of another journal.
     pub(super) fn newest_cleared(&self) -> Result<Timestamp> {
         self.timestamp(encoding::CLEARED_KEY, "the newest removed commit")
     }

@@ -1,7 +1,7 @@
 //! A version store on any ordered map of bytes: the code that all engines share.
 //!
 //! ```text
-//! VersionStore  <──  TreeStore<T>: encoding, walks, sweeps, metadata      <──  T: Tree, an engine's own file
+//! VersionStore  <──  TreeStore<T>: encoding, walks, garbage collection, metadata  <──  T: Tree, an engine's own file
 //! ```
 //! Caveats: nothing relies on an engine's flush; batches that a crash loses are read from the
 //! journal again. Damaged stores are not repaired: the next start moves them aside and restores the
@@ -126,12 +126,13 @@ pub trait Tree: Sized + Send + Sync + 'static {
     /// Writes committed batches to disk.
     fn flush(&self) -> std::result::Result<(), Self::Error>;
 
-    /// Controls which versions the engine's merges leave out. `None` if it has no such merges.
+    /// Controls which versions the engine's compactions leave out. `None` if it has no such
+    /// compactions.
     fn merges(&self) -> Option<&MergeHorizon> {
         None
     }
 
-    /// The versions that the engine's merges have moved out of it. `None` if they never do.
+    /// The versions that the engine's compactions have moved out of it. `None` if they never do.
     fn superseded(&self) -> Option<&Superseded> {
         None
     }
@@ -291,8 +292,8 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         self.put_progress(&mut batch, &applied.progress);
         if applied.progress.is_empty() && self.tree.merges().is_some() {
             // After a restart, the engine replays its log from the last batch that its files
-            // contain. If merges left out a whole batch, that batch would return. So every batch
-            // leaves at least one record that merges keep.
+            // contain. If compactions left out a whole batch, that batch would return. So every
+            // batch leaves at least one record that compactions keep.
             self.tree
                 .insert(&mut batch, encoding::BATCH_MARK_KEY, Vec::new().into());
         }

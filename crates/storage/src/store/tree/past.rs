@@ -38,8 +38,8 @@ impl<T: Tree> TreeStore<T> {
         Ok(runs.with(stored, || (start, end)))
     }
 
-    /// Takes the format with runs, once a merge has wanted to write one. Older programs read the
-    /// store until then.
+    /// Takes the format with runs, once a compaction has wanted to write one. Older programs read
+    /// the store until then.
     pub(super) fn allow_runs_if_wanted(&self) -> Result<()> {
         let Some(runs) = self.tree.superseded().filter(|runs| runs.is_wanted()) else {
             return Ok(());
@@ -50,8 +50,8 @@ impl<T: Tree> TreeStore<T> {
         self.io(runs.open())
     }
 
-    /// Tells merges that a restore removes the versions up to `cleared`, and deletes all runs. The
-    /// store must be durably incomplete.
+    /// Tells compactions that a restore removes the versions up to `cleared`, and deletes all runs.
+    /// The store must be durably incomplete.
     pub(super) fn disown_through(&self, cleared: Timestamp) -> Result<()> {
         if let Some(merges) = self.tree.merges() {
             merges.raise_cleared(cleared);

@@ -1,4 +1,4 @@
-//! Sweeps: removes versions that no read can see any more.
+//! One pass of garbage collection: removes versions that no read can see any more.
 
 use std::ops::Bound;
 
@@ -122,7 +122,7 @@ impl<T: Tree> TreeStore<T> {
     }
 }
 
-/// The state of a sweep within one key.
+/// The state of a pass within one key.
 struct SweepState<S> {
     group: KeyVersions,
     /// The newest version at or before `below`, if it is a tombstone. It is removed only together

@@ -1,11 +1,11 @@
-//! Limits the time that a request to an object store may make no progress. A limit for the whole
-//! request would fail large files on a slow link, however often they are sent.
+//! The idle timeout of requests to an object store: how long one may make no progress. A timeout
+//! for the whole request would fail large files on a slow link, however often they are sent.
 //!
 //! | phase | ends |
 //! |---|---|
 //! | sending | when the peer takes no byte for 30 s: reqwest sets `TCP_USER_TIMEOUT` on Linux |
-//! | the answer to an upload | after the patience, plus the time of the upload at a very low rate |
-//! | any other answer | when no byte arrives within the patience |
+//! | the answer to an upload | after the idle timeout, plus the time of the upload at a very low rate |
+//! | any other answer | when no byte arrives within the idle timeout |
 //!
 //! The client cannot see when an upload has left the buffers of the kernel and of proxies, so the
 //! wait for its answer cannot count from then.
@@ -23,9 +23,9 @@ const SLOWEST_BYTES_PER_S: f64 = 8_192.0;
 
 /// How long a request may make no progress.
 #[derive(Debug)]
-pub(super) struct Patience(pub Duration);
+pub(super) struct IdleTimeout(pub Duration);
 
-impl HttpConnector for Patience {
+impl HttpConnector for IdleTimeout {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let (connector, unlimited) = (
             ReqwestConnector::default(),
@@ -34,7 +34,7 @@ impl HttpConnector for Patience {
         Ok(HttpClient::new(Clients {
             uploads: connector.connect(&unlimited)?,
             others: connector.connect(&unlimited.with_read_timeout(self.0))?,
-            patience: self.0,
+            idle_timeout: self.0,
         }))
     }
 }
@@ -44,7 +44,7 @@ struct Clients {
     /// Without a read timeout, which would also run while the request is sent.
     uploads: HttpClient,
     others: HttpClient,
-    patience: Duration,
+    idle_timeout: Duration,
 }
 
 #[tonic::async_trait]
@@ -58,7 +58,7 @@ impl HttpService for Clients {
             let (head, body) = self.uploads.execute(request).await?.into_parts();
             Ok(HttpResponse::from_parts(head, body.bytes().await?.into()))
         };
-        let limit = self.patience + Duration::from_secs_f64(bytes as f64 / SLOWEST_BYTES_PER_S);
+        let limit = self.idle_timeout + Duration::from_secs_f64(bytes as f64 / SLOWEST_BYTES_PER_S);
         let answer = tokio::time::timeout(limit, answer).await;
         answer.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?
     }
@@ -74,8 +74,8 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(2);
-    /// A slow transfer has so many pieces, and lasts longer than the patience.
+    const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+    /// A slow transfer has so many pieces, and lasts longer than the idle timeout.
     const PIECES: u32 = 30;
     const PIECE: [u8; 16_384] = [7; _];
     const BYTES: usize = PIECE.len() * PIECES as usize;
@@ -103,7 +103,7 @@ mod tests {
                 true => _ = stream.read_exact(&mut PIECE.clone()).await.unwrap(),
                 false => stream.write_all(&PIECE).await.unwrap(),
             }
-            sleep(PATIENCE * 3 / 2 / PIECES).await;
+            sleep(IDLE_TIMEOUT * 3 / 2 / PIECES).await;
         }
         if is_put {
             stream.write_all(ok.as_bytes()).await.unwrap();
@@ -119,7 +119,9 @@ mod tests {
                 tokio::spawn(answer(socket.accept().await.unwrap().0));
             }
         });
-        let options = ClientOptions::new().with_allow_http(true).with_timeout(PATIENCE);
+        let options = ClientOptions::new()
+            .with_allow_http(true)
+            .with_timeout(IDLE_TIMEOUT);
         AmazonS3Builder::new()
             .with_client_options(
                 options.with_config(object_store::ClientConfigKey::NoSystemCertificates, "true"),
@@ -132,7 +134,7 @@ mod tests {
                 max_retries: 0,
                 ..RetryConfig::default()
             })
-            .with_http_connector(Patience(PATIENCE))
+            .with_http_connector(IdleTimeout(IDLE_TIMEOUT))
             .build()
             .unwrap()
     }

@@ -17,7 +17,7 @@ use meridian_sql::types::text;
 use meridian_types::TableKey;
 
 /// The status is needed most when the cluster cannot answer reads.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer values are cut.
 const VALUE_CHARS: usize = 40;
 
@@ -60,7 +60,7 @@ pub struct KeyNames {
 impl KeyNames {
     /// The names for the borders in a status. Reads nothing unless one lies in a table.
     pub async fn of(client: &Client, nodes: &[NodeStatus]) -> Self {
-        match tokio::time::timeout(PATIENCE, Self::read(client, databases_of_borders(nodes))).await {
+        match tokio::time::timeout(CATALOG_TIMEOUT, Self::read(client, databases_of_borders(nodes))).await {
             Ok(Ok(names)) => names,
             failed => Self {
                 is_refused: matches!(failed, Ok(Err(error)) if error.is_lasting()),

@@ -329,7 +329,7 @@ fn hops_of(trace: &Trace) -> Vec<Hop> {
         node: hop.node.clone(),
         region: hop.region.clone(),
         depth: usize::try_from(hop.depth).unwrap_or_default(),
-        is_beside: hop.beside,
+        is_parallel: hop.beside,
         start_micros,
         micros: hop.duration_us,
     })

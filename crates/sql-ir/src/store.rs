@@ -221,8 +221,8 @@ pub trait Transaction: Send + Sync {
         None
     }
     /// Begins a bulk load: takes a number for the rows of a table that no other transaction sees.
-    /// Writes under it are not limited: they are a bulk load, which is committed early and counts
-    /// if the transaction commits. `None`: not possible.
+    /// Writes under it are not limited: they are committed early, and count if the transaction
+    /// commits. `None`: not possible.
     fn begin_bulk_load(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
         Box::pin(async { Ok(None) })
     }

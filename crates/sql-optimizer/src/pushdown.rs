@@ -200,8 +200,7 @@ fn push_set(set: &mut Set, mut conditions: Vec<Expr>, inlines: bool) -> Vec<Expr
 fn push_join(join: &mut Join, conditions: Vec<Expr>, inlines: bool) -> Vec<Expr> {
     use JoinKind::{Anti, Full, Inner, Left, Right};
     let (left, right) = (join.left.columns(), join.right.columns());
-    // Outer join simplification: such a join need not add rows with NULLs that a condition above it
-    // rejects.
+    // An outer join need not add rows with NULLs that a condition above it rejects.
     let is_rejected = |side: &ColumnSet| conditions.iter().any(|condition| rejects_nulls(condition, side));
     let keeps_left = join.kind == Anti || (matches!(join.kind, Left | Full) && !is_rejected(&right));
     let keeps_right = matches!(join.kind, Right | Full) && !is_rejected(&left);

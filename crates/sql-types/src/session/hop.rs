@@ -13,8 +13,8 @@ pub struct Hop {
     pub region: String,
     /// 0, or that of the step before it of which it is a part, plus 1.
     pub depth: usize,
-    /// Whether it ran beside its neighbours, so that their times do not add up.
-    pub is_beside: bool,
+    /// Whether it ran in parallel with its neighbours, so that their times do not add up.
+    pub is_parallel: bool,
     /// How long after the first step it began.
     pub start_micros: u64,
     /// How long it took.

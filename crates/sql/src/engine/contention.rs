@@ -29,7 +29,7 @@ use crate::syntax;
 /// A transaction with more writes locks only the keys on which it has lost.
 const FEW_WRITES: usize = 48;
 /// After so many conflicts, locks on single keys have proved not to be enough.
-const PATIENCE: usize = 3;
+const CONFLICTS_BEFORE_TABLE_LOCK: usize = 3;
 /// How often the checks of a commit are repeated before it locks what they read.
 const RECHECKS: usize = 20;
 /// How long the next transaction of a session waits for the keys on which the last one failed.
@@ -203,7 +203,11 @@ impl Contender {
         let keys = contended.chain(self.lost.keys());
         let mut locks: BTreeSet<Lock> = keys.map(|key| lock_on(key.clone(), mode(key))).collect();
         // On a busy table, a large transaction would lose on another row each time.
-        let patience = if open.workspace.is_large() { 0 } else { PATIENCE };
+        let max_losses = if open.workspace.is_large() {
+            0
+        } else {
+            CONFLICTS_BEFORE_TABLE_LOCK
+        };
         for key in self.lost.keys() {
             let Some(storage) = keys::storage(key) else {
                 continue;
@@ -211,7 +215,7 @@ impl Contender {
             let version = keys::table_version(storage);
             if open.workspace.has_written_version(storage) {
                 locks.insert(table_lock(storage, LockMode::Exclusive));
-            } else if self.losses > patience && *key != version {
+            } else if self.losses > max_losses && *key != version {
                 locks.insert(table_lock(storage, LockMode::ShareRowExclusive));
             }
         }

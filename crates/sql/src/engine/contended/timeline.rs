@@ -79,7 +79,7 @@ impl Timeline {
                 node: own.name.clone(),
                 region: own.region.clone(),
                 depth: enclosing.len(),
-                is_beside: false,
+                is_parallel: false,
                 start_micros: between(origin, began),
                 micros: between(began, ended),
             });

@@ -64,7 +64,7 @@ impl Explained {
             lines.push("Hops:".to_owned());
             for hop in &self.hops {
                 let indent = "  ".repeat(hop.depth + 1);
-                let beside = if hop.is_beside { "| " } else { "" };
+                let beside = if hop.is_parallel { "| " } else { "" };
                 let place = match hop.place().as_str() {
                     "" => String::new(),
                     place => format!(" at {place}"),
@@ -121,7 +121,7 @@ impl Explained {
                     "Depth",
                     Value::Number(u64::try_from(hop.depth).unwrap_or_default()),
                 );
-                object.add("Beside", Value::Bool(hop.is_beside));
+                object.add("Beside", Value::Bool(hop.is_parallel));
                 object.add(
                     "Time",
                     Value::Millis(i64::try_from(hop.micros).unwrap_or(i64::MAX)),

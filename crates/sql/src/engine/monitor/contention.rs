@@ -119,7 +119,7 @@ pub(crate) static RELATIONS: &[Relation] = &[
         region: text = Some(&hop.region).filter(|region| !region.is_empty()),
         start_ms: float8 = millis(hop.start_micros),
         duration_ms: float8 = millis(hop.micros),
-        is_parallel: bool = hop.is_beside,
+        is_parallel: bool = hop.is_parallel,
         detail: text = &hop.detail,
     },
 ];

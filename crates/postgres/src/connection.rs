@@ -47,11 +47,9 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) fn new(channel: Channel, mut interrupts: Interrupts) -> Self {
         interrupts.is_committing = channel.session.commit_flag();
-        channel
-            .session
-            .context()
-            .backend
-            .on_cancel(interrupts.canceller());
+        let (backend, (port, ssl)) = (&channel.session.context().backend, channel.io.client());
+        backend.on_cancel(interrupts.canceller());
+        backend.connected(port, ssl);
         Self {
             channel,
             interrupts,
@@ -154,6 +152,7 @@ impl Connection {
             None => self.next().await?,
             Some(deadline) => until(deadline, Box::pin(self.next())).await?,
         };
+        self.check_not_terminated()?;
         if std::mem::take(&mut self.is_ready) {
             self.interrupts.forget();
             self.deadline = match self.channel.session.timeout_ms("transaction_timeout") {
@@ -169,6 +168,12 @@ impl Connection {
             None => self.handle(request).await,
             Some(deadline) => until(deadline, Box::pin(self.handle(request))).await,
         }
+    }
+
+    /// A session that was terminated takes no further message, and reports no other error.
+    fn check_not_terminated(&self) -> Result<(), Stop> {
+        let termination = self.channel.session.context().backend.termination();
+        termination.map_or(Ok(()), |error| Err(Stop::Fatal(error)))
     }
 
     async fn handle(&mut self, request: Request) -> Result<(), Stop> {
@@ -221,6 +226,7 @@ impl Connection {
 
     /// Sends an error. Fails if the connection ends with it.
     fn report(&mut self, stop: Stop) -> Result<(), Stop> {
+        self.check_not_terminated()?;
         let error = match stop {
             Stop::Failed(error) => error,
             Stop::Refused(error) => {

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures::FutureExt;
+use meridian_sql_types::backends::Ssl;
 use meridian_sql_types::memory::{Budget, Held};
+use meridian_tls::Negotiated;
 use tokio::io::{AsyncWrite, AsyncWriteExt, DuplexStream, Interest};
 use tokio::net::TcpStream;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
@@ -82,6 +84,24 @@ impl Io {
     /// which an attacker puts before the encrypted one.
     pub(crate) fn into_socket(self) -> Option<Socket> {
         self.input.is_empty().then_some(self.socket)
+    }
+
+    /// The port of the client, and how its connection is encrypted.
+    pub(crate) fn client(&self) -> (Option<u16>, Option<Ssl>) {
+        let (stream, tls) = match &self.socket {
+            Either::Left(stream) => (stream, None),
+            Either::Right(Either::Left(stream)) => (stream.get_ref().0, Negotiated::of(stream.get_ref().1)),
+            Either::Right(Either::Right(_)) => return (None, None),
+        };
+        let ssl = tls.map(|tls| Ssl {
+            version: tls.version.to_owned(),
+            cipher: tls.cipher,
+            bits: tls.bits,
+            client_dn: tls.subject,
+            client_serial: tls.serial,
+            issuer_dn: tls.issuer,
+        });
+        (stream.peer_addr().ok().map(|address| address.port()), ssl)
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Descriptor, Implementation};
+use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -187,7 +188,10 @@ impl Run {
             is_firm: true,
             ..Waiting::of(&env.context)
         };
-        let Some(place) = locks.queue(named, traces(named.name), waiting).await? else {
+        let shown = waits.then(|| env.context.backend.show_wait(WaitEvent::Advisory));
+        let place = locks.queue(named, traces(named.name), waiting).await?;
+        drop(shown);
+        let Some(place) = place else {
             return Ok(false);
         };
         let mut has_followed = false;
@@ -265,6 +269,7 @@ impl Run {
         if timeout_ms > 0 && (self.now() - began) / 1_000 >= timeout_ms {
             return Err(lock_timeout());
         }
+        let _shown = env.context.backend.show_wait(WaitEvent::Advisory);
         self.session.store.sleep(WAIT_MS).await;
         Ok(())
     }

@@ -116,6 +116,7 @@ pub use limits::{Written, check_entry};
 pub use locks::exports::ExportedSnapshot;
 pub use locks::{
     HeldLocks, LockedRow, LockedTable, Locking, Locks, Waiting, has_firm_locks, lock_on, table_lock,
+    wait_event,
 };
 pub use measure::key as measure_key;
 pub use measure::{Measure, Measures};

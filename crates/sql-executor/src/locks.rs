@@ -22,6 +22,7 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::likeliest_key;
+use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait, Timestamp};
@@ -64,6 +65,17 @@ pub fn has_firm_locks(context: &Context) -> bool {
     context.settings.is_on("meridian.read_committed")
 }
 
+/// What a session shows while it waits for these locks: the finest kind among them.
+pub fn wait_event(locks: &[Lock]) -> WaitEvent {
+    let has = |is_kind: fn(&[u8]) -> bool| locks.iter().any(|lock| is_kind(&lock.key.0));
+    match () {
+        () if has(|key| keys::index_of(key).is_some()) => WaitEvent::Tuple,
+        () if has(|key| keys::storage(key).is_some()) => WaitEvent::Relation,
+        () if has(|key| keys::advisory_lock(key).is_some()) => WaitEvent::Advisory,
+        () => WaitEvent::Object,
+    }
+}
+
 impl Run {
     /// The error of NOWAIT for a key.
     fn not_available(&self, what: &str, table: &str, key: &Bytes) -> SqlError {
@@ -89,6 +101,7 @@ impl Run {
         watched: Vec<KeyRange>,
         env: &Env,
     ) -> SqlResult<()> {
+        let _shown = env.context.backend.show_wait(wait_event(&locks));
         let taken = self.take(locks, watched, Waiting::of(&env.context)).await;
         taken.map(drop)
     }

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Descriptor, Implementation};
 use meridian_sql_ir::store::Outcome;
+use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::order::interval_length;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -86,15 +87,15 @@ static FUNCTIONS: &[WaitingFunction] = &[
     },
     WaitingFunction {
         descriptor: declare("pg_sleep", &[Oid::FLOAT8], Oid::VOID),
-        call: |run, _, args| Box::pin(sleep(run, args)),
+        call: |run, env, args| Box::pin(sleep(run, env, args)),
     },
     WaitingFunction {
         descriptor: declare("pg_sleep_for", &[Oid::INTERVAL], Oid::VOID),
-        call: |run, _, args| Box::pin(sleep(run, args)),
+        call: |run, env, args| Box::pin(sleep(run, env, args)),
     },
     WaitingFunction {
         descriptor: declare("pg_sleep_until", &[Oid::TIMESTAMPTZ], Oid::VOID),
-        call: |run, _, args| Box::pin(sleep(run, args)),
+        call: |run, env, args| Box::pin(sleep(run, env, args)),
     },
     WaitingFunction {
         descriptor: declare("outcome", &[Oid::TEXT], Oid::TEXT).in_schema("meridian"),
@@ -137,7 +138,7 @@ fn current_of(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 /// Sleeps for some seconds, for an interval, or until a time.
-async fn sleep(run: &Run, args: &[Datum]) -> SqlResult<Datum> {
+async fn sleep(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let now = || i128::from(run.now());
     let end = match args {
         [Datum::Float8(seconds)] => {
@@ -148,6 +149,7 @@ async fn sleep(run: &Run, args: &[Datum]) -> SqlResult<Datum> {
         [Datum::TimestampTz(time)] => i128::from(*time),
         _ => return Err(SqlError::internal("a sleep without a duration")),
     };
+    let _shown = env.context.backend.show_wait(WaitEvent::Sleep);
     while let Ok(micros @ 1..) = u64::try_from((end - now()).min(1_000_000)) {
         run.session.store.sleep(micros.div_ceil(1_000)).await;
     }

@@ -3,27 +3,48 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::Poll;
 
 use futures::task::AtomicWaker;
+use serde::{Deserialize, Serialize};
 
+use crate::context::backend_pid;
+use crate::error::state;
 use crate::session::{TransactionStatus, WalSender};
-use crate::{Context, Oid};
+use crate::{Context, Oid, SqlError};
 
-/// How much of a statement is kept: PostgreSQL's `track_activity_query_size`, less a terminator.
-const QUERY_BYTES: usize = 1_023;
+/// How much of a statement is kept: `track_activity_query_size`, less PostgreSQL's terminator.
+pub const QUERY_BYTES: usize = 1_023;
+const APPLICATION_NAME: &str = "application_name";
+const TRACK_ACTIVITIES: &str = "track_activities";
 
-/// Those of all databases, by their ids.
+/// Those of all databases, by their pids and ids.
 #[derive(Debug, Default)]
-pub struct Backends(Mutex<BTreeMap<u64, Weak<Backend>>>);
+pub struct Backends(Mutex<BTreeMap<(i32, u64), Weak<Backend>>>);
 
 impl Backends {
     /// The listed sessions.
     pub fn all(&self) -> Vec<Arc<Backend>> {
         lock(&self.0).values().filter_map(Weak::upgrade).collect()
     }
+
+    /// Those with this pid.
+    pub fn with_pid(&self, pid: i32) -> Vec<Arc<Backend>> {
+        let all = lock(&self.0);
+        let found = all.range((pid, 0)..=(pid, u64::MAX));
+        found.filter_map(|(_, backend)| backend.upgrade()).collect()
+    }
+
+    /// The one with this id.
+    pub fn get(&self, session: u64) -> Option<Arc<Backend>> {
+        lock(&self.0).get(&key(session)).and_then(Weak::upgrade)
+    }
+}
+
+fn key(session: u64) -> (i32, u64) {
+    (backend_pid(session), session)
 }
 
 /// One session, as the others see it.
@@ -31,7 +52,13 @@ impl Backends {
 pub struct Backend {
     all: Arc<Backends>,
     state: Mutex<BackendState>,
+    /// Whether it has set what `state` has copies of. Most sessions never do, and save the lookups.
+    has_set: AtomicBool,
+    /// A [`WaitEvent`], or 0.
+    wait_event: AtomicU8,
     cancel: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// [`Context::is_cancelled`].
+    is_cancelled: OnceLock<Arc<AtomicBool>>,
     is_terminated: AtomicBool,
     waker: AtomicWaker,
     wal_sender: Mutex<Option<WalSender>>,
@@ -50,8 +77,14 @@ pub struct BackendState {
     pub user: String,
     /// The address of the client.
     pub address: String,
+    /// The port of the client, unless that is in this process.
+    pub port: Option<u16>,
+    /// How the connection is encrypted, if it is.
+    pub ssl: Option<Arc<Ssl>>,
     /// The setting `application_name`.
     pub application: String,
+    /// The setting `track_activities`.
+    pub is_tracked: bool,
     /// When it began.
     pub began: i64,
     /// When its transaction began, if it has one.
@@ -60,10 +93,93 @@ pub struct BackendState {
     pub query_began: Option<i64>,
     /// When that began or ended.
     pub changed: i64,
-    /// The beginning of the text of that statement.
+    /// The beginning of the text of that statement. It may have a password.
     pub query: String,
+    /// See [`Query::id`].
+    pub query_id: Option<i64>,
+    /// See [`Query::has_escapes`].
+    pub query_has_escapes: bool,
     /// The status in which it waits for its client. `None`: it is active.
     pub waits: Option<TransactionStatus>,
+}
+
+/// A statement that begins.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Query<'a> {
+    /// What the client has sent.
+    pub text: &'a str,
+    /// Its identifier in `pg_stat_statements`.
+    pub id: Option<i64>,
+    /// Whether a backslash escapes in all its strings. Hiding a password depends on where they end.
+    pub has_escapes: bool,
+}
+
+/// The columns of `pg_stat_ssl`. Other nodes read it, so a new field needs a default.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ssl {
+    /// Such as `TLSv1.3`.
+    pub version: String,
+    /// The cipher suite.
+    pub cipher: String,
+    /// The length of its key.
+    pub bits: i32,
+    /// The subject of the client's certificate.
+    pub client_dn: Option<String>,
+    /// Its serial number, in decimal.
+    pub client_serial: Option<String>,
+    /// Its issuer.
+    pub issuer_dn: Option<String>,
+}
+
+/// What an active session can wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitEvent {
+    /// A lock on a row.
+    Tuple = 1,
+    /// A lock on a table.
+    Relation,
+    /// An advisory lock.
+    Advisory,
+    /// A lock on anything else, such as the catalog.
+    Object,
+    /// `pg_sleep`.
+    Sleep,
+    /// The outcome of its commit.
+    Commit,
+}
+
+impl WaitEvent {
+    const ALL: [Self; 6] = [
+        Self::Tuple,
+        Self::Relation,
+        Self::Advisory,
+        Self::Object,
+        Self::Sleep,
+        Self::Commit,
+    ];
+
+    /// `wait_event_type` and `wait_event`.
+    pub fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Tuple => ("Lock", "tuple"),
+            Self::Relation => ("Lock", "relation"),
+            Self::Advisory => ("Lock", "advisory"),
+            Self::Object => ("Lock", "object"),
+            Self::Sleep => ("Timeout", "PgSleep"),
+            Self::Commit => ("IPC", "SyncRep"),
+        }
+    }
+}
+
+/// Shows a wait until it is dropped.
+#[must_use]
+pub struct ShownWait<'a>(&'a Backend);
+
+impl Drop for ShownWait<'_> {
+    fn drop(&mut self) {
+        self.0.wait_event.store(0, Ordering::Relaxed);
+    }
 }
 
 /// Keeps a session listed.
@@ -71,7 +187,7 @@ pub struct Listed(Arc<Backends>, u64);
 
 impl Drop for Listed {
     fn drop(&mut self) {
-        lock(&self.0.0).remove(&self.1);
+        lock(&self.0.0).remove(&key(self.1));
     }
 }
 
@@ -81,8 +197,18 @@ impl std::fmt::Debug for Backend {
     }
 }
 
+impl BackendState {
+    fn copy_settings(&mut self, context: &Context) {
+        context
+            .settings
+            .text(APPLICATION_NAME)
+            .clone_into(&mut self.application);
+        self.is_tracked = context.settings.is_on(TRACK_ACTIVITIES);
+    }
+}
+
 impl Backend {
-    /// One that sees these sessions, and is not among them yet.
+    /// One that is not among these sessions yet.
     pub fn new(all: Arc<Backends>) -> Self {
         Self {
             all,
@@ -93,28 +219,29 @@ impl Backend {
     /// Shows a new session to the others.
     pub fn list(context: &Context, database_oid: Oid) -> Listed {
         let (own, session) = (&context.backend, context.session_id);
-        *lock(&own.state) = BackendState {
+        let mut state = BackendState {
             session,
             database_oid,
             database: context.database.clone(),
             user: context.login_user().to_owned(),
             address: context.client_address.clone(),
             began: context.statement_time,
+            changed: context.statement_time,
+            waits: Some(TransactionStatus::Idle),
             ..BackendState::default()
         };
-        own.wait(context, TransactionStatus::Idle, context.statement_time);
-        lock(&own.all.0).insert(session, Arc::downgrade(own));
+        state.copy_settings(context);
+        *lock(&own.state) = state;
+        own.has_set.store(false, Ordering::Relaxed);
+        own.is_cancelled.get_or_init(|| context.is_cancelled.clone());
+        lock(&own.all.0).insert(key(session), Arc::downgrade(own));
         Listed(own.all.clone(), session)
     }
 
-    /// The listed sessions of its process.
-    pub fn all(&self) -> Vec<Arc<Self>> {
-        self.all.all()
-    }
-
-    /// What it is doing now.
-    pub fn state(&self) -> BackendState {
-        lock(&self.state).clone()
+    /// Notes how its client is connected.
+    pub fn connected(&self, port: Option<u16>, ssl: Option<Ssl>) {
+        let state = &mut *lock(&self.state);
+        (state.port, state.ssl) = (port, ssl.map(Arc::new));
     }
 
     /// `None` unless it is a replication connection.
@@ -122,25 +249,70 @@ impl Backend {
         lock(&self.wal_sender)
     }
 
+    /// What it is doing now.
+    pub fn state(&self) -> BackendState {
+        lock(&self.state).clone()
+    }
+
+    /// Notes a new value of a setting, which may be in the middle of a statement.
+    pub(crate) fn follow_setting(&self, name: &str, value: &str) {
+        match name {
+            APPLICATION_NAME => value.clone_into(&mut lock(&self.state).application),
+            TRACK_ACTIVITIES => lock(&self.state).is_tracked = value == "on",
+            _ => return,
+        }
+        self.has_set.store(true, Ordering::Relaxed);
+    }
+
+    /// Its state, with the settings that a rollback may have brought back.
+    fn state_in(&self, context: &Context) -> MutexGuard<'_, BackendState> {
+        let mut state = lock(&self.state);
+        if self.has_set.load(Ordering::Relaxed) {
+            state.copy_settings(context);
+        }
+        state
+    }
+
     /// Notes that a statement begins.
-    pub fn begin(&self, text: &str, transaction_began: i64, now: i64) {
-        let mut ends = (0..=text.len().min(QUERY_BYTES)).rev();
-        let state = &mut *lock(&self.state);
+    pub fn begin(&self, context: &Context, query: Query<'_>, transaction_began: i64, now: i64) {
+        let mut ends = (0..=query.text.len().min(QUERY_BYTES)).rev();
+        let state = &mut *self.state_in(context);
         state.query.clear();
-        state.query += ends.find_map(|end| text.get(..end)).unwrap_or_default();
+        if state.is_tracked {
+            state.query += ends.find_map(|end| query.text.get(..end)).unwrap_or_default();
+        }
+        (state.query_id, state.query_has_escapes) = (query.id, query.has_escapes);
         (state.transaction_began, state.query_began) = (Some(transaction_began), Some(now));
         (state.changed, state.waits) = (now, None);
     }
 
+    /// Notes that its client reads further rows of a suspended portal.
+    pub fn resume(&self, context: &Context) {
+        let state = &mut *lock(&self.state);
+        if state.waits.take().is_some() {
+            state.changed = context.clock_time();
+        }
+    }
+
     /// Notes that it waits for its client.
     pub fn wait(&self, context: &Context, status: TransactionStatus, now: i64) {
-        let state = &mut *lock(&self.state);
-        let application = context.settings.text("application_name");
-        application.clone_into(&mut state.application);
+        let state = &mut *self.state_in(context);
         state
             .transaction_began
             .take_if(|_| status != TransactionStatus::Open);
         (state.changed, state.waits) = (now, Some(status));
+    }
+
+    /// Notes what its statement waits for.
+    pub fn show_wait(&self, event: WaitEvent) -> ShownWait<'_> {
+        self.wait_event.store(event as u8, Ordering::Relaxed);
+        ShownWait(self)
+    }
+
+    /// What its statement waits for.
+    pub fn wait_event(&self) -> Option<WaitEvent> {
+        let number = self.wait_event.load(Ordering::Relaxed);
+        WaitEvent::ALL.into_iter().find(|event| *event as u8 == number)
     }
 
     /// Tells it how its connection cancels a statement.
@@ -158,17 +330,25 @@ impl Backend {
     /// Ends it.
     pub fn terminate(&self) {
         self.is_terminated.store(true, Ordering::SeqCst);
+        // A function that computes for long looks only at this flag.
+        if let Some(flag) = self.is_cancelled.get() {
+            flag.store(true, Ordering::SeqCst);
+        }
         self.waker.wake();
     }
 
-    /// Resolves after [`Self::terminate`]. Only one task may wait for that.
-    pub async fn terminated(&self) {
+    /// After [`Self::terminate`], the error with which its connection ends.
+    pub fn termination(&self) -> Option<SqlError> {
+        let what = "terminating connection due to administrator command";
+        let is_terminated = self.is_terminated.load(Ordering::SeqCst);
+        is_terminated.then(|| SqlError::new(state::ADMIN_SHUTDOWN, what))
+    }
+
+    /// Waits for [`Self::termination`]. Only one task may do so.
+    pub async fn terminated(&self) -> SqlError {
         poll_fn(|task| {
             self.waker.register(task.waker());
-            match self.is_terminated.load(Ordering::SeqCst) {
-                true => Poll::Ready(()),
-                false => Poll::Pending,
-            }
+            self.termination().map_or(Poll::Pending, Poll::Ready)
         })
         .await
     }

@@ -257,6 +257,7 @@ impl Context {
         }
         self.settings.publish(name, value);
         self.follow_user(name);
+        self.backend.follow_setting(name, value);
         Ok(())
     }
 

@@ -5,7 +5,6 @@
 mod absent;
 mod access_methods;
 mod acl;
-mod activity;
 mod arguments;
 mod attributes;
 mod casts;
@@ -66,7 +65,6 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         absent::RELATIONS,
         access_methods::RELATIONS,
         acl::RELATIONS,
-        activity::RELATIONS,
         attributes::RELATIONS,
         casts::RELATIONS,
         classes::RELATIONS,
@@ -85,6 +83,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         jobs::RELATIONS,
         monitor::contention::RELATIONS,
         monitor::nodes::RELATIONS,
+        monitor::sessions::RELATIONS,
         monitor::replication::RELATIONS,
         monitor::statements::RELATIONS,
         operators::RELATIONS,
@@ -116,7 +115,6 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
     let topics = [
         absent::FUNCTIONS,
         acl::FUNCTIONS,
-        activity::FUNCTIONS,
         attributes::FUNCTIONS,
         classes::FUNCTIONS,
         comments::FUNCTIONS,

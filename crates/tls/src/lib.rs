@@ -8,6 +8,7 @@
 //! | [`node`] | the connections of a node: accepts clients and nodes, and calls other nodes |
 //! | [`client`] | the connections of a client |
 //! | [`postgres`] | connections to a PostgreSQL server |
+//! | `negotiated` | what a handshake has agreed on |
 //! | [`peer`] | tells a node from a user by the certificate |
 //!
 //! All cryptography is that of rustls and ring.
@@ -17,6 +18,7 @@ mod certificate;
 pub mod client;
 mod error;
 pub mod issue;
+mod negotiated;
 pub mod node;
 pub mod peer;
 mod pem;
@@ -29,6 +31,7 @@ use rustls::crypto::CryptoProvider;
 
 pub use client::{ClientFiles, ClientTls};
 pub use error::Error;
+pub use negotiated::Negotiated;
 pub use node::{NodeFiles, NodeTls};
 pub use peer::Peer;
 

@@ -34,7 +34,7 @@ const ABSENT: &str = "\
     ssl_min_protocol_version ssl_passphrase_command ssl_passphrase_command_supports_reload \
     ssl_prefer_server_ciphers synchronous_standby_names \
     syslog_facility syslog_ident syslog_sequence_numbers syslog_split_messages \
-    trace_recovery_messages track_activity_query_size unix_socket_directories unix_socket_group \
+    trace_recovery_messages unix_socket_directories unix_socket_group \
     unix_socket_permissions vacuum_defer_cleanup_age wal_block_size wal_buffers \
     wal_decode_buffer_size wal_keep_size wal_log_hints wal_receiver_create_temp_slot \
     wal_receiver_status_interval wal_receiver_timeout wal_retrieve_retry_interval wal_segment_size \

@@ -12,6 +12,7 @@ use meridian_sql_executor::{SequenceState, Waiting};
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::store::CommitOptions;
 use meridian_sql_transaction::CommitSettings;
+use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::TransactionStatus;
 use meridian_sql_types::{Context, SqlError, SqlResult};
@@ -242,7 +243,10 @@ impl EngineSession {
         let new = || Listener::new(self.engine.hub.clone(), &self.context);
         open.prepare_listening(&mut self.listener, new).await?;
         let roles = open.written_roles(&self.context).await?;
-        let committed = super::audit::recorded(&self.context, &open.changes, open.txn.commit()).await;
+        let committed = {
+            let _wait = self.context.backend.show_wait(WaitEvent::Commit);
+            super::audit::recorded(&self.context, &open.changes, open.txn.commit()).await
+        };
         match committed {
             Ok(()) => self.engine.queue.release(lane),
             Err(error) if error.code == state::SERIALIZATION_FAILURE => {

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Waiting, has_firm_locks, lock_on, table_lock};
+use meridian_sql_executor::{Waiting, has_firm_locks, lock_on, table_lock, wait_event};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_transaction::Usage;
 use meridian_sql_types::error::state;
@@ -153,6 +153,7 @@ impl Contender {
             is_firm: session.is_firm || self.losses > 1 || open.workspace.is_large(),
             timeout_ms: session.timeout_ms,
         };
+        let _shown = context.backend.show_wait(wait_event(&self.locks));
         match held.take(self.locks.clone(), watched(&self.locks), waiting).await {
             Ok(Some(grant)) => Ok(written_at.max(grant.newest.0)),
             Err(error) if error.code == state::LOCK_NOT_AVAILABLE => Err(error),

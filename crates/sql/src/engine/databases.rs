@@ -218,11 +218,11 @@ impl EngineSession {
         drop: &ast::DropDatabase,
         statement: &Statement,
     ) -> SqlResult<()> {
-        // Other sessions never keep a database from being dropped, which is what FORCE asks for.
+        // Other sessions never keep a database from being dropped. Without FORCE, they stay open.
         let ast::DropDatabase {
             name,
             if_exists,
-            force: _,
+            force,
         } = drop;
         let (name, if_exists) = (name.value.as_str(), *if_exists);
         self.check_database_change("DROP DATABASE")?;
@@ -233,7 +233,12 @@ impl EngineSession {
             if_exists,
             context: &context,
         };
-        if !engine.change_databases(change, &context, statement).await? {
+        let dropped = Box::pin(engine.change_databases(change, &context, statement));
+        let existed = match *force {
+            true => engine.monitor.drop_by_force(&context, name, dropped).await?,
+            false => dropped.await?,
+        };
+        if !existed {
             let error = SqlError::new("00000", format!("{}, skipping", unknown(name).message));
             self.notices.push(Notice {
                 severity: "NOTICE",

@@ -14,17 +14,23 @@
 //! | `gather` | asks all nodes at once, and warns of those that do not answer |
 //! | `nodes` | `meridian.sql_nodes` |
 //! | `replication` | `pg_stat_replication` |
+//! | `sessions` | `pg_stat_activity`, `meridian.sessions`, `pg_stat_ssl` |
+//! | `pids`, `signals` | finds a session by its pid; cancels and ends it |
 //! | `statements` | `pg_stat_statements`, `meridian.statement_plans` |
 //! | `tables` | the counts of databases, tables and indexes |
 
 pub(crate) mod contention;
 mod gather;
 pub(crate) mod nodes;
+mod pids;
 pub(crate) mod replication;
+pub(crate) mod sessions;
+mod signals;
 pub(crate) mod statements;
 pub(crate) mod tables;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 use bytes::Bytes;
 use meridian_sql_executor::{Run, WaitingFunction};
@@ -49,6 +55,7 @@ const LOCAL: &str = "local";
 pub(crate) static FUNCTIONS: &[&[WaitingFunction]] = &[
     contention::FUNCTIONS,
     gather::FUNCTIONS,
+    signals::FUNCTIONS,
     statements::FUNCTIONS,
     super::statistics::sizes::FUNCTIONS,
     crate::system::counts::functions::FUNCTIONS,
@@ -83,6 +90,7 @@ pub(crate) struct Monitor {
     pub(super) role_sessions: RoleSessions,
     version: String,
     pub(crate) backends: Arc<Backends>,
+    next_pid: AtomicU32,
     pub(super) databases: tables::Databases,
     pub(crate) statements: Arc<StatementTable>,
 }
@@ -99,6 +107,8 @@ impl Monitor {
             role_sessions: RoleSessions::default(),
             version: options.version.clone(),
             backends: Arc::default(),
+            // So that a restart does not give out the same pids again.
+            next_pid: AtomicU32::new(clock() as u32),
             databases: tables::Databases::default(),
             statements: Arc::new(StatementTable::new(clock())),
         })
@@ -119,6 +129,18 @@ impl Monitor {
         self.peers.as_ref().map_or_else(local, |peers| peers.own())
     }
 
+    /// All SQL nodes, in the order of their names.
+    fn nodes(&self) -> Vec<Peer> {
+        let mut nodes = self
+            .peers
+            .as_ref()
+            .map(|peers| peers.others())
+            .unwrap_or_default();
+        nodes.push(self.own());
+        nodes.sort();
+        nodes
+    }
+
     fn dispatch(&self, Envelope { topic, question }: Envelope) -> Result<Vec<u8>, String> {
         match topic.as_str() {
             contention::Rows::TOPIC => self.reply::<contention::Rows>(question),
@@ -126,6 +148,9 @@ impl Monitor {
             contention::Reset::TOPIC => self.reply::<contention::Reset>(question),
             nodes::Status::TOPIC => self.reply::<nodes::Status>(question),
             replication::Senders::TOPIC => self.reply::<replication::Senders>(question),
+            sessions::Sessions::TOPIC => self.reply::<sessions::Sessions>(question),
+            signals::Find::TOPIC => self.reply::<signals::Find>(question),
+            signals::Signal::TOPIC => self.reply::<signals::Signal>(question),
             statements::Entries::TOPIC => self.reply::<statements::Entries>(question),
             statements::Evictions::TOPIC => self.reply::<statements::Evictions>(question),
             statements::Reset::TOPIC => self.reply::<statements::Reset>(question),

@@ -23,6 +23,7 @@ use futures::FutureExt;
 use meridian_sql_executor::ExportedSnapshot;
 use meridian_sql_executor::slots::{self, NewSlot, PLUGIN, require_walsender};
 use meridian_sql_ir::store::{Locker, Transaction};
+use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Replication, Reply, ResultColumn, TransactionStatus};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, random};
@@ -73,9 +74,13 @@ impl EngineSession {
         self.begin_statement().await?;
         require_walsender(&self.context)?;
         let context = &self.context;
+        let query = Query {
+            text,
+            ..Query::default()
+        };
         context
             .backend
-            .begin(text, context.transaction_time, context.statement_time);
+            .begin(context, query, context.transaction_time, context.statement_time);
         match command {
             Command::IdentifySystem => self.identify_system().await,
             Command::CreateSlot {

@@ -65,7 +65,7 @@ pub(super) fn initial_context(
     given: &Startup<'_>,
 ) -> SqlResult<(Context, Vec<Notice>)> {
     let now = (engine.clock)();
-    let session_id = random::identifier().max(1);
+    let session_id = engine.monitor.new_session_id();
     let mut context = Context {
         session_id,
         progress: engine.presence.sessions.add(session_id, user),

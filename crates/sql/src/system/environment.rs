@@ -9,6 +9,7 @@ use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
 use meridian_sql_types::keywords;
 use meridian_sql_types::types::datetime::zone;
+use meridian_sql_types::types::text;
 use meridian_sql_types::value::{Array, Interval};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -63,9 +64,16 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     .with_nulls()
     .volatile(),
     Descriptor::catalog("inet_client_addr", &[], Oid::INET, |env, _| {
-        Ok(super::activity::address(env, &env.context.client_address).unwrap_or_default())
+        Ok(text::parse(&env.context.client_address, Oid::INET.into(), &env.context).unwrap_or_default())
     }),
-    Descriptor::catalog("inet_client_port", &[], Oid::INT4, |_, _| Ok(Datum::Null)),
+    Descriptor::catalog("inet_client_port", &[], Oid::INT4, |env, _| {
+        let port = env.context.backend.state().port;
+        Ok(port.map_or(Datum::Null, |port| Datum::Int4(port.into())))
+    }),
+    Descriptor::catalog("current_query", &[], Oid::TEXT, |env, _| {
+        Ok(env.context.query.clone().map_or(Datum::Null, Datum::Text))
+    })
+    .volatile(),
     // The engine does not know the network. NULL is also the answer over a Unix socket.
     Descriptor::catalog("inet_server_addr", &[], Oid::INET, |_, _| Ok(Datum::Null)),
     Descriptor::catalog("version", &[], Oid::TEXT, |_, _| {

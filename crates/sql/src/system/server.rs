@@ -70,12 +70,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         stats_reset: timestamptz,
     },
     relation! {
-        PG_CATALOG.pg_stat_ssl = 12249;
-        empty;
-        pid: int4, ssl: bool, version: text, cipher: text, bits: int4, client_dn: text,
-        client_serial: text, issuer_dn: text,
-    },
-    relation! {
         PG_CATALOG.pg_stat_sys_indexes = 12188;
         empty;
         relid: oid, indexrelid: oid, schemaname: name, relname: name, indexrelname: name,

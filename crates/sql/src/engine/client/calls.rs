@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_sql_executor::slots::require_walsender;
+use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Login;
 use meridian_sql_types::session::{
@@ -89,7 +90,12 @@ impl Session for EngineSession {
             } else {
                 now
             };
-            context.backend.begin(&prepared.statement.text, began, now);
+            let query = Query {
+                text: &prepared.statement.text,
+                id: self.tracker.query_id(&prepared.statement),
+                has_escapes: !crate::syntax::options(&prepared.statement).standard_conforming_strings,
+            };
+            context.backend.begin(context, query, began, now);
             context.tally.enter(None, now);
             if !self.was_just_described(&prepared) {
                 self.described = Weak::new();
@@ -115,6 +121,7 @@ impl Session for EngineSession {
     fn fetch(&mut self, portal: Portal, limit: usize) -> BoxFuture<'_, SqlResult<Batch>> {
         async move {
             self.resume_call(portal);
+            self.context.backend.resume(&self.context);
             let result = self.read_to_send(portal, limit).await;
             if let Ok(batch) = &result {
                 self.note_batch(portal, limit, batch);
@@ -210,11 +217,7 @@ impl Session for EngineSession {
     fn revoked(&self) -> BoxFuture<'static, SqlError> {
         let (login, backend) = (self.login.clone(), self.context.backend.clone());
         let revoked = login.map_or_else(|| std::future::pending().boxed(), Login::revoked);
-        let terminated = async move {
-            backend.terminated().await;
-            let what = "terminating connection due to administrator command";
-            SqlError::new(state::ADMIN_SHUTDOWN, what)
-        };
+        let terminated = async move { backend.terminated().await };
         futures::future::select(revoked, terminated.boxed())
             .map(|first| first.factor_first().0)
             .boxed()

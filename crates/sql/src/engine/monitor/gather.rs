@@ -10,7 +10,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_types::error::state;
 use meridian_sql_types::peers::Peer;
 use meridian_sql_types::session::Notice;
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::{Envelope, Monitor, Question};
 
@@ -49,10 +49,11 @@ pub(crate) async fn ask<Q: Question>(
     let answers = match known {
         Some(answers) => answers,
         None => {
-            let replies = exchange(run, env, question.clone(), None).await?;
+            let asker = Asker::of(run, env)?;
+            let replies = asker.exchange(question.clone(), asker.monitor.nodes()).await;
             let mut held = run.memory.hold();
             held.add(replies.iter().map(|(_, reply)| reply.len()).sum())?;
-            let answers: Arc<dyn Any + Send + Sync> = Arc::new(decode::<Q>(run, env, replies));
+            let answers: Arc<dyn Any + Send + Sync> = Arc::new(asker.decode::<Q>(replies));
             // Another scan of the statement may have asked meanwhile.
             let mut snapshot = run.statistics_snapshot();
             snapshot
@@ -70,20 +71,10 @@ pub(crate) async fn ask<Q: Question>(
 
 /// Tells all nodes to change their statistics. Call it within [`Run::once`].
 pub(crate) async fn tell<Q: Question>(run: &Run, env: &Env, command: &Q) -> SqlResult<Answers<Q::Answer>> {
-    let answers = send(run, env, command, None).await;
+    let asker = Asker::of(run, env)?;
+    let answers = asker.send(command, asker.monitor.nodes()).await;
     run.statistics_snapshot().answers.clear();
     answers
-}
-
-/// Sends a question now, to one node or to all.
-pub(super) async fn send<Q: Question>(
-    run: &Run,
-    env: &Env,
-    question: &Q,
-    only: Option<&Peer>,
-) -> SqlResult<Answers<Q::Answer>> {
-    let replies = exchange(run, env, encode(question)?, only).await?;
-    Ok(decode::<Q>(run, env, replies))
 }
 
 fn encode<Q: Question>(question: &Q) -> SqlResult<Bytes> {
@@ -94,80 +85,106 @@ fn encode<Q: Question>(question: &Q) -> SqlResult<Bytes> {
         .map_err(|error| SqlError::internal(format!("a question cannot be written: {error}")))
 }
 
-fn decode<Q: Question>(run: &Run, env: &Env, replies: Answers<Bytes>) -> Answers<Q::Answer> {
-    let mut all = Vec::new();
-    for (peer, reply) in replies.0 {
-        let answer = reply.and_then(|reply| {
-            let read = serde_json::from_slice::<Result<Q::Answer, String>>(&reply);
-            let answer = read.unwrap_or_else(|error| Err(format!("its answer cannot be read: {error}")));
-            answer.inspect_err(|why| warn(run, env, &peer, why))
-        });
-        all.push((peer, answer));
-    }
-    Answers(all)
+/// A statement that asks.
+pub(super) struct Asker<'a> {
+    pub(super) monitor: &'a Monitor,
+    context: &'a Context,
+    /// Remembers the nodes that are silent.
+    run: Option<&'a Run>,
 }
 
-fn exchange<'a>(
-    run: &'a Run,
-    env: &'a Env,
-    question: Bytes,
-    only: Option<&'a Peer>,
-) -> BoxFuture<'a, SqlResult<Answers<Bytes>>> {
-    Box::pin(async move {
-        let monitor = Monitor::of(run)?;
-        let mut nodes = monitor
-            .peers
-            .as_ref()
-            .map(|peers| peers.others())
-            .unwrap_or_default();
-        nodes.push(monitor.own());
-        nodes.retain(|peer| only.is_none_or(|only| only == peer));
-        nodes.sort();
-        let mut calls = Vec::new();
-        for peer in &nodes {
-            calls.push(call(run, env, monitor, peer, question.clone()));
-        }
-        let replies = join_all(calls).await;
-        Ok(Answers(nodes.into_iter().zip(replies).collect()))
-    })
-}
-
-async fn call(
-    run: &Run,
-    env: &Env,
-    monitor: &Monitor,
-    peer: &Peer,
-    question: Bytes,
-) -> Result<Bytes, String> {
-    let Some(peers) = monitor.peers.as_deref().filter(|_| *peer != monitor.own()) else {
-        return Ok(monitor.answer(&question));
-    };
-    let silence = run.statistics_snapshot().silent.get(&peer.name).cloned();
-    if let Some(why) = silence {
-        return Err(why);
+impl<'a> Asker<'a> {
+    pub(super) fn of(run: &'a Run, env: &'a Env) -> SqlResult<Self> {
+        Ok(Self {
+            run: Some(run),
+            ..Self::without_run(Monitor::of(run)?, &env.context)
+        })
     }
-    let reply = peers.ask(peer, question).await;
-    if let Err(why) = &reply {
-        let known = run
-            .statistics_snapshot()
-            .silent
-            .insert(peer.name.clone(), why.clone());
-        if known.is_none() {
-            warn(run, env, peer, why);
+
+    pub(super) fn without_run(monitor: &'a Monitor, context: &'a Context) -> Self {
+        Self {
+            monitor,
+            context,
+            run: None,
         }
     }
-    reply
 }
 
-fn warn(run: &Run, env: &Env, Peer { name, region }: &Peer, why: &str) {
-    if run.is_repeated {
-        return;
+impl Asker<'_> {
+    /// Sends a question to these nodes now.
+    pub(super) async fn send<Q: Question>(
+        &self,
+        question: &Q,
+        nodes: Vec<Peer>,
+    ) -> SqlResult<Answers<Q::Answer>> {
+        let question = encode(question)?;
+        let replies = self.exchange(question, nodes).await;
+        Ok(self.decode::<Q>(replies))
     }
+
+    fn decode<Q: Question>(&self, replies: Answers<Bytes>) -> Answers<Q::Answer> {
+        let mut all = Vec::new();
+        for (peer, reply) in replies.0 {
+            let answer = reply.and_then(|reply| {
+                let read = serde_json::from_slice::<Result<Q::Answer, String>>(&reply);
+                let answer = read.unwrap_or_else(|error| Err(format!("its answer cannot be read: {error}")));
+                answer.inspect_err(|why| self.warn(no_answer(&peer, why)))
+            });
+            all.push((peer, answer));
+        }
+        Answers(all)
+    }
+
+    fn exchange(&self, question: Bytes, nodes: Vec<Peer>) -> BoxFuture<'_, Answers<Bytes>> {
+        Box::pin(async move {
+            let mut calls = Vec::new();
+            for peer in &nodes {
+                calls.push(self.call(peer, question.clone()));
+            }
+            let replies = join_all(calls).await;
+            Answers(nodes.into_iter().zip(replies).collect())
+        })
+    }
+
+    async fn call(&self, peer: &Peer, question: Bytes) -> Result<Bytes, String> {
+        let peers = match &self.monitor.peers {
+            Some(peers) if *peer != peers.own() => peers,
+            _ => return Ok(self.monitor.answer(&question)),
+        };
+        if let Some(why) = self.silence_of(peer) {
+            return Err(why);
+        }
+        let reply = peers.ask(peer, question).await;
+        reply.inspect_err(|why| self.note_silence(peer, why))
+    }
+
+    fn silence_of(&self, peer: &Peer) -> Option<String> {
+        self.run?.statistics_snapshot().silent.get(&peer.name).cloned()
+    }
+
+    fn note_silence(&self, peer: &Peer, why: &str) {
+        let note = |run: &Run| {
+            run.statistics_snapshot()
+                .silent
+                .insert(peer.name.clone(), why.to_owned())
+        };
+        if self.run.and_then(note).is_none() {
+            self.warn(no_answer(peer, why));
+        }
+    }
+
+    /// Warns the client, unless it has been warned in the first run of its transaction.
+    pub(super) fn warn(&self, error: SqlError) {
+        if !self.run.is_some_and(|run| run.is_repeated) {
+            let severity = "WARNING";
+            self.context.objects.notify(Notice { severity, error });
+        }
+    }
+}
+
+fn no_answer(Peer { name, region }: &Peer, why: &str) -> SqlError {
     let what = format!("SQL node \"{name}\" in region \"{region}\" did not answer: {why}");
-    env.context.objects.notify(Notice {
-        severity: "WARNING",
-        error: SqlError::new(state::WARNING, what)
-            .detail("This statement leaves out the sessions and the statistics of that node.")
-            .hint("See meridian.sql_nodes. If the node is gone for good, decommission it."),
-    });
+    SqlError::new(state::WARNING, what)
+        .detail("This statement leaves out the sessions and the statistics of that node.")
+        .hint("See meridian.sql_nodes. If the node is gone for good, decommission it.")
 }

@@ -30,6 +30,7 @@ pub(super) struct Connection {
     user: String,
     application: String,
     address: String,
+    port: Option<u16>,
     began: i64,
     sender: WalSender,
 }
@@ -47,6 +48,7 @@ impl Question for Senders {
                 user: state.user,
                 application: state.application,
                 address: state.address,
+                port: state.port,
                 began: state.began,
                 sender,
             })
@@ -65,7 +67,7 @@ pub(crate) static RELATIONS: &[Relation] = &[relation! {
     application_name: text = &connection.application,
     client_addr: inet = own.and_then(|it| text::parse(&it.address, Oid::INET.into(), &env.context).ok()),
     client_hostname: text = NULL,
-    client_port: int4 = NULL,
+    client_port: int4 = own.and_then(|it| it.port).map(i32::from),
     backend_start: timestamptz = own.map(|it| Datum::TimestampTz(it.began)),
     backend_xmin: text = NULL,
     state: text = sender.map(|it| if it.is_streaming { "streaming" } else { "startup" }),

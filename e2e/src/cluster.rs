@@ -13,6 +13,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use meridian_client::{Builder, Client};
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
@@ -372,7 +373,7 @@ impl Cluster {
 
     /// Stops the process with SIGSTOP: it keeps its connections but does nothing.
     pub fn pause(&self, name: &str) {
-        self.signal(name, "-STOP");
+        self.signal(name, Signal::STOP);
         // One thread takes the signal. Until that one gets a processor, the others go on working.
         let deadline = Instant::now() + Duration::from_secs(30);
         while !is_stopped(self.process_id(name)) {
@@ -383,12 +384,12 @@ impl Cluster {
 
     /// Sends SIGCONT.
     pub fn resume(&self, name: &str) {
-        self.signal(name, "-CONT");
+        self.signal(name, Signal::CONT);
     }
 
     /// Sends SIGTERM and returns the exit code.
     pub async fn stop(&mut self, name: &str) -> Option<i32> {
-        self.signal(name, "-TERM");
+        self.signal(name, Signal::TERM);
         self.exit_code(name).await
     }
 
@@ -415,11 +416,9 @@ impl Cluster {
         child.expect("the process runs").id()
     }
 
-    fn signal(&self, name: &str, signal: &str) {
-        let status = Command::new("kill")
-            .args([signal, &self.process_id(name).to_string()])
-            .status();
-        assert!(status.expect("kill runs").success());
+    fn signal(&self, name: &str, signal: Signal) {
+        let pid = Pid::from_raw(self.process_id(name).cast_signed()).expect("the id of a process");
+        kill_process(pid, signal).expect("the signal is sent");
     }
 
     /// Adds a node to the configuration. Running nodes keep using the configuration that they have

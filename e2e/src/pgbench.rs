@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 /// The number of accounts.
@@ -111,13 +112,7 @@ impl Pgbench {
     /// Ends the run as its time limit would.
     pub fn stop(mut self) -> Run {
         let id = self.process.id().to_string();
-        assert!(
-            Command::new("kill")
-                .args(["-ALRM", &id])
-                .status()
-                .expect("kill runs")
-                .success()
-        );
+        kill_process(Pid::from_child(&self.process), Signal::ALARM).expect("the signal is sent");
         let status = self.process.wait().expect("pgbench ends");
         let read = |name: PathBuf| fs::read_to_string(self.directory.path().join(name)).unwrap_or_default();
         let log = read(Path::new("pgbench_log").with_extension(id));

@@ -112,7 +112,7 @@ async fn kill_during_move(cluster: &mut Cluster, last_to_join: &str, node: &str)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+#[ignore = "slow, and needs pgbench: .ci/run slow-tests"]
 async fn one_node_grows_to_nine_and_shrinks_to_three_others() {
     let (mut cluster, mut totals) = (started(false).await, Totals::default());
     let local = |name| (name, "local");
@@ -159,7 +159,7 @@ async fn one_node_grows_to_nine_and_shrinks_to_three_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+#[ignore = "slow, and needs pgbench: .ci/run slow-tests"]
 async fn a_secured_node_grows_to_two_regions_and_a_witness_and_the_first_is_lost() {
     let (mut cluster, mut totals) = (started(true).await, Totals::default());
     let load = Pgbench::start(&cluster.postgres("main"));
@@ -180,7 +180,7 @@ async fn a_secured_node_grows_to_two_regions_and_a_witness_and_the_first_is_lost
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+#[ignore = "slow, and needs pgbench: .ci/run slow-tests"]
 async fn an_empty_disk_gets_no_vote_and_a_dead_node_is_decommissioned() {
     let mut cluster = Cluster::start_alone(false).await;
     cluster.kv_cli("local", &["put", "key", "kept"]);

@@ -244,7 +244,7 @@ fn summary(figures: &ByNode, role: &str) -> (f64, f64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+#[ignore = "slow, and needs ss: .ci/run slow-tests"]
 async fn twice_the_nodes_receive_and_store_about_half_as_much_each() {
     let (three, six) = (measure(false).await, measure(true).await);
     println!(

@@ -75,6 +75,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[ignore = "needs psql and pg_dump"]
 async fn wide_rows_and_sequences_go_through_pg_dump_and_back() {
     let cluster = Cluster::start().await;
     let script = "load meridian -f $F/wide.sql -c 'create database copy'
@@ -89,6 +90,7 @@ async fn wide_rows_and_sequences_go_through_pg_dump_and_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs psql and pg_dump"]
 async fn the_usual_options_of_pg_dump_give_the_same_database() {
     let cluster = Cluster::start().await;
     cluster
@@ -117,6 +119,7 @@ async fn the_usual_options_of_pg_dump_give_the_same_database() {
 }
 
 #[tokio::test]
+#[ignore = "needs psql and pg_dump"]
 async fn an_export_brings_tables_into_a_cluster_that_has_none() {
     let old = Cluster::start().await;
     old.sh("load meridian -f $F/small.sql -c 'create database other'

@@ -3,7 +3,7 @@
 use meridian_client::fake::Fault;
 use meridian_client::{KvError, TxnOptions};
 
-use crate::{Server, run_at};
+use crate::{Server, run_at, sh};
 
 #[tokio::test]
 async fn put_get_del_in_every_format() {
@@ -224,22 +224,12 @@ async fn it_is_no_error_if_the_output_is_closed_early() {
             .unwrap();
     }
     let script = format!(
-        "{} scan --format json | head -1 >/dev/null; exit ${{PIPESTATUS[0]}}",
-        env!("CARGO_BIN_EXE_kv-cli")
+        r#"("$KV" --endpoint {} scan --format json; echo "$?" >code) | head -1 >/dev/null; cat code"#,
+        server.address
     );
-    let output = tokio::process::Command::new("bash")
-        .args(["-c", &script])
-        .env("MERIDIAN_ENDPOINT", &server.address)
-        .output()
-        .await
-        .unwrap();
-    assert_eq!(
-        (
-            output.status.code(),
-            String::from_utf8_lossy(&output.stderr).as_ref()
-        ),
-        (Some(0), "")
-    );
+    let dir = tempfile::tempdir().unwrap();
+    let run = sh(dir.path(), &script).await;
+    assert_eq!(run.expect(0, "0\n"), "");
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
@@ -124,8 +125,8 @@ async fn acknowledged_writes_of_other_clients_survive_a_kill() {
     let (mut child, address) = serve(&data, &[]).await;
     let run = run_at(&address, &["export", "-"], b"").await;
     assert!(run.code == 0 && run.stdout == input, "{}", run.stderr);
-    let interrupt = ["-INT", &child.id().unwrap().to_string()];
-    Command::new("kill").args(interrupt).status().await.unwrap();
+    let pid = Pid::from_raw(child.id().unwrap().cast_signed()).unwrap();
+    kill_process(pid, Signal::INT).unwrap();
     let stopped = tokio::time::timeout(Duration::from_secs(20), child.wait()).await;
     assert_eq!(stopped.unwrap().unwrap().code(), Some(0));
 }

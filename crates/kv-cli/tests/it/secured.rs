@@ -8,6 +8,7 @@ use tokio::process::Command;
 use crate::sh;
 
 #[tokio::test]
+#[ignore = "needs psql"]
 async fn nobody_gets_at_the_tables_without_a_warning() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();

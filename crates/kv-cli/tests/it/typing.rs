@@ -129,10 +129,17 @@ async fn bench_leaves_the_keys_as_they_were() {
 #[tokio::test]
 async fn completions_and_man_pages_need_no_cluster() {
     let dir = tempfile::tempdir().unwrap();
+    let script = r#""$KV" completions fish | grep -c skip-errors
+        "$KV" man | grep -c '^.TH kv-cli'; "$KV" man --dir pages; test -s pages/kv-cli-import.1"#;
+    sh(dir.path(), script).await.expect(0, "1\n1\n");
+}
+
+#[tokio::test]
+#[ignore = "needs bash"]
+async fn bash_completes_an_option() {
+    let dir = tempfile::tempdir().unwrap();
     let script = r#""$KV" completions bash >script
         bash -c '. ./script; COMP_WORDS=(kv-cli import --enc); COMP_CWORD=2
-            _kv__cli kv-cli --enc import; echo $COMPREPLY'
-        "$KV" completions fish | grep -c skip-errors
-        "$KV" man | grep -c '^.TH kv-cli'; "$KV" man --dir pages; test -s pages/kv-cli-import.1"#;
-    sh(dir.path(), script).await.expect(0, "--encoding\n1\n1\n");
+            _kv__cli kv-cli --enc import; echo $COMPREPLY'"#;
+    sh(dir.path(), script).await.expect(0, "--encoding\n");
 }

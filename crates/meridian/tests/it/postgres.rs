@@ -94,6 +94,7 @@ async fn psql(address: SocketAddr, options: String, password: &'static str, text
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs psql"]
 async fn users_of_a_secured_cluster_log_in_over_tls() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options::new(dir.path()).secure().postgres(ANY_PORT);

@@ -12,6 +12,7 @@ use meridian_rpc::internal::StateRequest;
 use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::v1::NodeStatusRequest;
 use meridian_rpc::v1::node_client::NodeClient;
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::HealthCheckRequest;
@@ -99,11 +100,7 @@ impl Process {
     /// Sends SIGTERM and returns the exit code.
     pub(crate) async fn stop(&mut self) -> Option<i32> {
         let mut child = self.child.take().unwrap();
-        let killed = Command::new("kill")
-            .args(["-TERM", &child.id().to_string()])
-            .status()
-            .unwrap();
-        assert!(killed.success());
+        kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
         let deadline = Instant::now() + PATIENCE;
         loop {
             if let Some(status) = child.try_wait().unwrap() {

@@ -46,6 +46,7 @@ async fn either_side_can_end_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs psql"]
 async fn data_is_copied_by_psql() {
     let server = Running::open().await;
     let file = tempfile::NamedTempFile::new().unwrap();

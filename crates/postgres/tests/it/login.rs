@@ -23,6 +23,7 @@ use crate::psql::psql;
 const QUERY: &[&str] = &["SELECT 'in'"];
 
 #[tokio::test]
+#[ignore = "needs psql"]
 async fn passwords_are_checked() {
     let server = Running::start(true, None, Limits::default()).await;
     let log_in = async |user, password| {
@@ -57,6 +58,7 @@ fn write(dir: &Path, name: &str, issued: &Issued) {
 }
 
 #[tokio::test]
+#[ignore = "needs psql"]
 async fn tls_protects_the_connection_and_certificates_replace_passwords() {
     let dir = tempfile::tempdir().unwrap();
     let validity = Validity {
@@ -199,6 +201,7 @@ async fn newer_versions_are_negotiated() {
 }
 
 #[tokio::test]
+#[ignore = "needs psql"]
 async fn connections_are_limited() {
     let limits = Limits {
         connections: 1,
@@ -218,6 +221,7 @@ async fn connections_are_limited() {
 }
 
 #[tokio::test]
+#[ignore = "needs psql"]
 async fn a_client_without_a_password_takes_no_place() {
     let limits = Limits {
         connections: 1,

@@ -28,6 +28,7 @@ pub async fn psql(address: SocketAddr, options: &str, password: &str, commands: 
 }
 
 #[tokio::test]
+#[ignore = "needs psql"]
 async fn statements_return_rows_tags_notices_and_errors() {
     let server = Running::open().await;
     let run = async |commands: &[&str]| psql(server.address, "user=alice", "", commands).await;
@@ -62,6 +63,7 @@ async fn statements_return_rows_tags_notices_and_errors() {
 }
 
 #[tokio::test]
+#[ignore = "needs psql"]
 async fn settings_reach_the_session() {
     let server = Running::open().await;
     let options = "user=alice application_name=test options='-c search_path=x'";

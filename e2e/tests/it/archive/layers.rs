@@ -4,7 +4,7 @@ use super::*;
 use crate::large_transactions::{LAYERS, SUMMARY, TABLE, UPDATE, summary};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+#[ignore = "slow, and needs psql: .ci/run slow-tests"]
 async fn every_moment_has_all_of_a_large_transaction_or_none() {
     let _alone = meridian_e2e::alone().await;
     let dir = tempfile::tempdir().unwrap();

@@ -99,6 +99,7 @@ async fn a_fork_and_a_prefix_bring_deleted_keys_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs psql"]
 async fn a_dropped_table_comes_back_with_the_tables_that_it_refers_to() {
     let _alone = meridian_e2e::alone().await;
     let dir = tempfile::tempdir().unwrap();

@@ -118,20 +118,20 @@ async fn assert_directories_refused(cluster: &mut Cluster, program: &Path, confi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "builds the released versions first: some minutes"]
+#[ignore = "builds the released versions first, and needs git: .ci/run upgrade"]
 async fn a_cluster_of_the_oldest_version_is_upgraded_under_load() {
     upgrade_under_load(OLDEST, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "builds the released versions first: some minutes"]
+#[ignore = "builds the released versions first, and needs git: .ci/run upgrade"]
 async fn a_cluster_without_a_cluster_version_is_upgraded_under_load() {
     let (mut cluster, config_before) = upgrade_under_load(UNVERSIONED, 1).await;
     assert_directories_refused(&mut cluster, &released(UNVERSIONED), &config_before).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "builds the released versions first: some minutes"]
+#[ignore = "builds the released versions first, and needs git: .ci/run upgrade"]
 async fn a_cluster_without_journal_groups_is_upgraded_under_load() {
     upgrade_under_load(UNGROUPED, 7).await;
 }

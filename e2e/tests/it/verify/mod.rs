@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use meridian_client::proto::permission::Action;
 use meridian_e2e::{Cluster, Layout};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -185,14 +186,8 @@ async fn dead_nodes_are_named_and_a_continuous_run_outlives_its_router() {
     until_checked(&cluster, "router-2", 100).await;
     // The metric is ahead of the answers, and the last position may not have arrived in time.
     sleep(Duration::from_secs(3)).await;
-    let pid = running.id().unwrap().to_string();
-    assert!(
-        Command::new("kill")
-            .args(["-INT", &pid])
-            .status()
-            .unwrap()
-            .success()
-    );
+    let pid = Pid::from_raw(running.id().unwrap().cast_signed()).unwrap();
+    kill_process(pid, Signal::INT).unwrap();
     let continuous = parse(running.wait_with_output().await.unwrap());
     assert_eq!(continuous.code, 0, "{continuous:?}");
     assert!(

@@ -167,7 +167,7 @@ async fn archived_moment(cluster: &Cluster, archive: &str) -> Timestamp {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-#[ignore = "builds the released versions first: some minutes"]
+#[ignore = "builds the released versions first, and needs git and psql: .ci/run upgrade"]
 async fn tables_privileges_and_the_archive_of_a_released_version_survive_an_upgrade() {
     let program = released(UNVERSIONED);
     let mut cluster = Cluster::start_secure_with(Layout::one_of_each(), program.clone()).await;

@@ -3,6 +3,9 @@
 //!
 //! Reading a file has two steps: [`File::parse`] refuses unknown fields and wrong types, and
 //! [`check`](check::check) finds names, addresses, roles and limits that contradict each other.
+//!
+//! `.ci/configuration.py` generates docs/configuration.md from the comments and defaults of these
+//! types, and of the services' own.
 
 mod archive;
 pub mod check;
@@ -142,15 +145,16 @@ pub struct NodeSection {
     /// What the node does.
     #[serde(deserialize_with = "roles")]
     pub roles: Vec<Role>,
-    /// Where the journal and storage services keep their files. Relative to the configuration file.
+    /// Where the node keeps its files. Relative to the configuration file.
     #[serde(default)]
     pub data_dir: Option<PathBuf>,
     /// The id of a journal node's disk, written by `meridian init`. The node refuses a directory
     /// with another id, so a lost disk cannot come back under its old id.
     #[serde(default, deserialize_with = "disk_id")]
     pub disk_id: Option<DiskId>,
-    /// The keys that its storage service holds. Default: all. Together, the storage nodes of an
-    /// active region must hold all keys; they may overlap.
+    /// A fixed range of keys for its storage service. Together, the storage nodes of an active
+    /// region must hold all keys; they may overlap. Default: the shards that the cluster places
+    /// there, or all keys below cluster version 8.
     #[serde(default)]
     pub storage_keys: KeysSection,
     /// The source of the clock's error bound.

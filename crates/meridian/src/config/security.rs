@@ -9,7 +9,7 @@ use serde::Deserialize;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsSection {
-    /// Whether everyone must use it.
+    /// Whether everyone must use TLS.
     #[serde(default)]
     pub mode: TlsMode,
     /// The directory with `ca.crt`, and with `NODE.crt` and `NODE.key` for each node. Relative to
@@ -25,8 +25,8 @@ pub struct TlsSection {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TlsMode {
-    /// Open connections work too, and who uses them may do everything. For the time in which a
-    /// running cluster and its clients move to TLS.
+    /// Plaintext connections work too, and have full access. For the time in which a running
+    /// cluster and its clients move to TLS.
     Optional,
     /// Every connection is encrypted, and every client logs in.
     #[default]

@@ -132,27 +132,29 @@ fn usual_bound_us() -> u64 {
     u64::try_from(DEFAULT_ERROR.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// `[node.settings.<service>]`: the settings of one process. The services' own configuration types
-/// also contain fields that all nodes share; those are set from `[cluster.settings]` and refused
-/// here.
+/// `[node.settings]`: the settings of one process.
+///
+/// The services' own configuration types also contain fields that all nodes share; those are set
+/// from `[cluster.settings]` and refused here.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ServiceSettings {
     /// The memory that the process may use, in bytes. Limits that are not configured follow from
-    /// it. Default: the memory of the machine or container.
+    /// it, so set it if nodes share a machine. Default: the memory of the machine, container or
+    /// `ulimit`.
     pub memory_bytes: Option<u64>,
     /// The most that the temporary files of SQL may take, in bytes; 0: none are used. Default: a
     /// quarter of the free space of their disk, and at most 16 GiB.
     pub sql_temp_bytes: Option<u64>,
-    /// `[node.settings.journal]`.
+    /// The settings of the role `journal`.
     pub journal: meridian_journal::Config,
-    /// `[node.settings.adjudicator]`.
+    /// The settings of the role `adjudicator`.
     pub adjudicator: meridian_adjudicator::Config,
-    /// `[node.settings.storage]`.
+    /// The settings of the role `storage`.
     pub storage: meridian_storage::Config,
-    /// `[node.settings.query]`.
+    /// The settings of the role `query`.
     pub query: meridian_query::Config,
-    /// `[node.settings.router]`.
+    /// The settings of the role `router`.
     pub router: meridian_router::Config,
 }
 

@@ -1,7 +1,7 @@
 //! The SQL nodes among the members of a cluster, and the calls between them.
 //!
-//! A member may gain or lose the role `sql` without a change of the stored members. So a node greets
-//! the others when it starts, and what calls have shown counts more than any list.
+//! A member may gain or lose the role `sql` without a change of the stored members. So a node
+//! greets the others when it starts, and what calls have shown counts more than any list.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -32,8 +32,8 @@ impl Responder {
         self.engines.get_or_init(|| Arc::downgrade(engines));
     }
 
-    /// The other end of [`Peers::ask`](crate::Peers::ask). It checks no privileges, so only nodes of
-    /// the cluster may get here.
+    /// The other end of [`Peers::ask`](crate::Peers::ask). It checks no privileges, so only nodes
+    /// of the cluster may get here.
     pub fn answer(&self, question: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let (engines, turns) = (self.engines.get().and_then(Weak::upgrade), self.turns.clone());
         Box::pin(async move {

@@ -20,7 +20,7 @@ use crate::function::Registry;
 
 /// The schema of `sys.jobs`. It is not in the catalog, so that users may have one of that name.
 pub const SYS: Oid = Oid(12_999);
-/// The schema of the statistics views that PostgreSQL does not have. It is not in the catalog either.
+/// The schema of the statistics views that PostgreSQL lacks. It is not in the catalog either.
 /// `meridian` names it unless a user's relation has the same name, and [`MERIDIAN_ALIAS`] always.
 pub const MERIDIAN: Oid = Oid(12_998);
 /// No schema of a user can have this name.

@@ -68,6 +68,16 @@ impl Cluster {
         self.start_node(name);
     }
 
+    /// Starts a node that joins through `main`, and has only the role sql.
+    pub fn join_for_sql(&mut self, name: &str) {
+        let postgres = format!("postgres = \"{}\"", free_address("127.0.0.1"));
+        self.prepare_to_join(name, "sql", "main", &postgres);
+        if self.is_secure {
+            self.certify(name, &["--join"]);
+        }
+        self.start_node(name);
+    }
+
     /// The connection string with which an administrator reaches the node's SQL.
     pub fn postgres(&self, name: &str) -> String {
         let text = fs::read_to_string(self.config_of(name)).expect("the configuration");

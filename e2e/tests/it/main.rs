@@ -29,6 +29,7 @@ mod released;
 mod rolling;
 mod scaling;
 mod security;
+mod sql_peers;
 mod takeover;
 mod verify;
 mod voters;

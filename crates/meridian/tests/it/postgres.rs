@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use meridian::embedded::{Cluster, Options};
+use meridian::embedded::{Cluster, Options, Place};
 use tokio_postgres::{Client, NoTls};
 
 const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
@@ -50,6 +50,36 @@ async fn every_region_serves_the_same_tables() {
         .await
         .unwrap();
     assert_eq!(rows.len(), 2, "tables survive a restart");
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_server_of_a_cut_or_killed_region_does_not_answer_the_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options::new(dir.path()).regions(3).postgres(ANY_PORT);
+    let cluster = Cluster::start(options).await.unwrap();
+    let addresses = cluster.postgres_addresses();
+    let (_a, b) = (connect(addresses[0].1).await, connect(addresses[1].1).await);
+    let answering = async || {
+        let query = "SELECT string_agg(node, ' ' ORDER BY node) FROM meridian.sessions";
+        // Region b may have to take over the ranges first.
+        for _ in 0..20 {
+            if let Ok(row) = b.query_one(query, &[]).await {
+                return row.get::<_, String>(0);
+            }
+        }
+        panic!("region b does not serve");
+    };
+    let region = Place::Region("a".to_owned());
+    assert_eq!(answering().await, "sql-a sql-b");
+    cluster.cut(&region).unwrap();
+    assert_eq!(answering().await, "sql-b");
+    cluster.heal(&region).unwrap();
+    assert_eq!(answering().await, "sql-a sql-b");
+    cluster.crash(&region).await.unwrap();
+    assert_eq!(answering().await, "sql-b");
+    cluster.revive(&region).await.unwrap();
+    assert_eq!(answering().await, "sql-a sql-b");
     cluster.shutdown().await;
 }
 

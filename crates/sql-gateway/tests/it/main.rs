@@ -4,6 +4,7 @@
 mod activity;
 mod blocks;
 mod chunks;
+mod cluster_activity;
 mod commits;
 mod concurrent_ddl;
 mod contention;

@@ -101,6 +101,8 @@ async fn another_node_shows_how_far_a_consumer_has_come() {
     eventually(&sql, state, "me|startup|f").await;
     connection.begin_copy(START).await.unwrap();
     eventually(&sql, state, "me|streaming|t").await;
+    let kind = "SELECT backend_type FROM pg_stat_activity JOIN pg_stat_replication USING (pid, client_port)";
+    eventually(&sql, kind, "walsender").await;
 
     let numbers = [3_u64, 2, 0, 0].map(u64::to_be_bytes).concat();
     let update = [&b"r"[..], &numbers[..], &[0][..]].concat();

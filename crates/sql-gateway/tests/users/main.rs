@@ -10,6 +10,7 @@ mod roles;
 #[path = "../secured/mod.rs"]
 mod secured;
 mod settings;
+mod signals;
 mod tenants;
 
 use tokio_postgres::{Client, SimpleQueryMessage};

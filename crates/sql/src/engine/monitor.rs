@@ -187,8 +187,8 @@ fn unreadable(error: serde_json::Error) -> String {
 }
 
 impl Engines {
-    /// Answers what another SQL node has sent with [`Peers::ask`]. Only nodes of the cluster may get
-    /// here: no privileges are checked.
+    /// Answers what another SQL node has sent with [`Peers::ask`]. Only nodes of the cluster may
+    /// get here: no privileges are checked.
     pub fn answer(&self, question: &[u8]) -> Bytes {
         self.first.monitor.answer(question)
     }

@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_pid_is_signalled_only_if_it_surely_means_one_session() {
-        // For each node that can have the pid: the ids of its sessions with it, unless it is silent.
+        // For each node that can have the pid: the ids of its sessions, unless it is silent.
         let chosen = |nodes: &[Option<Vec<u64>>]| {
             let target = |session| Target {
                 session,

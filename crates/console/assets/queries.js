@@ -62,7 +62,7 @@ export const CONTENDED_STATEMENTS = `
   SELECT usename, queryid::text AS queryid, left(query, 2000) AS query, ${CONTENTION}
   FROM pg_meridian.contended_statements ORDER BY conflicts + lock_waits DESC`;
 
-export const RESET_CONTENTION = "SELECT meridian.reset_contention()";
+export const RESET_CONTENTION = "SELECT pg_meridian.reset_contention()";
 
 export const DATABASE_COUNTS = `
   SELECT datname, numbackends, xact_commit, xact_rollback, tup_returned, tup_inserted, tup_updated,

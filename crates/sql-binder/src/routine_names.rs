@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{PG_CATALOG, Routine, stored_name};
+use meridian_sql_ir::system::MERIDIAN_ALIAS;
 use meridian_sql_parser::ast::{self, ParameterMode, ParameterType, QualifiedName, RoutineKind};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -19,8 +20,10 @@ impl Binder<'_> {
     /// The schemas in which the name of a routine is looked for, in order. The temporary one must
     /// be named, so that nobody can slip a function into the body of another.
     pub(crate) fn routine_schemas(&self, name: &QualifiedName) -> SqlResult<Vec<Oid>> {
-        if name.schema.as_deref() == Some("meridian") && self.catalog.schema("meridian").is_err() {
-            return Ok(Vec::new());
+        match name.schema.as_deref() {
+            Some(MERIDIAN_ALIAS) => return Ok(Vec::new()),
+            Some("meridian") if self.catalog.schema("meridian").is_err() => return Ok(Vec::new()),
+            _ => {}
         }
         if let Some(schema) = self.qualifying_schema(name)? {
             return Ok(vec![schema]);

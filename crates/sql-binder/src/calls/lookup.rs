@@ -3,6 +3,7 @@
 use meridian_sql_functions::extensions;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Descriptor, Implementation};
+use meridian_sql_ir::system::MERIDIAN_ALIAS;
 use meridian_sql_parser::ast::QualifiedName;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::BUILT_IN;
@@ -73,7 +74,10 @@ pub(crate) struct Resolved {
 impl Binder<'_> {
     /// The functions that a name can mean.
     pub(super) fn overloads(&self, name: &QualifiedName) -> SqlResult<Vec<&'static Descriptor>> {
-        let schema = name.schema.as_deref();
+        let schema = match name.schema.as_deref() {
+            Some(MERIDIAN_ALIAS) => Some(OWN_SCHEMA),
+            schema => schema,
+        };
         match schema {
             Some(OWN_SCHEMA) => self.check_database(name)?,
             _ => drop(self.qualifying_schema(name)?),

@@ -258,6 +258,17 @@ async fn keys_and_texts_are_only_for_those_who_may_read_them() {
 }
 
 #[tokio::test]
+async fn no_function_of_a_user_stands_in_for_one_of_pg_meridian() {
+    let sessions = Sessions::open("").await;
+    let own = "CREATE SCHEMA meridian; \
+               CREATE FUNCTION meridian.reset_contention() RETURNS text LANGUAGE sql AS $$SELECT 'own'$$";
+    expect(&sessions.a, own, "").await;
+    expect(&sessions.a, "SELECT meridian.reset_contention()", "own").await;
+    expect(&sessions.a, "SELECT pg_meridian.reset_contention()", "").await;
+    expect(&sessions.a, "CREATE SCHEMA pg_meridian", "error 42939").await;
+}
+
+#[tokio::test]
 async fn the_last_commit_that_wrote_is_traced_on_request() {
     let sessions = Sessions::open("").await;
     let Sessions { a, b, .. } = &sessions;

@@ -54,20 +54,24 @@ pub async fn dev(args: &Dev, global: &Global) -> Result<(), Failure> {
 
 async fn start(args: &Dev) -> Result<Cluster, Failure> {
     const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-    let mut options = options(args)?;
+    let (mut options, mut console) = (options(args)?, console_address(args)?);
     // Nobody has asked for a default port, so any other one will do. Testing it beforehand would
     // fail if two clusters start at the same time.
     let error = loop {
-        let error = match Cluster::start(options.clone()).await {
+        let starting = match console {
+            Some(address) => Cluster::start_with_console(options.clone(), address),
+            None => Cluster::start(options.clone()),
+        };
+        let error = match starting.await {
             Ok(cluster) => return Ok(cluster),
             Err(error) => error,
         };
         let meridian::Error::Listen { address, .. } = &error else {
             break error;
         };
-        let has_default_console = args.console.is_none() && options.console == Some(CONSOLE_ADDRESS);
+        let has_default_console = args.console.is_none() && console == Some(CONSOLE_ADDRESS);
         if has_default_console && address.parse::<SocketAddr>() == Ok(CONSOLE_ADDRESS) {
-            options.console = Some(ANY_PORT);
+            console = Some(ANY_PORT);
         } else if args.postgres.is_none() && options.postgres == Some(POSTGRES_ADDRESS) {
             options.postgres = Some(ANY_PORT);
         } else {
@@ -84,7 +88,6 @@ pub(crate) fn options(args: &Dev) -> Result<Options, Failure> {
     let mut options = Options::new(&args.data);
     options.listen = args.listen.or_else(|| args.secure.then_some(SECURE_ADDRESS));
     options.postgres = Some(postgres_address(args)?);
-    options.console = console_address(args)?;
     if args.secure {
         options = options.secure();
     }
@@ -154,7 +157,7 @@ fn postgres_address(args: &Dev) -> Result<SocketAddr, Failure> {
 }
 
 /// Where the web console is served. Without users, only this machine may reach the address.
-fn console_address(args: &Dev) -> Result<Option<SocketAddr>, Failure> {
+pub(crate) fn console_address(args: &Dev) -> Result<Option<SocketAddr>, Failure> {
     match args.console {
         Some(address) if args.secure || address.ip().is_loopback() => Ok(Some(address)),
         Some(address) => Err(Failure::usage(format!(
@@ -332,7 +335,7 @@ mod tests {
         let console = |flags: &[&str]| {
             let words = ["kv-cli", "dev"].into_iter().chain(flags.iter().copied());
             match Cli::try_parse_from(words).ok()?.action {
-                Some(Action::Dev(dev)) => Some(options(&dev).ok()?.console),
+                Some(Action::Dev(dev)) => console_address(&dev).ok(),
                 _ => None,
             }
         };

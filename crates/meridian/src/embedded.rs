@@ -112,10 +112,19 @@ impl Cluster {
     /// [`Error::InUse`] if another process uses the directory; a failed file operation or address;
     /// regions or ranges that differ from those that the directory was created with.
     pub fn start(options: Options) -> BoxFuture<'static, Result<Self, Error>> {
-        Box::pin(Self::launch(options))
+        Box::pin(Self::launch(options, None))
     }
 
-    async fn launch(options: Options) -> Result<Self, Error> {
+    /// Like [`Self::start`], and serves the web console at this address. Port 0 chooses a free
+    /// port: see [`Self::console_address`].
+    ///
+    /// # Errors
+    /// Like [`Self::start`], and if the options have no address for PostgreSQL clients.
+    pub fn start_with_console(options: Options, address: SocketAddr) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(Self::launch(options, Some(address)))
+    }
+
+    async fn launch(options: Options, console_address: Option<SocketAddr>) -> Result<Self, Error> {
         for (name, value) in &options.sql_settings {
             meridian_sql_gateway::check_default(name, value)
                 .map_err(|error| Error::Usage(error.message.clone()))?;
@@ -133,14 +142,14 @@ impl Cluster {
         file.cluster.settings = options.settings_for(regions.len(), links.longest());
         let sockets = bind_all(&mut file, options.listen).await?;
         let postgres = postgres::bind_all(&active_regions(&file), options.postgres).await?;
-        let console = console::bind_console(&options).await?;
+        let console = console::bind_console(&options, console_address).await?;
         let of_nodes = file
             .nodes
             .iter()
             .map(|node| (node.node_name(), node.region.clone()));
         let security = options
             .secure
-            .then(|| security::open(&options, &clock))
+            .then(|| security::open(&options, console_address, &clock))
             .transpose()?;
         let hub = Hub::new(cluster, of_nodes.collect(), links);
         let inner = Inner {

@@ -149,6 +149,8 @@ impl RestoreProgress {
 pub(crate) async fn fork(args: &Fork, global: &Global) -> Result<(), Failure> {
     crate::dev::check_directory(&args.dev.data)?;
     let options = crate::dev::options(&args.dev)?;
+    // A wrong flag must not leave a fork and its pin behind.
+    crate::dev::console_address(&args.dev)?;
     let location = Running::new(global).locate(&args.source).await?;
     let begun = Target::Embedded(options.data_dir.clone())
         .begun_at()

@@ -64,9 +64,9 @@ impl Inner {
     }
 }
 
-/// Binds the console's address, if the options have one.
-pub(super) async fn bind_console(options: &Options) -> Result<Option<(TcpListener, SocketAddr)>, Error> {
-    match (options.console, options.postgres) {
+/// Binds the console's address, if there is one.
+pub(super) async fn bind_console(options: &Options, address: Option<SocketAddr>) -> Result<Option<(TcpListener, SocketAddr)>, Error> {
+    match (address, options.postgres) {
         (None, _) => Ok(None),
         (Some(address), Some(_)) => Ok(Some(bind(address, 0).await?)),
         (Some(_), None) => Err(Error::Usage(

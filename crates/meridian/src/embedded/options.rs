@@ -32,9 +32,6 @@ pub struct Options {
     /// The settings with which the sessions of these clients begin, unless their database, their
     /// role or they themselves give other values. They are not stored in the directory.
     pub sql_settings: Vec<(String, String)>,
-    /// Serve the web console at this address. It needs `postgres`. Port 0 chooses a free port: see
-    /// [`Cluster::console_address`](super::Cluster::console_address).
-    pub console: Option<SocketAddr>,
     /// Serve other processes with TLS, and only users who log in. Clients in this process need not.
     pub secure: bool,
     /// Seed for all randomness. `None`: a random seed.
@@ -64,7 +61,6 @@ impl Options {
             listen: None,
             postgres: None,
             sql_settings: Vec::new(),
-            console: None,
             secure: false,
             seed: None,
             settings: AgreedSettings::default(),
@@ -87,13 +83,6 @@ impl Options {
     #[must_use]
     pub fn postgres(mut self, address: SocketAddr) -> Self {
         self.postgres = Some(address);
-        self
-    }
-
-    /// Also serves the web console at this address. It needs [`postgres`](Self::postgres()).
-    #[must_use]
-    pub fn console(mut self, address: SocketAddr) -> Self {
-        self.console = Some(address);
         self
     }
 

@@ -1,5 +1,6 @@
 //! TLS and users for the other processes that use an embedded cluster.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -36,7 +37,7 @@ impl Security {
 }
 
 /// Creates the certificates at the first start, and renews the server's at each start.
-pub(super) fn open(options: &Options, clock: &SharedClock) -> Result<Security, Error> {
+pub(super) fn open(options: &Options, console: Option<SocketAddr>, clock: &SharedClock) -> Result<Security, Error> {
     let certificates = Certificates {
         dir: options.data_dir.join("certs"),
         now: SystemTime::now(),
@@ -49,7 +50,7 @@ pub(super) fn open(options: &Options, clock: &SharedClock) -> Result<Security, E
         .listen
         .into_iter()
         .chain(options.postgres)
-        .chain(options.console);
+        .chain(console);
     let mut hosts: Vec<String> = addresses.map(|address| address.ip().to_string()).collect();
     hosts.dedup();
     certificates.create_server(SERVER, hosts, CERTIFICATE_DAYS)?;

@@ -19,8 +19,8 @@ const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0)
 /// A cluster with a console, and a browser that has not logged in.
 async fn start(adjust: fn(Options) -> Options) -> (TempDir, Cluster, Browser) {
     let dir = tempfile::tempdir().unwrap();
-    let options = Options::new(dir.path()).postgres(ANY_PORT).console(ANY_PORT);
-    let cluster = Cluster::start(adjust(options)).await.unwrap();
+    let options = Options::new(dir.path()).postgres(ANY_PORT);
+    let cluster = Cluster::start_with_console(adjust(options), ANY_PORT).await.unwrap();
     let browser = Browser::new(cluster.console_address().unwrap());
     (dir, cluster, browser)
 }
@@ -36,9 +36,24 @@ fn health<'a>(overview: &'a Value, region: &str) -> &'a str {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_embedded_cluster_has_a_console_only_on_request() {
     let dir = tempfile::tempdir().unwrap();
-    let refused = Cluster::start(Options::new(dir.path()).console(ANY_PORT)).await;
+    let refused = Cluster::start_with_console(Options::new(dir.path()), ANY_PORT).await;
     assert!(refused.err().unwrap().to_string().contains("Options::postgres"));
-    let options = Options::new(dir.path()).postgres(ANY_PORT);
+    // Programs may name every field, so another one would keep them from compiling.
+    let defaults = Options::new(dir.path());
+    let options = Options {
+        data_dir: defaults.data_dir,
+        listen: None,
+        postgres: Some(ANY_PORT),
+        sql_settings: Vec::new(),
+        secure: false,
+        seed: None,
+        settings: defaults.settings,
+        lead: None,
+        start_timeout: defaults.start_timeout,
+        regions: Vec::new(),
+        ranges: Vec::new(),
+        delays: Vec::new(),
+    };
     let cluster = Cluster::start(options).await.unwrap();
     assert_eq!(cluster.console_address(), None);
     cluster.shutdown().await;

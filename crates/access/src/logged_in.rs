@@ -96,6 +96,11 @@ impl LoggedIn {
         Ok(self.user.password_version.map(|_| account.verifier.clone()))
     }
 
+    /// Whether the user has shown a certificate instead of a password.
+    pub fn is_by_certificate(&self) -> bool {
+        self.user.password_version.is_none()
+    }
+
     /// Refuses a user without the permission STATUS.
     pub fn require_status(&self) -> KvResult<()> {
         self.rights.status()

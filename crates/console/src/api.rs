@@ -142,6 +142,13 @@ impl Api {
         };
         let token = single(headers, AUTHORIZATION.as_str()).and_then(|text| text.strip_prefix("Bearer "));
         let login = self.logins.find(token)?;
+        // Otherwise the token would outlast the certificate, and work without its key.
+        if login.proof.as_ref().is_some_and(LoggedIn::is_by_certificate)
+            && self.certificate_user(visitor) != Some(login.user.as_str())
+        {
+            let what = "the connection lacks the certificate of this login: log in again";
+            return Err(Failure::new(Kind::Login, what));
+        }
         let slot = match action {
             // These never wait, and a user at the limit needs them to get below it.
             Action::LogOut | Action::Me | Action::Cancel | Action::Close => None,

@@ -27,6 +27,8 @@ const LOGINS: usize = 256;
 const LOGINS_OF_A_USER: usize = 32;
 /// A login ends after so long without a request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// It ends after so long in any case: an open tab polls, so it is never idle.
+const LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 /// How often a login looks for what has been idle for too long.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -88,6 +90,7 @@ impl Login {
 
     /// Closes idle sessions, until the login itself has ended.
     async fn sweep(&self) {
+        let began = Instant::now();
         while self
             .ended
             .run_until_cancelled(sleep(SWEEP_INTERVAL))
@@ -99,7 +102,7 @@ impl Login {
             if self.boxes.is_any_running() {
                 self.touch();
             }
-            if self.last_used().elapsed() >= IDLE_TIMEOUT {
+            if self.last_used().elapsed() >= IDLE_TIMEOUT || began.elapsed() >= LIFETIME {
                 self.ended.cancel();
             }
         }
@@ -222,6 +225,18 @@ mod tests {
         }
         assert!(!holds(&logins, &unused) && !holds(&logins, ""));
         assert_eq!(lock(&logins.table).len(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_login_that_is_used_ends_after_its_lifetime() {
+        let logins = Logins::new(CancellationToken::new());
+        let (token, began) = (add(&logins, "alice"), Instant::now());
+        while began.elapsed() < LIFETIME {
+            assert!(holds(&logins, &token));
+            sleep(IDLE_TIMEOUT / 2).await;
+        }
+        sleep(SWEEP_INTERVAL).await;
+        assert!(!holds(&logins, &token));
     }
 
     #[tokio::test(start_paused = true)]

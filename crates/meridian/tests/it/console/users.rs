@@ -76,6 +76,10 @@ async fn users_log_in_only_over_tls_and_are_audited() {
         .call("login", json!({ "user": "alice" }))
         .await
         .expect(401, "wrong user or password");
+    let mut without_key = browser.clone();
+    without_key.token.clone_from(&admin.token);
+    let reply = without_key.call("me", json!({})).await;
+    reply.expect(401, "lacks the certificate");
     let alice = browser.log_in(as_alice("secret")).await;
     let who = alice.ok("query", json!({ "sql": "SELECT current_user" })).await;
     assert_eq!(who["rows"], json!([["alice"]]));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use meridian_client::Client;
@@ -22,7 +23,7 @@ use crate::failure::{Failure, Kind};
 const STATUS_LIFETIME: Duration = Duration::from_millis(500);
 /// Reading the names takes whole catalogs.
 const NAMES_LIFETIME: Duration = Duration::from_secs(10);
-/// When the next router is asked, too. A router waits two seconds for nodes that do not answer.
+/// When further routers are asked. A router waits two seconds for nodes that do not answer.
 const HEDGE_DELAY: Duration = Duration::from_millis(2_500);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -65,7 +66,8 @@ async fn document(
     cluster: Arc<dyn Cluster>,
     names: Option<Arc<Cached<Arc<KeyNames>>>>,
 ) -> Result<Bytes, Failure> {
-    let status = timeout(TIMEOUT, first_status(cluster.nodes(Role::Router))).await;
+    let questions = Vec::from_iter(cluster.nodes(Role::Router).into_iter().map(ask));
+    let status = timeout(TIMEOUT, first_status(questions)).await;
     let status = Arc::new(status.map_err(|_| no_router("none has answered in time"))??);
     let names = match names {
         Some(names) => {
@@ -82,27 +84,29 @@ fn no_router(why: &str) -> Failure {
     Failure::new(Kind::Unavailable, format!("no router reports the status: {why}"))
 }
 
-/// Asks the routers in turn: the next one when the last has failed, or is late.
-async fn first_status(routers: Vec<Transport>) -> Result<ClusterStatusResponse, Failure> {
-    let mut routers = routers.into_iter();
-    let mut asked = FuturesUnordered::new();
+/// Asks a router for the status, once it is polled.
+type Question = BoxFuture<'static, Result<ClusterStatusResponse, Failure>>;
+
+/// Asks the routers in turn: the next one when one has failed, and twice as many whenever they are
+/// late, because all routers of a region may be silent.
+async fn first_status(questions: Vec<Question>) -> Result<ClusterStatusResponse, Failure> {
+    let (mut questions, mut further) = (questions.into_iter(), 1);
+    let mut asked = FuturesUnordered::<Question>::new();
     let mut why = "none is running".to_owned();
     loop {
-        if let Some(router) = routers.next() {
-            asked.push(ask(router).boxed());
-        }
+        asked.extend(questions.by_ref().take(further));
         match timeout(HEDGE_DELAY, asked.next()).await {
             Ok(Some(Ok(status))) => return Ok(status),
-            Ok(Some(Err(failure))) => why = failure.message,
+            Ok(Some(Err(failure))) => (why, further) = (failure.message, 1),
             Ok(None) => return Err(no_router(&why)),
-            Err(_) => {}
+            Err(_) => further = 2 * asked.len(),
         }
     }
 }
 
-async fn ask(router: Transport) -> Result<ClusterStatusResponse, Failure> {
+fn ask(router: Transport) -> Question {
     let mut admin = AdminClient::new(router).max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
-    Ok(admin.cluster_status(ClusterStatusRequest {}).await?.into_inner())
+    Box::pin(async move { Ok(admin.cluster_status(ClusterStatusRequest {}).await?.into_inner()) })
 }
 
 async fn read_names(cluster: Arc<dyn Cluster>, status: Arc<ClusterStatusResponse>) -> Arc<KeyNames> {
@@ -119,4 +123,22 @@ fn client(queries: Vec<Transport>) -> Option<Client> {
         builder = builder.transport(node.target().0.clone(), node);
     }
     builder.connect_lazy().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::{pending, ready};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn many_silent_routers_do_not_hide_one_that_answers() {
+        let mut questions: Vec<Question> = vec![Box::pin(ready(Err(no_router("refused"))))];
+        for _ in 0..8 {
+            questions.push(Box::pin(pending()));
+        }
+        questions.push(Box::pin(ready(Ok(ClusterStatusResponse::default()))));
+        assert!(timeout(TIMEOUT, first_status(questions)).await.unwrap().is_ok());
+        assert!(first_status(Vec::new()).await.is_err());
+    }
 }

@@ -9,6 +9,16 @@ const OVERHEAD_BYTES: usize = 24;
 const RESULTS: usize = 1_000;
 const NOTICES: usize = 200;
 
+/// The length of a text in JSON, in which an answer waits until the browser has read it.
+fn json_bytes(text: &str) -> usize {
+    let escaped = |byte: u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' | 0x08 | 0x0c => 2,
+        _ if byte < b' ' => 6,
+        _ => 1,
+    };
+    text.bytes().map(escaped).sum()
+}
+
 /// An error or a notice.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Note {
@@ -55,7 +65,7 @@ impl Note {
 
     fn bytes(&self) -> usize {
         let further = [&self.detail, &self.hint, &self.context].into_iter().flatten();
-        self.message.len() + further.map(String::len).sum::<usize>()
+        further.chain([&self.message]).map(|text| json_bytes(text)).sum()
     }
 }
 
@@ -138,7 +148,7 @@ impl Collector {
 
     /// Begins a result with rows.
     pub(super) fn begin(&mut self, mut columns: Vec<Column>) {
-        let bytes = columns.iter().map(|column| column.name.len() + OVERHEAD_BYTES);
+        let bytes = columns.iter().map(|column| json_bytes(&column.name) + OVERHEAD_BYTES);
         let is_cut = !self.fits(bytes.sum());
         if is_cut {
             columns.clear();
@@ -161,7 +171,7 @@ impl Collector {
 
     /// Adds a row, if it fits. `is_shortened`: one of its values is.
     pub(super) fn add_row(&mut self, row: Row, is_shortened: bool) {
-        let texts: usize = row.iter().flatten().map(String::len).sum();
+        let texts: usize = row.iter().flatten().map(|text| json_bytes(text)).sum();
         if !self.fits(texts + (1 + row.len()) * OVERHEAD_BYTES) {
             return self.omit_row();
         }
@@ -248,6 +258,19 @@ mod tests {
         let sizes = answer.results.iter();
         let sizes = sizes.map(|result| (result.rows.len(), result.row_count, result.is_cut));
         assert_eq!(Vec::from_iter(sizes), [(2, 3, true), (2, 2, false), (1, 3, true)]);
+    }
+
+    #[test]
+    fn escapes_count_against_the_limit() {
+        let text: String = (0..=u8::MAX).map(char::from).collect();
+        assert_eq!(json_bytes(&text) + 2, serde_json::to_vec(&text).unwrap().len());
+        let mut collector = Collector::new(100);
+        collector.begin(Vec::new());
+        for _ in 0..20 {
+            collector.add_row(vec![Some("\u{1}".repeat(60_000))], false);
+        }
+        let answer = collector.finish(Some(Transaction::Idle));
+        assert!(answer.results[0].is_cut && serde_json::to_vec(&answer).unwrap().len() <= ANSWER_BYTES);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use futures::FutureExt;
 use meridian_postgres::local;
 use postgres_protocol::IsNull;
 use postgres_protocol::message::frontend;
@@ -88,12 +89,21 @@ pub(super) struct Connection {
     pub(super) process: i32,
     /// A statement may have changed `client_encoding`.
     pub(super) is_utf8: bool,
+    /// Whether the server waits for a request.
+    is_ready: bool,
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // A statement that computes does not notice the end of the pipe.
-        (self.cancel)();
+        if self.is_ready {
+            // Otherwise pg_stat_database counts the session as abandoned.
+            let mut bytes = BytesMut::new();
+            frontend::terminate(&mut bytes);
+            let _ = self.pipe.write_all(&bytes).now_or_never();
+        } else {
+            // A statement that computes does not notice the end of the pipe.
+            (self.cancel)();
+        }
     }
 }
 
@@ -105,6 +115,7 @@ impl Connection {
             cancel: client.cancel,
             process: client.process,
             is_utf8: true,
+            is_ready: false,
         };
         let first = connection.collect(0, false).await;
         match first.error {
@@ -121,6 +132,7 @@ impl Connection {
         row_limit: usize,
         cancelled: &CancellationToken,
     ) -> Result<Answer, Failure> {
+        self.is_ready = false;
         if self.pipe.write_all(&request.bytes).await.is_err() {
             let last_words = self.collect(0, false).await.error.unwrap_or_default();
             return Err(Failure::new(Kind::Ended, last_words.message));
@@ -136,7 +148,8 @@ impl Connection {
     async fn collect(&mut self, row_limit: usize, is_extended: bool) -> Answer {
         let mut collector = Collector::new(row_limit);
         let transaction = self.receive(&mut collector, is_extended).await.ok();
-        if transaction.is_none() {
+        self.is_ready = transaction.is_some();
+        if !self.is_ready {
             collector.fail(Note {
                 code: "08006".to_owned(),
                 ..Note::new("FATAL", "the server has closed the session")

@@ -178,11 +178,15 @@ async fn a_statement_ends_when_it_is_cancelled_or_late_or_its_browser_leaves() {
         "{outcome}"
     );
 
+    let closed = json!({ "session": browser.open().await["session"] });
+    browser.ok("sql/close", closed).await;
     tokio::select! {
         outcome = browser.run(&session, SLEEP) => panic!("{outcome}"),
         () = until_sleeping(&browser, 1) => {}
     }
     until_sleeping(&browser, 0).await;
+    let only_that = "SELECT 1 FROM pg_stat_database WHERE datname = 'meridian' AND sessions_abandoned = 1";
+    browser.until_rows(only_that, 1).await;
     browser.try_run(&session, "SELECT 1").await.expect(410, "ended");
 
     let session = browser.open().await;

@@ -120,7 +120,10 @@ impl Cluster {
     ///
     /// # Errors
     /// Like [`Self::start`], and if the options have no address for PostgreSQL clients.
-    pub fn start_with_console(options: Options, address: SocketAddr) -> BoxFuture<'static, Result<Self, Error>> {
+    pub fn start_with_console(
+        options: Options,
+        address: SocketAddr,
+    ) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(Self::launch(options, Some(address)))
     }
 

@@ -148,7 +148,9 @@ impl Collector {
 
     /// Begins a result with rows.
     pub(super) fn begin(&mut self, mut columns: Vec<Column>) {
-        let bytes = columns.iter().map(|column| json_bytes(&column.name) + OVERHEAD_BYTES);
+        let bytes = columns
+            .iter()
+            .map(|column| json_bytes(&column.name) + OVERHEAD_BYTES);
         let is_cut = !self.fits(bytes.sum());
         if is_cut {
             columns.clear();

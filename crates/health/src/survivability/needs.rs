@@ -193,9 +193,12 @@ impl<'a> Needs<'a> {
 
 /// Why no service of a node that answers can be relied on.
 fn defect(node: &NodeStatus, cluster_version: u32) -> Option<&'static str> {
+    // Its open connections go on, but a failure may need new ones.
+    let has_expired = (1..=node.clock_latest / 1_000_000_000).contains(&node.certificate_expires);
     match node.clock_healthy {
         false => Some("has a clock that is not synchronised"),
         true if members::supported(node) < cluster_version => Some("runs too old a program"),
+        true if has_expired => Some("has a certificate that has expired"),
         true => None,
     }
 }

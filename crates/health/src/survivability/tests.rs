@@ -75,6 +75,16 @@ fn a_journal_node_counts_only_if_it_could_vote_at_once() {
 }
 
 #[test]
+fn a_node_does_not_count_once_its_certificate_has_expired() {
+    let mut nodes = cluster(REGIONS);
+    for (now_s, fatal) in [(99, ""), (101, "journal-a1 journal-b1 a b")] {
+        let witness = node(&mut nodes, "journal-w1");
+        (witness.certificate_expires, witness.clock_latest) = (100, now_s * 1_000_000_000);
+        assert_eq!(fatal_losses(&nodes), fatal);
+    }
+}
+
+#[test]
 fn journal_nodes_that_are_no_voters_do_not_count() {
     let mut nodes = cluster(&format!("{REGIONS} journal-w2"));
     nodes.iter_mut().for_each(|node| node.voters.truncate(3));

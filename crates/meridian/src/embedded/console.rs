@@ -65,7 +65,10 @@ impl Inner {
 }
 
 /// Binds the console's address, if there is one.
-pub(super) async fn bind_console(options: &Options, address: Option<SocketAddr>) -> Result<Option<(TcpListener, SocketAddr)>, Error> {
+pub(super) async fn bind_console(
+    options: &Options,
+    address: Option<SocketAddr>,
+) -> Result<Option<(TcpListener, SocketAddr)>, Error> {
     match (address, options.postgres) {
         (None, _) => Ok(None),
         (Some(address), Some(_)) => Ok(Some(bind(address, 0).await?)),

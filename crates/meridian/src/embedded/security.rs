@@ -37,7 +37,11 @@ impl Security {
 }
 
 /// Creates the certificates at the first start, and renews the server's at each start.
-pub(super) fn open(options: &Options, console: Option<SocketAddr>, clock: &SharedClock) -> Result<Security, Error> {
+pub(super) fn open(
+    options: &Options,
+    console: Option<SocketAddr>,
+    clock: &SharedClock,
+) -> Result<Security, Error> {
     let certificates = Certificates {
         dir: options.data_dir.join("certs"),
         now: SystemTime::now(),
@@ -46,11 +50,7 @@ pub(super) fn open(options: &Options, console: Option<SocketAddr>, clock: &Share
     if !certificates.has_authority() {
         certificates.create_authority(AUTHORITY_DAYS)?;
     }
-    let addresses = options
-        .listen
-        .into_iter()
-        .chain(options.postgres)
-        .chain(console);
+    let addresses = options.listen.into_iter().chain(options.postgres).chain(console);
     let mut hosts: Vec<String> = addresses.map(|address| address.ip().to_string()).collect();
     hosts.dedup();
     certificates.create_server(SERVER, hosts, CERTIFICATE_DAYS)?;

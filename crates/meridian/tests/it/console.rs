@@ -20,7 +20,9 @@ const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0)
 async fn start(adjust: fn(Options) -> Options) -> (TempDir, Cluster, Browser) {
     let dir = tempfile::tempdir().unwrap();
     let options = Options::new(dir.path()).postgres(ANY_PORT);
-    let cluster = Cluster::start_with_console(adjust(options), ANY_PORT).await.unwrap();
+    let cluster = Cluster::start_with_console(adjust(options), ANY_PORT)
+        .await
+        .unwrap();
     let browser = Browser::new(cluster.console_address().unwrap());
     (dir, cluster, browser)
 }

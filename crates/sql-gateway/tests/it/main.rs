@@ -9,6 +9,7 @@ mod commits;
 mod concurrent_ddl;
 mod contention;
 mod copy;
+mod counts;
 mod databases;
 mod defaults;
 mod dialects;

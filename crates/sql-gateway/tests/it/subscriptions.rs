@@ -91,9 +91,12 @@ async fn tables_are_copied_and_then_follow_what_postgresql_has_sent() {
     let copied = "SELECT srrelid::regclass, srsubstate, srrows FROM pg_subscription_rel ORDER BY srrelid";
     eventually(&other, copied, "t|r|2 f|r|4 p|r|2").await;
     assert_eq!(answer(&other, "SELECT id FROM p ORDER BY id").await, "1 11");
+    let counted = "SELECT n_tup_ins, n_tup_upd > 0 FROM pg_stat_user_tables WHERE relname = 't'";
+    eventually(&admin, counted, "2|f").await;
 
     publisher.stream_recorded();
     eventually(&other, "SELECT id FROM p ORDER BY id", "2 3").await;
+    eventually(&admin, &counted.replace("n_tup_ins, ", ""), "t").await;
     let all = "SELECT id, n, length(big), own FROM t ORDER BY id; SELECT * FROM f ORDER BY a; TABLE log";
     assert_eq!(
         answer(&other, all).await,

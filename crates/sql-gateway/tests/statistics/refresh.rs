@@ -45,6 +45,24 @@ async fn the_changes_of_all_nodes_add_up_to_a_new_sample() {
 }
 
 #[tokio::test]
+async fn the_number_of_rows_outlives_the_nodes() {
+    let mut cluster = with_table("").await;
+    let figures = "SELECT n_live_tup, n_mod_since_analyze, autoanalyze_count, last_autoanalyze IS NULL \
+        FROM pg_stat_user_tables ORDER BY relname";
+    let script = format!(
+        "a: CREATE TABLE unsampled AS SELECT generate_series(1, 3)
+         refresh
+         a: DELETE FROM t WHERE id <= 100
+         a: {figures} => 900|100|1|f 3|3|0|t
+         refresh
+         a: {figures} => 900|100|1|f 3|3|0|t"
+    );
+    cluster.run(&script).await;
+    cluster.restart();
+    cluster.run(&format!("b: {figures} => 900|100|0|f 3|0|0|t")).await;
+}
+
+#[tokio::test]
 async fn the_parameters_of_a_table_decide() {
     let mut cluster = with_table("WITH (autovacuum_enabled = off)").await;
     cluster

@@ -5,11 +5,12 @@ fail() {
     exit 1
 }
 
-# Starts the cluster, which ends with the script. Sets `url`, and `dir` for files.
+# Starts the cluster, which ends with the script. Sets `url`, and `dir` for files. The arguments go
+# to `kv-cli dev`.
 serve() {
     dir=$(mktemp -d)
     touch "$dir/server.log"
-    "$kv_cli" dev --no-shell --data "$dir/data" --postgres 127.0.0.1:0 >"$dir/server.log" 2>&1 &
+    "$kv_cli" dev --no-shell --data "$dir/data" --postgres 127.0.0.1:0 "$@" >"$dir/server.log" 2>&1 &
     server=$!
     trap 'kill "$server" 2>/dev/null; wait "$server" || true; rm -rf "$dir"' EXIT
     url=

@@ -317,7 +317,10 @@ async fn answers_are_the_same_across_the_borders_of_shards() {
         assert_eq!(answer(&divided, query).await, expected, "{query}");
     }
     // The rows that storage nodes keep to themselves are counted too.
-    for query in ["SELECT sum(weight) FROM parcel WHERE weight < 0", "SELECT max(sent) FROM parcel"] {
+    for query in [
+        "SELECT sum(weight) FROM parcel WHERE weight < 0",
+        "SELECT max(sent) FROM parcel",
+    ] {
         divided.batch_execute("SELECT pg_stat_reset()").await.unwrap();
         divided.batch_execute(query).await.unwrap();
         let counts = answer(&divided, "SELECT seq_scan, seq_tup_read FROM pg_stat_user_tables").await;

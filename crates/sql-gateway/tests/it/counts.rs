@@ -1,4 +1,4 @@
-//! `pg_stat_user_tables`, `pg_stat_user_indexes` and `pg_stat_database`, with sessions on two nodes.
+//! `pg_stat_user_tables`, `pg_stat_user_indexes` and `pg_stat_database`, on two nodes.
 //!
 //! With `POSTGRES='host=… user=…'`, the scripts of [`like_postgresql`] run in new databases of that
 //! PostgreSQL server, which checks them.

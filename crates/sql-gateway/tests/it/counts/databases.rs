@@ -55,7 +55,10 @@ async fn sessions_are_counted_by_how_they_end() {
     drop(server.connect().await);
     eventually(a, query, "2|3|0|0|0").await;
 
-    let config = format!("host=127.0.0.1 port={} user=me dbname=meridian", server.address.port());
+    let config = format!(
+        "host=127.0.0.1 port={} user=me dbname=meridian",
+        server.address.port()
+    );
     let (lost, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();
     let connection = tokio::spawn(connection);
     lost.batch_execute("BEGIN").await.unwrap();
@@ -65,11 +68,16 @@ async fn sessions_are_counted_by_how_they_end() {
 
     let killed = server.connect().await;
     let pid = answer(&killed, "SELECT pg_backend_pid()").await;
-    sessions.run(&format!("b: SELECT pg_terminate_backend({pid}) => t")).await;
+    sessions
+        .run(&format!("b: SELECT pg_terminate_backend({pid}) => t"))
+        .await;
     eventually(a, query, "2|5|1|1|0").await;
 
     let timed_out = server.connect().await;
-    timed_out.batch_execute("SET idle_session_timeout = 1").await.unwrap();
+    timed_out
+        .batch_execute("SET idle_session_timeout = 1")
+        .await
+        .unwrap();
     eventually(a, query, "2|6|1|1|1").await;
 }
 
@@ -89,12 +97,19 @@ async fn times_and_temporary_files_are_counted() {
 #[tokio::test]
 async fn a_deadlock_is_counted_once() {
     let sessions = Sessions::open().await;
-    sessions.run("a: SELECT pg_advisory_lock(1)\nb: SELECT pg_advisory_lock(2)").await;
+    sessions
+        .run("a: SELECT pg_advisory_lock(1)\nb: SELECT pg_advisory_lock(2)")
+        .await;
     let script = "
         b: SELECT pg_advisory_lock(1) => error 40P01
         b: SELECT pg_advisory_unlock(2) => t";
     let second = async {
-        eventually(&sessions.b, "SELECT count(*) FROM pg_locks WHERE NOT granted", "1").await;
+        eventually(
+            &sessions.b,
+            "SELECT count(*) FROM pg_locks WHERE NOT granted",
+            "1",
+        )
+        .await;
         sessions.run(script).await;
     };
     tokio::join!(sessions.run("a: SELECT pg_advisory_lock(2)"), second);

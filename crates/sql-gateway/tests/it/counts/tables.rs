@@ -69,7 +69,9 @@ async fn prepared_queries_without_a_transaction_are_counted() {
             sessions.a.query(&query, &[&value]).await.unwrap();
         }
     }
-    sessions.run("b: TABLE searches => t_pkey|20|10|10 t_u_key|20|10|10").await;
+    sessions
+        .run("b: TABLE searches => t_pkey|20|10|10 t_u_key|20|10|10")
+        .await;
 }
 
 #[tokio::test]
@@ -174,7 +176,12 @@ async fn a_transaction_that_runs_again_is_counted_once() {
         sessions.run(&script).await;
         let observer = sessions.pair().b.connect().await;
         let first = async {
-            eventually(&observer, "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted", "t").await;
+            eventually(
+                &observer,
+                "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted",
+                "t",
+            )
+            .await;
             sessions.run("b: COMMIT").await;
         };
         let second = "a: UPDATE t SET other = other * 2 WHERE id IN (1, 3); COMMIT";
@@ -203,9 +210,13 @@ async fn copy_is_counted_also_if_its_transaction_is_replayed() {
         a: BEGIN; UPDATE hot SET n = n * 2; CREATE TABLE t (id int) WITH (autovacuum_enabled = off)";
     sessions.run(script).await;
     copy(&sessions.a, 1_200).await;
-    sessions.run("b: UPDATE hot SET n = 5\na: COMMIT; SELECT n FROM hot => 10").await;
+    sessions
+        .run("b: UPDATE hot SET n = 5\na: COMMIT; SELECT n FROM hot => 10")
+        .await;
     copy(&sessions.b, 30).await;
-    sessions.run("a: TABLE writes => hot|1|2|0|1 t|1230|0|0|1230").await;
+    sessions
+        .run("a: TABLE writes => hot|1|2|0|1 t|1230|0|0|1230")
+        .await;
 }
 
 #[tokio::test]

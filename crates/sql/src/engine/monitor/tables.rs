@@ -237,7 +237,7 @@ impl RelationFigures {
         for (oid, rows) in statistics.estimate_rows(run, catalog, &unreported).await? {
             let figures = all.entry(oid).or_default();
             (figures.live, figures.modified) = (rows.live, rows.modified);
-            // The node that took this sample has stopped, and the store does not say who asked for it.
+            // If no node knows of the sample, its node has stopped, and its kind is unknown.
             let totals = &mut figures.totals;
             let known = [
                 totals.analyzes.last,

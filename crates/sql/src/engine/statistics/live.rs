@@ -1,8 +1,8 @@
-//! How many rows each table has now: those of its last sample, plus what the processes have reported
-//! since, plus what they have not reported yet.
+//! How many rows each table has now: those of its last sample, plus what the processes have
+//! reported since, plus what they have not reported yet.
 //!
-//! Changes are reported only for a table with a sample, so a restart loses those of the others. Such
-//! a table is nearly always tiny, and its rows are counted instead.
+//! Changes are reported only for a table with a sample, so a restart loses those of the others.
+//! Such a table is nearly always tiny, and its rows are counted instead.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! What monitors ask about PostgreSQL's buffers, write-ahead log, files and recovery. SQL nodes have
-//! none of these, so nothing has happened to them since the node has started.
+//! What monitors ask about PostgreSQL's buffers, write-ahead log, files and recovery. SQL nodes
+//! have none of these, so nothing has happened to them since the node has started.
 
 use meridian_sql_functions::Rows;
 use meridian_sql_ir::catalog::PG_CATALOG;

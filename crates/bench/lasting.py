@@ -5,6 +5,9 @@ Prints each minute of the load. The machine's speed changes meanwhile, so the cl
 short turns with new clusters, as in paired.py: with each for two minutes, of which it gets one.
 Five of them cover an interval between checkpoints. Needs Linux, and 30 GB of disk for an hour.
 
+Memory follows the write rate of the last ten minutes. The load overwrites its keys, so dropping
+superseded versions and thin checkpoints keep it cheap; neither helps one that keeps adding keys.
+
     crates/bench/lasting.py target/dist/kv-bench
 """
 
@@ -19,7 +22,8 @@ import sys
 import threading
 import time
 
-from paired import TURN_S, send, spread
+from paired import spread
+from performance.turns import TURN_S, send
 
 STEP_S = 10
 WARM_UP_S = 0.2

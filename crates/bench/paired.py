@@ -9,67 +9,23 @@ with the lowest and the highest. Latencies include the pauses, and are not shown
 """
 
 import argparse
-import contextlib
-import itertools
 import json
-import os
 import shlex
-import signal
 import statistics
-import subprocess
 import sys
-import time
-from pathlib import Path
 
-TURN_S = 0.06
+from performance.turns import take_turns
+
 # The pauses of more builds would come near the cluster's timeouts.
 MAX_BUILDS = 4
 
 
-def family(pid):
-    """A process and its children."""
-    pids = [pid]
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        for thread in Path(f"/proc/{pid}/task").iterdir():
-            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                pids += map(int, (thread / "children").read_text().split())
-    return pids
-
-
-def send(run, number):
-    if run.poll() is None:
-        for pid in family(run.pid):
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, number)
-
-
-def measure(builds, workload, args, tries=3):
+def measure(builds, workload, args):
     """One result of each build."""
     options = ["run", "--system", "meridian", "--json", "--workload", workload, "--clients", str(args.clients)]
     options += ["--keys", str(args.keys), "--seconds", str(args.seconds * len(builds)), "--warm-up", str(len(builds))]
-    runs = [
-        subprocess.Popen(shlex.split(build) + options, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-        for build in builds
-    ]
-    try:
-        for run in runs:
-            send(run, signal.SIGSTOP)
-        # A build that has ended keeps its turn, or the others would get more time.
-        for run in itertools.cycle(runs):
-            if all(other.poll() is not None for other in runs):
-                break
-            send(run, signal.SIGCONT)
-            time.sleep(TURN_S)
-            send(run, signal.SIGSTOP)
-    finally:
-        for run in runs:
-            send(run, signal.SIGTERM)
-            send(run, signal.SIGCONT)
-    outputs = [run.communicate() for run in runs]
-    # Clusters that start at the same time may choose the same free port.
-    if tries > 1 and any("Address already in use" in messages for _, messages in outputs):
-        return measure(builds, workload, args, tries - 1)
-    return [result_of(build, *output) for build, output in zip(builds, outputs)]
+    runs = take_turns([shlex.split(build) + options for build in builds])
+    return [result_of(build, run.stdout, run.stderr) for build, run in zip(builds, runs)]
 
 
 def result_of(build, output, messages):

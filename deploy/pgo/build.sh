@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Builds meridian and kv-cli with profile-guided optimisation, and prints their directory. It builds
 # them with counters, runs the workloads of kv-bench, and builds them again with the counts.
+# Code that these key-value workloads do not run, such as the archive, may become slower.
+# deploy/debian/build.sh takes the directory as MERIDIAN_BINARIES. CI does not run this script.
 #
 #   deploy/pgo/build.sh
 #   LLVM_PROFDATA=FILE    an llvm-profdata of rustc's LLVM version, instead of the toolchain's

@@ -1,0 +1,114 @@
+"""What is measured. The sizes and times let all parts end within 11 minutes on two slow cores."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from . import tables
+from .results import Row
+
+
+@dataclass(frozen=True)
+class Part:
+    """One marked region of docs/performance.md."""
+
+    name: str
+    commands: list[str]
+    render: Callable[[list[Row]], str]
+    # If not 0, the commands run so often, at the same time and in short turns.
+    paired_runs: int = 0
+
+
+def kv_bench(*arguments: str) -> str:
+    return " ".join(["kv-bench", *arguments, "--json"])
+
+
+DELAYS = "--regions 3 --delay a-b=30ms,a-w=10ms,b-w=25ms"
+POINT_READS = (
+    "sql --systems meridian --workload point-read --keys 1000 --scale 1 --clients 64"
+    " --seconds 6 --warm-up 1"
+)
+
+ALL = [
+    Part(
+        "key-value",
+        [
+            # Many clients come first, because they warm the caches.
+            kv_bench(
+                "compare --workload get,scan,put,txn --keys 10000 --clients 64,1",
+                "--repeat 5 --seconds 0.4 --warm-up 0.2",
+            )
+        ],
+        tables.key_value,
+    ),
+    Part(
+        "watches",
+        [kv_bench("watch --keys 100 --watchers 0,1000 --rounds 2 --seconds 1 --warm-up 0.3")],
+        tables.watches,
+    ),
+    Part(
+        "sql",
+        [
+            kv_bench(
+                "sql --workload point-read,join,range,aggregate,point-update,tpcb",
+                "--keys 20000 --scale 10 --clients 64,1 --rounds 3 --seconds 0.8 --warm-up 0.3",
+            ),
+            # With many clients, a transaction would take as long as one of those rounds.
+            kv_bench(
+                "sql --workload tpcc --keys 100 --rows 100000 --scale 10 --clients 64,1",
+                "--seconds 4 --warm-up 2",
+            ),
+        ],
+        tables.sql,
+    ),
+    Part(
+        "queries",
+        [kv_bench("sql --workload everyday,reports --keys 100 --rows 100000")],
+        tables.queries,
+    ),
+    Part(
+        "regions",
+        [
+            # Puts come first, because commits wait longer for some seconds after a remote read.
+            kv_bench(
+                "compare --workload put,get --keys 1000 --clients 1 --seconds 2 --warm-up 1", DELAYS
+            ),
+            kv_bench(
+                "sql --workload point-read,point-update,tpcb --keys 1000 --clients 1",
+                "--seconds 2 --warm-up 1",
+                DELAYS,
+            ),
+        ],
+        tables.regions,
+    ),
+    Part("overload", [kv_bench("overload --keys 10000 --seconds 2")], tables.overload),
+    Part(
+        "recovery",
+        [kv_bench("scale --part recovery,takeover --log-mb 64 --recent 100000")],
+        tables.recovery,
+    ),
+    Part(
+        "tls",
+        [
+            kv_bench(
+                "compare --systems meridian,meridian-tls --workload get,put --keys 10000",
+                "--clients 64,1 --rounds 6 --seconds 0.3 --warm-up 0.1",
+            )
+        ],
+        tables.tls,
+    ),
+    Part(
+        "statistics",
+        [
+            kv_bench(POINT_READS),
+            kv_bench(
+                POINT_READS,
+                "--set cluster.sql.pg_stat_statements.track=none",
+                "--set cluster.sql.track_counts=off",
+                "--set cluster.sql.track_activities=off",
+            ),
+        ],
+        tables.sql_statistics,
+        paired_runs=4,
+    ),
+]
+PARTS = {part.name: part for part in ALL}

@@ -283,7 +283,7 @@ class Console(unittest.TestCase):
         tab.log_in("olga")
         verdict = tab.panel("Verdict")
         losses = tab.panel("Which failures would this cluster survive right now?")
-        loss_of_b = losses.locator("li", has=page.get_by_text("Region b", exact=True))
+        loss_of_b = losses.locator("li", has=page.get_by_text("Loss of region b"))
         with cluster.connect("b") as connection:
             connection.execute("CREATE TABLE beat (id serial PRIMARY KEY)")
 

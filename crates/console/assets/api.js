@@ -5,7 +5,7 @@ import { redraw } from "./dom.js";
 const STORED = "meridian.login";
 /** The server gives up earlier. This limit is for a network that drops packets. */
 const PATIENCE_MS = 30_000;
-/** Booleans aside, these are the types that the console's own queries convert. */
+/** The OIDs of the types whose values are numbers. */
 export const NUMERIC_TYPES = new Set([20, 21, 23, 26, 700, 701, 1700]);
 const BOOLEAN = 16;
 

@@ -18,7 +18,7 @@ export function chart({ title, unit, format, samples, lines, marks, now, spanMs,
   const x = (time) => 1 - (now - time) / spanMs;
   const shown = samples.filter((sample) => x(sample.time + GAP_MS) > 0);
   const visible = shown.filter((sample) => x(sample.time) >= 0);
-  const values = lines.flatMap((line) => visible.map(line.value)).filter((value) => value != null);
+  const values = lines.flatMap((line) => visible.map(line.value)).filter(Boolean);
   const top = ceiling(Math.max(0, ...values));
   const chosen = nearest(visible, pointer === null ? now : now - (1 - pointer) * spanMs);
   const onpointermove = (event) => {

@@ -51,13 +51,15 @@ const rows = new Table({
   sortBy: "Conflicts",
   pageRows: 10,
   columns: [
-    text("Table", tableName, { class: "name" }),
-    text("Key", "key", { class: "wide sql" }),
+    text("Row", (row) => `${tableName(row) ?? ""} ${row.key ?? ""}`, {
+      class: "wide name",
+      cell: (row) => h("span.clip", tableName(row) ?? dim(row.locktype), " ", h("code.dim", row.key)),
+    }),
     text("Kind", "locktype", { class: "minor" }),
     ...COUNTS,
   ],
   detail: (row) => [
-    facts([["Table", tableName(row)], ["Index", row.indexrelname], ...moreCounts(row)]),
+    facts([["Table", tableName(row)], row.indexrelname && ["Index", row.indexrelname], ...moreCounts(row)]),
     row.key !== null && code("Key", row.key),
   ],
   empty: () => empty("No contended rows", "No transactions have conflicted or waited for a lock."),

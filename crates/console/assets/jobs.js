@@ -42,7 +42,7 @@ const jobTable = new Table({
   sortBy: "Status",
   pageRows: 15,
   columns: [
-    text("Object", "object_name", { class: "name" }),
+    text("Object", "object_name", { class: "name double" }),
     text("Task", (job) => KINDS.get(job.job_type) ?? job.job_type, { class: "minor" }),
     text("Status", "status", {
       // Within a status, the newest come first.

@@ -150,7 +150,7 @@ function view() {
         "header",
         { class: page === overview && "unseen" },
         h("h1", page.title),
-        state && h("a", { href: "#/overview", title: state.title }, pill(state.tone, state.word)),
+        state && h("a", { href: "#/overview", title: state.title }, pill(state.tone, `Cluster ${state.word}`)),
         h("div.tools", page.tools?.()),
       ),
       page.view(),

@@ -172,22 +172,22 @@ export function verdict() {
   const { data: cluster, error } = overview;
   if (error?.kind === "unavailable") {
     const title = "The cluster does not answer";
-    return { tone: "bad", word: "No answer", title, text: explain(error) };
+    return { tone: "bad", word: "not answering", title, text: explain(error) };
   }
   if (error) {
     const title = "The state of the cluster is unknown";
-    return { tone: "plain", word: "Unknown", title, text: explain(error) };
+    return { tone: "plain", word: "state unknown", title, text: explain(error) };
   }
   if (!cluster) return null;
   const { now, summary } = cluster.survivability;
   if (!now.stays_available) {
     const title = "Reads or commits have stopped";
-    return { tone: "bad", word: "Unavailable", title, text: now.reasons.map(sentence).join(" ") };
+    return { tone: "bad", word: "unavailable", title, text: now.reasons.map(sentence).join(" ") };
   }
   const text = sentence(summary);
   const trouble = worstTrouble(cluster) || (!now.survives && "commits may be missing");
-  if (trouble) return { tone: "warn", word: "Degraded", title: `Available, but ${trouble}`, text };
-  return { tone: "good", word: "Healthy", title: "The cluster is healthy", text };
+  if (trouble) return { tone: "warn", word: "degraded", title: `Available, but ${trouble}`, text };
+  return { tone: "good", word: "healthy", title: "The cluster is healthy", text };
 }
 
 function worstTrouble({ regions, nodes, findings }) {

@@ -150,18 +150,18 @@ function survival({ survivability, regions, nodes }) {
   const fatal = survivability.nodes.filter((node) => !node.survives && !downNodes.has(node.name));
   const lossOf = (region) =>
     downRegions.has(region.name)
-      ? loss(`Region ${region.name}`, "plain", "Already down")
-      : loss(`Region ${region.name}`, ...outcome(region));
+      ? loss(`Loss of region ${region.name}`, "plain", "Already down")
+      : loss(`Loss of region ${region.name}`, ...outcome(region));
   const [tone, answer] = fatal.length > 0 ? outcome(worst(fatal)) : yesOrNo(survivability.any_node);
-  const without = fatal.length > 0 && `Not the loss of ${some(fatal.map((it) => it.name), 6)}.`;
+  const without = fatal.length > 0 && `It depends on ${some(fatal.map((it) => it.name), 6)}.`;
   return panel(
     "Which failures would this cluster survive right now?",
     null,
     h(
       "ul.items",
       survivability.regions.map(lossOf),
-      loss("Any one node", tone, answer, without),
-      loss("Any two nodes", ...yesOrNo(survivability.any_two_nodes)),
+      loss("Loss of any one node", tone, answer, without),
+      loss("Loss of any two nodes", ...yesOrNo(survivability.any_two_nodes)),
     ),
   );
 }

@@ -34,16 +34,17 @@ const ranges = new Table({
   sortBy: "Keys",
   pageRows: 15,
   columns: [
-    text("Range", "id"),
+    text("Range", "id", { class: "minor" }),
     keys,
-    text("Owner", "owner"),
+    text("Owner", "owner", { class: "double" }),
     text("Region", "region", { class: "minor" }),
     text("State", "state", { cell: ({ state }) => pill(STATES[state] ?? "plain", state) }),
     number("Commits/s", "commits_per_s", rate, { hasBar: true }),
   ],
   detail: (range) => [
     facts([
-      ["Journal group", range.journal_group],
+      ["Range", range.id],
+      range.journal_group && ["Journal group", range.journal_group],
       ["Journal nodes", range.journal_nodes.join(", ")],
       ["Lead", duration(range.lead_ms)],
       ["Owner", range.is_pinned ? "pinned" : "may move"],
@@ -72,6 +73,7 @@ const shards = new Table({
   columns: [
     keys,
     text("Replicas", (shard) => shard.replicas.map((replica) => replica.node).join(" "), {
+      class: "double",
       cell: (shard) => h("ul.nodes", shard.replicas.map(replicaChip)),
     }),
     number("Reads/s", "reads_per_s", rate),
@@ -97,11 +99,11 @@ export function view() {
   if (!connection.me.may_see_status) return h("section.panel", noStatus());
   const part = (title, table, field, meaning) => {
     const rows = overview.data?.[field].map((row, position) => ({ ...row, position }));
-    const about = h("span.dim.minor", rows && `${count(rows.length)} · `, meaning);
+    const about = h("span.dim.minor", rows && `${count(rows.length)} in all. `, meaning);
     return panel(title, [about, table.filterBox()], polled(overview, () => table.view(rows)));
   };
   return [
-    part("Ranges", ranges, "ranges", "The owner of a range decides its commits"),
-    part("Shards", shards, "shards", "The replicas of a shard answer its reads"),
+    part("Ranges", ranges, "ranges", "The owner of a range decides its commits."),
+    part("Shards", shards, "shards", "The replicas of a shard answer its reads."),
   ];
 }

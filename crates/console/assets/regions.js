@@ -85,7 +85,7 @@ const table = new Table({
   sortBy: "Health",
   pageRows: 25,
   columns: [
-    text("Node", "name", { class: "name" }),
+    text("Node", "name", { class: "wide name" }),
     text("Health", "health", {
       rank: (node) => SEVERITY.indexOf(node.health),
       cell: ({ health, member_state: state }) => [
@@ -94,7 +94,7 @@ const table = new Table({
       ],
     }),
     text("Region", "region"),
-    text("Roles", (node) => node.roles.join(", "), { class: "wide" }),
+    text("Roles", (node) => node.roles.join(", "), { class: "minor" }),
     text("Version", "version", { class: "minor" }),
     number("Uptime", (node) => (node.uptime_s === null ? null : node.uptime_s * 1000), age),
     number("Free disk", "disk_free_bytes", bytes, { class: "minor" }),
@@ -107,6 +107,7 @@ const table = new Table({
   detail: (node) => [
     node.reasons.map((reason) => notice(TONES[node.health], sentence(reason))),
     facts([
+      ["Roles", node.roles.join(", ")],
       ["Address", node.address],
       ["Membership", node.member_state],
       ["Version", node.version],

@@ -6,8 +6,9 @@ import { age, count, UNKNOWN } from "./format.js";
 import { Poll } from "./poll.js";
 import { CANCEL, SESSION, SESSIONS, TERMINATE } from "./queries.js";
 import { number, Table, text } from "./table.js";
-import { act, button, code, confirm, dim, empty, explain, facts } from "./widgets.js";
-import { panel, pill, polled, segments } from "./widgets.js";
+import {
+  act, button, code, confirm, dim, empty, explain, facts, panel, pill, polled, segments,
+} from "./widgets.js";
 
 export const title = "Sessions";
 
@@ -104,7 +105,7 @@ const table = new Table({
       class: "minor",
       cell: (row) => twoLines(row.node, `region ${row.region}`),
     }),
-    { title: "Actions", cell: actions },
+    { title: "Actions", class: "double", cell: actions },
   ],
   onOpen: () => details.reset(),
   detail: (row) => [
@@ -117,11 +118,12 @@ const table = new Table({
       ["Connected for", age(row.session_ms)],
       ["In its transaction for", age(row.transaction_ms)],
       ["Waits for", row.wait_event && `${row.wait_event_type}: ${row.wait_event}`],
+      details.data?.rows[0]?.blockers && ["Blocked by", details.data.rows[0].blockers],
     ]),
-    polled(details, ({ rows: [session] }) => [
-      session?.blockers && facts([["Blocked by", session.blockers]]),
-      session?.query && code(row.state === "active" ? "Statement" : "Last statement", session.query),
-    ]),
+    polled(details, ({ rows: [session] }) => {
+      const heading = row.state === "active" ? "Statement" : "Last statement";
+      return session?.query && code(heading, session.query);
+    }),
   ],
   empty: () =>
     group === "All"

@@ -185,8 +185,8 @@ function answer() {
   const summary = [
     leftOut > 0 && `${plural(leftOut, "earlier result")} left out`,
     ...tags,
-    `${error ? "failed after" : "done in"} ${duration(elapsedMs)}`,
-    last.is_ended && "the session has ended",
+    `${error ? "Failed after" : "Done in"} ${duration(elapsedMs)}`,
+    last.is_ended && "The session has ended",
   ];
   return [
     h("p.summary", { role: "status" }, summary.filter(Boolean).join(" · ")),

@@ -11,7 +11,8 @@ const collator = new Intl.Collator("en", { numeric: true });
 const getter = (field) => (typeof field === "function" ? field : (row) => row[field]);
 
 // A column is `{ title, value(row), cell(row, largest), class, hint }`. It sorts and filters by
-// `value`. The class "wide" takes the spare width, and "minor" is left out on narrow screens.
+// `value`, or sorts by `rank(row)` if it has that. The class "wide" takes the spare width. On narrow
+// screens "minor" is left out, and "double" gets two shares of the width.
 
 export function text(title, field, more = {}) {
   const value = getter(field);
@@ -79,6 +80,7 @@ export class Table {
       "table",
       {
         "aria-label": noun,
+        class: columns.some((column) => column.class?.includes("wide")) && "folds",
         onpointerover: () => (this.#pointedAt = performance.now()),
         onpointerleave: () => (this.#pointedAt = -Infinity),
       },

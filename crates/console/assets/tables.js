@@ -129,6 +129,6 @@ export function view() {
   const gap = measuring.error && h("span.gap", `Sizes: ${explain(measuring.error)}`);
   return [
     panel("Tables", [gap, tables.filterBox()], polled(list, ({ rows }) => tables.view(rows))),
-    list.data && panel("Databases", null, polled(list, ({ counts }) => databaseTable.view(counts))),
+    list.data && panel("Databases", null, databaseTable.view(list.data.counts)),
   ];
 }

@@ -26,7 +26,7 @@ export function waterfall(hops) {
         h(
           "svg",
           { class: colour(hop.region) ?? "plain", "aria-hidden": "true" },
-          h("rect", { ...shape, class: hasParts && "whole" }),
+          h("rect", { ...shape, y: 7, height: 11, rx: 2, class: hasParts && "whole" }),
         ),
       ),
       h("td.wide.minor.dim", h("span.clip", hop.detail)),

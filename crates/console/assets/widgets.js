@@ -41,10 +41,10 @@ export function button(label, onclick, attributes = {}) {
 }
 
 /** A list to choose from. */
-export function select(label, names, value, choose, attributes = {}) {
+export function select(label, names, value, choose) {
   const onchange = (event) => choose(event.target.value);
   const options = names.map((name) => h("option", { key: name, value: name }, name));
-  const list = h("select", { value, onchange, "aria-label": label, ...attributes }, options);
+  const list = h("select", { value, onchange, "aria-label": label }, options);
   return h("label.field", dim(label), list);
 }
 
@@ -64,10 +64,10 @@ export function quantity(text) {
   return h("span", { class: isQuiet && "faint" }, number, unit && h("span.unit", ` ${unit}`));
 }
 
-export function bar(fraction, tone) {
+export function bar(fraction) {
   const width = `${Math.min(Math.max(fraction || 0, 0), 1) * 100}%`;
-  const shapes = [h("rect.track", { width: "100%" }), h("rect", { width })];
-  return h("svg.bar", { class: tone, "aria-hidden": "true" }, shapes);
+  const shapes = [h("rect.track", { width: "100%", height: 6 }), h("rect", { width, height: 6 })];
+  return h("svg.bar", { "aria-hidden": "true" }, shapes);
 }
 
 export function panel(title, tools, ...body) {

@@ -88,6 +88,7 @@ class Camera:
         page = self.tab.page
         self.tab.wait_until_loaded()
         page.mouse.move(0, 0)
+        page.evaluate("scrollTo(0, 0)")
         for scheme in ("light", "dark"):
             page.emulate_media(color_scheme=scheme)
             page.screenshot(path=self.directory / f"{name}-{scheme}.png", full_page=is_whole)

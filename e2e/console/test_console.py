@@ -202,11 +202,11 @@ class Console(unittest.TestCase):
             wait_for("the statement", lambda: other.execute(running).fetchall())
             tab.button("Cancel").click()
             expect(answer).to_contain_text("57014")
-            other.execute("CREATE DATABASE second")
+            other.execute("CREATE DATABASE annex")
 
         page.reload()
-        page.get_by_label("Database").select_option("second")
-        expect(tab.run("SELECT current_database()").locator("td.value")).to_have_text(["second"])
+        page.get_by_label("Database").select_option("annex")
+        expect(tab.run("SELECT current_database()").locator("td.value")).to_have_text(["annex"])
 
     def test_polling_keeps_what_the_user_is_doing(self):
         tab, page = self.tab, self.page

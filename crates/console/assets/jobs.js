@@ -42,7 +42,7 @@ const jobTable = new Table({
   sortBy: "Status",
   pageRows: 15,
   columns: [
-    text("Object", "object_name", { class: "name double" }),
+    text("Object", "object_name", { class: "wide name" }),
     text("Task", (job) => KINDS.get(job.job_type) ?? job.job_type, { class: "minor" }),
     text("Status", "status", {
       // Within a status, the newest come first.
@@ -50,7 +50,7 @@ const jobTable = new Table({
       cell: ({ status }) => pill(STATUSES.get(status) ?? "plain", status),
     }),
     text("Progress", "details", {
-      class: "wide",
+      class: "long double",
       cell: (job) => h("span.clip", job.details ?? progress(job.tuples_done, job.tuples_total)),
     }),
     number("Age", "started_ms", age),
@@ -74,18 +74,18 @@ const writeTable = new Table({
   columns: [
     text("PID", (write) => String(write.pid), { class: "minor" }),
     text("User", "usename", { class: "minor" }),
-    text("Command", "command"),
-    text("Table", "relname", { class: "name" }),
-    text("Phase", "phase"),
+    text("Command", "command", { class: "long" }),
+    text("Table", "relname", { class: "wide name" }),
+    text("Phase", "phase", { class: "long" }),
     {
       title: "Progress",
-      class: "wide",
+      class: "long double",
       value: (write) => write.done,
       cell: (write) => h("span.clip", progress(write.done, write.total)),
     },
     number("For", "elapsed_ms", age),
   ],
-  empty: () => empty("Nothing is being written", "Writes, schema changes and commits appear here while they run."),
+  empty: () => empty("Nothing is being written", "Writes and commits appear here while they run."),
 });
 
 export const tools = () => databaseChoice(() => [jobs, writes].forEach((poll) => poll.reset()));

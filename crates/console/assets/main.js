@@ -15,7 +15,10 @@ import * as statements from "./statements.js";
 import * as tables from "./tables.js";
 import { empty, explain, icon, loading, notice, overlays, pill } from "./widgets.js";
 
-/** Each page has a `title`, the `polls` that run while it is shown, `view()`, and maybe `tools()`. */
+/**
+ * Each page has a `title`, the `polls` that run while it is shown, and `view()`. It may have
+ * `tools()` beside its title, and a `mark()` in the navigation.
+ */
 const PAGES = new Map(
   Object.entries({ overview, ranges, statements, sessions, contention, tables, jobs, sql }),
 );
@@ -131,6 +134,7 @@ function view() {
     return h("main.entrance", reason ?? loading());
   }
   const state = page !== overview && verdict();
+  const health = state && pill(state.tone, `Cluster ${state.word}`);
   const lost =
     connection.lostAt &&
     notice(
@@ -150,7 +154,7 @@ function view() {
         "header",
         { class: page === overview && "unseen" },
         h("h1", page.title),
-        state && h("a", { href: "#/overview", title: state.title }, pill(state.tone, `Cluster ${state.word}`)),
+        health && h("a", { href: "#/overview", title: state.title }, health),
         h("div.tools", page.tools?.()),
       ),
       page.view(),

@@ -11,7 +11,7 @@ export const DATABASES = `
   WHERE datallowconn AND has_database_privilege(oid, 'CONNECT') ORDER BY datname`;
 
 export const SQL_NODES = `
-  SELECT node, region, answered, sessions, ${epoch("answered_at")} AS time_ms, statements, errors,
+  SELECT node, region, answered, ${epoch("answered_at")} AS time_ms, statements, errors,
     latency_bounds_ms, latency_counts
   FROM pg_meridian.sql_nodes`;
 

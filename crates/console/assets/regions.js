@@ -68,7 +68,8 @@ function faultButton(region) {
   const isStopped = nodes.some((node) => node.region === region && !node.is_running);
   const itsLinks = links.filter((link) => link.from === region || link.to === region);
   const isCut = itsLinks.length > 0 && itsLinks.every((link) => link.is_cut);
-  const [action, label] = isStopped ? ["restart", "Restore"] : isCut ? ["heal", "Reconnect"] : ["kill", "Kill"];
+  const action = isStopped ? "restart" : isCut ? "heal" : "kill";
+  const label = { restart: "Restore", heal: "Reconnect", kill: "Kill" }[action];
   // Not `disabled`, which would take the focus away.
   const isBusy = faults.busyWith !== null;
   const onclick = () => isBusy || act(() => inject(action, region));
@@ -94,7 +95,7 @@ const table = new Table({
       ],
     }),
     text("Region", "region"),
-    text("Roles", (node) => node.roles.join(", "), { class: "minor" }),
+    text("Roles", (node) => node.roles.join(", "), { class: "long minor" }),
     text("Version", "version", { class: "minor" }),
     number("Uptime", (node) => (node.uptime_s === null ? null : node.uptime_s * 1000), age),
     number("Free disk", "disk_free_bytes", bytes, { class: "minor" }),

@@ -241,7 +241,8 @@ function withTable(result) {
 }
 
 function resultPanel({ table, rows, row_count: rowCount, is_cut: isCut, tag }) {
-  const cut = rows.length < rowCount ? `the first ${count(rows.length)} are shown` : "long values are shortened";
+  const lacksRows = rows.length < rowCount;
+  const cut = lacksRows ? `the first ${count(rows.length)} are shown` : "long values are shortened";
   const about = [plural(rowCount, "row"), isCut && cut, !tag?.startsWith("SELECT") && tag];
   const tools = [dim(about.filter(Boolean).join(" · ")), rows.length > 10 && table.filterBox()];
   return panel("Result", tools, table.view(rows));

@@ -11,8 +11,9 @@ const collator = new Intl.Collator("en", { numeric: true });
 const getter = (field) => (typeof field === "function" ? field : (row) => row[field]);
 
 // A column is `{ title, value(row), cell(row, largest), class, hint }`. It sorts and filters by
-// `value`, or sorts by `rank(row)` if it has that. The class "wide" takes the spare width. On narrow
-// screens "minor" is left out, and "double" gets two shares of the width.
+// `value`, or sorts by `rank(row)` if it has that. The class "wide" takes the spare width. On
+// narrow screens "minor" is left out, and "double" gets two shares of the width. A "long" text is
+// cut later than others.
 
 export function text(title, field, more = {}) {
   const value = getter(field);

@@ -10,7 +10,7 @@ use meridian_sql_ir::privileges::refusal;
 use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
 use meridian_sql_types::peers::Peer;
-use meridian_sql_types::roles::SIGNAL_BACKEND;
+use meridian_sql_types::roles::{Roles, SIGNAL_BACKEND};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use serde::{Deserialize, Serialize};
 
@@ -99,6 +99,12 @@ impl Question for Signal {
     }
 }
 
+/// The node of a session may know its user better than the statement does: an open transaction can
+/// keep its roles, and a node learns of new ones a moment later.
+fn may_be_superuser(owner: &str, of_statement: &Roles, of_node: &Roles) -> bool {
+    !of_statement.exists(owner) || of_statement.is_superuser(owner) || of_node.is_superuser(owner)
+}
+
 /// What a user lacks to signal the sessions of `owner`, in the words of PostgreSQL.
 fn obstacle(context: &Context, kind: Kind, owner: &str) -> Option<String> {
     let (roles, user) = (&context.roles, &context.user);
@@ -108,7 +114,9 @@ fn obstacle(context: &Context, kind: Kind, owner: &str) -> Option<String> {
     };
     match () {
         () if roles.is_superuser(user) => None,
-        () if roles.is_superuser(owner) => Some(format!("must be a superuser to {verb} superuser {object}")),
+        () if may_be_superuser(owner, roles, &context.directory.0.roles()) => {
+            Some(format!("must be a superuser to {verb} superuser {object}"))
+        }
         () if roles.has(user, owner) || roles.has(user, SIGNAL_BACKEND) => None,
         () => Some(format!(
             "must be a member of the role whose {object} is being {done} or member of {SIGNAL_BACKEND}"
@@ -264,7 +272,23 @@ impl Monitor {
 
 #[cfg(test)]
 mod tests {
+    use meridian_sql_types::roles::Role;
+
     use super::*;
+
+    #[test]
+    fn new_and_newly_promoted_users_count_as_superusers() {
+        let role = |name: &str, is_superuser| Role {
+            name: name.to_owned(),
+            is_superuser,
+            ..Role::default()
+        };
+        let of_statement = Roles::new([role("ann", false), role("promoted", false), role("boss", true)]);
+        let of_node = Roles::new([role("ann", false), role("promoted", true), role("boss", true)]);
+        let owners = ["ann", "promoted", "boss", "new"];
+        let found = owners.map(|owner| may_be_superuser(owner, &of_statement, &of_node));
+        assert_eq!(found, [false, true, true, true]);
+    }
 
     #[test]
     fn a_pid_is_signalled_only_if_it_surely_means_one_session() {

@@ -105,6 +105,12 @@ impl Roles {
         later.map(|(_, name)| name.as_str()).collect()
     }
 
+    /// Whether a name was removed after this time. Another role may have it by now.
+    pub fn was_removed(&self, name: &str, after: u64) -> bool {
+        let mut later = self.removed.range((Bound::Excluded(after), Bound::Unbounded));
+        later.any(|(_, removed)| removed == name)
+    }
+
     /// The roles for a catalogue to which the removals up to this time were applied. It may name
     /// earlier holders of the other removed names, so their present holders are left out.
     pub fn as_of(self: Arc<Self>, applied: u64) -> Arc<Self> {

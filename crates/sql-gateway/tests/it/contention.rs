@@ -258,6 +258,21 @@ async fn keys_and_texts_are_only_for_those_who_may_read_them() {
 }
 
 #[tokio::test]
+async fn a_new_user_sees_no_texts_of_a_dropped_one_of_that_name() {
+    let sessions = Sessions::open("").await;
+    let Sessions { a, b, .. } = &sessions;
+    expect(a, "CREATE ROLE ann IN ROLE pg_read_all_data, pg_write_all_data", "").await;
+    expect(a, "SET ROLE ann", "").await;
+    lose_update(a, b, "1").await;
+    let count = "SELECT count(*) FROM meridian.contended_statements WHERE usename = 'ann'";
+    expect(a, count, "1").await;
+    for text in ["RESET ROLE", "DROP ROLE ann", "CREATE ROLE ann", "SET ROLE ann"] {
+        expect(a, text, "").await;
+    }
+    expect(a, count, "0").await;
+}
+
+#[tokio::test]
 async fn no_function_of_a_user_stands_in_for_one_of_pg_meridian() {
     let sessions = Sessions::open("").await;
     let own = "CREATE SCHEMA meridian; \

@@ -252,7 +252,7 @@ impl EngineSession {
             Err(error) if error.code == state::SERIALIZATION_FAILURE => {
                 self.engine.queue.release(lane);
                 self.contention.end_step(Phase::Refused, began);
-                Box::pin(self.contention.refused(&error, open)).await?;
+                Box::pin(self.contention.refused(&error, open, &self.context)).await;
                 return Ok(Some(error));
             }
             Err(error) => {

@@ -109,6 +109,8 @@ pub(super) struct ContendedRow {
 #[serde(default)]
 pub(super) struct ContendedStatement {
     pub(super) user: String,
+    /// The time of the last removal of a role before it was counted.
+    pub(super) last_removal: u64,
     pub(super) database: u32,
     pub(super) database_name: String,
     pub(super) query_id: i64,
@@ -116,11 +118,14 @@ pub(super) struct ContendedStatement {
     pub(super) text: String,
 }
 
+/// The database, the identifier, the user, and the last removal of a role.
+type StatementKey = (u32, i64, String, u64);
+
 /// The most contended rows and statements of a node, of all its databases.
 #[derive(Default)]
 pub(super) struct Contention {
     rows: Mutex<Ranking<(u32, bytes::Bytes), ContendedRow, MAX_ROWS>>,
-    statements: Mutex<Ranking<(u32, i64, String), ContendedStatement, MAX_STATEMENTS>>,
+    statements: Mutex<Ranking<StatementKey, ContendedStatement, MAX_STATEMENTS>>,
 }
 
 impl Contention {

@@ -284,7 +284,7 @@ impl EngineSession {
             Outcome::Failed(code) => Some(code),
         };
         self.contention
-            .settle(Some(&*ended.prepared.statement), &self.context.user, failure);
+            .settle(Some(&*ended.prepared.statement), &self.context, failure);
         if !ended.is_hidden {
             let metrics = &self.engine.monitor.metrics;
             metrics.statement(self.context.session_id, &ended.prepared.statement, ended.micros);

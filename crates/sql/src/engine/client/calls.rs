@@ -188,7 +188,7 @@ impl Session for EngineSession {
                 }
                 result = self.commit().await;
                 let failure = result.as_ref().err().map(|error| error.code);
-                self.contention.settle(None, &self.context.user, failure);
+                self.contention.settle(None, &self.context, failure);
             }
             // An idle session must not keep a text that no budget counts.
             if self

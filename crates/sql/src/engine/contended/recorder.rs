@@ -9,7 +9,7 @@ use meridian_sql_ir::store::{Hop, Observer, Wait};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Statement;
 use meridian_sql_types::tally::Tally;
-use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_sql_types::{Context, SqlError};
 
 use super::objects::{Kind, object_key};
 use super::origins::Culprit;
@@ -109,31 +109,34 @@ impl Recorder {
         lock(&self.monitor.contention.rows).add((database, key.clone()), &counts, label);
     }
 
-    fn charge(&self, statement: &Statement, user: &str, counts: &Counts) {
+    fn charge(&self, statement: &Statement, user: &str, counts: &Counts, context: &Context) {
         let query_id = syntax::query_id(statement);
         if counts.weight() == 0 || query_id == 0 {
             return;
         }
         let database = lock(&self.catalog).database.number;
+        let last_removal = context.roles.last_removal();
         let label = || ContendedStatement {
             user: user.to_owned(),
+            last_removal,
             database,
             database_name: self.database_name.clone(),
             query_id,
             text: syntax::normalized(statement),
         };
-        lock(&self.monitor.contention.statements).add((database, query_id, user.to_owned()), counts, label);
+        let key = (database, query_id, user.to_owned(), last_removal);
+        lock(&self.monitor.contention.statements).add(key, counts, label);
     }
 
     /// What follows is due to this statement, or without one to the running one.
-    fn blame(&self, culprit: Option<Culprit>) {
+    fn blame(&self, culprit: Option<Culprit>, context: &Context) {
         let earlier = {
             let met = &mut *self.met();
             let earlier = std::mem::replace(&mut met.culprit, culprit);
             earlier.map(|earlier| (earlier, std::mem::take(&mut met.counts)))
         };
         if let Some((earlier, counts)) = earlier {
-            self.charge(&earlier.statement, &earlier.user, &counts);
+            self.charge(&earlier.statement, &earlier.user, &counts, context);
         }
     }
 
@@ -142,14 +145,15 @@ impl Recorder {
         &self,
         error: &SqlError,
         open: &TransactionState,
-    ) -> SqlResult<()> {
+        context: &Context,
+    ) {
         let key = Conflict::of(error).key;
         if let Some(key) = &key {
-            self.blame(open.culprit_of(key).await?);
+            // Statistics must not fail a transaction that can still be replayed.
+            self.blame(open.culprit_of(key).await.ok().flatten(), context);
             self.count(Some(key), one(|counts| &mut counts.conflicts));
         }
         self.met().lost = key;
-        Ok(())
     }
 
     /// The server tries again after a refused commit. Returns what [`Self::begin_step`] does.
@@ -185,14 +189,14 @@ impl Recorder {
         let repeated = std::mem::take(&mut self.met().repeated);
         for key in repeated {
             let key = keys::inner(open.before.database.number, &key);
-            self.blame(open.adder_of(&key));
+            self.blame(open.adder_of(&key), context);
             // It shows where the writes meet, but has held nothing up.
             self.rank(Some(&key), one(|counts| &mut counts.conflicts));
         }
     }
 
     /// A statement has ended, or without one the commit at Sync. `failure`: its SQLSTATE.
-    pub(in crate::engine) fn settle(&self, statement: Option<&Statement>, user: &str, failure: Option<&str>) {
+    pub(in crate::engine) fn settle(&self, statement: Option<&Statement>, context: &Context, failure: Option<&str>) {
         if failure == Some(state::SERIALIZATION_FAILURE) {
             let key = {
                 let met = self.met();
@@ -206,11 +210,11 @@ impl Recorder {
         if !self.has_met.load(Relaxed) {
             return;
         }
-        self.blame(None);
+        self.blame(None, context);
         let Met { counts, .. } = std::mem::take(&mut *self.met());
         self.has_met.store(false, Relaxed);
         if let Some(statement) = statement {
-            self.charge(statement, user, &counts);
+            self.charge(statement, &context.user, &counts, context);
         }
     }
 

@@ -144,15 +144,18 @@ fn millis(micros: u64) -> f64 {
     micros as f64 / 1_000.0
 }
 
-/// Adds up the entries that are the same on several nodes. The most contended come first.
+/// Adds up the entries that are the same on several nodes, and leaves out those without an
+/// identity. The most contended come first.
 fn merged<'a, T, K: Ord>(
     answers: &'a Answers<Ranked<T>>,
-    identity: impl Fn(&'a T) -> K,
+    identity: impl Fn(&'a T) -> Option<K>,
 ) -> Vec<(&'a T, Counts)> {
     let mut sums: BTreeMap<K, (&T, Counts)> = BTreeMap::new();
     for (label, counts) in answers.iter().flat_map(|(_, ranked)| &ranked.entries) {
-        let (_, sum) = sums.entry(identity(label)).or_insert((label, Counts::default()));
-        sum.add(counts);
+        if let Some(identity) = identity(label) {
+            let (_, sum) = sums.entry(identity).or_insert((label, Counts::default()));
+            sum.add(counts);
+        }
     }
     let mut all: Vec<(&T, Counts)> = sums.into_values().collect();
     all.sort_by_key(|(_, counts)| Reverse((counts.weight(), counts.last_seen)));
@@ -164,7 +167,7 @@ fn rows<'a>(
     answers: &'a Answers<Ranked<ContendedRow>>,
     env: &'a Env,
 ) -> impl Iterator<Item = (&'a ContendedRow, Option<&'a Table>, Counts)> {
-    let all = merged(answers, |row| (row.database, &row.key)).into_iter();
+    let all = merged(answers, |row| Some((row.database, &row.key))).into_iter();
     all.map(move |(row, counts)| {
         let is_here = row.database == env.catalog.database.number;
         (row, env.catalog.table(Oid(row.table)).filter(|_| is_here), counts)
@@ -178,8 +181,12 @@ fn statements<'a>(
 ) -> impl Iterator<Item = (&'a ContendedStatement, bool, Counts)> {
     let (roles, user) = (&env.context.roles, &env.context.user);
     let sees_all = roles.is_superuser(user) || roles.has(user, READ_ALL_STATS);
-    let all = merged(answers, |it| (it.database, &it.user, it.query_id)).into_iter();
-    all.map(move |(statement, counts)| (statement, sees_all || statement.user == *user, counts))
+    // A new user inherits nothing from a dropped one of that name.
+    let all = merged(answers, |it| {
+        let is_orphan = roles.was_removed(&it.user, it.last_removal);
+        (!is_orphan).then_some((it.database, &it.user, it.query_id))
+    });
+    all.into_iter().map(move |(statement, counts)| (statement, sees_all || statement.user == *user, counts))
 }
 
 /// `None` also if the table was emptied or rewritten since: the key may have other types now.

@@ -33,7 +33,7 @@ pub(crate) struct Key {
 impl Key {
     /// Whether its user was dropped after this time. Another one may have that name by now.
     pub(crate) fn is_orphan(&self, last_removal: u64, roles: &Roles) -> bool {
-        roles.last_removal() > last_removal && roles.removed_after(last_removal).contains(self.user.as_str())
+        roles.was_removed(&self.user, last_removal)
     }
 }
 

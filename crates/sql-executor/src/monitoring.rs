@@ -22,12 +22,24 @@ pub struct StatisticsSnapshot {
     pub silent: BTreeMap<String, String>,
 }
 
-/// The calls that no rollback undoes, with their results.
+/// The memory of a [`Command`], without its text.
+const COMMAND_BYTES: usize = 256;
+
+/// A call that no rollback undoes.
+#[derive(Clone, Debug)]
+pub(crate) struct Command {
+    call: String,
+    result: Datum,
+    /// A statement can make one for each row.
+    _memory: Arc<Held>,
+}
+
+/// Those of a statement.
 #[derive(Default)]
 pub(crate) struct Commands {
     /// Those of an earlier run that this one has not reached yet.
-    pub(crate) earlier: VecDeque<(String, Datum)>,
-    pub(crate) made: Vec<(String, Datum)>,
+    pub(crate) earlier: VecDeque<Command>,
+    pub(crate) made: Vec<Command>,
 }
 
 impl Run {
@@ -41,18 +53,28 @@ impl Run {
     pub async fn once(&self, call: String, work: BoxFuture<'_, SqlResult<Datum>>) -> SqlResult<Datum> {
         let known = {
             let earlier = &mut lock(&self.statement.commands).earlier;
-            let position = earlier.iter().position(|(made, _)| *made == call);
+            let position = earlier.iter().position(|made| made.call == call);
             position.and_then(|position| earlier.remove(position))
         };
-        let result = match known {
-            Some((_, result)) => result,
+        let command = match known {
+            Some(command) => command,
             None if self.is_repeated => {
                 let what = format!("a replay of the transaction would call {call}");
                 return Err(SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run it again."));
             }
-            None => work.await?,
+            None => {
+                let mut held = self.memory.hold();
+                held.add(COMMAND_BYTES + call.len())?;
+                let result = work.await?;
+                Command {
+                    call,
+                    result,
+                    _memory: Arc::new(held),
+                }
+            }
         };
-        lock(&self.statement.commands).made.push((call, result.clone()));
+        let result = command.result.clone();
+        lock(&self.statement.commands).made.push(command);
         Ok(result)
     }
 }

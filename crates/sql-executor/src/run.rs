@@ -8,8 +8,8 @@ use meridian_sql_ir::catalog::{Catalog, Column, Table};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::store::{Store, Transaction};
+use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Memory;
-use meridian_sql_types::{Datum, SqlResult};
 use meridian_types::Addition;
 
 use crate::advisory::{AdvisoryCall, AdvisoryCalls};
@@ -18,7 +18,7 @@ use crate::checks::PostponedChecks;
 use crate::counts::RowChanges;
 use crate::cte::Ctes;
 use crate::locks::WriteLocks;
-use crate::monitoring::{Commands, StatisticsSnapshot};
+use crate::monitoring::{Command, Commands, StatisticsSnapshot};
 use crate::prefetch::Prefetched;
 use crate::routines::{Nesting, Routines, Targets};
 use crate::snapshot::Snapshot;
@@ -123,7 +123,7 @@ impl TransactionScope {
 pub struct Effects {
     sequences: Vec<SequenceCall>,
     advisory: Vec<AdvisoryCall>,
-    commands: Vec<(String, Datum)>,
+    commands: Vec<Command>,
 }
 
 impl Effects {

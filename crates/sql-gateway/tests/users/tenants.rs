@@ -70,6 +70,14 @@ async fn the_users_of_a_database_share_its_memory() {
 }
 
 #[tokio::test]
+async fn the_signals_that_a_statement_remembers_count_as_its_memory() {
+    let (cluster, _admin) = open("ALTER ROLE ann SET meridian.user_memory_limit = '1MB'").await;
+    let ann = cluster.connect(0, "ann").await;
+    let calls = |count: u32| format!("SELECT count(pg_cancel_backend(-g)) FROM generate_series(1, {count}) g");
+    expect(&[(&ann, &calls(10_000), "53200"), (&ann, &calls(1_000), "1000")]).await;
+}
+
+#[tokio::test]
 async fn a_tenant_cannot_lift_its_limits() {
     let (cluster, admin) = open(
         "ALTER ROLE ann SET meridian.user_memory_limit = '8MB';

@@ -1,18 +1,20 @@
 //! Asks all SQL nodes at once. A node that does not answer gives a warning, never an error.
 
 use std::any::Any;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all, ready};
+use futures::future::{BoxFuture, ready, try_join_all};
 use meridian_sql_executor::{Run, StatisticsSnapshot, WaitingFunction, declare, void};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::error::state;
+use meridian_sql_types::memory::Held;
 use meridian_sql_types::peers::Peer;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::{Envelope, Monitor, Question};
+use crate::engine::lock;
 
 pub(super) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
     descriptor: declare("pg_stat_clear_snapshot", &[], Oid::VOID),
@@ -50,9 +52,9 @@ pub(crate) async fn ask<Q: Question>(
         Some(answers) => answers,
         None => {
             let asker = Asker::of(run, env)?;
-            let replies = asker.exchange(question.clone(), asker.monitor.nodes()).await;
-            let mut held = run.memory.hold();
-            held.add(replies.iter().map(|(_, reply)| reply.len()).sum())?;
+            let (nodes, held) = (asker.monitor.nodes(), Mutex::new(run.memory.hold()));
+            let replies = asker.exchange(question.clone(), nodes, Some(&held)).await?;
+            let held = held.into_inner().unwrap_or_else(PoisonError::into_inner);
             let answers: Arc<dyn Any + Send + Sync> = Arc::new(asker.decode::<Q>(replies));
             // Another scan of the statement may have asked meanwhile.
             let mut snapshot = run.statistics_snapshot();
@@ -118,7 +120,7 @@ impl Asker<'_> {
         nodes: Vec<Peer>,
     ) -> SqlResult<Answers<Q::Answer>> {
         let question = encode(question)?;
-        let replies = self.exchange(question, nodes).await;
+        let replies = self.exchange(question, nodes, None).await?;
         Ok(self.decode::<Q>(replies))
     }
 
@@ -135,15 +137,34 @@ impl Asker<'_> {
         Answers(all)
     }
 
-    fn exchange(&self, question: Bytes, nodes: Vec<Peer>) -> BoxFuture<'_, Answers<Bytes>> {
+    /// `held` counts each reply when it arrives, because the others may take seconds.
+    fn exchange<'b>(
+        &'b self,
+        question: Bytes,
+        nodes: Vec<Peer>,
+        held: Option<&'b Mutex<Held>>,
+    ) -> BoxFuture<'b, SqlResult<Answers<Bytes>>> {
         Box::pin(async move {
             let mut calls = Vec::new();
             for peer in &nodes {
-                calls.push(self.call(peer, question.clone()));
+                calls.push(self.counted_call(peer, question.clone(), held));
             }
-            let replies = join_all(calls).await;
-            Answers(nodes.into_iter().zip(replies).collect())
+            let replies = try_join_all(calls).await?;
+            Ok(Answers(nodes.into_iter().zip(replies).collect()))
         })
+    }
+
+    async fn counted_call(
+        &self,
+        peer: &Peer,
+        question: Bytes,
+        held: Option<&Mutex<Held>>,
+    ) -> SqlResult<Result<Bytes, String>> {
+        let reply = self.call(peer, question).await;
+        if let (Some(held), Ok(reply)) = (held, &reply) {
+            lock(held).add(reply.len())?;
+        }
+        Ok(reply)
     }
 
     async fn call(&self, peer: &Peer, question: Bytes) -> Result<Bytes, String> {

@@ -38,6 +38,9 @@ impl Responder {
         let (engines, turns) = (self.engines.get().and_then(Weak::upgrade), self.turns.clone());
         Box::pin(async move {
             let engines = engines.ok_or_else(|| "its SQL server is not running".to_owned())?;
+            if Engines::is_urgent(&question) {
+                return Ok(engines.answer(&question));
+            }
             let turn = turns.acquire_owned().await;
             // Megabytes of statistics must not hold up the statements of this thread.
             let answer = tokio::task::spawn_blocking(move || {

@@ -187,6 +187,14 @@ fn unreadable(error: serde_json::Error) -> String {
 }
 
 impl Engines {
+    /// Whether a question should not wait behind others. An operator must be able to end the
+    /// sessions that flood this node with them.
+    pub fn is_urgent(question: &[u8]) -> bool {
+        let topics = [signals::Find::TOPIC, signals::Signal::TOPIC];
+        let envelope = serde_json::from_slice::<Envelope>(question);
+        envelope.is_ok_and(|envelope| topics.contains(&envelope.topic.as_str()))
+    }
+
     /// Answers what another SQL node has sent with [`Peers::ask`]. Only nodes of the cluster may
     /// get here: no privileges are checked.
     pub fn answer(&self, question: &[u8]) -> Bytes {
@@ -208,6 +216,18 @@ mod tests {
     fn fields_of_newer_releases_are_ignored() {
         let found = answer(r#"{"topic": "status", "question": {"new": 1}, "also": 2}"#);
         assert_eq!(found["Ok"]["started_at"], 7);
+    }
+
+    #[test]
+    fn only_signals_are_urgent() {
+        let questions = [
+            r#"{"topic": "find sessions", "question": {"Pid": 7}}"#,
+            r#"{"topic": "signal", "question": {"kind": "Cancel", "sessions": [7]}}"#,
+            r#"{"topic": "sessions", "question": {}}"#,
+            "[",
+        ];
+        let found = questions.map(|question| Engines::is_urgent(question.as_bytes()));
+        assert_eq!(found, [true, true, false, false]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::backend_pid;
 use crate::error::state;
 use crate::session::{TransactionStatus, WalSender};
+use crate::settings::Settings;
 use crate::{Context, Oid, SqlError};
 
 /// How much of a statement is kept: `track_activity_query_size`, less PostgreSQL's terminator.
@@ -52,8 +53,6 @@ fn key(session: u64) -> (i32, u64) {
 pub struct Backend {
     all: Arc<Backends>,
     state: Mutex<BackendState>,
-    /// Whether it has set what `state` has copies of. Most sessions never do, and save the lookups.
-    has_set: AtomicBool,
     /// A [`WaitEvent`], or 0.
     wait_event: AtomicU8,
     cancel: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -101,6 +100,8 @@ pub struct BackendState {
     pub query_has_escapes: bool,
     /// The status in which it waits for its client. `None`: it is active.
     pub waits: Option<TransactionStatus>,
+    /// The settings of which it has copies. While they stay, a statement looks none up.
+    copied: Option<Settings>,
 }
 
 /// A statement that begins.
@@ -204,6 +205,7 @@ impl BackendState {
             .text(APPLICATION_NAME)
             .clone_into(&mut self.application);
         self.is_tracked = context.settings.is_on(TRACK_ACTIVITIES);
+        self.copied = Some(context.settings.clone());
     }
 }
 
@@ -232,7 +234,6 @@ impl Backend {
         };
         state.copy_settings(context);
         *lock(&own.state) = state;
-        own.has_set.store(false, Ordering::Relaxed);
         own.is_cancelled.get_or_init(|| context.is_cancelled.clone());
         lock(&own.all.0).insert(key(session), Arc::downgrade(own));
         Listed(own.all.clone(), session)
@@ -261,13 +262,14 @@ impl Backend {
             TRACK_ACTIVITIES => lock(&self.state).is_tracked = value == "on",
             _ => return,
         }
-        self.has_set.store(true, Ordering::Relaxed);
+        lock(&self.state).copied = None;
     }
 
     /// Its state, with the settings that a rollback may have brought back.
     fn state_in(&self, context: &Context) -> MutexGuard<'_, BackendState> {
         let mut state = lock(&self.state);
-        if self.has_set.load(Ordering::Relaxed) {
+        let is_current = |copied: &Settings| copied.is_clone_of(&context.settings);
+        if !state.copied.as_ref().is_some_and(is_current) {
             state.copy_settings(context);
         }
         state
@@ -287,10 +289,10 @@ impl Backend {
     }
 
     /// Notes that its client reads further rows of a suspended portal.
-    pub fn resume(&self, context: &Context) {
+    pub fn resume(&self, now: i64) {
         let state = &mut *lock(&self.state);
         if state.waits.take().is_some() {
-            state.changed = context.clock_time();
+            state.changed = now;
         }
     }
 

@@ -66,6 +66,8 @@ pub struct Context {
     pub array_nulls: bool,
     /// The setting track_counts.
     pub track_counts: bool,
+    /// The setting meridian.trace_commits.
+    pub trace_commits: bool,
     /// What the session has done with its database. See also [`Self::tracked`].
     pub tally: Tally,
     /// Tells the session from all others in the cluster. Never 0.
@@ -162,6 +164,7 @@ impl Default for Context {
             interval_style: IntervalStyle::default(),
             array_nulls: true,
             track_counts: true,
+            trace_commits: false,
             tally: Tally::default(),
             session_id: 1,
             user: "meridian".to_owned(),

@@ -261,7 +261,12 @@ async fn keys_and_texts_are_only_for_those_who_may_read_them() {
 async fn a_new_user_sees_no_texts_of_a_dropped_one_of_that_name() {
     let sessions = Sessions::open("").await;
     let Sessions { a, b, .. } = &sessions;
-    expect(a, "CREATE ROLE ann IN ROLE pg_read_all_data, pg_write_all_data", "").await;
+    expect(
+        a,
+        "CREATE ROLE ann IN ROLE pg_read_all_data, pg_write_all_data",
+        "",
+    )
+    .await;
     expect(a, "SET ROLE ann", "").await;
     lose_update(a, b, "1").await;
     let count = "SELECT count(*) FROM meridian.contended_statements WHERE usename = 'ann'";

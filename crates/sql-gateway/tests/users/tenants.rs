@@ -73,7 +73,8 @@ async fn the_users_of_a_database_share_its_memory() {
 async fn the_signals_that_a_statement_remembers_count_as_its_memory() {
     let (cluster, _admin) = open("ALTER ROLE ann SET meridian.user_memory_limit = '1MB'").await;
     let ann = cluster.connect(0, "ann").await;
-    let calls = |count: u32| format!("SELECT count(pg_cancel_backend(-g)) FROM generate_series(1, {count}) g");
+    let calls =
+        |count: u32| format!("SELECT count(pg_cancel_backend(-g)) FROM generate_series(1, {count}) g");
     expect(&[(&ann, &calls(10_000), "53200"), (&ann, &calls(1_000), "1000")]).await;
 }
 

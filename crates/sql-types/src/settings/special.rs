@@ -71,6 +71,7 @@ pub(super) fn apply(context: &mut Context, name: &str, value: &str) -> SqlResult
         "datestyle" => context.date_style = context.date_style.changed(value)?,
         "extra_float_digits" => context.extra_float_digits = value.parse().unwrap_or(1),
         "intervalstyle" => context.interval_style = IntervalStyle::named(value).unwrap_or_default(),
+        "meridian.trace_commits" => context.trace_commits = value == "on",
         "seed" => context.random.set_seed(value.parse().unwrap_or(0.0)),
         "timezone" => (context.time_zone, context.time_zone_name) = time_zone(value)?,
         "track_counts" => context.track_counts = value == "on",

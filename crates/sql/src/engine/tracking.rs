@@ -195,6 +195,8 @@ impl EngineSession {
     pub(super) fn resume_call(&mut self, portal: Portal) {
         if let Some(mut call) = self.tracker.suspended.remove(&portal) {
             call.since = (self.engine.clock)();
+            self.context.backend.resume(call.since);
+            self.context.tally.enter(None, call.since);
             self.tracker.running = Some(call);
         }
     }

@@ -95,6 +95,21 @@ async fn times_and_temporary_files_are_counted() {
 }
 
 #[tokio::test]
+async fn a_resumed_portal_is_active() {
+    let mut sessions = Sessions::open().await;
+    // The server reads ahead by a batch, but not by so many rows.
+    let text = "SELECT pg_sleep(g / 2000 * 0.5) IS NULL FROM generate_series(1, 2000) g";
+    let transaction = sessions.b.transaction().await.unwrap();
+    let portal = transaction.bind(text, &[]).await.unwrap();
+    assert_eq!(transaction.query_portal(&portal, 1).await.unwrap().len(), 1);
+    let active = "SELECT round(active_time) FROM here";
+    let before = answer(&sessions.a, active).await;
+    assert_eq!(transaction.query_portal(&portal, 0).await.unwrap().len(), 1_999);
+    let grown = format!("SELECT active_time >= {before} + 499 FROM here");
+    assert_eq!(answer(&sessions.a, &grown).await, "t");
+}
+
+#[tokio::test]
 async fn a_deadlock_is_counted_once() {
     let sessions = Sessions::open().await;
     sessions

@@ -121,7 +121,6 @@ impl Session for EngineSession {
     fn fetch(&mut self, portal: Portal, limit: usize) -> BoxFuture<'_, SqlResult<Batch>> {
         async move {
             self.resume_call(portal);
-            self.context.backend.resume(&self.context);
             let result = self.read_to_send(portal, limit).await;
             if let Ok(batch) = &result {
                 self.note_batch(portal, limit, batch);

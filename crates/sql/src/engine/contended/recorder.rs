@@ -196,7 +196,12 @@ impl Recorder {
     }
 
     /// A statement has ended, or without one the commit at Sync. `failure`: its SQLSTATE.
-    pub(in crate::engine) fn settle(&self, statement: Option<&Statement>, context: &Context, failure: Option<&str>) {
+    pub(in crate::engine) fn settle(
+        &self,
+        statement: Option<&Statement>,
+        context: &Context,
+        failure: Option<&str>,
+    ) {
         if failure == Some(state::SERIALIZATION_FAILURE) {
             let key = {
                 let met = self.met();
@@ -220,9 +225,8 @@ impl Recorder {
 
     /// Begins the steps of a commit, if the session wants them.
     pub(in crate::engine) fn begin_trace(&self, context: &Context) {
-        let is_on = context.settings.is_on("meridian.trace_commits");
-        self.is_tracing.store(is_on, Relaxed);
-        if is_on {
+        self.is_tracing.store(context.trace_commits, Relaxed);
+        if context.trace_commits {
             *lock(&self.timeline) = Timeline::default();
         }
     }

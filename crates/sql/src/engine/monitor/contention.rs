@@ -186,7 +186,8 @@ fn statements<'a>(
         let is_orphan = roles.was_removed(&it.user, it.last_removal);
         (!is_orphan).then_some((it.database, &it.user, it.query_id))
     });
-    all.into_iter().map(move |(statement, counts)| (statement, sees_all || statement.user == *user, counts))
+    all.into_iter()
+        .map(move |(statement, counts)| (statement, sees_all || statement.user == *user, counts))
 }
 
 /// `None` also if the table was emptied or rewritten since: the key may have other types now.

@@ -56,7 +56,9 @@ tls:
   # The chart creates an authority at the installation, and renews the certificates at each upgrade.
   days: 365
   # Or name Secrets of your own with ca.crt, tls.crt and tls.key, as cert-manager writes them, and set
-  # `clusterId`. docs/kubernetes.md says which names the certificates need.
+  # `clusterId`. The nodes' certificate needs the DNS names CLUSTER_ID.meridian.internal,
+  # *.RELEASE-nodes.NAMESPACE.svc.cluster.local and those of the Services, for servers and clients.
+  # The administrator's has the common name `admin`.
   nodeSecret: ""
   adminSecret: ""
   # Further DNS names by which clients reach the Services.

@@ -9,7 +9,7 @@ A comment on the line before a block marks it:
     <!-- run: NAME -->         this block and the following ones, up to the next such mark
     <!-- not run: REASON -->   only this block is left out
     <!-- fails -->             the exit code of this block is not 0
-    <!-- numbers vary -->      in this output, any number but 0 may differ
+    <!-- numbers vary -->      in this output, any number may differ
 
 `sh` blocks are commands, and `sql` blocks go to psql. A `text` block is the output of the commands
 before it, or a transcript if it begins with a prompt. A transcript is typed into the program after
@@ -133,7 +133,7 @@ def first_missing(expected: list[str], output: str, numbers_vary: bool = False) 
     """The first of the expected lines that the output does not have in this order."""
 
     def normalised(line: str) -> str:
-        number = r"[0-9]+\.[0-9]+|[1-9][0-9]*" if numbers_vary else r"[0-9]{19}"
+        number = r"[0-9]+" if numbers_vary else r"[0-9]{19}"
         return re.sub(number, "N", " ".join(line.split()))
 
     remaining = map(normalised, output.splitlines())

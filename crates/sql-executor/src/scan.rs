@@ -113,7 +113,7 @@ impl Run {
             let bounded = evaluated.as_deref().unwrap_or(scan);
             let mut reader = Reader::new(self, scan, for_update, first_page(scan, &env)?, out);
             let reads = self.reads(&env);
-            (reader.env, reader.reads) = (Some(&env), reads);
+            (reader.env, reader.reads) = (Some(&*env), reads);
             if let Some(offset) = &scan.offset {
                 reader.skipped = self.offset(Some(offset), &env).await?;
             }

@@ -1,13 +1,14 @@
 //! `pg_locks` and `pg_blocking_pids`, for the whole cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_sql_ir::catalog::{Database, keys};
+use meridian_sql_ir::catalog::{Database, Object, keys};
 use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::store::{Begin, read_range};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, SqlResult};
-use meridian_types::{LockEntry, LockMode};
+use meridian_types::{Key, LockEntry, LockMode};
 
 use crate::Run;
 use crate::waiting::{WaitingFunction, declare};
@@ -50,31 +51,117 @@ impl Run {
             entry.lock.key.0.starts_with(keys::PREFIX)
                 && seen.insert((entry.locker.session, entry.lock.clone()))
         });
-        let rows = entries
+        let blockers = first_blockers(&entries);
+        let shown: Vec<Shown<'_>> = entries
             .iter()
-            .filter_map(|entry| row(entry, databases, env, self.now()));
+            .filter_map(|entry| Shown::of(entry, &blockers))
+            .collect();
+        let with_tables = shown.iter().filter(|lock| lock.storage.is_some());
+        let numbers: BTreeSet<u32> = with_tables.map(|lock| lock.database).collect();
+        let mut tables = BTreeMap::new();
+        for number in numbers {
+            tables.insert(number, self.tables_by_storage(number, env).await?);
+        }
+        let rows = shown.iter().map(|lock| {
+            let database = databases.iter().find(|database| database.number == lock.database);
+            let relation = lock
+                .storage
+                .and_then(|storage| tables.get(&lock.database)?.get(&storage));
+            row(lock, database.map(Database::oid), relation.copied(), self.now())
+        });
         Ok(rows.collect())
+    }
+
+    /// The tables of a database. Those of another one are read at a snapshot of their own, so that
+    /// its DDL does not conflict with a serializable reader of the view.
+    async fn tables_by_storage(&self, database: u32, env: &Env) -> SqlResult<BTreeMap<u32, Oid>> {
+        let own = env.catalog.database.number;
+        if database == own {
+            return Ok(env
+                .catalog
+                .tables()
+                .map(|table| (table.storage, table.oid))
+                .collect());
+        }
+        let begin = Begin {
+            read_only: true,
+            ..Begin::default()
+        };
+        let txn = self.session.store.begin(begin).await?;
+        let descriptor = |oid| keys::across(own, database, &keys::descriptor(Oid(oid)));
+        let found = read_range(&*txn, (descriptor(0), descriptor(u32::MAX))).await;
+        txn.rollback().await;
+        let tables = found?.into_iter().filter_map(|(_, value)| {
+            let object: Object = serde_json::from_slice(&value).ok()?;
+            object.as_table().map(|table| (table.storage, table.oid))
+        });
+        Ok(tables.collect())
     }
 }
 
-fn row(entry: &LockEntry, databases: &[Database], env: &Env, now: i64) -> Option<Row> {
-    let (number, key) = keys::split_database(&entry.lock.key.0);
-    let (storage, advisory) = (keys::storage(&key), keys::advisory_lock(&key));
-    let kind = match storage {
-        Some(storage) if key == keys::table_version(storage) => "relation",
-        None if advisory.is_some() => "advisory",
-        _ if entry.waiting.is_none() => return None,
-        Some(_) => "tuple",
-        None => "object",
-    };
+/// For each key and session that waits for it, the first holder that is in its way.
+fn first_blockers(entries: &[LockEntry]) -> BTreeMap<&Key, BTreeMap<u64, u64>> {
+    let held = entries.iter().filter(|entry| entry.waiting.is_none());
+    let held: BTreeSet<_> = held
+        .map(|entry| (&entry.lock.key, entry.locker.session))
+        .collect();
+    let mut blockers: BTreeMap<&Key, BTreeMap<u64, u64>> = BTreeMap::new();
+    for entry in entries {
+        let key = &entry.lock.key;
+        let mut ahead = entry.waiting.iter().flat_map(|wait| &wait.blocked_by);
+        if let Some(holder) = ahead.find(|session| held.contains(&(key, **session))) {
+            blockers
+                .entry(key)
+                .or_default()
+                .insert(entry.locker.session, *holder);
+        }
+    }
+    blockers
+}
+
+/// A lock that has a row in the view.
+struct Shown<'a> {
+    entry: &'a LockEntry,
+    kind: &'static str,
+    database: u32,
+    storage: Option<u32>,
+    /// The session that holds the awaited row. Monitors pair waiters with holders by the column
+    /// `transactionid`, so that has its pid.
+    holder: Option<u64>,
+}
+
+impl<'a> Shown<'a> {
+    fn of(entry: &'a LockEntry, blockers: &BTreeMap<&Key, BTreeMap<u64, u64>>) -> Option<Self> {
+        let (database, key) = keys::split_database(&entry.lock.key.0);
+        let (storage, session) = (keys::storage(&key), entry.locker.session);
+        let holder = || {
+            let waits = blockers.get(&entry.lock.key)?;
+            match entry.waiting {
+                Some(_) => waits.get(&session).copied(),
+                None => waits.values().copied().find(|holder| *holder == session),
+            }
+        };
+        let (kind, holder) = match storage {
+            Some(storage) if key == keys::table_version(storage) => ("relation", None),
+            None if keys::advisory_lock(&key).is_some() => ("advisory", None),
+            _ if entry.waiting.is_none() && holder().is_none() => return None,
+            Some(_) => ("tuple", holder()),
+            None => ("object", holder()),
+        };
+        Some(Self {
+            entry,
+            kind,
+            database,
+            storage,
+            holder,
+        })
+    }
+}
+
+fn row(shown: &Shown<'_>, database: Option<Oid>, relation: Option<Oid>, now: i64) -> Row {
+    let entry = shown.entry;
+    let advisory = keys::advisory_lock(&keys::split_database(&entry.lock.key.0).1);
     let oid = |oid: Option<Oid>| oid.map_or(Datum::Null, Datum::Oid);
-    let database = databases.iter().find(|database| database.number == number);
-    // Only its own database knows where a table is stored.
-    let mut tables = env
-        .catalog
-        .tables()
-        .filter(|_| number == env.catalog.database.number);
-    let relation = tables.find(|table| Some(table.storage) == storage);
     let part = |shift: u32| {
         let bits = advisory.map(|lock| (lock.number.cast_unsigned() >> shift) & 0xffff_ffff);
         oid(bits.and_then(|bits| u32::try_from(bits).ok()).map(Oid))
@@ -84,15 +171,16 @@ fn row(entry: &LockEntry, databases: &[Database], env: &Env, now: i64) -> Option
         .waiting
         .as_ref()
         .map(|wait| now.saturating_sub(i64::try_from(wait.waited.as_micros()).unwrap_or_default()));
-    Some(vec![
-        Datum::text(kind),
-        oid(database.map(Database::oid)),
-        oid(relation.map(|table| table.oid)),
-        // There are no pages, tuple numbers or transaction ids.
+    let holder = shown.holder.map(|session| backend_pid(session).to_string());
+    vec![
+        Datum::text(shown.kind),
+        oid(database),
+        oid(relation),
+        // There are no pages, tuple numbers or virtual transaction ids.
         Datum::Null,
         Datum::Null,
         Datum::Null,
-        Datum::Null,
+        holder.map_or(Datum::Null, Datum::text),
         part(32),
         part(0),
         advisory.map_or(Datum::Null, |lock| Datum::Int2(1 + i16::from(lock.has_two_parts))),
@@ -102,5 +190,5 @@ fn row(entry: &LockEntry, databases: &[Database], env: &Env, now: i64) -> Option
         Datum::Bool(began.is_none()),
         Datum::Bool(false),
         began.map_or(Datum::Null, Datum::TimestampTz),
-    ])
+    ]
 }

@@ -1,6 +1,10 @@
 //! `pg_locks` and `pg_blocking_pids` show the sessions of all nodes.
 
-use super::script::read_committed;
+use meridian_client::fake::FakeCluster;
+use tokio_util::sync::CancellationToken;
+
+use super::script::{connect, read_committed, start_node};
+use crate::nodes::answer;
 
 #[tokio::test]
 async fn holders_and_waiters_of_a_table() {
@@ -40,6 +44,28 @@ async fn a_wait_for_a_row() {
         a: BEGIN; UPDATE t SET n = 0 WHERE id = 1
         b: BEGIN; DELETE FROM t WHERE id = 1 => waits
         c: SELECT pid = $b FROM pg_locks WHERE NOT granted AND pid IN ($a, $b) => t
+        c: SELECT h.pid = $a FROM pg_locks w JOIN pg_locks h USING (locktype, transactionid) \
+            WHERE w.pid = $b AND NOT w.granted AND h.granted => t
         b waits for a";
     read_committed(script).await;
+}
+
+#[tokio::test]
+async fn the_locked_tables_of_other_databases_have_their_oids() {
+    let (cluster, stop) = (FakeCluster::new(), CancellationToken::new());
+    let config = start_node(&cluster, stop.clone());
+    let _stop = stop.drop_guard();
+    let first = connect(&config).await;
+    assert_eq!(answer(&first, "CREATE DATABASE shop").await, "");
+    let shop = connect(&format!("{config} dbname=shop")).await;
+    let relations = "SELECT relation FROM pg_locks WHERE locktype = 'relation'";
+    for (holder, observer) in [(&shop, &first), (&first, &shop)] {
+        // Gives it a storage id that is not its oid.
+        for statement in ["CREATE TABLE t (n int)", "TRUNCATE t", "BEGIN; LOCK t"] {
+            assert_eq!(answer(holder, statement).await, "");
+        }
+        let oid = answer(holder, "SELECT 't'::regclass::oid").await;
+        assert_eq!(answer(observer, relations).await, oid);
+        assert_eq!(answer(holder, "ROLLBACK").await, "");
+    }
 }

@@ -143,7 +143,7 @@ def show_busy_pages(tab: Tab, camera: Camera) -> None:
 
 def main(kv_cli: str, directory: Path) -> None:
     with dev(kv_cli, "--ranges", "4") as cluster, chromium() as browser:
-        cluster.add_user("olga", "SUPERUSER")
+        cluster.add_user("operator", "SUPERUSER")
         cluster.add_user("guest")
         guest = Tab(browser, cluster.console)
         expect(guest.button("Log in")).to_be_visible()
@@ -156,7 +156,7 @@ def main(kv_cli: str, directory: Path) -> None:
         camera = Camera(tab, directory)
         with cluster.connect("a") as admin:
             admin.execute("SELECT pg_stat_statements_reset()")
-        tab.log_in("olga")
+        tab.log_in("operator")
         camera.take_all("empty")
         with shop(cluster):
             lose_a_region(tab, camera)

@@ -21,7 +21,7 @@ def setUpModule():
     unittest.addModuleCleanup(stack.close)
     cluster = stack.enter_context(dev(os.environ["KV_CLI"], "--split", "<script>"))
     browser = stack.enter_context(chromium())
-    cluster.add_user("olga", "SUPERUSER")
+    cluster.add_user("operator", "SUPERUSER")
     cluster.add_user("guest")
     with cluster.connect("a") as admin:
         admin.execute('CREATE TABLE "<script>" (name text PRIMARY KEY, note text)')
@@ -40,11 +40,11 @@ class Console(unittest.TestCase):
 
     def test_logging_in_and_out(self):
         tab, page = self.tab, self.page
-        tab.try_login("olga", "wrong")
+        tab.try_login("operator", "wrong")
         expect(page.get_by_role("alert")).to_contain_text(re.compile("password", re.I))
         expect(page.get_by_role("navigation")).to_have_count(0)
 
-        tab.log_in("olga")
+        tab.log_in("operator")
         expect(tab.panel("Verdict")).to_contain_text("survives the loss of any one node or region")
         expect(tab.panel("Region a")).to_contain_text(re.compile(r"to b [\d.]+ m?s"))
         expect(tab.panel("Region w")).to_contain_text("witness")
@@ -52,7 +52,7 @@ class Console(unittest.TestCase):
         # The login and the theme outlast loading the page again.
         tab.button("Switch between light and dark").click()
         page.reload()
-        expect(page.locator("aside")).to_contain_text("olga")
+        expect(page.locator("aside")).to_contain_text("operator")
         expect(page.locator("html")).to_have_css("color-scheme", "dark")
 
         tab.button("Log out").click()
@@ -61,7 +61,7 @@ class Console(unittest.TestCase):
 
     def test_a_runaway_query_in_the_other_region_is_cancelled(self):
         tab, page = self.tab, self.page
-        tab.log_in("olga")
+        tab.log_in("operator")
         with cluster.connect("b", "reports") as connection:
             with Background(connection, "SELECT pg_sleep(600) AS runaway") as runaway:
                 tab.open("sessions")
@@ -82,7 +82,7 @@ class Console(unittest.TestCase):
 
     def test_stored_text_stays_text(self):
         tab, page = self.tab, self.page
-        tab.log_in("olga")
+        tab.log_in("operator")
 
         def shows(place, text):
             expect(place).to_contain_text(text)
@@ -162,7 +162,7 @@ class Console(unittest.TestCase):
 
     def test_the_sql_box(self):
         tab, page = self.tab, self.page
-        tab.log_in("olga")
+        tab.log_in("operator")
         tab.open("sql")
         answer = tab.run("SELECT NULL::text AS a, 'NULL' AS b, 9007199254740993 AS c")
         expect(answer.locator("td.value")).to_have_text(["NULL", "NULL", "9007199254740993"])
@@ -210,7 +210,7 @@ class Console(unittest.TestCase):
 
     def test_polling_keeps_what_the_user_is_doing(self):
         tab, page = self.tab, self.page
-        tab.log_in("olga")
+        tab.log_in("operator")
         page.set_viewport_size({"width": 400, "height": 500})
         tab.open("sessions")
         with cluster.connect("a") as connection:
@@ -280,7 +280,7 @@ class Console(unittest.TestCase):
     # Tests run in the order of their names, and this one disturbs the cluster.
     def test_z_a_region_is_killed_and_restored_while_the_charts_run(self):
         tab, page = self.tab, self.page
-        tab.log_in("olga")
+        tab.log_in("operator")
         verdict = tab.panel("Verdict")
         losses = tab.panel("Which failures would this cluster survive right now?")
         loss_of_b = losses.locator("li", has=page.get_by_text("Loss of region b"))

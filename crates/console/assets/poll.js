@@ -3,6 +3,9 @@
 import { Failure } from "./api.js";
 import { redraw } from "./dom.js";
 
+/** What a page showed before it was left is shown again only if it is younger than this. */
+const FRESH_MS = 5_000;
+
 const started = new Set();
 
 document.addEventListener("visibilitychange", () => {
@@ -33,6 +36,7 @@ export class Poll {
   start() {
     if (started.has(this)) return this.resume();
     started.add(this);
+    if (Date.now() - this.at > FRESH_MS) this.data = this.at = this.error = null;
     this.refresh();
   }
 

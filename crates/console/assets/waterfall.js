@@ -29,7 +29,7 @@ export function waterfall(hops) {
           h("rect", { ...shape, y: 7, height: 11, rx: 2, class: hasParts && "whole" }),
         ),
       ),
-      h("td.wide.minor.dim", h("span.clip", hop.detail)),
+      h("td.wide.minor.dim", h("span.clip", { title: hop.detail }, hop.detail)),
     );
   };
   const axis = h("div.split", h("span", "0"), h("span", duration(totalMs)));

@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use crate::peers::Pair;
-use crate::server::{Server, code, rows};
+use crate::server::{Server, code, error, rows};
 
 const RESET: &str = "SELECT pg_stat_statements_reset()";
 
@@ -114,6 +114,34 @@ async fn a_replay_counts_neither_a_statement_nor_those_of_its_routines() {
     run(&a, &["RESET pg_stat_statements.track", "SELECT twice()"]).await;
     run(&a, &["SET compute_query_id = off", "SELECT twice()"]).await;
     assert_eq!(entries(&b, "calls").await, ["2", "1"]);
+}
+
+#[tokio::test]
+async fn a_statement_of_a_routine_counts_at_every_call_and_a_simple_expression_never() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let texts = [
+        "CREATE TABLE t (a int)",
+        "CREATE FUNCTION f(i int) RETURNS int LANGUAGE plpgsql AS \
+         'BEGIN IF i > 1 THEN i := i + 5; END IF; RETURN (SELECT count(*) FROM t); END'",
+        "CREATE FUNCTION g(i int) RETURNS int LANGUAGE sql AS 'SELECT i * i'",
+        "SET pg_stat_statements.track = 'all'",
+        "SELECT f(n), g(n) FROM generate_series(1, 4) n",
+    ];
+    run(&client, &texts).await;
+    let nested = "SELECT calls, query LIKE '%FROM t%' FROM pg_stat_statements WHERE NOT toplevel ORDER BY 2";
+    assert_eq!(rows(&client, nested).await, ["4|f", "4|t"]);
+}
+
+#[tokio::test]
+async fn alter_system_names_a_statement_that_works() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let refusal = error(&client, "ALTER SYSTEM SET log_min_duration_statement = 900").await;
+    assert!(refusal.hint().unwrap().contains("ALTER ROLE ALL SET"), "{refusal}");
+    run(&client, &["ALTER ROLE ALL SET log_min_duration_statement = 900"]).await;
+    let later = server.connect().await;
+    assert_eq!(rows(&later, "SHOW log_min_duration_statement").await, ["900ms"]);
 }
 
 #[tokio::test]

@@ -263,6 +263,12 @@ impl EngineSession {
     }
 
     fn unsupported(&mut self, unsupported: &ast::Unsupported) -> SqlResult<Execution> {
+        if unsupported.tag == "ALTER SYSTEM" {
+            return Err(SqlError::unsupported(&unsupported.tag).hint(
+                "Set a default for new sessions with ALTER ROLE ALL SET or ALTER DATABASE … SET, or in \
+                 [cluster.sql] of the configuration file.",
+            ));
+        }
         let (tag, error) = unsupported.outcome()?;
         if self.begin.read_only {
             return Err(read_only(&tag));

@@ -13,6 +13,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 use super::embedded::Planned;
 use super::{Embedded, Host, Spi};
 use crate::engine::lock;
+use crate::engine::tracking::NestedCall;
 
 /// The most that a transaction keeps.
 const MAX_FORMULAS: usize = 16;
@@ -45,6 +46,8 @@ impl Spi {
         let planned = only.planned(&present, inputs);
         if let Some(planned) =
             planned.filter(|found| found.simple().is_some_and(|expr| is_result(expr.ty.oid)))
+            // The fast path counts no calls.
+            && !NestedCall::is_wanted(&present.env.context)
         {
             let level = self.level();
             let mut formulas = lock(&level.host.formulas);

@@ -44,6 +44,17 @@ pub(crate) struct Results {
     _held: Held,
 }
 
+/// How a body reads the rows of a statement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reading {
+    /// Before it goes on.
+    AtOnce,
+    /// The same, as the value of an expression.
+    AsValue,
+    /// While it goes on.
+    Gradually,
+}
+
 /// A query that has its plan and its view of the tables, and has not begun.
 pub(crate) struct Unread(Arc<Planned>, Frame);
 
@@ -139,7 +150,7 @@ impl Spi {
         variables: &dyn Variables,
         limit: Option<usize>,
     ) -> SqlResult<Results> {
-        let (opened, planned) = self.begin(statement, variables, false).await?;
+        let (opened, planned) = self.begin(statement, variables, Reading::AtOnce).await?;
         opened
             .collect(planned, self.hold(), limit.unwrap_or(usize::MAX))
             .await
@@ -174,14 +185,14 @@ impl Spi {
 
     /// Runs a statement to its end without keeping its rows. Returns [`Results::count`].
     pub(crate) async fn drain(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<u64> {
-        let (opened, _) = self.begin(statement, variables, false).await?;
+        let (opened, _) = self.begin(statement, variables, Reading::AtOnce).await?;
         let returned = Run::drain(opened.rows).await?;
         Ok(opened.changed.unwrap_or(returned))
     }
 
     /// Begins a statement whose rows show no later writes, whenever they are read.
     pub(crate) async fn open(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<Opened> {
-        Ok(self.begin(statement, variables, true).await?.0)
+        Ok(self.begin(statement, variables, Reading::Gradually).await?.0)
     }
 
     /// The value of a query with one column and at most one row.
@@ -205,7 +216,7 @@ impl Spi {
     }
 
     async fn computed_value(&self, query: &Embedded, variables: &dyn Variables) -> SqlResult<(Datum, Shape)> {
-        let (mut opened, planned) = self.begin(query, variables, false).await?;
+        let (mut opened, planned) = self.begin(query, variables, Reading::AsValue).await?;
         let shapes = planned.as_ref().map_or(&[][..], |planned| &planned.bound.shapes);
         let [shape] = shapes else {
             let what = format!("query returned {} columns", shapes.len());
@@ -225,12 +236,11 @@ impl Spi {
         Ok((found.unwrap_or_default(), shape.clone()))
     }
 
-    /// `is_kept`: the body goes on while the rows are read.
     async fn begin(
         &self,
         statement: &Embedded,
         variables: &dyn Variables,
-        is_kept: bool,
+        reading: Reading,
     ) -> SqlResult<(Opened, Option<Arc<Planned>>)> {
         self.pace().await;
         let body = statement.tree().and_then(Plannable::of);
@@ -250,7 +260,12 @@ impl Spi {
             self.require_volatile(name)?;
         }
         self.share_control(&frame);
-        let call = NestedCall::begin(&frame, &statement.prepared.statement);
+        // Only the first evaluation of a simple expression comes here, and PostgreSQL counts none.
+        let call = match reading == Reading::AsValue && planned.simple().is_some() {
+            true => None,
+            false => NestedCall::begin(&frame, &statement.prepared.statement),
+        };
+        let is_kept = reading == Reading::Gradually;
         let mut rows = frame.open(&planned.statement).await?;
         // The rows of a loop outlast a transaction that its body ends.
         if is_change || !is_query || is_kept && self.control.is_some() {

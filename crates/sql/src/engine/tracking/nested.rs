@@ -30,10 +30,15 @@ pub(in crate::engine) struct NestedCall {
 }
 
 impl NestedCall {
+    /// Whether the statements of routines are to be counted.
+    pub(in crate::engine) fn is_wanted(context: &Context) -> bool {
+        context.settings.text("pg_stat_statements.track") == "all"
+    }
+
     /// `None`: it does not count. Of all runs of the client's statement, only the first one does.
     pub(in crate::engine) fn begin(frame: &Frame, statement: &Arc<Statement>) -> Option<Box<Self>> {
         let (context, run) = (&frame.env.context, &frame.run);
-        let counts = context.settings.text("pg_stat_statements.track") == "all"
+        let counts = Self::is_wanted(context)
             && run.attempt == 0
             && !run.is_repeated
             && Options::read(&context.settings).tracks(statement);

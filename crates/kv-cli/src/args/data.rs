@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use meridian::archive::time;
 use meridian_client::LeaseId;
 
 use super::{lease_id, seconds, ttl};
@@ -51,8 +52,9 @@ pub struct Watch {
     /// Which keys.
     #[command(flatten)]
     pub range: RangeArgs,
-    /// Begin after this commit timestamp instead of now.
-    #[arg(long, value_name = "TIMESTAMP", conflicts_with = "snapshot")]
+    /// Begin after this commit timestamp instead of now, or after a time: '2026-12-19 14:03:07'
+    /// (UTC unless an offset follows).
+    #[arg(long, value_name = "TIMESTAMP", value_parser = position, conflicts_with = "snapshot")]
     pub after: Option<u64>,
     /// Print the present rows first.
     #[arg(long)]
@@ -64,6 +66,11 @@ pub struct Watch {
     /// End after this many transactions.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub limit: Option<u64>,
+}
+
+/// A commit timestamp of any length, or a time.
+fn position(text: &str) -> Result<u64, String> {
+    text.parse::<u64>().or_else(|_| time::parse(text).map(|at| at.0))
 }
 
 /// `trace`.

@@ -261,6 +261,13 @@ async fn watch_prints_the_transactions_of_a_prefix() {
     let del = client.delete("a/1").await.unwrap().timestamp;
     let table = server.run(&["watch", "a/", "--after", "1", "--limit", "2"]).await;
     table.expect(0, &format!("{put}  put  a/1  x y\n{del}  del  a/1\n"));
+    let by_time = ["watch", "a/", "--after", "2001-02-03 04:05", "--limit", "1"];
+    server
+        .run(&by_time)
+        .await
+        .expect(0, &format!("{put}  put  a/1  x y\n"));
+    let vague = server.run(&["watch", "--after", "yesterday"]).await;
+    assert!(vague.expect(2, "").contains("is no moment"), "{vague:?}");
     let script = format!("watch a/ --after {put} --limit 1 --format json");
     let json = server.run(&["-e", &script]).await;
     let line: serde_json::Value = serde_json::from_str(&json.stdout).unwrap();

@@ -138,7 +138,10 @@ async fn alter_system_names_a_statement_that_works() {
     let server = Server::open().await;
     let client = server.connect().await;
     let refusal = error(&client, "ALTER SYSTEM SET log_min_duration_statement = 900").await;
-    assert!(refusal.hint().unwrap().contains("ALTER ROLE ALL SET"), "{refusal}");
+    assert!(
+        refusal.hint().unwrap().contains("ALTER ROLE ALL SET"),
+        "{refusal}"
+    );
     run(&client, &["ALTER ROLE ALL SET log_min_duration_statement = 900"]).await;
     let later = server.connect().await;
     assert_eq!(rows(&later, "SHOW log_min_duration_statement").await, ["900ms"]);

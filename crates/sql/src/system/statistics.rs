@@ -1,10 +1,14 @@
-//! Locks, slots, and the counts of blocks. There are no blocks, so those are NULL.
+//! Locks, slots, the sizes of values, and the counts of blocks, which are NULL: there are none.
 
 use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Needs, Relation};
+use meridian_sql_types::encoding::row;
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::cast;
-use meridian_sql_types::{Context, Datum, Oid, SqlResult};
+use meridian_sql_types::types::numeric;
+use meridian_sql_types::value::Numeric;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::system::declare::{NULL, relation};
 use crate::system::keys;
@@ -130,6 +134,8 @@ pub(super) static RELATIONS: &[Relation] = &[
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::pure("pg_size_pretty", &[Oid::INT8], Oid::TEXT, size_text),
     Descriptor::pure("pg_size_pretty", &[Oid::NUMERIC], Oid::TEXT, size_text),
+    Descriptor::pure("pg_size_bytes", &[Oid::TEXT], Oid::INT8, size_bytes),
+    Descriptor::pure("pg_column_size", &[Oid::ANY], Oid::INT4, column_size).stable(),
 ];
 
 /// A size with the unit in which it has up to five digits, rounded half away from zero.
@@ -157,4 +163,62 @@ fn size_text(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         }
     }
     Ok(Datum::text(format!("{} {unit}", (halves + halves.signum()) / 2)))
+}
+
+/// The bytes that a value takes in a stored row.
+fn column_size(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let mut stored = Vec::new();
+    if let Some(value) = args.first() {
+        row::encode(&[(0, value)], &mut stored);
+    }
+    let size = i32::try_from(stored.len()).map_err(|_| numeric::out_of_range("integer"))?;
+    Ok(Datum::Int4(size))
+}
+
+/// Reads a size such as `1.5 GB`.
+fn size_bytes(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    /// Each is 1,024 of the one before it.
+    const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
+
+    let text = args.first().and_then(Datum::as_text).unwrap_or_default();
+    let invalid = || {
+        SqlError::new(
+            state::INVALID_PARAMETER_VALUE,
+            format!("invalid size: \"{text}\""),
+        )
+    };
+    let (number, unit) = split_size(text.trim_ascii()).ok_or_else(invalid)?;
+    let is_meant = |known: &&str| unit.is_empty() || known.eq_ignore_ascii_case(unit);
+    let power = UNITS.iter().position(is_meant).ok_or_else(|| {
+        invalid()
+            .detail(format!("\"{unit}\" is no unit."))
+            .hint("Use bytes, kB, MB, GB, TB or PB.")
+    })?;
+    let Numeric::Finite(number) = numeric::parse(number, -1)? else {
+        return Err(invalid());
+    };
+    let factor: u64 = 1 << (10 * power);
+    numeric::to_integer(&Numeric::Finite(number * factor), "bigint").map(Datum::Int8)
+}
+
+/// The number at the beginning of a size, and the unit. `None`: there is no number.
+fn split_size(text: &str) -> Option<(&str, &str)> {
+    fn after_sign(text: &str) -> &str {
+        text.strip_prefix(['+', '-']).unwrap_or(text)
+    }
+    fn after_digits(text: &str) -> &str {
+        text.trim_start_matches(|c: char| c.is_ascii_digit())
+    }
+    let has_digit_first = |text: &str| text.starts_with(|c: char| c.is_ascii_digit());
+    let digits = after_sign(text);
+    if !has_digit_first(digits.strip_prefix('.').unwrap_or(digits)) {
+        return None;
+    }
+    let rest = after_digits(digits);
+    let rest = rest.strip_prefix('.').map_or(rest, after_digits);
+    let exponent = rest.strip_prefix(['e', 'E']).map(after_sign);
+    let rest = exponent
+        .filter(|it| has_digit_first(it))
+        .map_or(rest, after_digits);
+    Some((text.strip_suffix(rest)?, rest.trim_ascii_start()))
 }

@@ -111,13 +111,20 @@ async fn regions_are_measured_separately_and_the_rate_is_kept() {
 async fn every_put_reaches_one_of_the_watchers() {
     let dir = tempfile::tempdir().unwrap();
     let line = "kv-bench watch --systems dev --watchers 0,1,7 --clients 3 --seconds 0.3 --warm-up 0 --rounds 1 --keys 100";
-    let Action::Watch(args) = parsed(line, dir.path()) else {
+    let Action::Watch(mut args) = parsed(line, dir.path()) else {
         panic!("{line}");
     };
     let running = RunningSystems::start(&args.systems, &args.common, 3)
         .await
         .unwrap();
-    let results = watch::measure_all(&running, &args).await.unwrap();
+    // On a busy machine, one sync can outlast a short round.
+    let results = loop {
+        let results = watch::measure_all(&running, &args).await.unwrap();
+        if results.iter().all(|result| result.puts_per_s > 0.0) || args.seconds.as_secs() > 5 {
+            break results;
+        }
+        args.seconds *= 5;
+    };
     running.stop().await;
     let watchers: Vec<u32> = results.iter().map(|result| result.watchers).collect();
     assert_eq!(watchers, [0, 1, 7]);

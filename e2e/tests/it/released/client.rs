@@ -442,10 +442,15 @@ async fn scans(txn: &Txn) -> Result<()> {
     } = request.clone();
     let _: (Vec<(Bytes, Bytes)>, bool, Bytes, u64) = (ranges, for_update, program, first_page_rows);
     let mut ranges: RangesScan = Txn::scan_ranges(txn, request).await?;
-    if let Some(RangesPage { outputs, rows, .. }) = RangesScan::next_page(&mut ranges).await? {
-        let _: (Vec<Bytes>, Vec<Row>) = (outputs, rows);
+    if let Some(RangesPage {
+        outputs,
+        rows,
+        evaluated,
+        ..
+    }) = RangesScan::next_page(&mut ranges).await?
+    {
+        let _: (Vec<Bytes>, Vec<Row>, u64) = (outputs, rows, evaluated);
     }
-    let _: u64 = RangesPage::default().evaluated;
     Ok(())
 }
 

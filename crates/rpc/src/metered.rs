@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn every_service_except_faults_belongs_to_a_role() {
-        let roles = ["journal", "adjudicator", "storage", "query", "router"];
+        let roles = ["journal", "adjudicator", "storage", "query", "router", "sql"];
         let served: BTreeSet<&str> = roles
             .iter()
             .flat_map(|role| services_of(role))

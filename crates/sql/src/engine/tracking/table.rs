@@ -309,7 +309,8 @@ mod tests {
         table.reset(8, |key| key.query_id != 100);
         assert_eq!((keys(&table), table.evictions()), (vec![key("a", 100)], (1, 0)));
         table.reset(9, |_| true);
-        assert_eq!((lock(&table.0).bytes, table.evictions()), (0, (0, 9)));
+        assert_eq!(lock(&table.0).bytes, 0);
+        assert_eq!(table.evictions(), (0, 9));
     }
 
     #[test]

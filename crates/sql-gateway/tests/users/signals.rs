@@ -2,7 +2,7 @@
 
 use tokio_postgres::Client;
 
-use crate::secured::{Secured, add_member};
+use crate::secured::Secured;
 use crate::{expect, run};
 
 async fn refusal(client: &Client, function: &str, user: &str) -> String {
@@ -14,11 +14,13 @@ async fn refusal(client: &Client, function: &str, user: &str) -> String {
 #[tokio::test]
 async fn users_see_and_signal_only_what_postgres_allows_them() {
     let cluster = Secured::open(&["ann", "bob", "eve"]).await;
-    cluster.change(add_member("eve", "bob"));
     let admin = cluster
         .connect_with(0, "admin", "application_name=boss")
         .await
         .unwrap();
+    cluster.store_users().await;
+    expect(&[(&admin, "GRANT bob TO eve", "")]).await;
+    cluster.load_users().await;
     let (ann, bob) = (cluster.connect(0, "ann").await, cluster.connect(0, "bob").await);
     let eve = cluster.connect(0, "eve").await;
     run(&bob, "SELECT 'mine'").await;
@@ -41,7 +43,6 @@ async fn users_see_and_signal_only_what_postgres_allows_them() {
         refusal(&ann, "pg_terminate_backend", "bob").await,
         "must be a member of the role whose process is being terminated or member of pg_signal_backend"
     );
-    cluster.store_users().await;
     expect(&[(&admin, "GRANT pg_signal_backend, pg_read_all_stats TO ann", "")]).await;
     cluster.load_users().await;
     let boss = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'boss'";

@@ -4,7 +4,7 @@
 const ABSENT: &str = "\
     archive_cleanup_command archive_command archive_library archive_mode archive_timeout \
     authentication_timeout autovacuum autovacuum_analyze_scale_factor autovacuum_analyze_threshold \
-    autovacuum_freeze_max_age autovacuum_max_workers autovacuum_multixact_freeze_max_age \
+    autovacuum_freeze_max_age autovacuum_multixact_freeze_max_age \
     autovacuum_naptime autovacuum_vacuum_cost_delay autovacuum_vacuum_cost_limit \
     autovacuum_vacuum_insert_scale_factor autovacuum_vacuum_insert_threshold \
     autovacuum_vacuum_scale_factor autovacuum_vacuum_threshold autovacuum_work_mem bgwriter_delay \
@@ -19,10 +19,10 @@ const ABSENT: &str = "\
     log_disconnections log_file_mode log_filename log_hostname log_line_prefix \
     log_recovery_conflict_waits log_rotation_age log_rotation_size log_startup_progress_interval \
     log_timezone log_truncate_on_rotation logging_collector max_files_per_process \
-    max_locks_per_transaction max_logical_replication_workers max_pred_locks_per_page \
+    max_locks_per_transaction max_pred_locks_per_page \
     max_pred_locks_per_relation max_pred_locks_per_transaction max_slot_wal_keep_size \
     max_standby_archive_delay max_standby_streaming_delay max_sync_workers_per_subscription \
-    max_wal_size max_worker_processes min_dynamic_shared_memory min_wal_size \
+    max_wal_size min_dynamic_shared_memory min_wal_size \
     old_snapshot_threshold port post_auth_delay pre_auth_delay primary_conninfo primary_slot_name \
     promote_trigger_file recovery_end_command recovery_init_sync_method recovery_min_apply_delay \
     recovery_prefetch recovery_target recovery_target_action recovery_target_inclusive \

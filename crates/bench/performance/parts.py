@@ -42,7 +42,7 @@ ALL = [
     ),
     Part(
         "watches",
-        [kv_bench("watch --keys 100 --watchers 0,1000 --rounds 2 --seconds 1 --warm-up 0.3")],
+        [kv_bench("watch --keys 100 --watchers 0,1,1000 --rounds 5 --seconds 0.7 --warm-up 0.2")],
         tables.watches,
     ),
     Part(

@@ -51,17 +51,17 @@ def key_value(rows: list[Row]) -> str:
 
 
 def watches(rows: list[Row]) -> str:
-    watchers = max(distinct(rows, "watchers"))
+    counts = sorted(count for count in distinct(rows, "watchers") if count > 0)
     fields = ("sent_to_event_p99_ms", "share_of_unwatched")
 
-    def line(clients: int) -> list[str]:
+    def line(clients: int, watchers: int) -> list[str]:
         cells = (
             of_each(rows, it, SYSTEMS[:2], clients=clients, watchers=watchers) for it in fields
         )
         return [str(clients), f"{watchers:,}", *cells]
 
     header = ["clients", "watchers", "p99 from put to event, ms", "puts/s, relative to no watchers"]
-    return table(header, map(line, CLIENTS))
+    return table(header, (line(clients, watchers) for clients in CLIENTS for watchers in counts))
 
 
 def sql(rows: list[Row]) -> str:

@@ -39,13 +39,6 @@ const MAX_TICK: Duration = Duration::from_millis(MAX_PROGRESS_MS);
 const MAX_AHEAD: Duration = Duration::from_secs(60);
 /// Two messages wait for the client, and one place is kept for the final error.
 const QUEUE: usize = 3;
-/// A message costs the processors as much as a few dozen events. So a call that has taken many
-/// commits at once lets the next ones gather, for this long per commit and at most `MAX_GATHERING`.
-/// Below a few thousand commits a second it hardly ever waits.
-const GATHERING_PER_COMMIT: Duration = Duration::from_micros(250);
-const MAX_GATHERING: Duration = Duration::from_millis(8);
-/// Timers are not finer than this.
-const MIN_GATHERING: Duration = Duration::from_millis(2);
 
 /// Starts to serve a call.
 pub(crate) fn open(
@@ -72,7 +65,6 @@ pub(crate) fn open(
         responses: Responses::default(),
         output,
         tick_at: Instant::now() + MAX_TICK,
-        gathers_until: None,
     };
     carry::spawn(async move {
         let ended = tokio::select! {
@@ -104,8 +96,6 @@ struct Call {
     output: mpsc::Sender<Result<WatchResponse, Status>>,
     /// When progress marks are due.
     tick_at: Instant,
-    /// Until then, new commits do not wake it.
-    gathers_until: Option<Instant>,
 }
 
 enum Wake {
@@ -128,7 +118,7 @@ impl Call {
                 () = &mut tick => Wake::Tick,
                 request = requests.next(), if has_requests => Wake::Request(request),
                 chunk = next_chunk(&mut self.catch_up) => Wake::CaughtUp(chunk),
-                () = next_commits(wake, self.gathers_until) => Wake::Commits,
+                () = wake.notified() => Wake::Commits,
             };
             let is_tick = matches!(woken, Wake::Tick);
             match woken {
@@ -271,14 +261,9 @@ impl Call {
 
     /// Sends the next recent commits. Returns how far the current watches are complete.
     async fn follow(&mut self) -> KvResult<Timestamp> {
-        let (taken, has_more) = {
-            let recent = &mut self.feed.lock().recent;
-            (recent.take(self.number), recent.has_unread(self.number))
-        };
+        let taken = self.feed.lock().recent.take(self.number);
         match taken {
             Ok(mut chunk) => {
-                let pause = gathering(chunk.commits.len()).filter(|_| !has_more);
-                self.gathers_until = pause.map(|pause| Instant::now() + pause);
                 while !chunk.commits.is_empty() {
                     let deliveries = self.current.step(&mut chunk);
                     self.deliver(deliveries).await?;
@@ -407,19 +392,6 @@ impl Drop for Call {
     }
 }
 
-/// How long to wait after taking so many commits.
-fn gathering(commits: usize) -> Option<Duration> {
-    let pause = GATHERING_PER_COMMIT.saturating_mul(u32::try_from(commits).unwrap_or(u32::MAX));
-    (pause >= MIN_GATHERING).then_some(pause.min(MAX_GATHERING))
-}
-
-async fn next_commits(wake: &Notify, not_before: Option<Instant>) {
-    if let Some(time) = not_before {
-        sleep_until(time).await;
-    }
-    wake.notified().await;
-}
-
 async fn next_chunk(catch_up: &mut Option<CatchUp>) -> Result<Chunk, Gap> {
     match catch_up {
         Some(reader) => reader.next().await,
@@ -442,17 +414,4 @@ fn broken(status: &Status) -> KvError {
         "the requests of the call broke off: {}",
         status.message()
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_busy_call_lets_commits_gather() {
-        assert_eq!(gathering(0), None);
-        assert_eq!(gathering(7), None);
-        assert_eq!(gathering(8), Some(MIN_GATHERING));
-        assert_eq!(gathering(usize::MAX), Some(MAX_GATHERING));
-    }
 }

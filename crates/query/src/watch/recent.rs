@@ -118,11 +118,6 @@ impl Recent {
         self.index.remove(spans, &call);
     }
 
-    /// Whether the call has something to take.
-    pub fn has_unread(&self, call: u64) -> bool {
-        self.calls.get(&call).is_some_and(|place| place.unread.is_some())
-    }
-
     /// The next commits that may concern the call. After a join they may repeat earlier ones.
     pub fn take(&mut self, call: u64) -> Result<Chunk, Overtaken> {
         let mut chunk = Chunk {

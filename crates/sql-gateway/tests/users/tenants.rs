@@ -130,13 +130,15 @@ async fn a_tenant_cannot_lift_its_limits() {
 async fn sorts_and_writes_spill_near_the_limit_within_that_for_files() {
     let (cluster, _admin) = open(
         "ALTER ROLE ALL SET meridian.user_memory_limit = '16MB';
-        ALTER ROLE bob SET meridian.user_temp_file_limit = '64kB';
-        CREATE TABLE t (id int PRIMARY KEY, v text); GRANT ALL ON t TO PUBLIC",
+        ALTER ROLE bob SET meridian.user_temp_file_limit = '1MB';
+        CREATE TABLE t (id int PRIMARY KEY, v bytea); GRANT ALL ON t TO PUBLIC",
     )
     .await;
     let (ann, bob) = (cluster.connect(0, "ann").await, cluster.connect(0, "bob").await);
-    // Spilled writes are compressed, so the rows must differ.
-    let write = "BEGIN; INSERT INTO t SELECT g, repeat(md5(g::text), 64) FROM generate_series(1, 6000) g";
+    // Rows that compress well would stay in memory.
+    let write = "BEGIN; INSERT INTO t SELECT g, substr(noise, g % 64 * 2000 + 1, 2000)
+        FROM generate_series(1, 6000) g,
+        (SELECT string_agg(md5(n::text), '')::bytea FROM generate_series(1, 4000) n) AS one (noise)";
     expect(&[
         (&bob, SORT, "53400"),
         (&bob, write, "53400"),

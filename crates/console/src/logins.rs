@@ -1,4 +1,4 @@
-//! Who has logged in, by bearer token.
+//! Maps bearer tokens to the logins that they belong to.
 //!
 //! Tokens are random, and known to this process only. They are not cookies, because browsers send
 //! those to every port of a host.

@@ -7,7 +7,7 @@ use meridian_client::proto::NodeStatus;
 
 use crate::status::{answering, services};
 
-/// Who has measured a round trip. The most recent measurement comes first.
+/// The source of a measured round trip. The most recent measurement comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     /// The router, when it asked for this status.

@@ -45,7 +45,9 @@ pub use definitions::*;
 pub(crate) use index::split_covering;
 pub use index::{Index, IndexColumn, InvertedMethod, covering_value};
 pub use jobs::{Job, JobState};
-pub use load::{Loaded, is_current, load, store, take_numbers, touch, touch_at, version_record};
+pub use load::{
+    Loaded, decode_descriptor, is_current, load, store, take_numbers, touch, touch_at, version_record,
+};
 pub use materialized::Materialized;
 pub use merge::{Mentioned, Survey, created_since, merge};
 pub use object::{EnumType, Extension, Object, Schema};

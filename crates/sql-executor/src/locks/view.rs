@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_sql_ir::catalog::{Database, Object, keys};
+use meridian_sql_ir::catalog::{Database, decode_descriptor, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::{Begin, read_range};
 use meridian_sql_types::context::backend_pid;
@@ -92,7 +92,7 @@ impl Run {
         let found = read_range(&*txn, (descriptor(0), descriptor(u32::MAX))).await;
         txn.rollback().await;
         let tables = found?.into_iter().filter_map(|(_, value)| {
-            let object: Object = serde_json::from_slice(&value).ok()?;
+            let object = decode_descriptor(&value).ok()?;
             object.as_table().map(|table| (table.storage, table.oid))
         });
         Ok(tables.collect())

@@ -35,10 +35,9 @@ pub async fn load(txn: &dyn Transaction, known: &Loaded) -> SqlResult<Loaded> {
     }
     let database = Database::named(txn, &known.database.name, false);
     let (all, database) = futures::future::try_join(read_range(txn, keys::descriptors()), database).await?;
-    let read = |value: &Bytes| serde_json::from_slice(value).map_err(|error| damaged(&error.to_string()));
     let objects: Vec<Object> = all
         .iter()
-        .map(|(_, value)| read(value))
+        .map(|(_, value)| decode_descriptor(value))
         .collect::<SqlResult<_>>()?;
     let mut catalog = Catalog::new(version, objects);
     // The sessions of a dropped database may still be open.
@@ -49,6 +48,11 @@ pub async fn load(txn: &dyn Transaction, known: &Loaded) -> SqlResult<Loaded> {
     }
     catalog.set_database(database);
     Ok(Arc::new(catalog))
+}
+
+/// Decodes the value of a [`keys::descriptor`] key.
+pub fn decode_descriptor(value: &[u8]) -> SqlResult<Object> {
+    serde_json::from_slice(value).map_err(|error| damaged(&error.to_string()))
 }
 
 /// Stores an object, or deletes its record if `object` is `None`. The caller calls [`touch`] once

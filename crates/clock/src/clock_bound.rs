@@ -9,7 +9,7 @@ use clock_bound_client::{ClockBoundClient, ClockStatus};
 
 use crate::source::{BoundSource, ErrorSource};
 
-/// The layout that the client reads. Daemons from 2.0 on write it, 3.0 beside its own.
+/// The layout that the client reads. Daemons from 2.0 on write it, 3.0 in addition to its own.
 const LAYOUT: u16 = 2;
 /// The offset of the layout number in the file, after a magic number of eight bytes and the size.
 const LAYOUT_AT: usize = 12;

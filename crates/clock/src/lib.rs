@@ -1,4 +1,4 @@
-//! Clocks that know how wrong they may be.
+//! Clocks with an error bound (bounded uncertainty).
 //!
 //! Every service gets a [`SharedClock`], so that a simulation can replace the time of day. Timeouts
 //! do not use it: they use tokio's monotonic timer.
@@ -20,7 +20,7 @@ pub use meridian_types::{Interval, Timestamp};
 pub use source::{BoundSource, DEFAULT_ERROR, ErrorSource, TimeService};
 pub use system::SystemClock;
 
-/// A clock that knows how wrong it may be.
+/// A clock with an error bound.
 pub trait Clock: Send + Sync + 'static {
     /// Returns an interval that contains true time. `latest` never goes backwards at one node.
     fn now(&self) -> Interval;

@@ -24,7 +24,7 @@ pub struct Fault {
     /// can still be read, but a later sync does not make it durable unless it is written again.
     pub failed_sync_forgets: bool,
     /// The next writes, this many, fail with ENOSPC after writing three quarters of their data, as
-    /// on a file system that copies on write.
+    /// on a copy-on-write file system.
     pub full_writes: u64,
     /// The next syncs of files, this many, fail with ENOSPC and make nothing durable.
     pub full_syncs: u64,

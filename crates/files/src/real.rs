@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::private::{self, FILE_MODE};
 use super::{File, Files};
 
-/// The most buffers that one system call takes (IOV_MAX).
+/// The limit on buffers per system call (IOV_MAX).
 const MAX_SLICES: usize = 1_024;
 const LOCK: &str = "LOCK";
 

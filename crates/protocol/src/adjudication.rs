@@ -62,21 +62,21 @@ pub struct AdjudicationLimits {
     /// [`meridian_types::limits::OUTCOME_RETENTION`]: as this memory fills, commits are refused
     /// ([`crate::outcomes::Outcomes::has_room`]).
     pub outcomes: usize,
-    /// The most key ranges that one transaction may have checked.
+    /// The limit on checked key ranges per transaction.
     pub checked_reads: usize,
     /// R20: the widest clock bound in the cluster.
     pub max_clock_error: Duration,
     /// The newest commits of this owner to remember for closed timestamps.
     pub recent_commits: usize,
-    /// The most attempts across ranges that may be open: this many as participant and as many again
-    /// as home. It also bounds the votes that arrive before their attempt. Twice as many ended
+    /// The limit on open attempts across ranges: this many as participant and as many again as
+    /// home. It also bounds the votes that arrive before their attempt. Twice as many ended
     /// attempts are remembered.
     pub open_attempts: usize,
     /// Bytes of the keys and read ranges of open attempts: this many as participant and as many
     /// again as home.
     pub open_bytes: usize,
     /// Barred attempts to remember, about 150 bytes each. When there are more, the oldest is
-    /// forgotten and `window_low` rises above its start.
+    /// evicted and `window_low` rises above its start.
     pub barred_attempts: usize,
 }
 

@@ -1,4 +1,5 @@
-//! Up to which timestamp a range is complete, and when a subscriber may rely on it (R5, R13, R14).
+//! Closed timestamps: up to where a range is complete, and when a subscriber may rely on it (R5,
+//! R13, R14).
 //!
 //! ```text
 //! owner: OwnCommits, Dependencies ──> Closure{x, after} ──message──> journal node: FeedGate
@@ -15,8 +16,8 @@ pub use owner::{Dependencies, OwnCommits};
 
 use meridian_types::{Epoch, Lsn, RangeId, StreamId, Timestamp};
 
-/// R13: the owner's promise that no transaction which writes the range ever gets `commit <= x`,
-/// except those recorded at or before the positions in `after`.
+/// R13: a closed timestamp, the owner's promise that no transaction which writes the range ever
+/// gets `commit <= x`, except those recorded at or before the positions in `after`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Closure {
     /// The range.

@@ -1,9 +1,9 @@
 //! Finds the recent writes that conflict with a transaction.
 //!
 //! [`RecentWrites`] remembers, for each key, the newest timestamp at which it was written or may
-//! yet be written. Its size is fixed. It forgets the oldest entries first, keeps a summary of where
+//! yet be written. Its size is fixed. It evicts the oldest entries first, keeps a summary of where
 //! they were, and raises `window_low` to their timestamps. A start below `window_low` can be
-//! checked only away from those places. So forgetting may refuse a transaction that could have
+//! checked only away from those places. So eviction may refuse a transaction that could have
 //! committed, but never lets a conflict pass.
 //!
 //! It also protects what open attempts have read (R11). Deleted key ranges are in `deletions`, and
@@ -130,11 +130,11 @@ pub struct CommittedWrite {
     pub txn: TxnId,
 }
 
-/// The memory for a [`CommittedWrite`] beside its key's bytes.
+/// The memory for a [`CommittedWrite`], excluding its key's bytes.
 const COMMITTED_WRITE_BYTES: usize = 64;
 
-/// The memory for an entry beside its key's bytes: its places in the table and in both trees, which
-/// are about two thirds full, and the allocations.
+/// The memory overhead of an entry: its slots in the table and in both trees, which are about two
+/// thirds full, and the allocations.
 const ENTRY_OVERHEAD_BYTES: usize = 336;
 /// The summary has one span for so many bytes of the limit, between these bounds.
 const BYTES_PER_SPAN: usize = 32 << 10;
@@ -144,9 +144,8 @@ const MAX_SPANS: usize = 512;
 /// The newest write of each key, as far back as a fixed number of bytes allows.
 ///
 /// Invariant: `by_time` holds exactly the keys of `by_key`, each under the newest timestamp and the
-/// number of its entry, and `in_order` holds the same keys. Every write that was forgotten is in
-/// `summary` or has a timestamp `<= oldest_start`. A key may also be in `runs`: the newer write
-/// counts.
+/// number of its entry, and `in_order` holds the same keys. Every evicted write is in `summary` or
+/// has a timestamp `<= oldest_start`. A key may also be in `runs`: the newer write counts.
 #[derive(Clone, Debug)]
 pub struct RecentWrites {
     /// A hash table, because nearly all lookups are for single keys. No result depends on its
@@ -258,18 +257,18 @@ impl RecentWrites {
     }
 
     /// The keys written or promised after `since`, each once. `None` if some may be forgotten, if
-    /// there are more than `most`, or if a whole range was deleted.
-    pub fn written_since(&self, since: Timestamp, most: usize) -> Option<Vec<Key>> {
+    /// there are more than `limit`, or if a whole range was deleted.
+    pub fn written_since(&self, since: Timestamp, limit: usize) -> Option<Vec<Key>> {
         if since < self.window_low() || self.deletions.reach_beyond(since) {
             return None;
         }
         let newer = self.by_time.iter().rev().take_while(|((at, _), _)| *at > since);
         let mut keys: Vec<Key> = newer
-            .take(most.saturating_add(1))
+            .take(limit.saturating_add(1))
             .map(|(_, key)| key.clone())
             .collect();
         let in_runs = self.keys_in_runs(since);
-        if keys.len() + in_runs > most {
+        if keys.len() + in_runs > limit {
             return None;
         }
         if in_runs > 0 {
@@ -448,7 +447,7 @@ impl RecentWrites {
     }
 
     /// Ends an attempt. Keys that it still protects count as written at `commit`, or as before if
-    /// it did not commit. Keys that were forgotten meanwhile count as written at the promise.
+    /// it did not commit. Keys that were evicted meanwhile count as written at the promise.
     pub fn end<'a>(
         &mut self,
         keys: impl IntoIterator<Item = &'a Key>,
@@ -519,7 +518,7 @@ impl RecentWrites {
         }
     }
 
-    /// Forgets the oldest entries until the rest fits. An open vote counts with its promise.
+    /// Evicts the oldest entries until the rest fits. An open vote counts with its promise.
     fn forget_oldest(&mut self) {
         while self.size_bytes > self.limit_bytes {
             if self.forget_run() {

@@ -1,4 +1,5 @@
-//! The deletions of key ranges that a storage node still needs, and what they hide from reads.
+//! Range tombstones: the deletions of key ranges that a storage node still needs, and what they
+//! hide from reads.
 //!
 //! ```text
 //! key k          k@10   k@30

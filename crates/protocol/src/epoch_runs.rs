@@ -1,4 +1,4 @@
-//! The epochs of a log's entries, stored as runs of equal epoch.
+//! The epochs of a log's entries, run-length encoded.
 
 use meridian_types::{Epoch, Lsn, Position};
 

@@ -4,9 +4,9 @@
 //! Fence ──> on_fence ──> persist the promise ──sync──> answer (last, committed)
 //! Append ─> on_append ─> write promise, cut, entries ──sync──> on_persisted, on_acked ──> reply (matched)
 //! ```
-//! [`ReplicaLog`] holds positions only; the caller has the bytes. A decision takes effect here at
-//! once, and the caller must write the decisions to disk in their order. It sends a reply only
-//! after a sync that covers everything decided before, even if all entries of the append were
+//! [`ReplicaLog`] holds positions only; the caller has the bytes. A decision takes effect here
+//! immediately, and the caller must write the decisions to disk in their order. It sends a reply
+//! only after a sync that covers everything decided before, even if all entries of the append were
 //! skipped: they may be waiting for the same sync.
 //!
 //! Caveat: a node that lost its disk ([`ReplicaLog::rejoining`]) does not know what it promised.
@@ -64,8 +64,8 @@ pub enum AppendDecision {
     /// The append contradicts itself (gaps between positions, epochs that decrease or exceed the
     /// owner's), or an earlier append of the same owner. Nothing was changed.
     Malformed,
-    /// The append would cut a committed entry (I7). No correct owner sends it. Nothing was changed,
-    /// and the node should stop and report it.
+    /// The append would truncate a committed entry (I7). No correct owner sends it. Nothing was
+    /// changed, and the node should stop and report it.
     CutsCommitted {
         /// The last committed entry here.
         committed: Lsn,
@@ -290,7 +290,7 @@ impl ReplicaLog {
         let skip = self.already_held(entries);
         let new = &entries[skip..];
         let cut_to = match new.first() {
-            // Only a different entry cuts the log; an empty or an old append never does.
+            // Only a different entry truncates the log; an empty or an old append never does.
             Some(first) if first.lsn <= self.log.last().lsn => {
                 if epoch == self.matched.epoch && first.lsn <= self.agreed {
                     return AppendDecision::Malformed;
@@ -395,7 +395,7 @@ impl ReplicaLog {
     /// owner knows it. `voters` are those of the same append. Returns the new committed lsn if it
     /// rose.
     ///
-    /// `own` is this node's place in the vector, and the end of that append. Up to there, the node
+    /// `own` is this node's index in the vector, and the end of that append. Up to there, the node
     /// counts what it knows itself; later entries may have other voters.
     ///
     /// Call it after [`Self::on_persisted`] too, with the last vector, so that the node learns of a

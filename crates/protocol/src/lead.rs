@@ -144,7 +144,7 @@ struct Window {
     usual: Option<Duration>,
 }
 
-/// The most samples in the window.
+/// The limit on samples in the window.
 const MAX_SAMPLES: usize = 256;
 /// One in this many samples, the largest, is ignored. Otherwise a single slow sync would delay
 /// every commit for the length of the window; without it, a few reads wait once.

@@ -112,7 +112,7 @@ impl Lease {
         self.requested_end
     }
 
-    /// Whether the lease has run out: the owner stops deciding at once.
+    /// Whether the lease has run out: the owner stops deciding immediately.
     pub fn has_run_out(&self, now: Interval) -> bool {
         now.latest >= self.durable_end
     }

@@ -32,7 +32,7 @@ pub use turns::{LONGEST_TURN_WAIT, MAX_TURN_KEYS};
 use holders::Holders;
 use queues::{Requester, Wait};
 
-/// The memory for a lock or a place in a queue beside its key's bytes.
+/// The memory overhead of a lock or a queue entry.
 const LOCK_OVERHEAD_BYTES: usize = 400;
 /// A locker with more locks leaves a quarter of the table to the others.
 const MANY_LOCKS: usize = 1_024;
@@ -70,7 +70,7 @@ pub enum LockStep {
     Done(Grant),
     /// It waits. When that wait is granted, apply the request again.
     Queued(WaitId),
-    /// It has to wait, but there is no memory for a place in the queue.
+    /// It has to wait, but there is no memory for a queue entry.
     Full,
     /// It would close this cycle of sessions, which begins with its own.
     Deadlock(Vec<u64>),
@@ -94,7 +94,7 @@ pub struct LockEvent {
 /// See [`LockEvent`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LockChange {
-    /// It has a place in the queue.
+    /// It is queued.
     Queued,
     /// It has left the queue without the lock.
     Left,
@@ -306,7 +306,7 @@ impl LockTable {
     fn release(&mut self, locker: LockerId, locks: &[Lock]) {
         let waits = self.lockers.get(&locker).map(|locker| locker.waits.clone());
         for id in waits.unwrap_or_default() {
-            if locks.iter().any(|lock| self.has_place(id, lock)) {
+            if locks.iter().any(|lock| self.is_queued(id, lock)) {
                 self.leave(id);
             }
         }

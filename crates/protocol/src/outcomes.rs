@@ -58,7 +58,7 @@ pub struct Outcomes {
     bars_by_age: VecDeque<TxnId>,
     newest_bar: Timestamp,
     limit: usize,
-    /// The most outcomes to remember: `limit`, or more if the log held more when this owner took
+    /// The maximum number of outcomes: `limit`, or more if the log held more when this owner took
     /// over.
     capacity: usize,
     /// The second half of the memory is rationed over time: the shares for the time up to this
@@ -107,9 +107,9 @@ impl Outcomes {
         self.bars.keys().copied()
     }
 
-    /// Whether there is room for another commit, beside `waiting` ones that may come. Half of the
-    /// memory is free for bursts. The rest, and what will be forgotten, is rationed over the time
-    /// that it must last, so that commits become slower but never stop.
+    /// Whether there is room for another commit, in addition to `waiting` ones that may come. Half
+    /// of the memory is free for bursts. The rest, and what will be forgotten, is rationed over the
+    /// time that it must last, so that commits are throttled but never stop.
     pub fn has_room(&self, waiting: usize, now: Timestamp) -> bool {
         let wanted = self.len() + waiting;
         let is_due = self.rationed_until <= now.saturating_add(BURST);

@@ -2,7 +2,7 @@
 //! committed.
 //!
 //! ```text
-//! probing ──Matched──> streaming (sends ahead of the replies)
+//! probing ──Matched──> streaming (pipelines its appends)
 //!    ^  └─Mismatch: walk back─┘  │
 //!    └──── connection lost ──────┘      Refused, Rejoining: nothing is sent until the owner fences again
 //! ```
@@ -71,7 +71,7 @@ pub enum Standing {
         /// The highest promised epoch, or this owner's.
         above: Epoch,
     },
-    /// No quorum accepts it any more: stop deciding at once.
+    /// No quorum accepts it any more: stop deciding immediately.
     Deposed {
         /// The highest epoch promised.
         by: Epoch,

@@ -67,8 +67,8 @@ pub struct SnapshotTooOld {
     pub horizon: Timestamp,
 }
 
-/// The oldest timestamp that a storage node can still read. It never moves backwards, because
-/// dropped versions do not come back.
+/// The garbage collection horizon: the oldest timestamp that a storage node can still read. It
+/// never moves backwards, because dropped versions do not come back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Horizon {
     at: Timestamp,

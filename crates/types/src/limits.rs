@@ -7,18 +7,18 @@ use std::time::Duration;
 pub const MAX_KEY_BYTES: usize = 4_096;
 /// Longest value, in bytes.
 pub const MAX_VALUE_BYTES: usize = 1 << 20;
-/// Most bytes (keys and values) that a transaction may write.
+/// Limit on bytes (keys and values) that a transaction may write.
 pub const MAX_TXN_BYTES: usize = 10 << 20;
-/// Most keys that a transaction may write.
+/// Limit on keys that a transaction may write.
 pub const MAX_TXN_KEYS: usize = 10_000;
-/// Most ranges of keys that a transaction may delete as a whole. Ranges that overlap or touch count
+/// Limit on key ranges that a transaction may delete as a whole. Ranges that overlap or touch count
 /// as one.
 pub const MAX_TXN_DELETED_RANGES: usize = 100;
-/// Most keys and ranges that a transaction may have checked at commit (`for update` and
+/// Limit on keys and ranges that a transaction may have checked at commit (`for update` and
 /// serializable reads).
 pub const MAX_TXN_READS: usize = 10_000;
-/// Most bytes that the bounds of those keys and ranges may have together: writes and reads of one
-/// commit fit into one message.
+/// Limit on bytes that the bounds of those keys and ranges may have together: writes and reads of
+/// one commit fit into one message.
 pub const MAX_TXN_READ_BYTES: usize = 4 << 20;
 /// The longest life of a transaction.
 pub const MAX_TXN_AGE: Duration = Duration::from_secs(5 * 60);
@@ -28,8 +28,8 @@ pub const DEFAULT_TXN_IDLE: Duration = Duration::from_secs(60);
 pub const MAX_DEADLINE: Duration = Duration::from_secs(60);
 /// Deadline of a request that does not name one.
 pub const DEFAULT_DEADLINE: Duration = Duration::from_secs(10);
-/// Older versions are dropped, except the newest one: the longest life of a transaction, the
-/// longest deadline, and a margin for clock errors.
+/// Older versions are garbage-collected, except the newest one: the longest life of a transaction,
+/// the longest deadline, and a margin for clock errors.
 pub const DEFAULT_RETENTION: Duration = Duration::from_secs(6 * 60);
 /// How long an outcome can be asked for at least: twice the longest life of a transaction.
 pub const OUTCOME_RETENTION: Duration = Duration::from_secs(10 * 60);
@@ -37,19 +37,19 @@ pub const OUTCOME_RETENTION: Duration = Duration::from_secs(10 * 60);
 pub const MAX_MESSAGE_BYTES: usize = 16 << 20;
 /// About how many bytes one message of a scan carries (at least one row, whatever its size).
 pub const SCAN_PAGE_BYTES: usize = 256 << 10;
-/// Most bytes that the bounds of the further ranges of one scan may have together.
+/// Limit on bytes that the bounds of the further ranges of one scan may have together.
 pub const MAX_SCAN_RANGE_BYTES: usize = 2 << 20;
 /// Longest program of a scan, in bytes.
 pub const MAX_PROGRAM_BYTES: usize = 128 << 10;
-/// Most keys of one batch read, and most further ranges of one scan.
+/// Limit on keys of one batch read, and on further ranges of one scan.
 pub const MAX_BATCH_KEYS: usize = 10_000;
-/// Most open savepoints of a transaction.
+/// Limit on open savepoints of a transaction.
 pub const MAX_SAVEPOINTS: usize = 1_000;
 /// Longest name of the holder of a pin, in bytes.
 pub const MAX_PIN_HOLDER_BYTES: usize = 100;
 /// Longest key that can expire, in bytes. Reserved keys contain it.
 pub const MAX_EXPIRING_KEY_BYTES: usize = 2_048;
-/// Most keys of a lease, because one commit deletes them all.
+/// Limit on keys of a lease, because one commit deletes them all.
 pub const MAX_LEASE_KEYS: usize = 1_000;
 /// Shortest time to live of a lease.
 pub const MIN_LEASE_TTL: Duration = Duration::from_secs(1);

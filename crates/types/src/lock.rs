@@ -125,8 +125,8 @@ pub enum LockWait {
     Patiently,
     /// The same, but a lock that is not firm yields after [`LOCK_YIELDS_AFTER`]: both hold it then.
     Briefly,
-    /// Like [`Self::Briefly`], but takes all locks of a range at once, and holds none of them while
-    /// it waits.
+    /// Like [`Self::Briefly`], but takes all locks of a range atomically, and holds none of them
+    /// while it waits.
     Together,
     /// Takes the free ones, in their order.
     Never {
@@ -140,7 +140,7 @@ pub enum LockWait {
 /// For how long a lock that is not firm holds up others that wait briefly, counted from when the
 /// first of them met it.
 pub const LOCK_YIELDS_AFTER: Duration = Duration::from_secs(1);
-/// Locks and places in queues end when their locker has been silent for so long.
+/// Locks and queue entries end when their locker has been silent for so long.
 pub const LOCK_LEASE: Duration = Duration::from_secs(6);
 
 /// A request for locks. Asking for a lock that the locker holds changes nothing.
@@ -161,7 +161,7 @@ pub struct LockRequest {
 pub enum LockOutcome {
     /// The request is done.
     Granted(Grant),
-    /// It would wait for ever, and was chosen to give up. The locks that it has got stay.
+    /// It was chosen as the victim of a deadlock. The locks that it has got stay.
     Deadlock {
         /// The sessions of the cycle. Each waits for the next, and the last for the first.
         cycle: Vec<u64>,

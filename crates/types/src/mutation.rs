@@ -1,5 +1,5 @@
-//! Rules of the protocol that tests can break on purpose, one at a time, to see that a check
-//! notices.
+//! Mutation testing: rules of the protocol that tests can break on purpose, one at a time, to see
+//! that a check notices.
 //!
 //! Every place that implements such a rule asks [`is_broken`]. Without the feature `mutation` that
 //! is a constant `false` and leaves nothing in the program. No release is built with it.
@@ -42,7 +42,7 @@ pub enum Rule {
     ConflictCheck,
     /// I2s: the reads that a transaction wants checked are checked.
     ReadCheck,
-    /// Forgetting recent writes raises `window_low`.
+    /// Evicting recent writes raises `window_low`.
     WindowLow,
     /// I9: a new owner knows the outcomes in the log.
     OutcomesRecovered,
@@ -140,7 +140,8 @@ pub enum Rule {
     FencePromise,
     /// I7: a journal node acknowledges an append only after `fdatasync`.
     SyncBeforeAck,
-    /// A disk that replaced a lost one votes at once only in streams that are younger than itself.
+    /// A disk that replaced a lost one votes immediately only in streams that are younger than
+    /// itself.
     YoungerStream,
     /// A disk that lacks entries which it has acknowledged does not count.
     ForgottenPromise,
@@ -171,14 +172,14 @@ pub enum Rule {
     /// R11: a transaction that has read nothing may not write promised keys either (broken: it
     /// conflicts with nothing).
     BlindPromise,
-    /// A storage node applies an entry's writes and its position in one batch.
+    /// A storage node applies an entry's writes and its position in one atomic batch.
     AtomicApply,
     /// SQL: the commit of a transaction that writes a table fails if the table's definition has
     /// changed meanwhile.
     TableVersion,
     /// R36: the ranges that mirror a key vote on every write of it.
     MirroredWrites,
-    /// SQL: a transaction that is run again after a conflict commits only if every result is what
+    /// SQL: a transaction that is replayed after a conflict commits only if every result is what
     /// the client has received.
     SameResults,
     /// SQL: the rows of a bulk load are durable before the table that shows them (broken: after
@@ -207,7 +208,7 @@ pub enum Rule {
     Pins,
     /// A journal node recovers from the index of a segment only if its checksum is right.
     IndexChecksum,
-    /// R7: the client library drops a value that it has read ahead when the key is written.
+    /// R7: the client library drops a value that it has prefetched when the key is written.
     ReadAhead,
     /// A thin checkpoint has the version of each key that is visible at its horizon.
     ThinVisible,
@@ -218,7 +219,7 @@ pub enum Rule {
     IncrementPosition,
     /// An increment also holds what was applied before a restart.
     IncrementGap,
-    /// Only a merge of all parts of a checkpoint drops tombstones and deletions of ranges.
+    /// Only a merge of all parts of a checkpoint drops tombstones and range tombstones.
     PartialMerge,
     /// That merge keeps a tombstone while an older version of its key can still arrive.
     MergeClosed,
@@ -266,7 +267,7 @@ pub enum Rule {
     ReadHorizon,
     /// R6: garbage collection keeps the value of each key that is visible at the horizon.
     SweepVisible,
-    /// The deletion of a range is forgotten only after what it hides is removed.
+    /// A range tombstone is garbage-collected only after what it hides is removed.
     SweepPurge,
     /// R6: compaction drops only versions that are hidden at the horizon.
     MergeVisible,

@@ -1,4 +1,5 @@
-//! What a storage node needs to know of the programs that SQL engines send with their scans.
+//! Pushdown: what a storage node needs to know of the programs that SQL engines send with their
+//! scans.
 //!
 //! A program is an offer. Whoever cannot run it, for all entries or for some, returns these entries
 //! as they are, and the engine evaluates them itself.

@@ -6,7 +6,7 @@ use std::str::FromStr;
 /// What a node does. One process can have any set of roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// Keeps a durable replica of every stream.
+    /// Keeps durable replicas of the streams of its journal groups.
     Journal,
     /// Decides commits and their order.
     Adjudicator,

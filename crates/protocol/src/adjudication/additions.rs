@@ -23,7 +23,7 @@ use crate::sorted::sorted;
 const MAX_BYTES: usize = 8 << 20;
 /// Larger values are not remembered.
 const MAX_VALUE_BYTES: usize = 64 << 10;
-/// The memory for a value beside its own and its key's bytes.
+/// The memory overhead of a value and its key.
 const VALUE_OVERHEAD_BYTES: usize = 160;
 
 /// The additions of a commit in one range.

@@ -172,7 +172,7 @@ impl BarredAttempts {
         !self.starts.is_empty() && self.starts.contains_key(attempt)
     }
 
-    /// Bars an attempt. If the memory is full, this forgets the one with the oldest start and
+    /// Bars an attempt. If the memory is full, this evicts the one with the oldest start and
     /// returns that start: `window_low` must rise above it.
     fn bar(&mut self, attempt: Attempt, start: Timestamp, limit: usize) -> Option<Timestamp> {
         if let Some(before) = self.starts.insert(attempt, start) {

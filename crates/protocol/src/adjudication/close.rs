@@ -79,10 +79,10 @@ impl Adjudication {
     /// The keys that entries of this stream after `applied` may have written. A reader that has
     /// applied the stream up to there can read all other keys without waiting. The list may name
     /// keys that no such entry writes. `None` if the memory does not reach back that far, or if
-    /// there are more than `most` keys.
-    pub fn in_flight(&self, applied: Lsn, most: usize) -> Option<Vec<Key>> {
+    /// there are more than `limit` keys.
+    pub fn in_flight(&self, applied: Lsn, limit: usize) -> Option<Vec<Key>> {
         let since = self.own_commits.commit_by(applied)?;
-        self.recent.written_since(since, most)
+        self.recent.written_since(since, limit)
     }
 
     /// Sets the other streams that hold keys, according to the map version that this owner's

@@ -1,4 +1,4 @@
-//! The home of a transaction across ranges: collects the votes and decides.
+//! The home of a transaction across ranges: the coordinator, which collects the votes and decides.
 //!
 //! ```text
 //! begin_home ──> Waiting ──on_vote──> Waiting ──on_vote──> Commit{commit, lsn} ──> append, notify all

@@ -87,7 +87,7 @@ impl Adjudication {
     /// Votes on an attempt whose home is another stream.
     ///
     /// A repeated request gets the same vote, but never a yes after the end of the attempt is
-    /// known. Send a yes to the home at once; it waits for no record.
+    /// known. Send a yes to the home immediately; it waits for no record.
     pub fn prepare(&mut self, request: &PrepareRequest<'_>, now: Interval, terms: &PrepareTerms) -> Vote {
         match self.vote(request, now, terms) {
             Ok((lower, promise)) => Vote::Yes { lower, promise },

@@ -18,7 +18,7 @@ pub(super) struct TouchedKeys {
     pub(super) bytes: usize,
 }
 
-/// The memory for a key or a bound beside its own bytes, in all places that hold it.
+/// The memory overhead of a key or a bound, in all structures that hold it.
 const TOUCHED_OVERHEAD_BYTES: usize = 192;
 
 impl TouchedKeys {

@@ -7,7 +7,7 @@ use meridian_types::{Epoch, Key, Lsn, StreamId, Timestamp};
 /// The limit that a transaction's checked reads exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReadLimit {
-    /// The most key ranges that one transaction may have checked.
+    /// The number of checked key ranges per transaction.
     Ranges(usize),
 }
 

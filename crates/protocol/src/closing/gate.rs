@@ -9,8 +9,8 @@ use meridian_types::{Key, KeyRange, Lsn, RangeId, StreamId, Timestamp};
 
 use super::Closure;
 
-/// The most closed timestamps held back per range. Beyond that, a new one replaces the newest. The
-/// older ones stay, because a steady flow of them, each a little ahead of what was sent, could
+/// The limit on closed timestamps held back per range. Beyond that, a new one replaces the newest.
+/// The older ones stay, because a steady flow of them, each a little ahead of what was sent, could
 /// otherwise starve a reader.
 const MAX_HELD_PER_RANGE: usize = 8;
 
@@ -59,23 +59,27 @@ impl FeedGate {
 
     /// Takes a closed timestamp. Returns it if it may be sent now, after everything that was sent
     /// before. Otherwise the gate holds it, or drops it if it says nothing new.
-    pub fn offer(&mut self, closure: Closure) -> Option<Closure> {
-        if self.passed.get(&closure.range).is_some_and(|x| closure.x <= *x) {
+    pub fn offer(&mut self, closed_ts: Closure) -> Option<Closure> {
+        if self
+            .passed
+            .get(&closed_ts.range)
+            .is_some_and(|x| closed_ts.x <= *x)
+        {
             return None;
         }
-        if self.is_satisfied(&closure) {
-            self.pass(&closure);
-            return Some(closure);
+        if self.is_satisfied(&closed_ts) {
+            self.pass(&closed_ts);
+            return Some(closed_ts);
         }
-        let (range, lacking) = (closure.range, self.first_lacking(&closure));
+        let (range, lacking) = (closed_ts.range, self.first_lacking(&closed_ts));
         let held = self.held.entry(range).or_default();
-        if held.contains(&closure) {
+        if held.contains(&closed_ts) {
             return None;
         }
         if held.len() == MAX_HELD_PER_RANGE {
             held.pop_back();
         }
-        held.push_back(closure);
+        held.push_back(closed_ts);
         self.await_entry(range, lacking);
         None
     }
@@ -103,7 +107,11 @@ impl FeedGate {
 
     /// Whether a held closed timestamp lacks an entry of one of these streams.
     pub fn awaits(&self, is_among: impl Fn(StreamId) -> bool) -> bool {
-        let mut after = self.held.values().flatten().flat_map(|closure| &closure.after);
+        let mut after = self
+            .held
+            .values()
+            .flatten()
+            .flat_map(|closed_ts| &closed_ts.after);
         after.any(|(stream, lsn)| is_among(*stream) && self.lacks(*stream, *lsn))
     }
 
@@ -121,9 +129,9 @@ impl FeedGate {
 
     /// Whether all that a closed timestamp still needs are later entries of this stream. `had` is
     /// the last entry that the subscriber had when it asked for it.
-    pub fn lacks_only(&self, closure: &Closure, stream: StreamId, had: Lsn) -> bool {
-        let mut others = closure.after.iter().filter(|(other, _)| *other != stream);
-        !self.backfilling.contains(&closure.range)
+    pub fn lacks_only(&self, closed_ts: &Closure, stream: StreamId, had: Lsn) -> bool {
+        let mut others = closed_ts.after.iter().filter(|(other, _)| *other != stream);
+        !self.backfilling.contains(&closed_ts.range)
             && self.sent(stream) >= had
             && others.all(|(other, lsn)| self.sent(*other) >= *lsn)
     }
@@ -133,13 +141,13 @@ impl FeedGate {
     fn release(&mut self, range: RangeId) -> Option<Closure> {
         let held = self.held.get(&range)?.iter();
         let satisfied = held.filter(|held| self.is_satisfied(held));
-        let best = satisfied.max_by_key(|closure| closure.x).cloned();
+        let best = satisfied.max_by_key(|closed_ts| closed_ts.x).cloned();
         if let Some(best) = &best {
             self.pass(best);
         }
         for index in 0..self.held.get(&range).map_or(0, VecDeque::len) {
-            let closure = self.held.get(&range).and_then(|held| held.get(index));
-            let lacking = closure.and_then(|closure| self.first_lacking(closure));
+            let closed_ts = self.held.get(&range).and_then(|held| held.get(index));
+            let lacking = closed_ts.and_then(|closed_ts| self.first_lacking(closed_ts));
             self.await_entry(range, lacking);
         }
         best
@@ -152,23 +160,23 @@ impl FeedGate {
         }
     }
 
-    fn pass(&mut self, closure: &Closure) {
-        self.passed.insert(closure.range, closure.x);
-        if let Some(held) = self.held.get_mut(&closure.range) {
-            held.retain(|other| other.x > closure.x);
+    fn pass(&mut self, closed_ts: &Closure) {
+        self.passed.insert(closed_ts.range, closed_ts.x);
+        if let Some(held) = self.held.get_mut(&closed_ts.range) {
+            held.retain(|other| other.x > closed_ts.x);
             if held.is_empty() {
-                self.held.remove(&closure.range);
+                self.held.remove(&closed_ts.range);
             }
         }
     }
 
-    fn is_satisfied(&self, closure: &Closure) -> bool {
-        !self.backfilling.contains(&closure.range)
-            && (self.first_lacking(closure).is_none() || is_broken(Rule::ClosureOrder))
+    fn is_satisfied(&self, closed_ts: &Closure) -> bool {
+        !self.backfilling.contains(&closed_ts.range)
+            && (self.first_lacking(closed_ts).is_none() || is_broken(Rule::ClosureOrder))
     }
 
-    fn first_lacking(&self, closure: &Closure) -> Option<(StreamId, Lsn)> {
-        let mut after = closure.after.iter().copied();
+    fn first_lacking(&self, closed_ts: &Closure) -> Option<(StreamId, Lsn)> {
+        let mut after = closed_ts.after.iter().copied();
         after.find(|(stream, lsn)| self.lacks(*stream, *lsn))
     }
 
@@ -192,14 +200,14 @@ impl FeedGate {
 pub struct ClosedMap {
     closed: BTreeMap<RangeId, Timestamp>,
     /// Invariant: each reaches further than the range's entry in `closed`.
-    partial: BTreeMap<RangeId, PartialClosure>,
+    partial: BTreeMap<RangeId, PartiallyClosed>,
     /// Kept, so that a read need not look at every range. It does not fall when one is forgotten.
     furthest: Timestamp,
 }
 
 /// A range is complete through `x`, except for the keys in flight.
 #[derive(Clone, Debug)]
-struct PartialClosure {
+struct PartiallyClosed {
     x: Timestamp,
     in_flight: Arc<BTreeSet<Key>>,
 }
@@ -229,7 +237,7 @@ impl ClosedMap {
         if x <= self.reach(range) {
             return false;
         }
-        self.partial.insert(range, PartialClosure { x, in_flight });
+        self.partial.insert(range, PartiallyClosed { x, in_flight });
         self.furthest = self.furthest.max(x);
         true
     }

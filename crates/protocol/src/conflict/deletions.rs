@@ -7,8 +7,8 @@ use super::holds::Holds;
 use super::{Conflict, RecentWrite};
 use crate::KeySegments;
 
-/// The most segments of deleted keys to remember. A key bounds each, so they take 16 MiB at most,
-/// and nearly always less than 1 MiB.
+/// The limit on segments of deleted keys. A key bounds each, so they take 16 MiB at most, and
+/// nearly always less than 1 MiB.
 const MAX_SEGMENTS: usize = 4_096;
 
 /// The newest deletion of each key that was deleted with a range.
@@ -43,8 +43,8 @@ impl Deletions {
         self.newest > since || self.promised.reach_beyond(since)
     }
 
-    /// Notes a committed deletion. If this forgets older ones, returns a timestamp that none of
-    /// them is above.
+    /// Notes a committed deletion. If this evicts older ones, returns a timestamp that none of them
+    /// is above.
     pub(super) fn commit(&mut self, ranges: &[KeyRange], txn: TxnId, at: Timestamp) -> Option<Timestamp> {
         for range in ranges {
             self.committed.raise(range, (at, txn));

@@ -6,8 +6,8 @@ use super::{Conflict, RecentWrite};
 
 /// The newest committed write, and the promises to open attempts.
 ///
-/// Promises are stored beside the committed write, so that an abort restores exactly that, in
-/// whatever order the attempts end.
+/// Promises are stored separately from the committed write, so that an abort restores exactly that,
+/// in whatever order the attempts end.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Entry {
     /// Tells it from other entries with the same timestamp.
@@ -25,8 +25,8 @@ impl Entry {
         }
     }
 
-    /// The newest timestamp, which counts in checks and for forgetting. `None` if there is nothing
-    /// to remember.
+    /// The newest timestamp, which counts in checks and for eviction. `None` if there is nothing to
+    /// remember.
     pub(super) fn newest(&self) -> Option<Timestamp> {
         self.all().map(|recent| recent.timestamp()).max()
     }

@@ -29,7 +29,7 @@ impl RecentWrites {
         self.forget_oldest();
     }
 
-    /// Forgets the oldest run, unless an entry is older.
+    /// Evicts the oldest run, unless an entry is older.
     pub(super) fn forget_run(&mut self) -> bool {
         let oldest = self.by_time.first_key_value();
         let through = oldest.map_or(Timestamp::MAX, |((at, _), _)| *at);

@@ -1,6 +1,6 @@
 //! The keys of large commits, each commit as one sorted run.
 //!
-//! All keys of a commit have one timestamp and are forgotten together. So they need no place in the
+//! All keys of a commit have one timestamp and are evicted together. So they need no entries in the
 //! trees of single keys, and no allocation of their own.
 
 use std::collections::hash_map::Entry as Slot;
@@ -17,13 +17,13 @@ pub(super) struct Run {
     pub(super) at: Timestamp,
     pub(super) txn: TxnId,
     bytes: Vec<u8>,
-    /// For each key, its place in `bytes` and its hash.
-    places: Vec<(usize, usize, u64)>,
+    /// For each key, its start and end offset in `bytes`, and its hash.
+    slots: Vec<(usize, usize, u64)>,
 }
 
 impl Run {
     pub(super) fn len(&self) -> usize {
-        self.places.len()
+        self.slots.len()
     }
 
     /// The bytes of all keys.
@@ -32,9 +32,7 @@ impl Run {
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.places
-            .iter()
-            .map(|(start, end, _)| &self.bytes[*start..*end])
+        self.slots.iter().map(|(start, end, _)| &self.bytes[*start..*end])
     }
 
     /// What is known about each of its keys.
@@ -47,8 +45,8 @@ impl Run {
     /// The first key that is not below `bound`.
     fn seek(&self, bound: &[u8]) -> Option<&[u8]> {
         let key = |(start, end, _): &(usize, usize, u64)| &self.bytes[*start..*end];
-        let below = self.places.partition_point(|place| key(place) < bound);
-        self.places.get(below).map(key)
+        let below = self.slots.partition_point(|slot| key(slot) < bound);
+        self.slots.get(below).map(key)
     }
 
     /// Its first key in the ranges, which are disjoint and ascending. Keys and ranges skip each
@@ -124,22 +122,22 @@ impl Runs {
     pub(super) fn push(&mut self, sorted: &[Key], txn: TxnId, at: Timestamp) -> &Run {
         debug_assert!(at > self.newest_at() && sorted.is_sorted());
         let mut bytes = Vec::with_capacity(sorted.iter().map(|key| key.0.len()).sum());
-        let place = |key: &Key| {
+        let slot = |key: &Key| {
             let start = bytes.len();
             bytes.extend_from_slice(&key.0);
             (start, bytes.len(), self.hash_of(&key.0))
         };
-        let places: Vec<_> = sorted.iter().map(place).collect();
+        let slots: Vec<_> = sorted.iter().map(slot).collect();
         let position = self.runs.len();
-        // In a loop of its own, the processor waits for several places of the table at once.
-        for (_, _, hash) in &places {
+        // In a loop of its own, the cache misses in the table overlap.
+        for (_, _, hash) in &slots {
             self.newest.insert(*hash, self.forgotten + position);
         }
         self.runs.push_back(Run {
             at,
             txn,
             bytes,
-            places,
+            slots,
         });
         &self.runs[position]
     }
@@ -148,7 +146,7 @@ impl Runs {
     pub(super) fn pop_through(&mut self, through: Timestamp) -> Option<Run> {
         self.runs.front().filter(|run| run.at <= through)?;
         let run = self.runs.pop_front()?;
-        for (_, _, hash) in &run.places {
+        for (_, _, hash) in &run.slots {
             if let Slot::Occupied(slot) = self.newest.entry(*hash)
                 && *slot.get() == self.forgotten
             {

@@ -55,10 +55,10 @@ impl Summary {
     pub(super) fn add_sorted(&mut self, keys: &[&[u8]], at: Timestamp) -> Timestamp {
         let common = |pair: &[&[u8]]| pair[0].iter().zip(pair[1]).take_while(|(a, b)| a == b).count();
         let mut gaps: Vec<(usize, usize)> = keys.windows(2).map(common).zip(1..).collect();
-        let most = self.max_spans / SHARE_OF_A_COMMIT;
-        if gaps.len() > most {
-            gaps.select_nth_unstable(most);
-            gaps.truncate(most);
+        let limit = self.max_spans / SHARE_OF_A_COMMIT;
+        if gaps.len() > limit {
+            gaps.select_nth_unstable(limit);
+            gaps.truncate(limit);
         }
         let mut ends: Vec<usize> = gaps.into_iter().map(|(_, end)| end).collect();
         ends.push(keys.len());

@@ -16,7 +16,7 @@ pub struct CommitKeys<'a> {
     /// The locker of the commit, if it has one.
     pub locker: Option<LockerId>,
     /// It has waited for as long as a lock takes to yield, so only firm locks hold it up. A commit
-    /// has no place in a queue, and would never get past a series of brief holders.
+    /// is not queued, and would be starved by a series of brief holders.
     pub has_waited: bool,
     /// The keys that it writes.
     pub written: &'a [Key],

@@ -1,4 +1,4 @@
-//! Finds the cycles in the waits-for graph that a new wait closes.
+//! Deadlock detection: finds the cycles in the waits-for graph that a new wait closes.
 //!
 //! A cycle of holders is a deadlock. In a cycle that depends on the order of a queue, the later
 //! wait goes ahead instead. That only removes edges, so it cannot close another cycle.
@@ -13,7 +13,7 @@ use super::{LockTable, Locker, WaitId, obstructs};
 /// For a session with up to so many locks, it is cheaper to see first whether any is waited for.
 const FEW_LOCKS: usize = 64;
 
-/// The way from a wait to a session that holds it up.
+/// An edge of the waits-for graph, from a wait to a session that blocks it.
 #[derive(Clone, Copy)]
 struct Edge {
     wait: WaitId,
@@ -84,7 +84,7 @@ impl LockTable {
                     followed.insert(kind, end);
                 }
                 let holders = before.is_none().then(|| self.lasting_holders(requester, lock));
-                let waiters = self.places_between(begin, end, requester.locker, lock);
+                let waiters = self.waiters_between(begin, end, requester.locker, lock);
                 let waiters = waiters.filter(|other| requester.is_patient || other.requester.is_firm);
                 let holders = holders.into_iter().flatten().map(|session| (session, false));
                 for (to, is_in_queue) in

@@ -10,7 +10,7 @@ use super::{LockAction, LockTable, LockerRequest, WaitId, obstructs};
 /// A wait names so many of the waiters ahead of it, or a listing would grow with the square of a
 /// queue's length. The others are reached through those.
 const NEAREST: usize = 16;
-/// The size of an entry in a message beside its key and sessions.
+/// The size of an entry in a message, excluding its key and sessions.
 const ENTRY_BYTES: usize = 48;
 
 impl LockTable {
@@ -51,7 +51,7 @@ impl LockTable {
         let is_blocked = |lock: &&Lock| {
             let holders = self.holders.get(&lock.key).into_iter();
             let mut holders = holders.flat_map(|holders| holders.of(|mode| mode.conflicts_with(lock.mode)));
-            let mut waiters = self.places_between(WaitId::default(), WaitId::NEW, locker, lock);
+            let mut waiters = self.waiters_between(WaitId::default(), WaitId::NEW, locker, lock);
             holders.any(|(_, hold)| obstructs(hold.locker, locker)) || waiters.next().is_some()
         };
         let mut missing = request.locks.iter().filter(|lock| !self.holds(locker, lock));
@@ -75,7 +75,7 @@ impl LockTable {
             id
         };
         let ahead = self
-            .places_between(WaitId::default(), end, requester.locker, lock)
+            .waiters_between(WaitId::default(), end, requester.locker, lock)
             .rev();
         let ahead = ahead.map(|wait| (wait.requester.locker, wait.requester.is_firm));
         let mut others: Vec<(LockerId, bool)> = ahead.take(NEAREST).collect();

@@ -1,7 +1,7 @@
 //! The waits for locks, and the order in which they end.
 //!
-//! A wait has a place in the queue of each of its keys, and gets all its locks at once. An earlier
-//! place for a conflicting mode holds it up, unless
+//! A wait has an entry in the queue of each of its keys, and gets all its locks atomically. An
+//! earlier entry for a conflicting mode blocks it, unless
 //!
 //! - it goes ahead, because the earlier one waits for its session, directly or through others;
 //! - the earlier one has several keys and is younger than [`OVERTAKEN_FOR`]; or
@@ -21,11 +21,11 @@ use super::{LockChange, LockStep, LockTable, MAX_WAITS, WaitId, copy, lock_bytes
 pub const OVERTAKEN_FOR: Duration = Duration::from_millis(200);
 
 impl WaitId {
-    /// Stands for a request that has no place yet, and so comes after all that have one.
+    /// Stands for a request that is not queued yet, and so comes after all that are.
     pub(super) const NEW: Self = Self(u64::MAX);
 
-    /// Not after any place of this wait in a queue, and after those of earlier waits.
-    pub(super) fn first_place(self) -> (Self, LockMode) {
+    /// Not after any entry of this wait in a queue, and after those of earlier waits.
+    pub(super) fn first_entry(self) -> (Self, LockMode) {
         (self, LockMode::AccessShare)
     }
 }
@@ -60,7 +60,7 @@ impl Wait {
 }
 
 impl LockTable {
-    /// Takes these locks at once. `None` if the locker has them now.
+    /// Takes these locks atomically. `None` if the locker has them now.
     pub(super) fn take(&mut self, requester: Requester, locks: &[Lock]) -> Option<LockStep> {
         let locker = requester.locker;
         let missing = locks.iter().filter(|lock| !self.holds(locker, lock));
@@ -103,8 +103,8 @@ impl LockTable {
                 return false;
             };
             let is_awaited = |held: LockMode| {
-                let places = queue.iter().filter(|(_, mode)| mode.conflicts_with(held));
-                let mut waits = places.filter_map(|(id, _)| self.waits.get(id));
+                let entries = queue.iter().filter(|(_, mode)| mode.conflicts_with(held));
+                let mut waits = entries.filter_map(|(id, _)| self.waits.get(id));
                 waits.any(|wait| obstructs(wait.requester.locker, requester.locker))
             };
             holders.modes_of(requester.locker.session).any(is_awaited)
@@ -136,7 +136,7 @@ impl LockTable {
         if requester.goes_ahead || is_broken(Rule::LockQueue) {
             return None;
         }
-        self.places_between(WaitId::default(), id, requester.locker, lock)
+        self.waiters_between(WaitId::default(), id, requester.locker, lock)
             .filter(|earlier| !earlier.is_overtaken(now))
             .map(
                 |earlier| match requester.is_patient || earlier.requester.is_firm {
@@ -156,7 +156,7 @@ impl LockTable {
     }
 
     /// The waits of others, from `first` to before `end`, that conflict with the lock.
-    pub(super) fn places_between(
+    pub(super) fn waiters_between(
         &self,
         first: WaitId,
         end: WaitId,
@@ -166,7 +166,7 @@ impl LockTable {
         let queue = self.queues.get(&lock.key).filter(|_| first < end);
         queue
             .into_iter()
-            .flat_map(move |queue| queue.range(first.first_place()..end.first_place()))
+            .flat_map(move |queue| queue.range(first.first_entry()..end.first_entry()))
             .filter(|(_, mode)| mode.conflicts_with(lock.mode))
             .filter_map(|(id, _)| self.waits.get(id))
             .filter(move |wait| obstructs(wait.requester.locker, locker))
@@ -175,14 +175,14 @@ impl LockTable {
     /// Whether one of the exceptions from the order of arrival applies.
     pub(super) fn may_pass_waiters(&self, requester: Requester, key: &Key) -> bool {
         let has_waited = requester.since.saturating_add(LOCK_YIELDS_AFTER) <= self.now;
-        let places = self.queues.get(key).into_iter().flatten();
-        let mut waits = places.filter_map(|(id, _)| self.waits.get(id));
+        let entries = self.queues.get(key).into_iter().flatten();
+        let mut waits = entries.filter_map(|(id, _)| self.waits.get(id));
         requester.goes_ahead
             || (has_waited && !requester.is_patient)
             || waits.any(|wait| wait.is_overtaken(self.now))
     }
 
-    pub(super) fn has_place(&self, id: WaitId, lock: &Lock) -> bool {
+    pub(super) fn is_queued(&self, id: WaitId, lock: &Lock) -> bool {
         let queue = self.queues.get(&lock.key);
         queue.is_some_and(|queue| queue.contains(&(id, lock.mode)))
     }
@@ -296,13 +296,13 @@ impl LockTable {
     }
 
     fn move_queue(&mut self, key: &Key, tried: &mut BTreeSet<WaitId>) {
-        let mut places: Vec<_> = self.queues.get(key).into_iter().flatten().copied().collect();
+        let mut entries: Vec<_> = self.queues.get(key).into_iter().flatten().copied().collect();
         if is_broken(Rule::LockQueue) {
-            places.reverse();
+            entries.reverse();
         }
         // What holds up a wait also holds up all later ones of its kind.
         let mut blocked = Vec::new();
-        for (id, mode) in places {
+        for (id, mode) in entries {
             let Some(requester) = self.waits.get(&id).map(|wait| wait.requester) else {
                 continue;
             };
@@ -329,7 +329,7 @@ impl LockTable {
             return self.retry_at(id, until);
         }
         self.dequeue(id, true);
-        // The locks take the memory of the places.
+        // The locks take the memory of the queue entries.
         locks.into_iter().for_each(|lock| self.record(requester, lock));
         if let Some(length) = turn {
             self.expire_after(requester.locker, length);

@@ -34,7 +34,7 @@ pub(super) fn is_turn(locker: LockerId) -> bool {
 
 impl LockTable {
     /// Queues a transaction that has lost a conflict on `contended`, and whose next run should take
-    /// `run_time`. The wait may be in [`Self::take_ended`] at once.
+    /// `run_time`. The wait may be in [`Self::take_ended`] immediately.
     ///
     /// `None` if it takes no turn. Turns would not help if it has only read the key: such
     /// transactions do not conflict with each other.
@@ -88,12 +88,12 @@ impl LockTable {
         let Some(turn) = self.lockers.get(&id).filter(|_| is_turn(id)) else {
             return;
         };
-        let places = turn
+        let entries = turn
             .held
             .iter()
             .filter_map(|lock| self.queues.get(&lock.key))
             .flatten();
-        let waits = places.filter_map(|(wait, _)| self.waits.get(wait));
+        let waits = entries.filter_map(|(wait, _)| self.waits.get(wait));
         let behind: Vec<LockerId> = waits
             .map(|wait| wait.requester.locker)
             .filter(|id| is_turn(*id))

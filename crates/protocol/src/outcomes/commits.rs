@@ -79,7 +79,7 @@ impl Hash for Generation {
 }
 
 impl Commits {
-    /// No commits yet. `limit` is about the most that there will be.
+    /// No commits yet. `limit` is about their maximum number.
     pub fn new(limit: usize) -> Self {
         Self {
             generations: VecDeque::new(),

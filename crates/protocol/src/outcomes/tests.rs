@@ -40,16 +40,16 @@ fn a_range_that_commits_too_fast_becomes_slower_and_never_stops() {
     // The rate that can be remembered for ten minutes.
     let lasting = LIMIT as u64 / OUTCOME_RETENTION.as_secs();
     let mut outcomes = Outcomes::new(LIMIT, Timestamp::ZERO);
-    let mut most = 0;
+    let mut peak = 0;
     let mut done = Vec::new();
     for at in 1..=3_000 {
         done.push(second(&mut outcomes, at, lasting * 10));
-        most = most.max(outcomes.len());
+        peak = peak.max(outcomes.len());
     }
     let (first, rest) = done.split_at(10);
     assert!(first.iter().all(|done| *done == lasting * 10), "{first:?}");
     never_stops(rest, 10, lasting * 10 * 4 / 10);
-    assert!(most <= LIMIT, "{most}");
+    assert!(peak <= LIMIT, "{peak}");
     // A range that commits at a lower rate is never refused.
     let mut outcomes = Outcomes::new(LIMIT, Timestamp::ZERO);
     let fewer = lasting * 3 / 4;
@@ -84,7 +84,7 @@ fn a_successor_that_recovers_more_than_its_limit_continues() {
 fn successors_do_not_remember_more_and_more() {
     const LIMIT: usize = 12_000;
     let mut outcomes = Outcomes::new(LIMIT, Timestamp::ZERO);
-    let mut most = 0;
+    let mut peak = 0;
     let mut done = Vec::new();
     for at in 1..20_000 {
         if at % 900 == 0 {
@@ -93,9 +93,9 @@ fn successors_do_not_remember_more_and_more() {
             outcomes.recover(commits);
         }
         done.push(second(&mut outcomes, at, 200));
-        most = most.max(outcomes.len());
+        peak = peak.max(outcomes.len());
     }
-    assert!(most < LIMIT * 4 / 3, "{most}");
+    assert!(peak < LIMIT * 4 / 3, "{peak}");
     never_stops(&done, 20, 20 * 12_000 / 600 / 4);
 }
 

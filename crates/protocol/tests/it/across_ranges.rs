@@ -188,7 +188,7 @@ fn aborts_restore_earlier_writes_in_any_order() {
 }
 
 #[test]
-fn an_outcome_updates_keys_floor_and_closures() {
+fn an_outcome_updates_keys_floor_and_closed_timestamps() {
     let mut owner = owner();
     let (written, reads) = ([key("a")], [KeyRange::point(key("r"))]);
     let open = attempt(1, 1, THERE);
@@ -217,9 +217,9 @@ fn an_outcome_updates_keys_floor_and_closures() {
     };
     assert!(owner.end_prepare(&open, end) && !owner.end_prepare(&open, end));
     assert_eq!(owner.floor(), Timestamp(150));
-    let closure = owner.close(at(155), Duration::ZERO).expect("a closed timestamp");
+    let closed_ts = owner.close(at(155), Duration::ZERO).expect("a closed timestamp");
     assert_eq!(
-        (closure.x, closure.after),
+        (closed_ts.x, closed_ts.after),
         (Timestamp(155), vec![(HERE, Lsn(1)), (THERE, Lsn(7))])
     );
     assert_eq!(
@@ -253,8 +253,8 @@ fn a_forgotten_outcome_keeps_the_promise() {
     );
     assert!(owner.end_prepare(&open, AttemptEnd::Forgotten { home_last: Lsn(30) }));
     assert_eq!((owner.floor(), owner.lowest_open()), (Timestamp(160), None));
-    let closure = owner.close(at(120), Duration::ZERO).expect("a closed timestamp");
-    assert_eq!(closure.after, vec![(HERE, Lsn(1)), (THERE, Lsn(30))]);
+    let closed_ts = owner.close(at(120), Duration::ZERO).expect("a closed timestamp");
+    assert_eq!(closed_ts.after, vec![(HERE, Lsn(1)), (THERE, Lsn(30))]);
     assert_eq!(
         conflict_with(&commit_at(&mut owner, 4, 159, "a", 170)),
         Some((160, true))
@@ -352,10 +352,10 @@ fn a_successor_continues_with_the_handover_state() {
     next.on_map_durable([THERE]);
     assert!(next.floor() < promise && next.window_low() == Timestamp::ZERO);
     assert_eq!(next.lowest_open(), Some(lower));
-    let closure = next.close(at(300), Duration::ZERO).unwrap();
+    let closed_ts = next.close(at(300), Duration::ZERO).unwrap();
     assert!(
-        closure.x < lower && closure.after.contains(&(THERE, Lsn(7))),
-        "{closure:?}"
+        closed_ts.x < lower && closed_ts.after.contains(&(THERE, Lsn(7))),
+        "{closed_ts:?}"
     );
 
     // A transaction that began before the move commits, unless it conflicts with a write, a promise
@@ -588,10 +588,10 @@ fn a_new_owner_closes_only_as_far_as_other_streams_raised_their_floors() {
     let limits = AdjudicationLimits::default();
     let mut owner = Adjudication::open(opening(300), limits).with_streams([HERE, THERE, StreamId(3)]);
     let close = |owner: &mut Adjudication, now| {
-        let closure = owner
+        let closed_ts = owner
             .close(at(now), Duration::from_nanos(10))
             .expect("a closed timestamp");
-        (closure.x, closure.after)
+        (closed_ts.x, closed_ts.after)
     };
     let own = (HERE, Lsn(1));
     assert_eq!(close(&mut owner, 100), (Timestamp::ZERO, vec![own]));

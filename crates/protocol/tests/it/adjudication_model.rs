@@ -1,4 +1,4 @@
-//! Compares the real `Adjudication` with a simple second version that forgets nothing and keeps
+//! Compares the real `Adjudication` with a simple reference model that forgets nothing and keeps
 //! every record of the stream.
 //!
 //! Owners are replaced, lose what was not committed, and continue to decide as zombies. Query
@@ -251,15 +251,15 @@ impl World {
             None
         };
         let owner = which.map_or(&mut self.owner, |zombie| &mut self.zombies[zombie]);
-        let Some(closure) = owner.real.close(now, lead) else {
+        let Some(closed_ts) = owner.real.close(now, lead) else {
             return;
         };
-        assert!(closure.x <= owner.real.lease_end().max(owner.real.floor()));
-        let after = closure.after.first().map_or(Lsn(0), |(_, lsn)| *lsn);
-        self.stream.closures.push((closure.x, after));
+        assert!(closed_ts.x <= owner.real.lease_end().max(owner.real.floor()));
+        let after = closed_ts.after.first().map_or(Lsn(0), |(_, lsn)| *lsn);
+        self.stream.closed_timestamps.push((closed_ts.x, after));
         // Closed timestamps are checked against what commits in the end: the log of the current
         // owner.
-        stream::check_closure(&self.owner.log, closure.x, after);
+        stream::check_closed_ts(&self.owner.log, closed_ts.x, after);
     }
 
     fn ask_outcome(&mut self) {

@@ -269,8 +269,8 @@ fn forgetting_deletions_raises_window_low_above_them() {
 #[test]
 fn large_commits_are_checked_like_single_keys() {
     let key = |number: usize| Key::from(format!("{number:03}").as_str());
-    let some_keys = |rng: &mut Rng, most: usize| {
-        let keys: BTreeSet<Key> = (0..=rng.below(most)).map(|_| key(rng.below(200))).collect();
+    let some_keys = |rng: &mut Rng, limit: usize| {
+        let keys: BTreeSet<Key> = (0..=rng.below(limit)).map(|_| key(rng.below(200))).collect();
         Vec::from_iter(keys)
     };
     for_each_seed(60, |seed| {

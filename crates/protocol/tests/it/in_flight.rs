@@ -73,7 +73,7 @@ proptest! {
     /// answers for entries that it has room for.
     #[test]
     fn every_key_of_the_entries_that_follow_is_named(
-        keys in vec(0..6_u8, 0..30), bytes in 300..2_000_usize, commits in 1..40_usize, most in 0..8_usize
+        keys in vec(0..6_u8, 0..30), bytes in 300..2_000_usize, commits in 1..40_usize, limit in 0..8_usize
     ) {
         for (bytes, commits) in [(bytes, commits), (1 << 20, 1_000)] {
             let mut owner = owner(bytes, commits);
@@ -81,14 +81,14 @@ proptest! {
             for applied in OPENED - 1..=OPENED + keys.len() as u64 {
                 let later = written.iter().filter(|(lsn, _)| *lsn > Lsn(applied)).map(|(_, key)| key.clone());
                 let later: BTreeSet<Key> = later.collect();
-                match owner.in_flight(Lsn(applied), most) {
+                match owner.in_flight(Lsn(applied), limit) {
                     Some(named) => {
                         prop_assert!(applied >= OPENED, "what came before the owner is not known to it");
-                        prop_assert!(named.len() <= most);
+                        prop_assert!(named.len() <= limit);
                         let named: BTreeSet<Key> = named.into_iter().collect();
                         prop_assert!(named.is_superset(&later), "{:?} lacks some of {:?}", named, later);
                     }
-                    None => prop_assert!(bytes < 1 << 20 || applied < OPENED || later.len() > most),
+                    None => prop_assert!(bytes < 1 << 20 || applied < OPENED || later.len() > limit),
                 }
             }
         }
@@ -128,10 +128,10 @@ proptest! {
     /// Storage declines a shortcut beyond `furthest`, so it must be neither too low nor too high.
     #[test]
     fn furthest_is_the_highest_reach_of_all_ranges(
-        closures in vec((0..3_u64, 1..50_u64, any::<bool>()), 1..20),
+        closed_timestamps in vec((0..3_u64, 1..50_u64, any::<bool>()), 1..20),
     ) {
         let mut closed = ClosedMap::new();
-        for (range, x, is_partial) in closures {
+        for (range, x, is_partial) in closed_timestamps {
             match is_partial {
                 true => closed.close_except(RangeId(range), Timestamp(x), Arc::default()),
                 false => closed.close(RangeId(range), Timestamp(x)),

@@ -1,4 +1,4 @@
-//! Compares the small modules with deliberately simple second versions.
+//! Compares the small modules with deliberately simple reference models.
 
 use std::time::Duration;
 
@@ -114,31 +114,31 @@ proptest! {
     ) {
         let mut gate = FeedGate::default();
         let (mut sent, mut passed, mut x, mut highest) = ([0, 0, 0], Timestamp(0), 0, Timestamp(0));
-        let check = |closure: &Closure, sent: &[u64; 3], passed: &mut Timestamp| {
-            assert!(closure.x > *passed, "it says something new");
-            assert!(closure.after.iter().all(|(stream, lsn)| sent[stream.0 as usize] >= lsn.0), "R14");
-            *passed = closure.x;
+        let check = |closed_ts: &Closure, sent: &[u64; 3], passed: &mut Timestamp| {
+            assert!(closed_ts.x > *passed, "it says something new");
+            assert!(closed_ts.after.iter().all(|(stream, lsn)| sent[stream.0 as usize] >= lsn.0), "R14");
+            *passed = closed_ts.x;
         };
-        for (is_closure, stream, lsn, other) in steps {
-            if is_closure {
+        for (is_closed_ts, stream, lsn, other) in steps {
+            if is_closed_ts {
                 x += 1;
                 highest = Timestamp(x);
                 let after = vec![(StreamId(1), Lsn(lsn)), (StreamId(2), Lsn(other))];
-                let closure = Closure { range: RangeId(1), epoch: Epoch(1), x: highest, after };
-                if let Some(closure) = gate.offer(closure) {
-                    check(&closure, &sent, &mut passed);
+                let closed_ts = Closure { range: RangeId(1), epoch: Epoch(1), x: highest, after };
+                if let Some(closed_ts) = gate.offer(closed_ts) {
+                    check(&closed_ts, &sent, &mut passed);
                 }
             } else {
                 sent[stream as usize] = sent[stream as usize].max(lsn);
-                for closure in gate.on_sent(StreamId(stream), Lsn(lsn)) {
-                    check(&closure, &sent, &mut passed);
+                for closed_ts in gate.on_sent(StreamId(stream), Lsn(lsn)) {
+                    check(&closed_ts, &sent, &mut passed);
                 }
             }
         }
         for stream in [1, 2] {
             sent[stream as usize] = 100;
-            for closure in gate.on_sent(StreamId(stream), Lsn(100)) {
-                check(&closure, &sent, &mut passed);
+            for closed_ts in gate.on_sent(StreamId(stream), Lsn(100)) {
+                check(&closed_ts, &sent, &mut passed);
             }
         }
         prop_assert_eq!(passed, highest, "the newest closed timestamp is never the one that is given up");

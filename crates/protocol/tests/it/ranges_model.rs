@@ -211,9 +211,9 @@ impl World {
         let now = self.now;
         let owner = self.owner(who);
         let clock = owner.clock(now);
-        if let Some(closure) = owner.real.close(clock, lead) {
-            assert!(closure.x <= owner.real.lease_end().max(owner.real.floor()));
-            self.oracle.note_closure(stream, &closure);
+        if let Some(closed_ts) = owner.real.close(clock, lead) {
+            assert!(closed_ts.x <= owner.real.lease_end().max(owner.real.floor()));
+            self.oracle.note_closed_ts(stream, &closed_ts);
         }
         self.settle(who);
     }

@@ -3,7 +3,7 @@
 use super::{Member, MemberState, Members};
 use crate::{ChangeRefused, KeyRange, NodeName, Role};
 
-/// A change of the members. Each can be repeated without effect.
+/// A change of the members. Each is idempotent, except `Place`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
     /// Adds a node.

@@ -11,7 +11,7 @@ use super::{Member, MemberChange, MemberState, Members, Replica};
 use crate::mutation::{Rule, is_broken};
 use crate::{ChangeRefused, Key, KeyRange, NodeName, ReplicaId, limits};
 
-/// Steps that are made together, or not at all.
+/// Steps that are applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementChange {
     /// The version of the members for which they were chosen. Any other refuses them.

@@ -68,8 +68,8 @@ pub struct StreamEnd {
     pub barred: BTreeSet<TxnId>,
 }
 
-/// The most bars that a stream may end with; a stream with more waits until enough are forgotten.
-/// The map holds them until the logs of the new streams do.
+/// The limit on bars that a stream may end with; a stream with more waits until enough are
+/// forgotten. The map holds them until the logs of the new streams do.
 pub const MAX_CARRIED_BARS: usize = 4_096;
 
 /// A split or merge whose sources are not all sealed yet.
@@ -110,10 +110,10 @@ impl RangeMap {
         let Some(entry) = next.entries.iter_mut().find(|entry| entry.id == range) else {
             return refused(format!("there is no range {range}"));
         };
-        let Some(place) = entry.candidates.iter().position(|name| name == to) else {
+        let Some(index) = entry.candidates.iter().position(|name| name == to) else {
             return refused(format!("{to} is not an adjudicator that may own range {range}"));
         };
-        entry.candidates[..=place].rotate_right(1);
+        entry.candidates[..=index].rotate_right(1);
         next.balance.pinned.insert(range);
         Ok(next)
     }
@@ -143,7 +143,7 @@ impl RangeMap {
     /// Begins to merge the range that begins with the key into the one before it, whose candidates
     /// will own the result. That is pinned.
     pub fn merge(&self, at: &Key) -> Result<Self, ChangeRefused> {
-        let Some(place) = self
+        let Some(index) = self
             .entries
             .iter()
             .skip(1)
@@ -155,7 +155,7 @@ impl RangeMap {
             }
             return refused("no range but the first begins with this key");
         };
-        let [left, right] = &self.entries[place..place + 2] else {
+        let [left, right] = &self.entries[index..index + 2] else {
             return refused("no range but the first begins with this key");
         };
         let keys = KeyRange {
@@ -210,23 +210,23 @@ impl RangeMap {
         if self.is_retired(stream) {
             return Ok(self.clone());
         }
-        let Some(place) = self.pending_place(stream) else {
+        let Some(index) = self.pending_index(stream) else {
             return refused(format!("stream {stream} is not to be sealed"));
         };
         let mut next = self.next();
-        let pending = &mut next.reshaping.pending[place];
+        let pending = &mut next.reshaping.pending[index];
         if pending.sealed.contains_key(&stream) {
             return Ok(self.clone());
         }
         pending.sealed.insert(stream, end);
         if pending.sealed.len() == pending.sources.len() {
-            next.finish(place);
+            next.finish(index);
         }
         Ok(next)
     }
 
-    fn finish(&mut self, place: usize) {
-        let done = self.reshaping.pending.remove(place);
+    fn finish(&mut self, index: usize) {
+        let done = self.reshaping.pending.remove(index);
         self.pass_on_balance(&done);
         self.pass_on_group(&done);
         self.pass_on_mirrors(&done);
@@ -268,10 +268,10 @@ impl RangeMap {
 
     /// The split or merge that ends the stream, if one is under way.
     pub fn pending_of(&self, stream: StreamId) -> Option<&Reshape> {
-        self.reshaping.pending.get(self.pending_place(stream)?)
+        self.reshaping.pending.get(self.pending_index(stream)?)
     }
 
-    fn pending_place(&self, stream: StreamId) -> Option<usize> {
+    fn pending_index(&self, stream: StreamId) -> Option<usize> {
         let mut pending = self.reshaping.pending.iter();
         pending.position(|reshape| reshape.sources.contains(&stream))
     }

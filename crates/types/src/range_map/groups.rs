@@ -18,7 +18,7 @@ use crate::{ClusterVersion, GroupChange, GroupId, Members, NodeName, Role, Strea
 const MAX_GROUP_NODES: usize = 15;
 
 impl RangeMap {
-    /// Applies changes that were chosen for this `version` of the map: all of them or none.
+    /// Applies changes that were chosen for this `version` of the map, atomically.
     pub fn with_groups(&self, version: u64, changes: &[GroupChange]) -> Result<Self, ChangeRefused> {
         if self.cluster_version < ClusterVersion::ELASTIC {
             return refused(format!(

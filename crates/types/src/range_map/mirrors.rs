@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn the_unmirrored_keys_of_the_first_range_of_a_table_are_its_rows() {
-        let unmirrored = |map: &RangeMap, place: usize| map.unmirrored_keys(&map.entries[place]);
+        let unmirrored = |map: &RangeMap, index: usize| map.unmirrored_keys(&map.entries[index]);
         let mut map = split(&RangeMap::single(vec!["a".into()]), "t");
         assert_eq!(unmirrored(&map, 0).as_ref(), Some(&map.entries[0].keys));
 
@@ -142,8 +142,8 @@ mod tests {
         assert_eq!(unmirrored(&map, 0), Some(KeyRange::new(row(""), row("g"))));
 
         let map = finished(map.split(&Key::from(VERSION)).unwrap());
-        for place in [0, 2, 3] {
-            assert_eq!(unmirrored(&map, place).as_ref(), Some(&map.entries[place].keys));
+        for index in [0, 2, 3] {
+            assert_eq!(unmirrored(&map, index).as_ref(), Some(&map.entries[index].keys));
         }
     }
 }

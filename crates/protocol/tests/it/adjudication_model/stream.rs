@@ -1,4 +1,4 @@
-//! The simple second version: all records, and the rules written plainly.
+//! The reference model: all records, and the rules written plainly.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ pub enum Record {
 #[derive(Default)]
 pub struct Stream {
     pub committed: Vec<Record>,
-    pub closures: Vec<(Timestamp, Lsn)>,
+    pub closed_timestamps: Vec<(Timestamp, Lsn)>,
     decided: BTreeSet<TxnId>,
 }
 
@@ -73,8 +73,8 @@ impl Stream {
                 check_commit(&self.committed[..index], txn, *commit);
             }
         }
-        for (x, after) in &self.closures {
-            check_closure(&self.committed, *x, *after);
+        for (x, after) in &self.closed_timestamps {
+            check_closed_ts(&self.committed, *x, *after);
         }
     }
 }
@@ -105,7 +105,7 @@ pub fn check_commit(log: &[Record], txn: &Transaction, commit: Timestamp) {
 }
 
 /// R13: every commit at or below `x` is at or before `after`.
-pub fn check_closure(log: &[Record], x: Timestamp, after: Lsn) {
+pub fn check_closed_ts(log: &[Record], x: Timestamp, after: Lsn) {
     for (index, record) in log.iter().enumerate() {
         let Record::Commit { commit, .. } = record else {
             continue;
@@ -158,7 +158,7 @@ impl Owner {
         }
     }
 
-    /// Checks that the reason of a refusal also holds in the version that forgets nothing.
+    /// Checks that the reason of a refusal also holds in the reference model.
     pub fn check_refusal(&self, txn: &Transaction, refusal: &Refusal, full: bool) {
         match refusal {
             Refusal::Conflict { key, with, is_final } => {

@@ -1,5 +1,4 @@
-//! What holds in every state, and what must happen in some state lest that be true for want of
-//! commits.
+//! The invariants, and the reachability properties that keep them from holding vacuously.
 //!
 //! Reads need no steps. By I6, a read at `s` returns the newest commit at or below `s`, now and
 //! for ever. So I2 and I2s are statements about timestamps.
@@ -23,7 +22,7 @@ pub fn always() -> Vec<Property<Scenario>> {
         Property::always(CONFLICTS, first_committer_wins),
         Property::always(ORDER, commits_are_ordered),
         Property::always(PROMISES, promises_hold),
-        Property::always(CLOSURES, closures_are_true),
+        Property::always(CLOSURES, closed_timestamps_are_true),
         Property::always(OUTCOMES, outcomes_agree),
         Property::always(ASSERTIONS, |_, state: &State| !state.has_panicked),
     ]
@@ -58,10 +57,10 @@ fn promises_hold(scenario: &Scenario, state: &State) -> bool {
         })
 }
 
-fn closures_are_true(scenario: &Scenario, state: &State) -> bool {
+fn closed_timestamps_are_true(scenario: &Scenario, state: &State) -> bool {
     state.commits().iter().all(|commit| {
-        let mut closures = state.closures.iter();
-        closures.all(|closed| {
+        let mut closed_timestamps = state.closed_timestamps.iter();
+        closed_timestamps.all(|closed| {
             !scenario.writes(commit, closed.range) || commit.at > closed.x || commit.is_within(closed.after)
         })
     })
@@ -97,8 +96,8 @@ pub const AN_ABORT: Witness = ("a voter learns of an abort", |_, state| !state.a
 
 pub const CLOSED_OVER_A_VOTE: Witness = ("B is closed over a commit in the log of A", |scenario, state| {
     let is_covered = |commit: &Committed| {
-        let mut closures = state.closures.iter();
-        closures.any(|closed| closed.range == Range::B && closed.x >= commit.at)
+        let mut closed_timestamps = state.closed_timestamps.iter();
+        closed_timestamps.any(|closed| closed.range == Range::B && closed.x >= commit.at)
     };
     let mut commits = state.commits().into_iter();
     commits.any(|commit| {
@@ -109,11 +108,11 @@ pub const CLOSED_OVER_A_VOTE: Witness = ("B is closed over a commit in the log o
 pub const A_SUCCESSOR_CLOSES: Witness = ("a new owner of B closes over a commit of A", |_, state| {
     // Its closed timestamps name its `Opened` record.
     let opened = Lsn(2);
-    let mut closures = state
-        .closures
+    let mut closed_timestamps = state
+        .closed_timestamps
         .iter()
         .filter(|closed| closed.after[Range::B as usize] >= opened);
-    closures.any(|closed| state.commits().iter().any(|commit| commit.at <= closed.x))
+    closed_timestamps.any(|closed| state.commits().iter().any(|commit| commit.at <= closed.x))
 });
 
 pub const A_SUCCESSOR_COMMITS: Witness = ("a new owner commits", |_, state| {

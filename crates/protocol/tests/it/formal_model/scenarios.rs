@@ -203,7 +203,7 @@ const VALIDATION: Scenario = Scenario {
     ..PLAIN
 };
 
-/// Write skew across ranges, beside a third writer.
+/// Write skew across ranges, with a concurrent third writer.
 const THREE: Scenario = Scenario {
     name: "three",
     programs: &[

@@ -35,7 +35,7 @@ pub struct State {
     /// The sets below are messages. One that was sent may arrive at any time, often, or never.
     pub votes: BTreeSet<Yes>,
     pub raises: BTreeSet<Raised>,
-    pub closures: BTreeSet<Closed>,
+    pub closed_timestamps: BTreeSet<Closed>,
     /// The attempts that a participant was told to have aborted.
     pub aborted: BTreeSet<AttemptId>,
     /// How many leases were renewed, to bound the model.

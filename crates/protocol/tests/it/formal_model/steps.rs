@@ -70,7 +70,7 @@ impl Scenario {
             streams: [Stream::default(), Stream::default()],
             votes: Default::default(),
             raises: Default::default(),
-            closures: Default::default(),
+            closed_timestamps: Default::default(),
             aborted: Default::default(),
             renewals: 0,
             has_panicked: false,
@@ -216,7 +216,7 @@ impl Scenario {
                     state[owner].code.change(|code| code.close(now, self.lead()))?;
                 let lsn_in = |range: Range| after.iter().find(|(stream, _)| *stream == range.stream());
                 let after = Range::BOTH.map(|range| lsn_in(range).map_or(Lsn(0), |(_, lsn)| *lsn));
-                note_closure(
+                note_closed_ts(
                     state,
                     Closed {
                         range: owner.0,
@@ -253,7 +253,7 @@ impl Scenario {
         Some(())
     }
 
-    /// The home decides a transaction in one range at once. Otherwise it waits for the vote.
+    /// The home decides a transaction in one range immediately. Otherwise it waits for the vote.
     fn request(&self, state: &mut State, attempt: AttemptId) {
         let (now, home) = (clock(state), attempt.home);
         if self.programs[attempt.txn].crosses_ranges() {
@@ -322,18 +322,18 @@ impl Scenario {
         };
         let by_stream = |lsns: [Lsn; 2]| Range::BOTH.map(|range| (range.stream(), lsns[range as usize]));
         let counts = |closed: &Closed| {
-            let closure = Closure {
+            let closed_ts = Closure {
                 range: closed.range.id(),
                 epoch: Epoch(1),
                 x: closed.x,
                 after: by_stream(closed.after).to_vec(),
             };
-            FeedGate::new(by_stream(applied)).offer(closure).is_some()
+            FeedGate::new(by_stream(applied)).offer(closed_ts).is_some()
         };
         self.programs[txn].keys().all(|key| {
-            let mut closures = state.closures.iter();
-            let is_closed =
-                closures.any(|closed| closed.range == key && closed.x >= state.now && counts(closed));
+            let mut closed_timestamps = state.closed_timestamps.iter();
+            let is_closed = closed_timestamps
+                .any(|closed| closed.range == key && closed.x >= state.now && counts(closed));
             let has_changed = state.commits().iter().any(|commit| {
                 commit.is_within(applied)
                     && self.writes(commit, key)
@@ -441,13 +441,13 @@ fn resolve(state: &mut State, attempt: AttemptId, voter: OwnerId, asked: OwnerId
 }
 
 /// Keeps only the closed timestamps that no other one implies.
-fn note_closure(state: &mut State, new: Closed) {
+fn note_closed_ts(state: &mut State, new: Closed) {
     let implies = |a: &Closed, b: &Closed| {
         a.range == b.range && a.x >= b.x && a.after[0] <= b.after[0] && a.after[1] <= b.after[1]
     };
-    if !state.closures.iter().any(|old| implies(old, &new)) {
-        state.closures.retain(|old| !implies(&new, old));
-        state.closures.insert(new);
+    if !state.closed_timestamps.iter().any(|old| implies(old, &new)) {
+        state.closed_timestamps.retain(|old| !implies(&new, old));
+        state.closed_timestamps.insert(new);
     }
 }
 

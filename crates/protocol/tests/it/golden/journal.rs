@@ -54,7 +54,7 @@ impl Journal {
                 let passed = self.gate.on_sent(stream, lsn);
                 passed
                     .iter()
-                    .map(|closure| format!("passes {} to {}\n", closure.range, closure.x))
+                    .map(|closed_ts| format!("passes {} to {}\n", closed_ts.range, closed_ts.x))
                     .collect()
             }
             "backfill" => match command.plain[0] {
@@ -64,14 +64,16 @@ impl Journal {
                 }
                 _ => {
                     let passed = self.gate.finish_backfill(RangeId(1));
-                    passed.map_or("nothing".to_owned(), |closure| format!("passes to {}", closure.x))
+                    passed.map_or("nothing".to_owned(), |closed_ts| {
+                        format!("passes to {}", closed_ts.x)
+                    })
                 }
             },
             _ => return None,
         })
     }
 
-    /// Appends, and syncs at once.
+    /// Appends, and syncs immediately.
     fn append(&mut self, command: &Command<'_>) -> String {
         let epoch = Epoch(command.number("epoch"));
         let prev = position(command.named["prev"]);
@@ -127,14 +129,14 @@ impl Journal {
             .into_iter()
             .map(position_in_stream)
             .collect();
-        let closure = Closure {
+        let closed_ts = Closure {
             range: RangeId(1),
             epoch: Epoch(1),
             x: Timestamp(command.number("x")),
             after,
         };
-        match self.gate.offer(closure) {
-            Some(closure) => format!("passes to {}", closure.x),
+        match self.gate.offer(closed_ts) {
+            Some(closed_ts) => format!("passes to {}", closed_ts.x),
             None => "held, or nothing new".to_owned(),
         }
     }

@@ -173,15 +173,15 @@ impl Owner {
     fn close(&mut self) -> String {
         let (now, lead) = (self.clock(), Duration::from_nanos(self.lead));
         match self.real().close(now, lead) {
-            Some(closure) => {
-                let after: Vec<String> = closure
+            Some(closed_ts) => {
+                let after: Vec<String> = closed_ts
                     .after
                     .iter()
                     .map(|(stream, lsn)| format!("{stream}:{lsn}"))
                     .collect();
                 format!(
                     "closed {} after {}, floor {}",
-                    closure.x,
+                    closed_ts.x,
                     after.join(","),
                     self.real().floor()
                 )

@@ -43,11 +43,11 @@ pub struct Node {
     waiting: Vec<AfterSync>,
     /// How often an owner rebuilt it after a lost disk.
     pub rebuilt: usize,
-    /// A stream that took over the keys of this one. All of it is durable at once.
+    /// A stream that took over the keys of this one. All of it is durable immediately.
     successor: ReplicaLog,
     /// It gave a promise in the successor on a disk that it has lost since.
     has_lost_acknowledged: bool,
-    /// How often a disk that replaced a lost one voted in the successor at once.
+    /// How often a disk that replaced a lost one voted in the successor immediately.
     pub voted_at_once: usize,
 }
 

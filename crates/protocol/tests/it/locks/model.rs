@@ -1,4 +1,4 @@
-//! Random requests: against a deliberately simple second table, and against the invariants.
+//! Random requests: against a deliberately simple reference model, and against the invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

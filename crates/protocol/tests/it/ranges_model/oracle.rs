@@ -71,7 +71,7 @@ type Closed = (usize, Timestamp, Vec<(u64, Lsn)>);
 pub struct Oracle {
     /// Per stream.
     pub committed: Vec<Vec<Entry>>,
-    pub closures: BTreeSet<Closed>,
+    pub closed_timestamps: BTreeSet<Closed>,
     pub votes: BTreeMap<(Attempt, usize), Vec<Yes>>,
     pub told_committed: BTreeSet<TxnId>,
     pub told_aborted: BTreeSet<TxnId>,
@@ -88,9 +88,10 @@ impl Oracle {
         Some(entry.epoch == epoch)
     }
 
-    pub fn note_closure(&mut self, range: usize, closure: &Closure) {
-        let after = closure.after.iter().map(|(stream, lsn)| (stream.0, *lsn));
-        self.closures.insert((range, closure.x, after.collect()));
+    pub fn note_closed_ts(&mut self, range: usize, closed_ts: &Closure) {
+        let after = closed_ts.after.iter().map(|(stream, lsn)| (stream.0, *lsn));
+        self.closed_timestamps
+            .insert((range, closed_ts.x, after.collect()));
     }
 
     /// I5, when a home decides.
@@ -113,7 +114,7 @@ impl Oracle {
         self.check_times(&commits);
         self.check_told(&commits);
         self.check_snapshots(&commits);
-        self.check_closures();
+        self.check_closed_timestamps();
     }
 
     fn commits(&self) -> Vec<(&Meaning, Timestamp)> {
@@ -178,8 +179,8 @@ impl Oracle {
 
     /// R13, and with it I4 and I6: everything that commits at or below a closed timestamp lies at
     /// or before the positions that it names.
-    fn check_closures(&self) {
-        for (range, x, after) in &self.closures {
+    fn check_closed_timestamps(&self) {
+        for (range, x, after) in &self.closed_timestamps {
             for (stream, log) in self.committed.iter().enumerate() {
                 let named = after.iter().find(|(named, _)| *named == stream as u64 + 1);
                 let named = named.map_or(0, |(_, lsn)| lsn.0 as usize);

@@ -19,7 +19,7 @@ pub struct Txn {
     pub done: bool,
 }
 
-/// The most attempts of a transaction.
+/// The limit on attempts of a transaction.
 const ATTEMPTS: u32 = 6;
 
 impl World {

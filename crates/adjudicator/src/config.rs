@@ -51,19 +51,21 @@ pub struct Config {
     pub recent_bytes: usize,
     /// Memory for the outcomes of one range, in bytes: 38 for each. It should hold the outcomes of
     /// 10 minutes. When half of it is in use, the rest is rationed over the time until the first
-    /// outcomes are forgotten, so commits in the range may become slower.
+    /// outcomes are forgotten, so commits in the range may be throttled.
     pub outcome_bytes: usize,
-    /// The most commit requests of one stream that wait for a decision. More are refused as
+    /// The limit on one stream's commit requests that wait for a decision. More are refused as
     /// overloaded.
     pub queue_requests: usize,
-    /// The most bytes of write sets of one stream that wait for a decision.
+    /// The limit on one stream's write sets that wait for a decision, in bytes.
     pub queue_bytes: usize,
-    /// The most open commit requests of one connection. With more, the connection is not read.
-    /// Half as many requests may wait for locks or turns, in all connections together.
+    /// The limit on open commit requests per connection. With more, the connection is not read
+    /// (backpressure). Half as many requests may wait for locks or turns, in all connections
+    /// together.
     pub connection_requests: usize,
     /// About how many bytes one message to a journal node has; it holds at least one entry.
     pub append_batch_bytes: usize,
-    /// The most bytes of decided transactions that are not durable yet. With more, decisions wait.
+    /// The limit on decided transactions that are not durable yet, in bytes. With more, decisions
+    /// wait.
     pub max_in_flight_bytes: usize,
     /// Memory for the newest entries, in bytes, for journal nodes that lag. Older entries are read
     /// from another journal node.
@@ -72,7 +74,7 @@ pub struct Config {
     pub call_timeout_ms: u64,
     /// How long a clean shutdown may take to hand the range over, in milliseconds.
     pub release_timeout_ms: u64,
-    /// The most bytes of recent writes that a planned move hands to the next owner. Transactions
+    /// The limit on recent writes that a handover sends to the next owner, in bytes. Transactions
     /// that began before the oldest of them have to begin again after the move. More bytes take
     /// longer to send, and the range pauses for that time.
     pub hand_over_bytes: usize,

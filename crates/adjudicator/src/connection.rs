@@ -23,7 +23,7 @@ use check::{Checked, check_decide, check_locks, check_prepare};
 const QUEUE_FULL_DELAY_MS: u64 = 50;
 
 /// Reads requests until the connection ends or the process shuts down. Each open request keeps a
-/// reserved place in `answers`.
+/// reserved slot in `answers`.
 ///
 /// `region`: that of the query processor. In this region its journal node does not learn of a
 /// commit earlier than the owner, so it gets no early message with the decision, unless the
@@ -85,8 +85,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Reserves a place for the answer. Waits while too many requests of this connection are open, so
-/// that no more are read.
+/// Reserves a slot for the answer. Waits while too many requests of this connection are open, so
+/// that no more are read (backpressure).
 async fn reserve(
     ctx: &Context,
     answers: &mpsc::Sender<Decision>,

@@ -23,7 +23,7 @@ use crate::metrics::Metrics;
 use crate::outdated::Outdated;
 use crate::round_trips::RoundTrips;
 
-/// The settings of the process, and its ways to other nodes. Set once at the start.
+/// The settings of the process, and its connections to other nodes. Set once at the start.
 pub(crate) struct Context {
     pub(crate) config: Config,
     pub(crate) env: Env,
@@ -42,7 +42,7 @@ pub(crate) struct Context {
     pub(crate) metrics: Arc<Metrics>,
     /// Permits for planned moves: this process makes a limited number at a time.
     pub(crate) moves: Arc<Semaphore>,
-    /// Places for requests that wait for locks or turns, in all ranges of this process: half of
+    /// Permits for requests that wait for locks or turns, in all ranges of this process: half of
     /// those of one connection.
     pub(crate) parked: Arc<Semaphore>,
     /// When the process began. Its ranges close at the same times, counted from there.
@@ -66,7 +66,7 @@ impl Context {
     }
 
     /// Whether the journal is known to hold this node's map. If it has lost that map, the streams
-    /// of a later split would open beside their source.
+    /// of a later split would open while their source still serves.
     pub(crate) fn is_map_logged(&self) -> bool {
         let version = self.map.borrow().version;
         self.logged.borrow().reaches(version)
@@ -142,7 +142,7 @@ impl Context {
         }
     }
 
-    /// This node's place among the candidates for the stream, from 0. All adjudicators are
+    /// This node's rank among the candidates for the stream, from 0. All adjudicators are
     /// candidates for the meta stream.
     pub(crate) fn rank(&self, stream: StreamId) -> Option<usize> {
         let map = self.map.borrow();

@@ -1,8 +1,8 @@
 //! The journal nodes that this process knows, and which of them hold a stream.
 //!
-//! Each has a number, which is its place as a replica everywhere in this crate. The founders, with
-//! which the cluster was created, come first and the nearest of them is 0. Others get the next
-//! number when a range map or a log names them.
+//! Each has a number, which is its replica index everywhere in this crate. The founders, with which
+//! the cluster was created, come first and the nearest of them is 0. Others get the next number
+//! when a range map or a log names them.
 
 use std::collections::BTreeSet;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};

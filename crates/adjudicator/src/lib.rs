@@ -69,7 +69,7 @@ use service::AdjudicatorService;
 
 /// Ranges that one process moves to other owners at a time: each of them pauses for some round
 /// trips.
-const MOVES_AT_ONCE: usize = 2;
+const MAX_CONCURRENT_MOVES: usize = 2;
 
 impl From<ConfigError> for ServiceFailure {
     fn from(error: ConfigError) -> Self {
@@ -133,7 +133,7 @@ async fn launch(
         exchange: Exchange::new(env.clone(), registry.clone()),
         outdated: Outdated::default(),
         round_trips: round_trips::RoundTrips::default(),
-        moves: Arc::new(Semaphore::new(MOVES_AT_ONCE)),
+        moves: Arc::new(Semaphore::new(MAX_CONCURRENT_MOVES)),
         // A refusal that waits is an open request. Most of each connection stays free for others.
         parked: Arc::new(Semaphore::new(config.connection_requests / 2)),
         config,

@@ -34,7 +34,7 @@ use crate::registry::{Connection, LinkEvent, LinkMessage, Registry};
 /// Messages of all streams that may wait for one journal node. Each has at most about the bytes of
 /// one batch.
 const QUEUE_MESSAGES: usize = 64;
-/// The most appends and closed timestamps in one message on the wire.
+/// The limit on appends and closed timestamps in one message on the wire.
 const BATCH_MESSAGES: usize = 256;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
@@ -153,7 +153,7 @@ fn appends(
         for message in messages {
             match message {
                 LinkMessage::Append(append) => batch.appends.push(append),
-                LinkMessage::Closure(closure) => batch.closures.push(closure),
+                LinkMessage::Closure(closed_ts) => batch.closures.push(closed_ts),
             }
         }
         batch

@@ -4,8 +4,8 @@
 //! A new owner decides nothing at or below any timestamp of the log (R18), and journal nodes accept
 //! no record that is far ahead of their clocks (R20). So the range cannot be read or written until
 //! the clocks pass that point. Nothing else would be safe: reads would miss acknowledged commits
-//! with later timestamps. Calls that need the stream fail at once with this reason, and the node is
-//! not ready.
+//! with later timestamps. Calls that need the stream fail immediately with this reason, and the
+//! node is not ready.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

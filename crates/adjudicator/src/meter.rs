@@ -1,4 +1,4 @@
-//! Counts the commit requests of a stream, and keeps a random sample of them.
+//! Counts the commit requests of a stream, and keeps a reservoir sample of them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};

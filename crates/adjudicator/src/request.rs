@@ -139,7 +139,7 @@ pub(crate) enum RangeRole {
     Participant(NodeName),
 }
 
-/// What the home of an attempt gets beside the keys of its own range.
+/// What the home of an attempt gets in addition to the keys of its own range.
 pub(crate) struct HomeData {
     /// The encoded write set of all ranges, as the query processor built it.
     pub(crate) payload: Bytes,
@@ -178,7 +178,7 @@ impl AddingWrites {
     }
 }
 
-/// The reply channel of one request: a reserved place in its connection's outgoing queue, so that
+/// The reply channel of one request: a reserved slot in its connection's outgoing queue, so that
 /// answering never waits.
 pub(crate) struct ReplyTo {
     pub(crate) id: u64,
@@ -367,7 +367,7 @@ pub(crate) fn not_ready(why: &str) -> Refused {
     }
 }
 
-/// Refused before any work was spent on it.
+/// Load shedding: refused before any work was spent on it.
 pub(crate) fn overloaded(what: &str, retry_delay_ms: u64) -> Refused {
     Refused {
         retry_delay_ms,
@@ -430,7 +430,7 @@ pub(crate) fn to_wire(refused: &Refusal, node: &NodeName) -> Refused {
     }
 }
 
-/// The memory for requests of one stream that wait for a decision.
+/// Admission control: the memory for requests of one stream that wait for a decision.
 #[derive(Debug)]
 pub(crate) struct Budget {
     used: AtomicUsize,

@@ -12,8 +12,8 @@ use crate::journal_nodes::JournalNodes;
 pub(crate) struct RoundTrips(Mutex<BTreeMap<usize, Duration>>);
 
 impl RoundTrips {
-    /// Records one. A shorter one replaces the known value at once. A longer one may have waited
-    /// behind a sync, so it raises the value gradually.
+    /// Records one. A shorter one replaces the known value immediately. A longer one may have
+    /// waited behind a sync, so it raises the value gradually.
     pub(crate) fn note(&self, journal: usize, took: Duration) {
         let mut all = self.lock();
         let known = all.entry(journal).or_insert(took);

@@ -43,9 +43,9 @@ use crate::{connection, exchange};
 /// The service's role, as status and errors name it.
 pub const ROLE: &str = "adjudicator";
 
-/// The most answers in one message.
+/// The limit on answers in one message.
 const MAX_ANSWERS: usize = 512;
-/// The most bytes of votes in a handover, beside the recent writes.
+/// The limit on votes in a handover, in bytes, in addition to the recent writes.
 const VOTE_BYTES: usize = 128 << 20;
 /// How long a question may wait for a takeover. Then the caller has to ask again.
 const QUESTION_TIMEOUT: Duration = Duration::from_millis(1_800);
@@ -304,8 +304,8 @@ impl Closures for AdjudicatorService {
 }
 
 impl AdjudicatorService {
-    /// Puts the parts of a handover together. Refuses more than [`VOTE_BYTES`] beside the recent
-    /// writes.
+    /// Puts the parts of a handover together. Refuses more than [`VOTE_BYTES`] in addition to the
+    /// recent writes.
     async fn assemble(&self, mut parts: Streaming<HandOverPart>) -> Result<HandedOver, Status> {
         let max_bytes = self.ctx.config.recent_bytes.saturating_add(VOTE_BYTES);
         let mut assembly = Assembly::default();

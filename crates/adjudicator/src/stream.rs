@@ -37,7 +37,7 @@ use crate::registry::{Registry, StreamHandle};
 use crate::request::Budget;
 use task::{Inbox, Task};
 
-/// Events of the journal nodes that may wait. With more, the links wait.
+/// Events of the journal nodes that may wait. With more, the links wait (backpressure).
 const LINK_EVENTS: usize = 1_024;
 /// Requests other than commits that may wait. More are refused as overloaded.
 const QUESTIONS: usize = 1_024;

@@ -119,8 +119,8 @@ pub(crate) async fn locate_or_take_over(
     }
 }
 
-/// Takes over at once, as the successor that the previous owner named: there is no owner to look
-/// for. If another candidate was faster, this one continues like any other.
+/// Takes over immediately, as the successor that the previous owner named: there is no owner to
+/// look for. If another candidate was faster, this one continues like any other.
 pub(crate) async fn take_handed_over(
     ctx: Arc<Context>,
     stream: StreamId,

@@ -22,13 +22,14 @@ pub struct Config {
     /// Memory for the newest entries of each stream, in bytes, about. Subscribers read them from
     /// there. More than 32 streams share what 32 would take.
     pub tail_bytes: usize,
-    /// The most bytes of appends that may wait for the disk. Beyond it, the node stops reading from
-    /// the owners' connections. At least 16 MiB (one message).
+    /// The limit on appends that wait for the disk, in bytes. Beyond it, the node stops reading
+    /// from the owners' connections (backpressure). At least 16 MiB (one message).
     pub queue_bytes: usize,
-    /// The most append messages of one connection that may wait for the disk or for their replies
-    /// to be read.
+    /// The limit on one connection's append messages that wait for the disk or for their replies to
+    /// be read.
     pub connection_queue: usize,
-    /// One write and sync covers about this many bytes of the queue, and at least one message.
+    /// One group commit (a write and a sync) covers about this many bytes of the queue, and at
+    /// least one message.
     pub group_bytes: usize,
     /// The size of one message of a feed or a read in bytes, about. It holds at least one entry.
     pub batch_bytes: usize,
@@ -38,13 +39,13 @@ pub struct Config {
     pub max_ahead_ms: u64,
     /// After this many milliseconds without a write, the node also syncs the mark.
     pub idle_sync_ms: u64,
-    /// The most streams that the node holds.
+    /// The limit on streams on the node.
     pub max_streams: usize,
     /// The directory replaces a lost disk. If it is not registered, or durable data is damaged, the
     /// node starts with a new disk id and an empty log, and counts again when the streams' owners
     /// have rebuilt it. On a sound disk it only makes the start read the whole log.
     pub replace_lost_disk: bool,
-    /// The least age of trimmed entries, in milliseconds. Except in tests, not below the time for
+    /// The minimum age of trimmed entries, in milliseconds. Except in tests, not below the time for
     /// which clients can ask for outcomes (10 minutes).
     pub trim_min_age_ms: u64,
     /// The storage nodes of all regions. An entry is trimmed only when each of them has it in a

@@ -89,7 +89,7 @@ struct JournalState {
     pending: VecDeque<PendingMessage>,
     connections: BTreeMap<u64, Connection>,
     next_connection: u64,
-    closures: RecentClosures,
+    closed_timestamps: RecentClosures,
     commits: CommittedStreams,
     checkpoints: Checkpoints,
     holds: archive::Holds,
@@ -193,7 +193,7 @@ impl Journal {
                 pending: VecDeque::new(),
                 connections: BTreeMap::new(),
                 next_connection: 0,
-                closures: RecentClosures::default(),
+                closed_timestamps: RecentClosures::default(),
                 commits,
                 checkpoints: Checkpoints::new(&config.storage_nodes),
                 holds: archive::Holds::default(),
@@ -264,7 +264,7 @@ impl Journal {
         self.lock().check_serving()
     }
 
-    /// Waits until the queue has room for a message of about `bytes`.
+    /// Backpressure: waits until the queue has room for a message of about `bytes`.
     pub async fn room_for(&self, bytes: usize) -> Result<OwnedSemaphorePermit, KvError> {
         let bytes = u32::try_from(bytes.clamp(1, self.config.queue_bytes)).unwrap_or(u32::MAX);
         let room = self.room.clone().acquire_many_owned(bytes).await;

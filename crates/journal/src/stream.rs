@@ -1,6 +1,6 @@
 //! One stream at this node: the pure [`ReplicaLog`], and the location of its entries.
 //!
-//! Decisions take effect here at once, before they are written. If the disk is full, [`Undo`]
+//! Decisions take effect here immediately, before they are written. If the disk is full, [`Undo`]
 //! reverts the newest ones.
 //!
 //! Invariants: the index has one slot per entry of the log. The tail holds every entry that is not
@@ -299,7 +299,7 @@ impl Stream {
         self.replaced.on_trimmed(last);
     }
 
-    /// Drops the oldest written entries from memory until `limit_bytes` are left.
+    /// Evicts the oldest written entries from memory until `limit_bytes` are left.
     pub fn shrink_tail(&mut self, limit_bytes: usize) {
         let index = &self.index;
         let is_written = |lsn| index.get(lsn).is_some_and(|slot| slot.location.is_placed());

@@ -28,11 +28,11 @@ use meridian_types::mutation::{Rule, is_broken};
 
 use crate::wal::Location;
 
-/// The most bytes that one trimming copies to the base file.
+/// The limit on bytes that one trimming copies to the base file.
 pub const MAX_COPIED_BYTES: u64 = 64 << 20;
 /// Copying one part in this many of a segment costs less than keeping the segment for it.
 const CHEAP_PART: u64 = 64;
-/// The most bytes that one trimming frees.
+/// The limit on bytes that one trimming frees.
 pub const MAX_FREED_BYTES: u64 = 4 << 30;
 
 /// What decides how far a stream can be trimmed.
@@ -114,7 +114,7 @@ impl TrimCandidates {
     }
 
     /// The segment in which the needed part of a busy log begins. Its entries soon become old, so
-    /// it is left to a later pass: copying them would write much of the log a second time.
+    /// it is left to a later pass: copying them would rewrite much of the log.
     fn expiring(&self) -> Option<u32> {
         let first_kept = self.first_kept();
         if !self.sizes.contains_key(&first_kept) {

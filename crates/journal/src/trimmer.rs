@@ -31,8 +31,8 @@ use crate::wal::{
     verify_segment,
 };
 
-/// Entries that are copied at once. Bounds the memory that a copy takes.
-const COPIED_AT_ONCE: usize = 256;
+/// Entries that are copied in one batch. Bounds the memory that a copy takes.
+const COPY_BATCH_ENTRIES: usize = 256;
 /// The bytes that one pass verifies, about.
 const VERIFIED_BYTES: u64 = 512 << 20;
 /// An empty file that exists while the cluster has replication slots. After a restart, the node
@@ -293,7 +293,7 @@ impl Trimmer {
                 file.add(&Body::Promise(id, epoch, owner))?;
             }
             let mut moved = Vec::with_capacity(kept.entries.len());
-            for part in kept.entries.chunks(COPIED_AT_ONCE) {
+            for part in kept.entries.chunks(COPY_BATCH_ENTRIES) {
                 let bodies = self.journal.read_back(id, part).map_err(TrimError::Fatal)?;
                 for ((position, from), body) in part.iter().zip(bodies) {
                     let to = file.add(&body)?;

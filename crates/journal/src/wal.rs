@@ -12,8 +12,8 @@
 //! Invariants: everything before `end` is durable, and after it a segment that takes records
 //! has only zeros. A group lies in one segment.
 //!
-//! Space is allocated before a group is written, so a full disk usually shows while nothing of the
-//! group is on disk. Where a file system cannot allocate ahead, or copies on write, the partial
+//! Space is preallocated before a group is written, so a full disk usually shows while nothing of
+//! the group is on disk. Where a file system cannot preallocate, or is copy-on-write, the partial
 //! write is overwritten with zeros.
 
 mod active;
@@ -164,7 +164,8 @@ impl Wal {
         Ok(group)
     }
 
-    /// Starts a new segment with room for the group. Everything before it is already durable.
+    /// Rolls over to a new segment with room for the group. Everything before it is already
+    /// durable.
     fn roll(&mut self, group: &Group) -> Result<(), WriteError> {
         let header = Header {
             label: self.label.clone(),
@@ -224,8 +225,8 @@ impl Wal {
     fn advance_mark(&mut self) -> Result<(), WriteError> {
         match self.mark.advance(self.end) {
             Ok(()) => Ok(()),
-            // An old mark is still valid. The blocks of the mark exist, but a file system that
-            // copies on write may need new ones.
+            // An old mark is still valid. The blocks of the mark exist, but a copy-on-write file
+            // system may need new ones.
             Err(error) if is_full(&error) => Ok(()),
             Err(error) => Err(failed("write", MARK_FILE, error)),
         }

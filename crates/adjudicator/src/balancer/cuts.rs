@@ -43,9 +43,9 @@ impl Sample {
         regions.into_iter().find_map(|(region, _)| {
             let (begin, end) = self.stretch_of(region)?;
             // A few strays before the stretch are not worth a range.
-            let is_inside = |place: &usize| *place.min(&(self.0.len() - place)) >= LEAST_EVIDENCE;
-            let mut places = [begin, end].into_iter().filter(is_inside);
-            Some((places.find_map(|place| self.cut_before(place))?, region))
+            let is_inside = |index: &usize| *index.min(&(self.0.len() - index)) >= LEAST_EVIDENCE;
+            let mut indices = [begin, end].into_iter().filter(is_inside);
+            Some((indices.find_map(|index| self.cut_before(index))?, region))
         })
     }
 
@@ -53,15 +53,15 @@ impl Sample {
     /// table only if no other key does that.
     pub(super) fn median(&self) -> Option<Key> {
         let all = Some(self.0.len()).filter(|all| *all >= LEAST_EVIDENCE)?;
-        let places = (0..all / 6).flat_map(|away| [all / 2 - away, all / 2 + away]);
-        let cuts = places.filter_map(|place| self.cut_before(place));
+        let indices = (0..all / 6).flat_map(|away| [all / 2 - away, all / 2 + away]);
+        let cuts = indices.filter_map(|index| self.cut_before(index));
         cuts.min_by_key(|cut| TableKey::parse(cut.as_ref()).is_some_and(|cut| !cut.rest.is_empty()))
     }
 
     /// Whether at most a fifth of the requests lie between two keys.
     pub(super) fn are_near(&self, a: &Key, b: &Key) -> bool {
-        let place = |key: &Key| self.0.partition_point(|sample| sample.first < key.0);
-        place(a).abs_diff(place(b)) <= self.0.len() / 5
+        let index = |key: &Key| self.0.partition_point(|sample| sample.first < key.0);
+        index(a).abs_diff(index(b)) <= self.0.len() / 5
     }
 
     /// The neighbouring requests in which the region leads by most (Kadane's algorithm).
@@ -84,8 +84,8 @@ impl Sample {
     /// The shortest key between two neighbours, or for SQL the key of a table or row. `None` if
     /// more than a tenth of the requests would then need both ranges, which costs more than a split
     /// gains.
-    fn cut_before(&self, place: usize) -> Option<Key> {
-        let (before, after) = self.0.split_at_checked(place)?;
+    fn cut_before(&self, index: usize) -> Option<Key> {
+        let (before, after) = self.0.split_at_checked(index)?;
         let right = Key(after.first()?.first.clone());
         let (crossing, left): (Vec<_>, Vec<_>) = before.iter().partition(|sample| sample.last >= right.0);
         let left = Key(left.iter().map(|sample| &sample.last).max()?.clone());
@@ -103,7 +103,7 @@ impl Sample {
     }
 
     /// Whether a cut is worth it for the requests of one table alone. So a table that is little
-    /// used, or written together with its indexes, stays whole beside busier ones.
+    /// used, or written together with its indexes, stays whole next to busier ones.
     fn gains_from_cut(&self, table: &[u8], cut: &Key) -> bool {
         let own = self.0.iter().filter(|sample| sample.first.starts_with(table));
         let (before, after): (Vec<_>, Vec<_>) = own.partition(|sample| sample.first < cut.0);

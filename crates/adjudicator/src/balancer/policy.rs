@@ -95,8 +95,8 @@ impl Policy {
         let cluster = Cluster::new(map, load, map.entries.len() < self.max_ranges(map))?;
         self.remember(&cluster);
         let mut due = Vec::new();
-        for (place, range) in cluster.ranges.iter().enumerate() {
-            let before = cluster.ranges[..place].last().filter(|_| may_merge);
+        for (index, range) in cluster.ranges.iter().enumerate() {
+            let before = cluster.ranges[..index].last().filter(|_| may_merge);
             let for_writers = cluster.follow_writers(range);
             let priority = (for_writers.is_some(), range.rate);
             let proposal = for_writers

@@ -27,7 +27,7 @@ use crate::request::{CommitWork, HomeData, RangeRole, ReplyTo, refusal, wrong_ep
 
 pub(super) use locks::check_locks;
 
-/// The memory for a key, or for a read to check, beside its bytes.
+/// The memory overhead of a key, or of a read to check.
 const KEY_OVERHEAD_BYTES: usize = 80;
 
 /// A request that passed the checks.

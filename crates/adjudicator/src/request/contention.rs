@@ -1,4 +1,5 @@
-//! What a request has met at the owner. Its answer names that, for the statistics of SQL nodes.
+//! The contention that a request has met at the owner. Its answer names that, for the statistics of
+//! SQL nodes.
 
 use bytes::Bytes;
 use meridian_rpc::v1::LockDelay;

@@ -74,7 +74,7 @@ pub(super) struct WaitingRead {
 #[derive(Default)]
 pub(super) struct AnsweredReads {
     pub(super) reads: Vec<WaitingRead>,
-    pub(super) closure: Option<Closure>,
+    pub(super) closed_ts: Option<Closure>,
 }
 
 impl Closing {
@@ -197,8 +197,8 @@ impl Closing {
         adjudication: &mut Adjudication,
     ) -> Option<(WaitingRead, Option<Closure>)> {
         let through = question.at;
-        let closure = self.close_on_demand(adjudication);
-        let waits = closed(closure.as_ref()) < through
+        let closed_ts = self.close_on_demand(adjudication);
+        let waits = closed(closed_ts.as_ref()) < through
             && self.is_held_back(through, adjudication)
             && self.waiting_reads.len() < MAX_WAITING_READS;
         let read = WaitingRead {
@@ -211,7 +211,7 @@ impl Closing {
             self.waiting_reads.push(read);
             return None;
         }
-        Some((read, closure))
+        Some((read, closed_ts))
     }
 
     /// Whether an open prepare or another stream's floor keeps the range from being closed through
@@ -236,13 +236,13 @@ impl Closing {
         if self.waiting_reads.is_empty() || !is_serving || !is_due {
             return AnsweredReads::default();
         }
-        let closure = self.close_on_demand(adjudication);
-        let closed = closed(closure.as_ref());
+        let closed_ts = self.close_on_demand(adjudication);
+        let closed = closed(closed_ts.as_ref());
         let (reads, waiting) = std::mem::take(&mut self.waiting_reads)
             .into_iter()
             .partition(|read| read.through <= closed || read.until <= at);
         self.waiting_reads = waiting;
-        AnsweredReads { reads, closure }
+        AnsweredReads { reads, closed_ts }
     }
 
     /// The owner stops: the waiting reads get no answer and ask again.
@@ -271,16 +271,16 @@ impl Closing {
         }
         let now = self.ctx.now();
         let lead = self.lead(now);
-        let Some(closure) = self.close(now, lead.close, adjudication) else {
+        let Some(closed_ts) = self.close(now, lead.close, adjudication) else {
             return;
         };
-        let closure = to_wire(closure);
+        let closed_ts = to_wire(closed_ts);
         for (journal, link) in links.iter_mut().enumerate() {
             if replication.is_replica(journal) && (is_for_all || self.lead_meter.is_read(journal, now)) {
-                link.closure = Some(closure.clone());
+                link.closed_ts = Some(closed_ts.clone());
             }
         }
-        self.last = Some(closure);
+        self.last = Some(closed_ts);
         self.next_at = self.ctx.next_tick(lead.interval);
     }
 
@@ -295,12 +295,12 @@ impl Closing {
 
     /// Closes as far as the adjudication allows now.
     fn close(&mut self, now: Interval, lead: Duration, adjudication: &mut Adjudication) -> Option<Closure> {
-        let closure = adjudication.close(now, lead)?;
+        let closed_ts = adjudication.close(now, lead)?;
         tracing::trace!(
-            target: events::TARGET, event = "closed", stream = self.stream.0, range = closure.range.0,
-            epoch = closure.epoch.0, x = closure.x.0, after = ?closure.after
+            target: events::TARGET, event = "closed", stream = self.stream.0, range = closed_ts.range.0,
+            epoch = closed_ts.epoch.0, x = closed_ts.x.0, after = ?closed_ts.after
         );
-        Some(closure)
+        Some(closed_ts)
     }
 
     /// The streams whose owners are to be asked now to raise their floors, and how far (R19).
@@ -349,19 +349,19 @@ impl Closing {
 }
 
 /// The timestamp of a `Closure`; zero without one.
-pub(super) fn closed(closure: Option<&Closure>) -> Timestamp {
-    closure.map_or(Timestamp::ZERO, |closure| closure.x)
+pub(super) fn closed(closed_ts: Option<&Closure>) -> Timestamp {
+    closed_ts.map_or(Timestamp::ZERO, |closed_ts| closed_ts.x)
 }
 
-pub(super) fn to_wire(closure: Closure) -> internal::Closure {
+pub(super) fn to_wire(closed_ts: Closure) -> internal::Closure {
     let position = |(stream, lsn): (StreamId, Lsn)| StreamLsn {
         stream: stream.0,
         lsn: lsn.0,
     };
     internal::Closure {
-        range: closure.range.0,
-        epoch: closure.epoch.0,
-        closed: closure.x.0,
-        after: closure.after.into_iter().map(position).collect(),
+        range: closed_ts.range.0,
+        epoch: closed_ts.epoch.0,
+        closed: closed_ts.x.0,
+        after: closed_ts.after.into_iter().map(position).collect(),
     }
 }

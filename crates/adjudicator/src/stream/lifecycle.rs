@@ -29,7 +29,8 @@ pub(super) use placement::Placement;
 use crate::takeover::FencePlan;
 
 /// How long an owner that not all journal nodes accept waits before it considers to fence again.
-/// The pause doubles while that gains nothing. Also how long records in flight may delay the fence.
+/// The pause backs off exponentially while that gains nothing. Also how long records in flight may
+/// delay the fence.
 const REFENCE_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_REFENCE_PAUSE: Duration = Duration::from_secs(5);
 

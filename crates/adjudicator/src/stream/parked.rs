@@ -1,6 +1,6 @@
 //! Requests whose answers wait for the lock table, or for votes. No I/O.
 //!
-//! Each keeps a place in its connection. So that they never starve commits, they also need room in
+//! Each keeps a slot in its connection. So that they never starve commits, they also need room in
 //! [`Context::parked`](crate::context::Context::parked).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ pub(super) struct Parked<T> {
     pub(super) _room: OwnedSemaphorePermit,
 }
 
-/// A request with a place in the queues of the lock table.
+/// A request in the queues of the lock table.
 pub(super) enum Queued {
     Locks(LockCall),
     Turn(LostConflict),

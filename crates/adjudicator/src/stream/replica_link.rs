@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::registry::{Connection, ConnectionId, LinkMessage};
 
-/// At such a distance, handling one more message takes about as long as its way.
+/// At such a distance, handling one more message takes about as long as its transit.
 const NEAR_ROUND_TRIP: Duration = Duration::from_micros(300);
 /// A longer round trip is near too while commits take this many times as long, as on a busy owner.
 const NEAR_TRIPS_IN_A_COMMIT: u32 = 4;
@@ -29,13 +29,13 @@ pub(crate) struct SentAppend {
     pub(crate) at: Instant,
 }
 
-/// The way to one journal node.
+/// The link to one journal node.
 #[derive(Default)]
 pub(crate) struct ReplicaLink {
     connection: Option<Connection>,
     sent: VecDeque<SentAppend>,
     /// The newest closed timestamp that was not sent to this node yet.
-    pub(crate) closure: Option<Closure>,
+    pub(crate) closed_ts: Option<Closure>,
     /// The node is to learn now what is committed, even if nothing waits for that there.
     pub(crate) is_announcement_due: bool,
     /// The node refused an append for a reason of its own (a full disk, a clock): send nothing
@@ -87,15 +87,15 @@ impl ReplicaLink {
     }
 
     /// Sends the newest closed timestamp if the node does not have it yet and there is room.
-    pub(crate) fn send_closure(&mut self, now: Instant) {
-        let Some(closure) = &self.closure else {
+    pub(crate) fn send_closed_ts(&mut self, now: Instant) {
+        let Some(closed_ts) = &self.closed_ts else {
             return;
         };
         let Some(permit) = self.reserve(now) else {
             return;
         };
-        permit.send(LinkMessage::Closure(closure.clone()));
-        self.closure = None;
+        permit.send(LinkMessage::Closure(closed_ts.clone()));
+        self.closed_ts = None;
     }
 
     pub(crate) fn has_append_in_flight(&self) -> bool {
@@ -126,7 +126,8 @@ impl ReplicaLink {
         self.sent.drain(..replies.min(self.sent.len()));
     }
 
-    /// Whether the way to this node is known to add next to nothing to a commit that takes so long.
+    /// Whether the latency to this node is known to add next to nothing to a commit that takes so
+    /// long.
     pub(crate) fn is_near(&self, commit: Duration) -> bool {
         let limit = (commit / NEAR_TRIPS_IN_A_COMMIT).clamp(NEAR_ROUND_TRIP, FAR_ROUND_TRIP);
         self.fastest_reply.is_some_and(|fastest| fastest < limit)

@@ -1,4 +1,4 @@
-//! A standby reads the log of a busy stream, so that a takeover has little left to read, however
+//! A standby tails the log of a busy stream, so that a takeover has little left to read, however
 //! many commits are recent.
 //!
 //! ```text

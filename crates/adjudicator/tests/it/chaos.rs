@@ -14,7 +14,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tokio::time::{sleep, timeout};
 
-use super::closures::check_closures;
+use super::closures::check_closed_timestamps;
 use super::cluster::{Cluster, Decider, STREAM, Txn};
 use super::outcomes::attempt_outcome;
 
@@ -211,7 +211,7 @@ impl Run {
             assert_eq!(answer.outcome(), expected, "I9");
         }
         self.check_first_committer_wins(&commits);
-        check_closures(&self.cluster);
+        check_closed_timestamps(&self.cluster);
         (acknowledged, epoch)
     }
 

@@ -13,21 +13,21 @@ use super::cluster::{Cluster, REGION, STREAM, Txn};
 
 /// Checks R13 for everything in the journal nodes: each commit at or below a closed timestamp is at
 /// or before the lsn that it names.
-pub fn check_closures(cluster: &Cluster) -> usize {
+pub fn check_closed_timestamps(cluster: &Cluster) -> usize {
     let log = cluster.journals[0].entries();
     let mut checked = 0;
     for journal in &cluster.journals {
-        for closure in journal.closures() {
-            let after = closure
+        for closed_ts in journal.closed_timestamps() {
+            let after = closed_ts
                 .after
                 .iter()
                 .find(|after| after.stream == 1)
                 .map_or(0, |after| after.lsn);
             for entry in log.iter().filter(|entry| entry.kind() == Kind::Commit) {
-                let is_below = entry.timestamp <= closure.closed;
+                let is_below = entry.timestamp <= closed_ts.closed;
                 assert!(
                     !is_below || entry.lsn <= after,
-                    "{closure:?} misses {} at {}",
+                    "{closed_ts:?} misses {} at {}",
                     entry.lsn,
                     entry.timestamp
                 );
@@ -37,7 +37,7 @@ pub fn check_closures(cluster: &Cluster) -> usize {
                 .filter(|entry| matches!(entry.kind(), Kind::Lease | Kind::Opened));
             let lease_end = leased.map(|entry| entry.timestamp).max().unwrap();
             assert!(
-                closure.closed <= lease_end,
+                closed_ts.closed <= lease_end,
                 "a closed timestamp is above the durable lease"
             );
             checked += 1;
@@ -46,7 +46,7 @@ pub fn check_closures(cluster: &Cluster) -> usize {
     checked
 }
 
-async fn commits_and_closures(lead: Lead) {
+async fn commits_and_closed_timestamps(lead: Lead) {
     let config = Config {
         lead,
         closed_interval_ms: 3,
@@ -77,8 +77,11 @@ async fn commits_and_closures(lead: Lead) {
         }
     }
     sleep(Duration::from_millis(100)).await;
-    assert!(check_closures(&cluster) > 300);
-    let all = cluster.journals.iter().map(|journal| journal.closures().len());
+    assert!(check_closed_timestamps(&cluster) > 300);
+    let all = cluster
+        .journals
+        .iter()
+        .map(|journal| journal.closed_timestamps().len());
     assert!(
         all.min().unwrap() > 60,
         "every journal node receives closed timestamps"
@@ -89,18 +92,18 @@ async fn commits_and_closures(lead: Lead) {
     decider
         .commit(&Txn::writing(cluster.new_txn(), cluster.now(), "a"))
         .await;
-    check_closures(&cluster);
+    check_closed_timestamps(&cluster);
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_commit_appears_below_a_closure() {
-    commits_and_closures(Lead::Fixed { ms: 0 }).await;
-    commits_and_closures(Lead::Fixed { ms: 30 }).await;
-    commits_and_closures(Config::default().lead).await;
+async fn no_commit_appears_below_a_closed_timestamp() {
+    commits_and_closed_timestamps(Lead::Fixed { ms: 0 }).await;
+    commits_and_closed_timestamps(Lead::Fixed { ms: 30 }).await;
+    commits_and_closed_timestamps(Config::default().lead).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_gets_one_closure_for_each_request_and_ends_with_the_adjudicator() {
+async fn a_stream_gets_one_closed_timestamp_for_each_request_and_ends_with_the_adjudicator() {
     let mut cluster = Cluster::start(&["a1"]).await;
     cluster.locate("a1").await;
     let now = cluster.now();
@@ -153,8 +156,8 @@ async fn journal_nodes_learn_of_a_commit_at_once_only_where_something_may_wait_f
     ];
     for (region, waits, at_once) in cases {
         // Begin right after the range was closed periodically.
-        let closures = cluster.journals[0].closures().len();
-        let is_closed = |cluster: &Cluster| cluster.journals[0].closures().len() > closures;
+        let closed_timestamps = cluster.journals[0].closed_timestamps().len();
+        let is_closed = |cluster: &Cluster| cluster.journals[0].closed_timestamps().len() > closed_timestamps;
         cluster.until("a closed timestamp", is_closed).await;
         let mut decider = cluster.open_from(region, "a1", epoch).await;
         let txn = Txn::writing(cluster.new_txn(), cluster.now(), "k");
@@ -190,7 +193,10 @@ async fn closing_on_demand_renews_the_lease_of_an_idle_range_first() {
     assert_eq!(cluster.journals[0].count(Kind::Lease), leases + 1);
     sleep(Duration::from_millis(10)).await;
     for journal in &cluster.journals {
-        let newest = journal.closures().last().map(|closure| closure.closed);
+        let newest = journal
+            .closed_timestamps()
+            .last()
+            .map(|closed_ts| closed_ts.closed);
         assert!(newest >= Some(now.0), "sent to every journal node");
     }
     let past = cluster.close_through("a1", Timestamp(now.0 - 1_000)).await;
@@ -202,7 +208,7 @@ async fn closing_on_demand_renews_the_lease_of_an_idle_range_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn closures_on_demand_reach_further_ahead_while_the_range_is_not_written() {
+async fn closed_timestamps_on_demand_reach_further_ahead_while_the_range_is_not_written() {
     let config = Config {
         lead: Lead::Fixed { ms: 0 },
         ..Config::default()
@@ -239,7 +245,7 @@ async fn closures_on_demand_reach_further_ahead_while_the_range_is_not_written()
     let closed = cluster.close_through("a1", Timestamp(0)).await.closed;
     let commit = Txn::writing(cluster.new_txn(), cluster.now(), "k");
     assert!(decider.commit(&commit).await.commit > closed);
-    check_closures(&cluster);
+    check_closed_timestamps(&cluster);
 }
 
 #[tokio::test(start_paused = true)]

@@ -433,10 +433,10 @@ async fn random_faults_never_contradict_an_answer_across_ranges() {
         println!("{counts:?}");
         all.across += counts.across;
         all.single += counts.single;
-        all.closures += counts.closures;
+        all.closed_timestamps += counts.closed_timestamps;
     }
     assert!(
-        all.across > 3 * seeds as usize && all.single > 3 * seeds as usize && all.closures > 100,
+        all.across > 3 * seeds as usize && all.single > 3 * seeds as usize && all.closed_timestamps > 100,
         "too little happened: {all:?}"
     );
 }

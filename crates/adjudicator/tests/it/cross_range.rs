@@ -270,7 +270,7 @@ async fn a_traced_commit_reports_how_long_each_step_took() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_participants_closure_waits_for_the_record_of_the_home() {
+async fn a_participants_closed_timestamp_waits_for_the_record_of_the_home() {
     let mut world = World::start().await;
     let txn = world.txn("a", "x");
     let committed = world.commit(&txn).await;
@@ -278,13 +278,13 @@ async fn a_participants_closure_waits_for_the_record_of_the_home() {
     let closed = world.close_other("a2").await.closed;
     assert!(closed >= committed.commit);
     sleep(Duration::from_millis(5)).await;
-    let closure = world.cluster.journals[0].closure_of(OTHER).unwrap();
-    let of_home = closure.after.iter().find(|after| after.stream == HOME).unwrap();
-    assert!(of_home.lsn >= committed.lsn, "R13: {closure:?}");
+    let closed_ts = world.cluster.journals[0].closed_ts_of(OTHER).unwrap();
+    let of_home = closed_ts.after.iter().find(|after| after.stream == HOME).unwrap();
+    assert!(of_home.lsn >= committed.lsn, "R13: {closed_ts:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_open_vote_holds_its_keys_and_the_closures_of_the_range() {
+async fn an_open_vote_holds_its_keys_and_the_closed_timestamps_of_the_range() {
     let mut world = World::start().await;
     let closed_before = world.close_other("a2").await.closed;
     let txn = world.txn("a", "x");
@@ -310,7 +310,7 @@ async fn an_open_vote_holds_its_keys_and_the_closures_of_the_range() {
     world
         .cluster
         .until("the home was asked", |cluster| {
-            let closed = cluster.journals[0].closure_of(OTHER).unwrap().closed;
+            let closed = cluster.journals[0].closed_ts_of(OTHER).unwrap().closed;
             closed > txn.start.0 + 100_000_000
         })
         .await;
@@ -418,7 +418,7 @@ async fn a_successor_closes_only_after_the_other_streams_have_raised_their_floor
     world.cluster.kill("a2").await;
     world.other = world.cluster.decider_of("a1", OTHER).await;
     let asked = Instant::now();
-    let closure = loop {
+    let closed_ts = loop {
         let answer = world.close_other("a1").await;
         if answer.closed >= committed.commit {
             break answer.closure.unwrap();
@@ -426,10 +426,10 @@ async fn a_successor_closes_only_after_the_other_streams_have_raised_their_floor
         assert!(asked.elapsed() < Duration::from_secs(5), "never closed");
         sleep(Duration::from_millis(10)).await;
     };
-    let of_home = closure.after.iter().find(|after| after.stream == HOME);
+    let of_home = closed_ts.after.iter().find(|after| after.stream == HOME);
     assert!(
         of_home.is_some_and(|after| after.lsn >= committed.lsn),
-        "R19: {closure:?}"
+        "R19: {closed_ts:?}"
     );
 }
 

@@ -38,7 +38,7 @@ struct Inner {
     is_rejoining: bool,
     logs: BTreeMap<u64, Log>,
     connected: BTreeMap<String, usize>,
-    closures: Vec<Closure>,
+    closed_timestamps: Vec<Closure>,
     delay: Duration,
     read_delay: Duration,
     appends: u64,
@@ -69,7 +69,7 @@ impl FakeJournal {
             is_rejoining: false,
             logs: BTreeMap::new(),
             connected: BTreeMap::new(),
-            closures: Vec::new(),
+            closed_timestamps: Vec::new(),
             delay: Duration::ZERO,
             read_delay: Duration::ZERO,
             appends: 0,
@@ -168,10 +168,13 @@ impl FakeJournal {
     }
 
     /// The last closed timestamp of a range that arrived here.
-    pub fn closure_of(&self, range: u64) -> Option<Closure> {
+    pub fn closed_ts_of(&self, range: u64) -> Option<Closure> {
         let inner = self.lock();
-        let of_range = inner.closures.iter().rev();
-        of_range.clone().find(|closure| closure.range == range).cloned()
+        let of_range = inner.closed_timestamps.iter().rev();
+        of_range
+            .clone()
+            .find(|closed_ts| closed_ts.range == range)
+            .cloned()
     }
 
     pub fn count(&self, kind: Kind) -> usize {
@@ -206,8 +209,8 @@ impl FakeJournal {
         self.lock().is_rejoining
     }
 
-    pub fn closures(&self) -> Vec<Closure> {
-        self.lock().closures.clone()
+    pub fn closed_timestamps(&self) -> Vec<Closure> {
+        self.lock().closed_timestamps.clone()
     }
 
     pub fn appends(&self) -> u64 {
@@ -343,7 +346,7 @@ impl FakeJournal {
                 .into_iter()
                 .map(|append| self.append_one(&owner, append))
                 .collect();
-            self.lock().closures.extend(batch.closures);
+            self.lock().closed_timestamps.extend(batch.closures);
             self.committed.send_replace(());
             if !answers.is_empty()
                 && replies

@@ -27,10 +27,10 @@ async fn an_idle_range_lets_its_lease_lapse_and_appends_nothing() {
         cluster.journals[0].appends(),
         cluster.journals[0].count(Kind::Lease),
     );
-    let closures = cluster.journals[0].closures().len();
+    let closed_timestamps = cluster.journals[0].closed_timestamps().len();
     sleep(Duration::from_secs(600)).await;
     assert_eq!(cluster.journals[0].appends(), appends, "no appends, no syncs");
-    assert_eq!(cluster.journals[0].closures().len(), closures);
+    assert_eq!(cluster.journals[0].closed_timestamps().len(), closed_timestamps);
     assert!(cluster.status("a1").lease_end < cluster.now().0);
 
     let asked = Instant::now();

@@ -122,10 +122,10 @@ async fn next_closure(cluster: &Cluster, range: u64) -> Closure {
     loop {
         let batch = feed.message().await.unwrap().expect("the feed ended");
         for event in batch.events {
-            if let Some(feed_event::Event::Closure(closure)) = event.event
-                && closure.range == range
+            if let Some(feed_event::Event::Closure(closed_ts)) = event.event
+                && closed_ts.range == range
             {
-                return closure;
+                return closed_ts;
             }
         }
     }
@@ -166,11 +166,11 @@ async fn a_split_ends_the_old_stream_and_keeps_its_promises() {
         let ranges = cluster.adjudicators["a1"].started.service.status().ranges;
         let range = ranges.iter().find(|range| range.stream == stream).unwrap();
         assert!(range.window_low >= origin.floor.0 && range.floor >= origin.floor.0);
-        let closure = next_closure(&cluster, stream).await;
+        let closed_ts = next_closure(&cluster, stream).await;
         let last = origin.after[0].1.0;
         assert!(
-            closure.after.contains(&StreamLsn { stream: 1, lsn: last }),
-            "{closure:?}"
+            closed_ts.after.contains(&StreamLsn { stream: 1, lsn: last }),
+            "{closed_ts:?}"
         );
     }
     let shown = cluster.adjudicators["a1"].started.service.status().ranges;

@@ -24,8 +24,8 @@ use crate::disk;
 use crate::stream::{Acked, OwnerInfo, Replicas, Stream, Undo};
 use crate::wal::format::Body;
 
-/// The most streams that one closed timestamp may depend on. It can depend on every stream that has
-/// ever ended, and a node holds at most this many (`max_streams`).
+/// The limit on streams that one closed timestamp may depend on. It can depend on every stream that
+/// has ever ended, and a node holds at most this many (`max_streams`).
 const MAX_DEPENDENCIES: usize = 100_000;
 /// The longest name of an owner in bytes.
 pub const MAX_OWNER_BYTES: usize = 255;
@@ -79,9 +79,11 @@ impl Journal {
             state.commits.note(*stream);
         }
         let mut progress = !decided.committed.is_empty() || !batch.closures.is_empty();
-        for closure in batch.closures {
-            if closure.after.len() <= MAX_DEPENDENCIES {
-                state.closures.push(from_wire(closure), self.config.max_streams);
+        for closed_ts in batch.closures {
+            if closed_ts.after.len() <= MAX_DEPENDENCIES {
+                state
+                    .closed_timestamps
+                    .push(from_wire(closed_ts), self.config.max_streams);
             }
         }
         let was_idle = state.pending.is_empty();
@@ -530,12 +532,12 @@ fn positions(entries: &[Entry]) -> Vec<Position> {
         .collect()
 }
 
-fn from_wire(closure: internal::Closure) -> Closure {
+fn from_wire(closed_ts: internal::Closure) -> Closure {
     Closure {
-        range: RangeId(closure.range),
-        epoch: Epoch(closure.epoch),
-        x: Timestamp(closure.closed),
-        after: closure
+        range: RangeId(closed_ts.range),
+        epoch: Epoch(closed_ts.epoch),
+        x: Timestamp(closed_ts.closed),
+        after: closed_ts
             .after
             .into_iter()
             .map(|after| (StreamId(after.stream), Lsn(after.lsn)))

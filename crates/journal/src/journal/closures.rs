@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use meridian_protocol::closing::Closure;
 use meridian_types::RangeId;
 
-/// The most closed timestamps kept per range. A subscriber that is further behind misses some,
+/// The limit on closed timestamps kept per range. A subscriber that is further behind misses some,
 /// which later ones imply.
 const KEPT_PER_RANGE: usize = 16;
-/// The most dependencies that all kept closed timestamps may have together (64 MiB). Beyond it, the
-/// node drops old ones of the range, and then the new one.
+/// The limit on dependencies of all kept closed timestamps together (64 MiB). Beyond it, the node
+/// drops old ones of the range, and then the new one.
 const MAX_KEPT_DEPENDENCIES: usize = 4 << 20;
 
 /// The newest closed timestamps of each range, numbered in order of arrival.
@@ -23,12 +23,12 @@ pub struct RecentClosures {
 
 impl RecentClosures {
     /// Adds a closed timestamp. Drops it if there are already `max_ranges` other ranges.
-    pub fn push(&mut self, closure: Closure, max_ranges: usize) {
-        if self.by_range.len() >= max_ranges && !self.by_range.contains_key(&closure.range) {
+    pub fn push(&mut self, closed_ts: Closure, max_ranges: usize) {
+        if self.by_range.len() >= max_ranges && !self.by_range.contains_key(&closed_ts.range) {
             return;
         }
-        let kept = self.by_range.entry(closure.range).or_default();
-        let room = MAX_KEPT_DEPENDENCIES.saturating_sub(closure.after.len());
+        let kept = self.by_range.entry(closed_ts.range).or_default();
+        let room = MAX_KEPT_DEPENDENCIES.saturating_sub(closed_ts.after.len());
         while (kept.len() >= KEPT_PER_RANGE || self.dependencies > room)
             && let Some((_, oldest)) = kept.pop_front()
         {
@@ -38,8 +38,8 @@ impl RecentClosures {
             return;
         }
         self.arrived += 1;
-        self.dependencies += closure.after.len();
-        kept.push_back((self.arrived, closure));
+        self.dependencies += closed_ts.after.len();
+        kept.push_back((self.arrived, closed_ts));
     }
 
     /// The closed timestamps of the `wanted` ranges after number `seen`, and the newest number.
@@ -53,7 +53,10 @@ impl RecentClosures {
             .collect();
         newer.sort_unstable_by_key(|(number, _)| *number);
         (
-            newer.into_iter().map(|(_, closure)| closure.clone()).collect(),
+            newer
+                .into_iter()
+                .map(|(_, closed_ts)| closed_ts.clone())
+                .collect(),
             self.arrived,
         )
     }

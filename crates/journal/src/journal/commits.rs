@@ -10,7 +10,7 @@ use meridian_types::{Lsn, Position, RangeId, StreamId};
 
 use super::Journal;
 
-/// The most positions in one message.
+/// The limit on positions in one message.
 const MAX_POSITIONS: usize = 4_096;
 
 /// Each stream once, ordered by the last rise of its committed position.
@@ -44,7 +44,7 @@ impl CommittedStreams {
 #[derive(Default)]
 pub struct Seen {
     commits: u64,
-    closures: u64,
+    closed_timestamps: u64,
 }
 
 impl Journal {
@@ -64,9 +64,10 @@ impl Journal {
                 on_committed(id, stream.log.committed());
             }
         }
-        let closures;
-        (closures, seen.closures) = state.closures.after(seen.closures, wanted);
-        Ok(closures)
+        let closed_timestamps;
+        (closed_timestamps, seen.closed_timestamps) =
+            state.closed_timestamps.after(seen.closed_timestamps, wanted);
+        Ok(closed_timestamps)
     }
 
     /// The committed positions that rose after number `seen`, for the `wanted` streams, and the

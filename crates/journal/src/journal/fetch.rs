@@ -12,7 +12,7 @@ use crate::wal::format::Body;
 
 /// The approximate size of an entry in a message without its payload, in bytes.
 const OVERHEAD_BYTES: usize = 64;
-/// The most entries in one batch.
+/// The limit on entries in one batch.
 const MAX_ENTRIES: usize = 4_096;
 
 /// The result of reading a stream.

@@ -209,7 +209,8 @@ fn the_node_stops_when_its_writer_is_dropped() {
     assert!(journal.failure().is_some() && journal.stopped().is_cancelled());
 }
 
-/// An append that needs no sync is answered at once, but not before an earlier one that needs it.
+/// An append that needs no sync is answered immediately, but not before an earlier one that needs
+/// it.
 #[test]
 fn replies_have_the_order_of_the_appends() {
     const ROUNDS: u64 = 3_000;
@@ -262,27 +263,27 @@ fn replies_have_the_order_of_the_appends() {
 /// The memory for closed timestamps is bounded, whatever an owner sends. The newest of each range
 /// are kept.
 #[test]
-fn the_dependencies_of_closures_are_bounded() {
-    let mut closures = RecentClosures::default();
+fn the_dependencies_of_closed_timestamps_are_bounded() {
+    let mut closed_timestamps = RecentClosures::default();
     let after: Vec<(StreamId, Lsn)> = (0..10_000).map(|stream| (StreamId(stream), Lsn(1))).collect();
     for round in 1..=3 {
         for range in 0..1_000 {
-            let closure = meridian_protocol::closing::Closure {
+            let closed_ts = meridian_protocol::closing::Closure {
                 range: meridian_types::RangeId(range),
                 epoch: Epoch(1),
                 x: Timestamp(round),
                 after: after.clone(),
             };
-            closures.push(closure, 100_000);
+            closed_timestamps.push(closed_ts, 100_000);
         }
     }
-    let (kept, _) = closures.after(0, |_| true);
-    let dependencies: usize = kept.iter().map(|closure| closure.after.len()).sum();
+    let (kept, _) = closed_timestamps.after(0, |_| true);
+    let dependencies: usize = kept.iter().map(|closed_ts| closed_ts.after.len()).sum();
     assert!(dependencies <= 4 << 20, "{dependencies} are kept");
     let newest = kept
         .iter()
-        .filter(|closure| closure.range.0 == 0)
-        .map(|closure| closure.x.0);
+        .filter(|closed_ts| closed_ts.range.0 == 0)
+        .map(|closed_ts| closed_ts.x.0);
     assert_eq!(newest.max(), Some(3));
 }
 
@@ -385,7 +386,7 @@ proptest! {
                     bench.append(epoch, &owner, from);
                     let after = if common(&held, &owner) == owner.len() { held } else { owner.clone() };
                     seen.push(owner.clone());
-                    // A message that changes nothing is answered at once when nothing waits.
+                    // A message that changes nothing is answered immediately when nothing waits.
                     if logs.len() > 1 || bench.journal.lock().pending.len() == 1 {
                         logs.push_back(after);
                     }

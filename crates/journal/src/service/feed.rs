@@ -36,8 +36,8 @@ struct Subscriber {
     filter: Option<Filter>,
     /// The committed position of each of its streams.
     committed: BTreeMap<StreamId, Lsn>,
-    /// The streams that were not sent up to there, each once. They take turns, so that a busy one
-    /// does not delay the others.
+    /// The streams that were not sent up to there, each once. They are served round-robin, so that
+    /// a busy one does not delay the others.
     behind: VecDeque<StreamId>,
     seen: Seen,
     /// Closed timestamps whose dependencies were all sent, at most one per range.
@@ -152,9 +152,9 @@ impl Subscriber {
             }
             *known = lsn.max(*known);
         };
-        for closure in self.journal.changes(&mut self.seen, wanted, on_committed)? {
-            if let Some(closure) = self.gate.offer(closure) {
-                self.make_ready(closure);
+        for closed_ts in self.journal.changes(&mut self.seen, wanted, on_committed)? {
+            if let Some(closed_ts) = self.gate.offer(closed_ts) {
+                self.make_ready(closed_ts);
             }
         }
         Ok(())
@@ -177,30 +177,30 @@ impl Subscriber {
         {
             self.behind.push_back(stream);
         }
-        for closure in self.gate.on_sent(stream, last) {
-            self.make_ready(closure);
+        for closed_ts in self.gate.on_sent(stream, last) {
+            self.make_ready(closed_ts);
         }
     }
 
     /// Queues a closed timestamp for sending. It replaces an earlier one of its range, which it
     /// implies.
-    fn make_ready(&mut self, closure: Closure) {
-        match self.ready.iter_mut().find(|ready| ready.range == closure.range) {
-            Some(earlier) => *earlier = closure,
-            None => self.ready.push_back(closure),
+    fn make_ready(&mut self, closed_ts: Closure) {
+        match self.ready.iter_mut().find(|ready| ready.range == closed_ts.range) {
+            Some(earlier) => *earlier = closed_ts,
+            None => self.ready.push_back(closed_ts),
         }
     }
 
     /// Adds the queued closed timestamps to the batch, as far as there is room.
     fn take_ready(&mut self, events: &mut Vec<FeedEvent>, budget: &mut usize) {
         while *budget > 0
-            && let Some(closure) = self.ready.pop_front()
+            && let Some(closed_ts) = self.ready.pop_front()
         {
-            *budget = budget.saturating_sub(OVERHEAD_BYTES + closure.after.len() * DEPENDENCY_BYTES);
+            *budget = budget.saturating_sub(OVERHEAD_BYTES + closed_ts.after.len() * DEPENDENCY_BYTES);
             if let Some(filter) = &mut self.filter {
-                filter.before_closure(&closure, events);
+                filter.before_closed_ts(&closed_ts, events);
             }
-            events.push(closure_event(closure));
+            events.push(closure_event(closed_ts));
         }
     }
 }
@@ -227,16 +227,16 @@ fn trimmed_event(stream: StreamId, base: LogBase) -> FeedEvent {
     }
 }
 
-fn closure_event(closure: Closure) -> FeedEvent {
-    let after = closure.after.into_iter().map(|(stream, lsn)| StreamLsn {
+fn closure_event(closed_ts: Closure) -> FeedEvent {
+    let after = closed_ts.after.into_iter().map(|(stream, lsn)| StreamLsn {
         stream: stream.0,
         lsn: lsn.0,
     });
     FeedEvent {
         event: Some(Event::Closure(internal::Closure {
-            range: closure.range.0,
-            epoch: closure.epoch.0,
-            closed: closure.x.0,
+            range: closed_ts.range.0,
+            epoch: closed_ts.epoch.0,
+            closed: closed_ts.x.0,
             after: after.collect(),
         })),
     }

@@ -11,7 +11,7 @@ use tonic::Status;
 use super::stopped_status;
 use crate::journal::Journal;
 
-/// The most batches that wait for a slow caller.
+/// The limit on batches that wait for a slow caller.
 pub const QUEUE: usize = 2;
 
 /// What to send next.

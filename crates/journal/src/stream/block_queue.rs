@@ -30,8 +30,8 @@ impl<T, const BLOCK: usize> BlockQueue<T, BLOCK> {
     }
 
     fn at(&self, index: usize) -> &T {
-        let place = self.removed + index;
-        &self.blocks[place / BLOCK][place % BLOCK]
+        let offset = self.removed + index;
+        &self.blocks[offset / BLOCK][offset % BLOCK]
     }
 
     pub fn get(&self, index: usize) -> Option<&T> {
@@ -39,8 +39,8 @@ impl<T, const BLOCK: usize> BlockQueue<T, BLOCK> {
     }
 
     pub fn get_mut(&mut self, index: usize) -> Option<&mut T> {
-        let place = self.removed.checked_add(index)?;
-        self.blocks.get_mut(place / BLOCK)?.get_mut(place % BLOCK)
+        let offset = self.removed.checked_add(index)?;
+        self.blocks.get_mut(offset / BLOCK)?.get_mut(offset % BLOCK)
     }
 
     /// The items with these indices, as far as they exist.

@@ -52,12 +52,12 @@ impl Index {
 
     /// The entry at `lsn`.
     pub fn get(&self, lsn: Lsn) -> Option<&Slot> {
-        self.slots.get(self.place_of(lsn)?)
+        self.slots.get(self.offset_of(lsn)?)
     }
 
     /// The entry at `lsn`, for changes.
     pub fn get_mut(&mut self, lsn: Lsn) -> Option<&mut Slot> {
-        self.slots.get_mut(self.place_of(lsn)?)
+        self.slots.get_mut(self.offset_of(lsn)?)
     }
 
     /// The entries from `lsn`, in order.
@@ -111,13 +111,13 @@ impl Index {
 
     /// Removes the entries up to `base`. Does nothing if `base` is not after the current one.
     pub fn trim(&mut self, base: LogBase) {
-        let Some(place) = self.place_of(base.position.lsn) else {
+        let Some(offset) = self.offset_of(base.position.lsn) else {
             return;
         };
-        for slot in self.slots.range(0..place + 1) {
+        for slot in self.slots.range(0..offset + 1) {
             self.bytes -= u64::from(slot.location.len);
         }
-        self.slots.remove_front(place + 1);
+        self.slots.remove_front(offset + 1);
         self.base = base;
         if self.sealed.is_some_and(|sealed| sealed <= base.position.lsn) {
             self.sealed = None;
@@ -202,9 +202,9 @@ impl Index {
         found
     }
 
-    fn place_of(&self, lsn: Lsn) -> Option<usize> {
-        let place = lsn.0.checked_sub(self.base.position.lsn.0)?.checked_sub(1)?;
-        usize::try_from(place).ok()
+    fn offset_of(&self, lsn: Lsn) -> Option<usize> {
+        let offset = lsn.0.checked_sub(self.base.position.lsn.0)?.checked_sub(1)?;
+        usize::try_from(offset).ok()
     }
 }
 

@@ -9,10 +9,11 @@ use meridian_types::Lsn;
 use super::Index;
 use crate::wal::Location;
 
-/// The most cuts that are kept separately per stream.
+/// The limit on cuts that are kept separately per stream.
 const MAX_CUTS: usize = 8;
 
-/// A cut: entries in the segments after `from` were replaced by the entry `by` and later ones.
+/// A cut (log truncation): entries in the segments after `from` were replaced by the entry `by` and
+/// later ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cut {
     /// The first segment with a replaced entry.

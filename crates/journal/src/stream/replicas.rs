@@ -8,9 +8,9 @@ use meridian_types::{Lsn, NodeName};
 #[derive(Debug)]
 pub struct Replicas {
     names: Vec<NodeName>,
-    /// This node's place in `names`.
+    /// This node's index in `names`.
     pub own: usize,
-    /// The places of the voters.
+    /// The indices of the voters.
     pub voters: Voters,
     /// `voters` as in an append.
     masks: (u64, u64),
@@ -29,8 +29,8 @@ impl Replicas {
     /// Those that the append names.
     pub fn named(append: &AppendRequest, own: &NodeName) -> Self {
         let names = append.acked.iter().map(|acked| NodeName(acked.node.clone()));
-        let places = |mask: u64| (0..u64::BITS as usize).filter(move |place| (mask >> place) & 1 == 1);
-        let voters = Voters::joint(places(append.voters), places(append.next_voters));
+        let indices = |mask: u64| (0..u64::BITS as usize).filter(move |index| (mask >> index) & 1 == 1);
+        let voters = Voters::joint(indices(append.voters), indices(append.next_voters));
         Self::new(names.collect(), own, voters, (append.voters, append.next_voters))
     }
 
@@ -53,7 +53,7 @@ impl Replicas {
         self.masks == (append.voters, append.next_voters) && named.eq(self.names.iter().map(|name| &name.0))
     }
 
-    /// The acknowledged lsn of each replica, by its place.
+    /// The acknowledged lsn of each replica, by its index.
     pub fn lsns(&self, acked: &[ReplicaPosition]) -> Vec<Lsn> {
         let of = |name: &NodeName| acked.iter().find(|position| position.node == name.0);
         let lsn = |name: &NodeName| of(name).map_or(Lsn(0), |position| Lsn(position.lsn));

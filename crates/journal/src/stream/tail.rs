@@ -47,7 +47,7 @@ impl Tail {
         }
     }
 
-    /// Drops the oldest entries until `limit` bytes are left, but only written ones.
+    /// Evicts the oldest entries until `limit` bytes are left, but only written ones.
     pub fn shrink(&mut self, limit: usize, is_written: impl Fn(Lsn) -> bool) {
         while self.bytes > limit
             && self

@@ -9,11 +9,11 @@ use super::format::Header;
 use super::segment_name;
 use crate::files::{File, Files, is_full};
 
-/// The most zeros in one write.
+/// The limit on zeros in one write.
 pub(super) const ZEROS: usize = 64 << 10;
 /// How far ahead of the log zeros are written in a new file. The first write to allocated space
-/// makes the file system update its metadata, which slows down the next sync; this way many groups
-/// share that cost.
+/// makes the file system update its metadata, which slows down the next sync; this amortizes that
+/// cost over many groups.
 const AHEAD_BYTES: u64 = 256 << 10;
 
 /// The segment that is being written.
@@ -38,7 +38,8 @@ impl Active {
         })
     }
 
-    /// Creates a segment: allocates it, writes its header, and makes both it and its name durable.
+    /// Creates a segment: preallocates it, writes its header, and makes both it and its name
+    /// durable.
     pub fn create(files: &dyn Files, header: &Header, capacity: u64) -> io::Result<Self> {
         let name = segment_name(header.number);
         let file: Arc<dyn File> = files.create(&name)?.into();

@@ -255,19 +255,19 @@ mod tests {
             found.push((record, location));
             Ok(())
         };
-        let place = read(files, &label(2), &mut each, &mut records)?;
+        let position = read(files, &label(2), &mut each, &mut records)?;
         assert_eq!(records, found.len() as u64);
-        Ok((place, found))
+        Ok((position, found))
     }
 
     #[test]
     fn records_and_the_end_of_the_replaced_segments_are_read_back() {
         let (files, locations) = written();
-        let (place, found) = read_back(&files).unwrap();
+        let (position, found) = read_back(&files).unwrap();
         let expected: Found = bodies().into_iter().zip(locations).collect();
         assert_eq!(found, expected);
-        let place = place.unwrap();
-        assert_eq!((place.segment, place.offset, place.crc), (9, 1_234, 77));
+        let position = position.unwrap();
+        assert_eq!((position.segment, position.offset, position.crc), (9, 1_234, 77));
         assert!(read_back(&MemoryFiles::new()).unwrap().0.is_none());
     }
 

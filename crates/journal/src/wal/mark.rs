@@ -1,9 +1,9 @@
-//! The sync mark: up to where the write-ahead log is known to be durable.
+//! The sync mark: the watermark up to which the write-ahead log is known to be durable.
 //!
 //! Two slots in separate blocks are written in turn, and the valid one with the higher sequence
-//! counts. A slot is written after the sync that it records, but is not synced itself at once. So
-//! the mark can be behind the durable end of the log, but never ahead. A bad record below the mark
-//! is a loss; a bad record above it may be a torn tail.
+//! counts. A slot is written after the sync that it records, but is not synced itself immediately.
+//! So the mark can be behind the durable end of the log, but never ahead. A bad record below the
+//! mark is a loss; a bad record above it may be a torn tail.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -37,14 +37,14 @@ pub struct Mark {
     is_synced: bool,
 }
 
-fn encode(sequence: u64, place: WalPosition) -> Bytes {
+fn encode(sequence: u64, position: WalPosition) -> Bytes {
     let mut out = BytesMut::with_capacity(SLOT_LEN);
     out.put_slice(MAGIC);
     out.put_u32_le(MARK_FORMAT);
     out.put_u64_le(sequence);
-    out.put_u64_le(place.segment);
-    out.put_u64_le(place.offset);
-    out.put_u32_le(place.crc);
+    out.put_u64_le(position.segment);
+    out.put_u64_le(position.offset);
+    out.put_u32_le(position.crc);
     let crc = crc32c::crc32c(&out);
     out.put_u32_le(crc);
     out.freeze()
@@ -69,14 +69,14 @@ fn decode(bytes: &[u8]) -> Slot {
         let (segment, offset, crc) = (reader.u64()?, reader.u64()?, reader.u32()?);
         let own = reader.u32()?;
         let covered = bytes.get(..SLOT_LEN - 4)?;
-        let place = WalPosition { segment, offset, crc };
-        (own == crc32c::crc32c(covered)).then_some((sequence, place))
+        let position = WalPosition { segment, offset, crc };
+        (own == crc32c::crc32c(covered)).then_some((sequence, position))
     };
     match fields(&mut reader) {
         // If the crc is correct, the version is really another one and not damaged, as long as the
         // layout is the same.
         Some(_) if version != MARK_FORMAT => Slot::Version(version),
-        Some((sequence, place)) => Slot::Valid(sequence, place),
+        Some((sequence, position)) => Slot::Valid(sequence, position),
         None if version != MARK_FORMAT && version != 0 => Slot::Version(version),
         None => Slot::Damaged,
     }
@@ -103,14 +103,14 @@ impl Mark {
         let mut version = None;
         for slot in [0, SLOT_BYTES] {
             match read_exact_at(&*file, slot, SLOT_LEN).map(|bytes| decode(&bytes)) {
-                Ok(Slot::Valid(sequence, place)) => valid = valid.max_by_sequence(sequence, place),
+                Ok(Slot::Valid(sequence, position)) => valid = valid.max_by_sequence(sequence, position),
                 Ok(Slot::Version(theirs)) => version = Some(theirs),
                 Ok(Slot::Damaged) => {}
                 Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {}
                 Err(error) => return Err(StartError::io("read", &name, error)),
             }
         }
-        let Some((sequence, place)) = valid else {
+        let Some((sequence, position)) = valid else {
             return Err(match version {
                 Some(theirs) => StartError::version(&name, theirs, MARK_FORMAT),
                 None => StartError::lost(&name, 0, "both slots of the sync mark are damaged"),
@@ -121,15 +121,15 @@ impl Mark {
             sequence,
             is_synced: false,
         };
-        Ok((mark, place))
+        Ok((mark, position))
     }
 
-    /// Records that everything before `place` is durable.
-    pub fn advance(&mut self, place: WalPosition) -> std::io::Result<()> {
+    /// Records that everything before `position` is durable.
+    pub fn advance(&mut self, position: WalPosition) -> std::io::Result<()> {
         let sequence = self.sequence + 1;
         self.is_synced = false;
         let slot = (sequence % 2) * SLOT_BYTES;
-        self.file.write_all_at(slot, &[encode(sequence, place)])?;
+        self.file.write_all_at(slot, &[encode(sequence, position)])?;
         // The sequence rises only on success: after a failure, the next attempt uses the same slot
         // again, because the other slot holds the only valid mark.
         self.sequence = sequence;
@@ -147,14 +147,14 @@ impl Mark {
 }
 
 trait MaxBySequence {
-    fn max_by_sequence(self, sequence: u64, place: WalPosition) -> Self;
+    fn max_by_sequence(self, sequence: u64, position: WalPosition) -> Self;
 }
 
 impl MaxBySequence for Option<(u64, WalPosition)> {
-    fn max_by_sequence(self, sequence: u64, place: WalPosition) -> Self {
+    fn max_by_sequence(self, sequence: u64, position: WalPosition) -> Self {
         match self {
             Some((best, _)) if best > sequence => self,
-            _ => Some((sequence, place)),
+            _ => Some((sequence, position)),
         }
     }
 }
@@ -169,19 +169,19 @@ mod tests {
         let files = MemoryFiles::new();
         Mark::initialise(&files).unwrap();
         let (mut mark, _) = Mark::open(&files).unwrap();
-        let place = |offset| WalPosition {
+        let position = |offset| WalPosition {
             segment: 1,
             offset,
             crc: 0,
         };
-        mark.advance(place(600)).unwrap();
+        mark.advance(position(600)).unwrap();
         files.set_fault(Fault {
             full_writes: 2,
             ..Fault::default()
         });
-        assert!(mark.advance(place(700)).is_err() && mark.advance(place(800)).is_err());
-        assert_eq!(Mark::open(&files).unwrap().1, place(600));
-        mark.advance(place(900)).unwrap();
-        assert_eq!(Mark::open(&files).unwrap().1, place(900));
+        assert!(mark.advance(position(700)).is_err() && mark.advance(position(800)).is_err());
+        assert_eq!(Mark::open(&files).unwrap().1, position(600));
+        mark.advance(position(900)).unwrap();
+        assert_eq!(Mark::open(&files).unwrap().1, position(900));
     }
 }

@@ -1,4 +1,5 @@
-//! Opens the log: reads every durable record in order, cuts a torn tail, and detects losses.
+//! Crash recovery: replays every durable record in order, truncates a torn tail, and detects
+//! losses.
 //!
 //! The sync mark says up to where the last segment must be valid. For earlier segments, the header
 //! of the next one says so, because it was written only when the earlier one was durable. A bad
@@ -83,12 +84,12 @@ impl Wal {
         scan: Scan,
         each: &mut EachRecord<'_>,
     ) -> Result<(Self, Recovered), StartError> {
-        let (mut mark, place) = Mark::open(&*files)?;
+        let (mut mark, position) = Mark::open(&*files)?;
         let mut recovered = Recovered::default();
         let begin_at = base::read(&*files, &label, each, &mut recovered.records)?;
         remove_trimmed(&*files, begin_at)?;
         let mut numbers = segment_numbers(&*files)?;
-        discard_unfinished(&*files, &mut numbers, place, begin_at)?;
+        discard_unfinished(&*files, &mut numbers, position, begin_at)?;
         let begin_at = begin_at.unwrap_or_default();
         let mut index = IndexBuilder::default();
         let (active, end) = if numbers.is_empty() {
@@ -99,7 +100,7 @@ impl Wal {
                 index.add(&body, location, segment_bytes);
                 each(body, location)
             };
-            read_active(&last, place, segment_bytes, &mut each, &mut recovered)?
+            read_active(&last, position, segment_bytes, &mut each, &mut recovered)?
         };
         // A killed process may have created a segment without syncing its name.
         let synced = files.sync_dir();
@@ -133,7 +134,7 @@ fn segment_numbers(files: &dyn Files) -> Result<Vec<u64>, StartError> {
 /// Finishes a trimming that a crash interrupted: deletes the segments that the base file replaces,
 /// their indexes, and an unfinished base file. Deletes the spares of earlier releases too.
 fn remove_trimmed(files: &dyn Files, begin_at: Option<WalPosition>) -> Result<(), StartError> {
-    let last = begin_at.map_or(0, |place| place.segment);
+    let last = begin_at.map_or(0, |position| position.segment);
     let names = files
         .list()
         .map_err(|error| StartError::io("list", &files.describe("."), error))?;
@@ -179,7 +180,7 @@ fn discard_unfinished(
             numbers.pop();
         }
     }
-    let trimmed = begin_at.map_or(0, |place| place.segment);
+    let trimmed = begin_at.map_or(0, |position| position.segment);
     if begin_at.is_none()
         && let Some(first) = numbers.first().filter(|first| **first > 1)
     {
@@ -267,11 +268,11 @@ fn read_completed(
         let what = "the first segment continues another segment";
         return Err(StartError::lost(&segment.name, 0, what));
     }
-    for (place, number) in later.iter().enumerate() {
+    for (nth, number) in later.iter().enumerate() {
         let next = open_segment(files, label, *number)?;
         let end = segment.end_before(&next);
         let is_whole = || segment.file.len().is_ok_and(|len| len >= end.offset);
-        let may_skip = scan == Scan::Newest && place + NEWEST_SEGMENTS < numbers.len() && is_whole();
+        let may_skip = scan == Scan::Newest && nth + NEWEST_SEGMENTS < numbers.len() && is_whole();
         match may_skip.then(|| SegmentIndex::open(files, end)).flatten() {
             Some(index) => read_index(files, &segment, index, each, recovered)?,
             None => scan_completed(&segment, end, each, recovered)?,
@@ -310,7 +311,7 @@ fn scan_completed(
     each: &mut EachRecord<'_>,
     recovered: &mut Recovered,
 ) -> Result<(), StartError> {
-    let found = scan(segment, end, each, recovered)?.place;
+    let found = scan(segment, end, each, recovered)?.position;
     if found == end {
         return Ok(());
     }
@@ -347,7 +348,7 @@ fn read_active(
     };
     let scanned = scan(segment, required, each, recovered)?;
     let active = finish(segment, &scanned, durable, segment_bytes, recovered)?;
-    Ok((active, scanned.place))
+    Ok((active, scanned.position))
 }
 
 fn open_segment(files: &dyn Files, label: &DiskLabel, number: u64) -> Result<Segment, StartError> {
@@ -383,7 +384,7 @@ fn open_segment(files: &dyn Files, label: &DiskLabel, number: u64) -> Result<Seg
 /// The result of reading one segment.
 struct Scanned {
     /// The end of the valid records.
-    place: WalPosition,
+    position: WalPosition,
     /// The content of the segment.
     bytes: Bytes,
     /// The length of the torn tail.
@@ -451,13 +452,17 @@ fn scan(
             ),
         ));
     }
-    let place = WalPosition {
+    let position = WalPosition {
         segment: segment.header.number,
         offset,
         crc,
     };
     let torn = (written - valid) as u64;
-    Ok(Scanned { place, bytes, torn })
+    Ok(Scanned {
+        position,
+        bytes,
+        torn,
+    })
 }
 
 /// Makes the valid records durable, overwrites the torn tail with zeros, and allocates the
@@ -472,8 +477,8 @@ fn finish(
     segment_bytes: u64,
     recovered: &mut Recovered,
 ) -> Result<Active, StartError> {
-    let (file, end) = (&*segment.file, scanned.place.offset);
-    let place = |offset: u64| {
+    let (file, end) = (&*segment.file, scanned.position.offset);
+    let clamp = |offset: u64| {
         usize::try_from(offset)
             .unwrap_or(usize::MAX)
             .min(scanned.bytes.len())
@@ -481,7 +486,7 @@ fn finish(
     recovered.cut_bytes += scanned.torn;
     let finished = || {
         let from = durable.min(end);
-        file.write_all_at(from, &[scanned.bytes.slice(place(from)..place(end))])?;
+        file.write_all_at(from, &[scanned.bytes.slice(clamp(from)..clamp(end))])?;
         write_zeros(file, end, end + scanned.torn)?;
         file.sync_data()?;
         match file.preallocate(segment_bytes) {

@@ -10,12 +10,12 @@ use super::format::{self, Decoded, Record};
 use super::segment_index::discard_index;
 use crate::files::{File, Files, read_exact_at};
 
-/// The most files that are kept open for reading.
+/// The limit on files that are kept open for reading.
 const MAX_OPEN: usize = 32;
-/// Records with at most this gap between them are read in one call.
+/// Records with at most this gap between them are coalesced into one read.
 const MAX_GAP_BYTES: u64 = 16 << 10;
 const MAX_READ_BYTES: u64 = 1 << 20;
-/// The most records of a segment that count as large.
+/// The maximum number of a segment's records that count as large.
 const MAX_LARGE_RECORDS: u64 = 8_192;
 
 /// The file name of a segment. Names sort in the order of the numbers.

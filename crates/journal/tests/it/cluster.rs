@@ -27,11 +27,11 @@ async fn three_nodes_replicate_commit_and_feed() {
         "no node knows yet that a quorum has the entries"
     );
     links[2]
-        .send(vec![append(1, (1, 2), vec![], 2)], vec![closure(NOW, 2)])
+        .send(vec![append(1, (1, 2), vec![], 2)], vec![closed_ts(NOW, 2)])
         .await;
     assert_eq!(links[2].reply().await, matched(1, 2));
     assert_eq!((feed.next_lsn().await, feed.next_lsn().await), (1, 2));
-    assert_eq!(feed.next_closure().await, closure(NOW, 2));
+    assert_eq!(feed.next_closure().await, closed_ts(NOW, 2));
     assert_eq!(world.state("j3").await.committed_lsn, 2);
     assert_eq!(world.state("j1").await.committed_lsn, 0);
     for node in nodes {

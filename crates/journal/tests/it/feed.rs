@@ -69,19 +69,19 @@ async fn a_feed_resumes_at_the_subscribers_position_also_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_closure_waits_for_the_entries_it_depends_on() {
+async fn a_closed_timestamp_waits_for_the_entries_it_depends_on() {
     let world = World::default();
     let _node = world.start("j1", &registered("j1", 1)).await;
     let mut link = Link::open(world.client("j1"), "a1").await;
     let mut feed = world.feed("j1", 0).await;
-    link.send(vec![], vec![closure(NOW + 1, 0)]).await;
-    assert_eq!(feed.next_closure().await, closure(NOW + 1, 0));
+    link.send(vec![], vec![closed_ts(NOW + 1, 0)]).await;
+    assert_eq!(feed.next_closure().await, closed_ts(NOW + 1, 0));
     // Entry 2 follows later; the entry of the other stream never does.
-    let mut foreign = closure(NOW + 50, 2);
+    let mut foreign = closed_ts(NOW + 50, 2);
     foreign.after.push(StreamLsn { stream: 9, lsn: 1 });
     link.send(
         vec![append(1, (0, 0), vec![opened(1, 1), commit(1, 2, b"")], 1)],
-        vec![closure(NOW + 9, 2), foreign],
+        vec![closed_ts(NOW + 9, 2), foreign],
     )
     .await;
     assert_eq!(link.reply().await, matched(1, 2));
@@ -89,12 +89,12 @@ async fn a_closure_waits_for_the_entries_it_depends_on() {
     assert!(feed.is_silent().await, "entry 2 is not committed");
     assert_eq!(link.append(append(1, (1, 2), vec![], 2)).await, matched(1, 2));
     assert_eq!(feed.next_lsn().await, 2);
-    assert_eq!(feed.next_closure().await, closure(NOW + 9, 2));
+    assert_eq!(feed.next_closure().await, closed_ts(NOW + 9, 2));
     assert!(feed.is_silent().await);
-    // A subscriber that has all entries gets the newest closed timestamp at once. It implies the
-    // older ones.
+    // A subscriber that has all entries gets the newest closed timestamp immediately. It implies
+    // the older ones.
     let mut late = world.feed("j1", 2).await;
-    assert_eq!(late.next_closure().await, closure(NOW + 9, 2));
+    assert_eq!(late.next_closure().await, closed_ts(NOW + 9, 2));
 }
 
 #[tokio::test]
@@ -179,18 +179,18 @@ async fn entries_far_ahead_of_the_clock_or_of_unknown_kind_are_refused() {
 
 /// Many ranges with many dependencies each: the kept closed timestamps do not fit into one message.
 #[tokio::test]
-async fn many_closures_are_sent_in_several_messages() {
+async fn many_closed_timestamps_are_sent_in_several_messages() {
     let world = World::default();
     let _node = world.start("j1", &registered("j1", 1)).await;
     let mut link = Link::open(world.client("j1"), "a1").await;
     for range in 1..=100 {
         let after = (1..=10_000).map(|stream| StreamLsn { stream, lsn: 0 });
-        let closure = Closure {
+        let closed_ts = Closure {
             range,
             after: after.collect(),
-            ..closure(NOW, 0)
+            ..closed_ts(NOW, 0)
         };
-        link.send(vec![], vec![closure]).await;
+        link.send(vec![], vec![closed_ts]).await;
     }
     // The reply comes after the node received all closed timestamps.
     let opened = append(1, (0, 0), vec![opened(1, 1)], 0);
@@ -224,7 +224,7 @@ async fn a_partial_feed_leaves_the_streams_of_other_groups_to_its_subscriber() {
         ..from_the_beginning()
     };
     let mut feed = world.subscribe("j1", request).await;
-    let mut foreign = closure(NOW, 1);
+    let mut foreign = closed_ts(NOW, 1);
     foreign.after.push(StreamLsn { stream: 9, lsn: 1 });
     link.send(vec![], vec![foreign.clone()]).await;
     assert!(feed.is_silent().await, "it still waits for the feed's own stream");
@@ -237,7 +237,7 @@ async fn a_partial_feed_leaves_the_streams_of_other_groups_to_its_subscriber() {
 }
 
 #[tokio::test]
-async fn a_filtered_feed_has_the_writes_and_closures_of_its_keys_and_all_positions() {
+async fn a_filtered_feed_has_the_writes_and_closed_timestamps_of_its_keys_and_all_positions() {
     let payload = |keys: &[&'static str]| {
         let writes = keys.iter().map(|key| WriteRecord {
             key: (*key).into(),
@@ -290,12 +290,12 @@ async fn a_filtered_feed_has_the_writes_and_closures_of_its_keys_and_all_positio
         let foreign = |lsn| append(1, (1, lsn - 1), vec![commit(1, lsn, &payload(&["z"]))], lsn);
         let other_range = Closure {
             range: 2,
-            ..closure(NOW, 0)
+            ..closed_ts(NOW, 0)
         };
-        link.send(vec![foreign(11)], vec![other_range, closure(NOW + 11, 11)])
+        link.send(vec![foreign(11)], vec![other_range, closed_ts(NOW + 11, 11)])
             .await;
         skipped_to(&mut feed, 10, 11).await;
-        assert_eq!(feed.next_closure().await, closure(NOW + 11, 11));
+        assert_eq!(feed.next_closure().await, closed_ts(NOW + 11, 11));
         // Nothing follows this one.
         link.send(vec![foreign(12)], vec![]).await;
         skipped_to(&mut feed, 11, 12).await;

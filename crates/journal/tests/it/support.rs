@@ -227,7 +227,7 @@ impl Feed {
 
     pub async fn next_closure(&mut self) -> Closure {
         match self.next().await {
-            Event::Closure(closure) => closure,
+            Event::Closure(closed_ts) => closed_ts,
             other => panic!("{other:?} before a closed timestamp"),
         }
     }
@@ -269,11 +269,11 @@ impl Link {
         }
     }
 
-    pub async fn send(&self, appends: Vec<AppendRequest>, closures: Vec<Closure>) {
+    pub async fn send(&self, appends: Vec<AppendRequest>, closed_timestamps: Vec<Closure>) {
         let batch = AppendBatch {
             owner: self.owner.clone(),
             appends,
-            closures,
+            closures: closed_timestamps,
         };
         self.sender.send(batch).await.unwrap();
     }
@@ -343,7 +343,7 @@ pub fn append(epoch: u64, prev: (u64, u64), entries: Vec<Entry>, acked: u64) -> 
     }
 }
 
-pub fn closure(x: u64, after_lsn: u64) -> Closure {
+pub fn closed_ts(x: u64, after_lsn: u64) -> Closure {
     Closure {
         range: 1,
         epoch: 1,

@@ -11,8 +11,8 @@ use meridian_types::{Addition, Key, KeyRange, KnownKeys, LockerId, Timestamp, li
 use super::{KEY_OVERHEAD_BYTES, check_span, invalid};
 use crate::request::AddingWrites;
 
-/// The most keys and ranges in the earlier checks of a request: each is also written or checked,
-/// and may be named for two snapshots.
+/// The limit on keys and ranges in the earlier checks of a request: each is also written or
+/// checked, and may be named for two snapshots.
 const MAX_EARLIER: usize = 2 * (limits::MAX_TXN_KEYS + limits::MAX_TXN_READS);
 
 pub(super) fn locker(locker: Option<v1::Locker>) -> Result<Option<LockerId>, Refused> {

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::stream::replica_link::ReplicaLink;
 
-/// Batches that are measured at once.
+/// Batches that are measured concurrently.
 const MAX_SENT: usize = 1_024;
 
 /// Measures one stream's batches at each journal node.

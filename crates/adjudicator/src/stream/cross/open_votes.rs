@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::deadlines::Deadlines;
 use super::round_trip::RoundTrip;
 
-/// Questions to homes that may be under way at once.
+/// Questions to homes that may be in flight concurrently.
 const MAX_QUESTIONS: usize = 64;
 
 /// A yes whose outcome is not known yet.
@@ -81,7 +81,7 @@ impl OpenVotes {
     }
 
     /// A vote that the previous owner has handed over. The home may have sent the outcome to that
-    /// one, so it is asked at once.
+    /// one, so it is asked immediately.
     pub(in crate::stream) fn resume(&mut self, attempt: Attempt, start: Timestamp, now: Instant) {
         self.questions.add(now, attempt);
         self.by_attempt.insert(attempt, OpenVote::new(start, now, now));

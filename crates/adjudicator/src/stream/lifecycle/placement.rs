@@ -27,7 +27,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// What this process knows of the range's preferred owner while it owns the range itself.
 #[derive(Default)]
 pub(in crate::stream) struct Placement {
-    /// An operator asked for the move: it begins at once, and is tried at least until then.
+    /// An operator asked for the move: it begins immediately, and is tried at least until then.
     requested_until: Option<Instant>,
     next_question: Option<Instant>,
     /// The epoch of the owner whose question is under way.

@@ -1,5 +1,5 @@
-//! Reads back the entries that a replica lacks and that are no longer in memory, from a journal
-//! node that has them.
+//! Catch-up: reads back the entries that a replica lacks and that are no longer in memory, from a
+//! journal node that has them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +19,14 @@ use crate::records::{entry_bytes, position};
 use crate::registry::LinkEvent;
 use crate::stream::replica_link::ReplicaLink;
 
-/// Entries that are read at once.
+/// Entries that are read in one batch.
 const MAX_ENTRIES: u64 = 8_192;
 /// They fill about so many appends, which are sent together. With one append for each round trip, a
 /// distant replica could gain less than the log grows.
 const MAX_APPENDS: usize = 16;
 /// Their bytes, unless one append holds more.
 const MAX_BYTES: usize = 4 << 20;
-/// Positions that are read at once.
+/// Positions that are read in one batch.
 const MAX_POSITIONS: u64 = 65_536;
 /// How long to wait when older entries could not be read.
 const FETCH_PAUSE: Duration = Duration::from_millis(200);
@@ -57,7 +57,7 @@ impl OwnerLog {
             if link.is_fetching || link.has_append_in_flight() || link.reserve(now).is_none() {
                 continue;
             }
-            // Nothing may be sent to it, so it would lack the same entries again at once.
+            // Nothing may be sent to it, so it would lack the same entries again immediately.
             if !self.replication.accepts(replica) {
                 continue;
             }

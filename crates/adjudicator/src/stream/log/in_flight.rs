@@ -1,4 +1,4 @@
-//! How much of the log is on its way to the journal, and how long it takes to commit.
+//! How much of the log is in flight to the journal, and how long it takes to commit.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use meridian_types::Lsn;
 use tokio::time::Instant;
 
-/// Batches that are measured at once.
+/// Batches that are measured concurrently.
 const MAX_MEASURED: usize = 1_024;
 
 /// The records that are not committed yet.

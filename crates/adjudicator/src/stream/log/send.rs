@@ -1,7 +1,8 @@
 //! Sending the owner's records to the journal nodes.
 //!
-//! Every node gets each batch at once. Waiting for earlier appends adds latency and no throughput.
-//! If the node beyond the majority got fewer appends, commits would wait whenever another stalls.
+//! Appends are pipelined: every node gets each batch immediately. Waiting for earlier appends adds
+//! latency and no throughput. If the node beyond the majority got fewer appends, commits would wait
+//! whenever another stalls.
 
 use std::collections::VecDeque;
 
@@ -47,7 +48,7 @@ impl OwnerLog {
             while (announces || !self.replication.has_sent_all(replica))
                 && self.send_append(replica, link, now)
             {}
-            link.send_closure(now);
+            link.send_closed_ts(now);
         }
     }
 
@@ -138,8 +139,8 @@ impl OwnerLog {
         let learner = (!voters.contains(to)).then_some(to);
         let is_implied = learner.is_none() && self.implies_voters();
         let mask = |set: &[usize]| {
-            let places = voters.all().enumerate().filter(|(_, voter)| set.contains(voter));
-            places.fold(0_u64, |mask, (place, _)| mask | (1 << place))
+            let indices = voters.all().enumerate().filter(|(_, voter)| set.contains(voter));
+            indices.fold(0_u64, |mask, (index, _)| mask | (1 << index))
         };
         let position = |replica: usize| ReplicaPosition {
             node: self

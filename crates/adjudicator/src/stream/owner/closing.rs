@@ -33,11 +33,11 @@ impl Owner {
             self.log.watch_all();
         }
         self.note_use(self.ctx.now());
-        if let Some((read, closure)) = self
+        if let Some((read, closed_ts)) = self
             .closing
             .close_through(question, reply, &mut self.adjudication)
         {
-            self.answer_read(read, closure);
+            self.answer_read(read, closed_ts);
         }
     }
 
@@ -48,7 +48,7 @@ impl Owner {
             .closing
             .answer_waiting(at, is_serving, &mut self.adjudication);
         for read in answered.reads {
-            self.answer_read(read, answered.closure.clone());
+            self.answer_read(read, answered.closed_ts.clone());
         }
     }
 
@@ -67,14 +67,14 @@ impl Owner {
             && self.adjudication.is_deciding(self.ctx.now())
     }
 
-    fn answer_read(&self, read: WaitingRead, closure: Option<Closure>) {
-        let in_flight = closure
+    fn answer_read(&self, read: WaitingRead, closed_ts: Option<Closure>) {
+        let in_flight = closed_ts
             .as_ref()
-            .and_then(|closure| self.in_flight(closure, read.applied));
+            .and_then(|closed_ts| self.in_flight(closed_ts, read.applied));
         let _ = read.reply.send(CloseThroughResponse {
-            closed: closing::closed(closure.as_ref()).0,
+            closed: closing::closed(closed_ts.as_ref()).0,
             in_flight,
-            closure: closure.map(closing::to_wire),
+            closure: closed_ts.map(closing::to_wire),
             owner: self.ctx.env.node.0.clone(),
             epoch: self.log.epoch().0,
             not_owner: false,
@@ -83,16 +83,16 @@ impl Owner {
 
     /// The keys that the records after `applied` write. A reader that has the stream up to there
     /// need not wait for the closed timestamp if it reads none of them.
-    fn in_flight(&self, closure: &Closure, applied: Lsn) -> Option<InFlight> {
-        let own = closure.after.iter().find(|(stream, _)| *stream == self.stream);
+    fn in_flight(&self, closed_ts: &Closure, applied: Lsn) -> Option<InFlight> {
+        let own = closed_ts.after.iter().find(|(stream, _)| *stream == self.stream);
         if own.is_none_or(|(_, lsn)| *lsn <= applied) {
             return None;
         }
-        let (most, most_bytes) = MAX_IN_FLIGHT;
-        let keys = self.adjudication.in_flight(applied, most)?;
+        let (max_keys, max_bytes) = MAX_IN_FLIGHT;
+        let keys = self.adjudication.in_flight(applied, max_keys)?;
         let bytes: usize = keys.iter().map(|key| key.0.len()).sum();
         let keys = keys.into_iter().map(|key| key.0).collect();
-        (bytes <= most_bytes).then_some(InFlight { keys })
+        (bytes <= max_bytes).then_some(InFlight { keys })
     }
 
     /// Asks the owners of other streams to raise their floors as far as the next closed timestamp

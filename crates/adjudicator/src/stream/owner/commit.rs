@@ -1,4 +1,4 @@
-//! Commit requests: which are read now, and the decision about a transaction of one range.
+//! Commit requests: admission from the queue, and the decision about a transaction of one range.
 
 use meridian_clock::Interval;
 use meridian_protocol::adjudication::{Decision, Refusal};

@@ -154,7 +154,7 @@ impl Owner {
     }
 
     /// Appends one record with the writes of all ranges; its commit is the commit of the
-    /// transaction. The query processor and the participants learn at once where it is.
+    /// transaction. The query processor and the participants learn immediately where it is.
     fn commit_pending(&mut self, attempt: Attempt, pending: PendingCommit, commit: Timestamp, lsn: Lsn) {
         let txn = attempt.txn;
         let PendingCommit {

@@ -26,8 +26,8 @@ use crate::stream::parked::{Granted, LostConflict, Parked, Queued};
 pub(super) const TABLE_BYTES: usize = 64 << 20;
 /// The size of a listing, and of the locks that are handed over. Their lockers restore the rest.
 pub(super) const MESSAGE_BYTES: usize = 4 << 20;
-/// A parked request needs one more place for each so many of its bytes.
-const BYTES_PER_PLACE: usize = 32 << 10;
+/// A parked request needs one more permit for each so many of its bytes.
+const BYTES_PER_PERMIT: usize = 32 << 10;
 /// When to ask again if the request cannot wait here.
 const PAUSE: Duration = Duration::from_millis(25);
 /// Holders renew their locks every 1.5 s.
@@ -95,8 +95,8 @@ impl Owner {
 
     /// Answers WAITING if the request cannot be parked.
     fn room_to_wait(&self, call: &LockCall, reply: ReplyTo) -> Option<(ReplyTo, OwnedSemaphorePermit)> {
-        let places = u32::try_from(1 + call.bytes / BYTES_PER_PLACE).unwrap_or(u32::MAX);
-        match self.ctx.parked.clone().try_acquire_many_owned(places) {
+        let permits = u32::try_from(1 + call.bytes / BYTES_PER_PERMIT).unwrap_or(u32::MAX);
+        match self.ctx.parked.clone().try_acquire_many_owned(permits) {
             Ok(room) if call.deadline > Instant::now() => return Some((reply, room)),
             _ => reply.waiting(PAUSE),
         }
@@ -210,8 +210,8 @@ impl Owner {
         self.answer_ended_waits();
     }
 
-    /// Refuses a commit when its turn has come, or at once if it cannot take one. `run_time`: how
-    /// long its next run should take.
+    /// Refuses a commit when its turn has come, or immediately if it cannot take one. `run_time`:
+    /// how long its next run should take.
     pub(super) fn refuse_in_turn(
         &mut self,
         lost: LostConflict,

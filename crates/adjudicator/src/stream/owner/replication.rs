@@ -34,7 +34,7 @@ impl Owner {
     pub(in crate::stream) fn on_connected(&mut self, replica: usize, link: &mut ReplicaLink) {
         self.log.on_disconnected(replica);
         self.closing.skip_batches(replica, self.log.last().lsn);
-        link.closure = self.closing.last().cloned();
+        link.closed_ts = self.closing.last().cloned();
     }
 
     /// A connection closed.

@@ -57,7 +57,7 @@ impl Owner {
         shown.lead_ns = nanos(self.closing.last_lead());
         shown.last_lsn = self.log.last().lsn.0;
         shown.committed_lsn = self.log.committed().0;
-        shown.closed = self.closing.last().map_or(0, |closure| closure.closed);
+        shown.closed = self.closing.last().map_or(0, |closed_ts| closed_ts.closed);
         if shown.replicas.len() != self.log.acked().count()
             || self
                 .log

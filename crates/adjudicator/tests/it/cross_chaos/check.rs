@@ -15,7 +15,7 @@ use super::{Cluster, Tried};
 pub struct Counts {
     pub across: usize,
     pub single: usize,
-    pub closures: usize,
+    pub closed_timestamps: usize,
 }
 
 /// A transaction's record.
@@ -34,7 +34,7 @@ pub fn all(cluster: &Cluster, tried: &[Tried], asked: &[Outcome]) -> Counts {
     Counts {
         across,
         single: commits.len() - across,
-        closures: check_closures(cluster, &commits),
+        closed_timestamps: check_closed_timestamps(cluster, &commits),
     }
 }
 
@@ -114,20 +114,24 @@ fn check_snapshots(commits: &BTreeMap<Bytes, Commit>, tried: &[Tried]) {
 }
 
 /// Checks R13 in every range, for records in any stream.
-fn check_closures(cluster: &Cluster, commits: &BTreeMap<Bytes, Commit>) -> usize {
+fn check_closed_timestamps(cluster: &Cluster, commits: &BTreeMap<Bytes, Commit>) -> usize {
     let mut checked = 0;
-    for closure in cluster.journals.iter().flat_map(|journal| journal.closures()) {
+    for closed_ts in cluster
+        .journals
+        .iter()
+        .flat_map(|journal| journal.closed_timestamps())
+    {
         checked += 1;
-        let is_of_range = |key: &Bytes| (key.as_ref() < b"m".as_slice()) == (closure.range == 1);
+        let is_of_range = |key: &Bytes| (key.as_ref() < b"m".as_slice()) == (closed_ts.range == 1);
         for commit in commits.values() {
-            let is_below = commit.entry.timestamp <= closure.closed;
+            let is_below = commit.entry.timestamp <= closed_ts.closed;
             if !is_below || !commit.keys.iter().any(is_of_range) {
                 continue;
             }
-            let after = closure.after.iter().find(|after| after.stream == commit.stream);
+            let after = closed_ts.after.iter().find(|after| after.stream == commit.stream);
             assert!(
                 after.is_some_and(|after| commit.entry.lsn <= after.lsn),
-                "R13: {closure:?} misses {} of stream {} at {}",
+                "R13: {closed_ts:?} misses {} of stream {} at {}",
                 commit.entry.lsn,
                 commit.stream,
                 commit.entry.timestamp

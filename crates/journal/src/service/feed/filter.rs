@@ -97,8 +97,8 @@ impl Filter {
     }
 
     /// R14: adds the runs with entries that the closed timestamp depends on.
-    pub fn before_closure(&mut self, closure: &Closure, events: &mut Vec<FeedEvent>) {
-        for (stream, lsn) in &closure.after {
+    pub fn before_closed_ts(&mut self, closed_ts: &Closure, events: &mut Vec<FeedEvent>) {
+        for (stream, lsn) in &closed_ts.after {
             if self.runs.get(stream).is_some_and(|run| run.after_lsn < lsn.0) {
                 events.extend(self.runs.remove(stream).map(skipped_event));
             }
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_stays_open_until_an_entry_or_a_closure_follows_or_it_is_due() {
+    fn a_run_stays_open_until_an_entry_or_a_closed_timestamp_follows_or_it_is_due() {
         let now = Instant::now();
         let mut filter = filter(Vec::new(), now);
         assert_eq!(
@@ -199,15 +199,15 @@ mod tests {
             "1..2@10 3 4"
         );
         assert_eq!(sent(|events| filter.take(STREAM, entries(6, "c"), events)), "");
-        let closure = |lsn| Closure {
+        let closed_ts = |lsn| Closure {
             range: RangeId(1),
             epoch: Epoch(1),
             x: Timestamp(1),
             after: vec![(STREAM, Lsn(lsn))],
         };
-        assert_eq!(sent(|events| filter.before_closure(&closure(4), events)), "");
+        assert_eq!(sent(|events| filter.before_closed_ts(&closed_ts(4), events)), "");
         assert_eq!(
-            sent(|events| filter.before_closure(&closure(5), events)),
+            sent(|events| filter.before_closed_ts(&closed_ts(5), events)),
             "5..6@60"
         );
         assert_eq!(sent(|events| filter.take(STREAM, entries(7, "-"), events)), "");

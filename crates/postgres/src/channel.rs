@@ -109,7 +109,7 @@ impl Channel {
         }
     }
 
-    /// The formats in which the simple protocol returns the columns of a cursor.
+    /// The formats in which the simple query protocol returns the columns of a cursor.
     fn cursor_formats(&self, name: &str, columns: usize) -> Vec<Format> {
         match self.session.context().objects.cursors().get(name) {
             Some(cursor) if cursor.is_binary => vec![Format::Binary; columns],
@@ -117,8 +117,8 @@ impl Channel {
         }
     }
 
-    /// Sends up to `limit` rows of a portal; 0: all. Reads more only when the socket has taken the
-    /// last ones.
+    /// Sends up to `limit` rows of a portal; 0: all. Backpressure: reads more only when the socket
+    /// has taken the last ones.
     pub(crate) async fn send_rows(
         &mut self,
         portal: Portal,
@@ -207,7 +207,7 @@ impl Channel {
         }
     }
 
-    /// Sends the messages of the session that are not errors.
+    /// Sends the notices of the session.
     pub(crate) fn send_notices(&mut self) {
         self.follow_encoding();
         for notice in self.session.take_notices() {
@@ -220,13 +220,13 @@ impl Channel {
         self.io.responses.charset = self.session.context().client_encoding;
     }
 
-    /// Ends a statement.
+    /// Ends a statement with its command tag.
     pub(crate) fn complete(&mut self, tag: String) {
         self.send_notices();
         self.io.responses.complete(tag);
     }
 
-    /// Tells the client that the next command can come.
+    /// Sends ReadyForQuery.
     pub(crate) fn ready(&mut self) {
         self.send_notices();
         for (name, value) in self.session.take_settings() {

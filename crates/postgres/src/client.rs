@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 /// PostgreSQL sends no longer message.
 const MAX_MESSAGE_BYTES: usize = 1 << 30;
-/// The most memory for the rows of a query.
+/// The memory limit for the rows of a query.
 const MAX_RESULT_BYTES: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
 const CONNECT_SECONDS: u32 = 30;

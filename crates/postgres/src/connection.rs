@@ -32,7 +32,7 @@ pub(crate) struct Connection {
     completed: Option<String>,
     /// After an error in the extended protocol: all messages up to Sync are skipped.
     is_skipping: bool,
-    /// Whether the client was told that the next command can come.
+    /// Whether the client has got ReadyForQuery.
     is_ready: bool,
     /// Whether the client waits for the responses.
     is_due: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Connection {
     is_listening: bool,
     /// When `transaction_timeout` ends the connection, unless the transaction ends first.
     deadline: Option<Instant>,
-    /// Whether the client has said that it leaves.
+    /// Whether the client has sent Terminate.
     has_terminated: bool,
 }
 

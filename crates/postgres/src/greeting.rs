@@ -1,4 +1,5 @@
-//! From a new connection to a session: encryption, login, and the first settings.
+//! The startup phase, from a new connection to a session: encryption, authentication, and the first
+//! settings.
 
 use std::net::IpAddr;
 
@@ -33,7 +34,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("is_superuser", "off"),
 ];
 
-/// What a client wants to use.
+/// What a client's startup message asks for.
 struct Wish {
     user: String,
     database: String,
@@ -48,7 +49,7 @@ struct Wish {
 pub(crate) struct Greeted {
     pub(crate) io: Io,
     peer: Peer,
-    /// The certificate that the client has seen, if it can bind its login to that.
+    /// The certificate that the client has seen, if it can use that for channel binding.
     certificate: Option<CertificateDer<'static>>,
     opening: Opening,
 }

@@ -18,12 +18,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::stop::Stop;
 
-/// The connections whose statements can be cancelled, by their numbers and secrets. Two sessions
-/// may have the same number.
+/// The connections whose statements can be cancelled, by their pids and secret keys. Two sessions
+/// may have the same pid.
 #[derive(Default)]
 pub(crate) struct Cancels(Mutex<BTreeMap<(i32, i32), Arc<Wish>>>);
 
-/// A client's wish to cancel: for statements that wait, and for those that compute.
+/// A client's cancel request: for statements that wait, and for those that compute.
 struct Wish {
     notify: Notify,
     flag: Arc<AtomicBool>,
@@ -57,7 +57,7 @@ impl Cancels {
 
 /// What can interrupt the statements of a connection.
 pub(crate) struct Interrupts {
-    /// The number of the connection, and its secret.
+    /// The pid of the connection, and its secret key.
     pub(crate) key: (i32, i32),
     cancels: Arc<Cancels>,
     cancelled: Arc<Wish>,
@@ -66,7 +66,7 @@ pub(crate) struct Interrupts {
     pub(crate) is_committing: Arc<AtomicBool>,
 }
 
-/// The two steps in which the server ends.
+/// The two phases of a graceful shutdown.
 #[derive(Clone)]
 pub(crate) struct Shutdown {
     /// No session and no transaction begins any more.
@@ -118,7 +118,7 @@ impl Interrupts {
         move || wish.make()
     }
 
-    /// Forgets a wish to cancel that came when no statement was running.
+    /// Forgets a cancel request that came when no statement was running.
     pub(crate) fn forget(&self) {
         let _ = self.cancelled.notified().now_or_never();
     }

@@ -32,7 +32,7 @@ use crate::wire::response::Responses;
 pub(crate) type Socket = Either<TcpStream, Either<Box<TlsStream<TcpStream>>, DuplexStream>>;
 
 const READ_BYTES: usize = 16 << 10;
-/// How much is read before it is needed.
+/// The read-ahead limit.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 /// Beyond this size, results go to the socket before more rows are read.
 const WRITE_BYTES: usize = 64 << 10;
@@ -80,8 +80,8 @@ impl Io {
         }
     }
 
-    /// The socket, to encrypt it. `None` if the client has sent more already: that could be text
-    /// which an attacker puts before the encrypted one.
+    /// The socket, to encrypt it. `None` if the client has sent more already: that could be
+    /// plaintext which an attacker injects before the handshake.
     pub(crate) fn into_socket(self) -> Option<Socket> {
         self.input.is_empty().then_some(self.socket)
     }
@@ -128,7 +128,7 @@ impl Io {
         }
     }
 
-    /// The next message of a session. Nothing is lost if the future is dropped.
+    /// The next message of a session. Cancel-safe.
     pub(crate) async fn request(&mut self) -> Result<Request, Stop> {
         loop {
             if let Some(request) = self.next_request()? {
@@ -139,7 +139,7 @@ impl Io {
     }
 
     /// Sends the responses while it waits for the next message. `None`: there were some, and the
-    /// socket has taken them first. Nothing is lost if the future is dropped.
+    /// socket has taken them first. Cancel-safe.
     pub(crate) async fn request_or_flushed(&mut self) -> Result<Option<Request>, Stop> {
         let has_responses = !self.responses.bytes.is_empty();
         poll_fn(|cx| -> Poll<Result<Option<Request>, Stop>> {
@@ -274,12 +274,12 @@ impl Io {
         .await
     }
 
-    /// Waits until the socket has taken all responses. Nothing is lost if the future is dropped.
+    /// Waits until the socket has taken all responses. Cancel-safe.
     pub(crate) async fn flush(&mut self) -> io::Result<()> {
         poll_fn(|cx| {
             let written = self.poll_flush(cx);
             if written.is_pending() {
-                // A client that has closed its sending direction only still gets its results.
+                // A client that has half-closed the connection still gets its results.
                 let _ = self.poll_gone(cx);
             }
             written

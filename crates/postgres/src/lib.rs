@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `server` | accepts connections, and bounds their number |
 //! | `logins` | bounds the connections that have not logged in |
-//! | `places` | bounds those that have, and shares the last places among users |
+//! | `places` | bounds those that have, and shares the last connection slots among users |
 //! | `greeting` | encryption, login, first settings |
 //! | `connection` | takes the messages of a client: simple, extended and replication protocol |
 //! | `statements` | prepared statements and portals by name |
@@ -22,9 +22,9 @@
 //! | [`local`] | connections within the process |
 //! | [`client`] | the other side: connects to a publisher |
 //!
-//! Invariants: nothing here knows how a statement is executed, only the trait
-//! [`Session`]. Rows are read only when the socket has taken the last
-//! ones, so a client that does not read stalls nobody else.
+//! Invariants: nothing here knows how a statement is executed, only the trait [`Session`]. Rows are
+//! read only when the socket has taken the last ones (backpressure), so a client that does not read
+//! stalls nobody else.
 #![forbid(unsafe_code)]
 
 mod channel;

@@ -23,7 +23,7 @@ const PIPE_BYTES: usize = 64 << 10;
 
 /// The client's end of a connection.
 pub struct Client {
-    /// There is no greeting: the server's first messages lead up to ReadyForQuery. Dropping it
+    /// There is no startup phase: the server's first messages lead up to ReadyForQuery. Dropping it
     /// ends the session.
     pub pipe: DuplexStream,
     /// The session's `pg_backend_pid`.

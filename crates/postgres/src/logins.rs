@@ -1,6 +1,6 @@
 //! Bounds the connections that have not logged in yet, because they need no password.
 //!
-//! Beyond the limit, the oldest one ends that comes from where most of them come from. Clients
+//! Beyond the limit, the oldest one of the source with the most of them is evicted. Clients
 //! elsewhere do not notice.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -19,13 +19,13 @@ pub(crate) struct Logins {
 pub(crate) struct Login {
     logins: Arc<Logins>,
     source: IpAddr,
-    /// It has to end, to make room for another one.
+    /// It is evicted, to make room for another one.
     pub(crate) ended: CancellationToken,
 }
 
 /// The address, or for IPv6 the network, because a single client often has all of its addresses.
 fn source(address: IpAddr) -> IpAddr {
-    // A socket for both families shows all IPv4 clients in one network of IPv6.
+    // A dual-stack socket shows all IPv4 clients in one network of IPv6.
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
         address @ IpAddr::V4(_) => address,

@@ -1,4 +1,5 @@
-//! Bounds the connections that have a session, so that no user or database can take all places.
+//! Connection slots: bounds the connections that have a session, so that no user or database can
+//! take all of them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,10 +11,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The setting `superuser_reserved_connections`.
 const FOR_SUPERUSERS: usize = 3;
-/// One in so many places is kept for tenants that have few.
+/// One in so many slots is kept for tenants that have few.
 const FAIR_PART: usize = 6;
 
-/// The places for sessions.
+/// The connection slots.
 pub(crate) struct Places {
     limit: usize,
     free: Semaphore,
@@ -27,7 +28,7 @@ struct Taken {
     databases: BTreeMap<String, usize>,
 }
 
-/// The place of one session.
+/// The slot of one session.
 pub(crate) struct Place<'a> {
     places: &'a Places,
     user: String,
@@ -48,7 +49,7 @@ impl Places {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place for a user who has logged in; 53300 if there is none for this one.
+    /// A slot for a user who has logged in; 53300 if there is none for this one.
     pub(crate) fn take(&self, user: &str, database: &str, is_superuser: bool) -> SqlResult<Place<'_>> {
         let refusal = |what: &str| SqlError::new(state::TOO_MANY_CONNECTIONS, what);
         let taken = &mut *self.lock();
@@ -79,7 +80,7 @@ impl Places {
         })
     }
 
-    /// Resolves when all sessions have ended. Meanwhile, there is no place for new ones.
+    /// Resolves when all sessions have ended. Meanwhile, there is no slot for new ones.
     pub(crate) async fn vacated(&self) {
         let all = u32::try_from(self.limit).unwrap_or(u32::MAX);
         // The semaphore is never closed.

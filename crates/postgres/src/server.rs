@@ -30,13 +30,14 @@ use crate::stop::Stop;
 
 /// How long commits, and the last messages to clients, may take after the drain.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long to wait when no connection can be accepted, for example for lack of file descriptors.
+/// The backoff when no connection can be accepted, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// With this error, libpq tries the next host of its list.
 const CANNOT_CONNECT_NOW: &str = "57P03";
 
-/// Finds clients that have disappeared without a word, for example because they lost power.
+/// TCP keepalive finds clients that have disappeared without a word, for example because they lost
+/// power.
 pub(crate) const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
     .with_interval(Duration::from_secs(10));
@@ -66,7 +67,7 @@ impl Default for Limits {
 /// What all connections share.
 pub(crate) struct Server {
     pub(crate) gate: Arc<dyn Gate>,
-    /// Keeps secret which users exist: see [`crate::wire::scram`].
+    /// Prevents user enumeration: see [`crate::wire::scram`].
     pub(crate) login_key: hmac::Key,
     pub(crate) tls: Option<Arc<NodeTls>>,
     login_timeout: Duration,
@@ -197,7 +198,7 @@ async fn enter(
         }
         Err(Stop::Gone) => return Err(Stop::Gone),
     };
-    // Only now, so that clients without a password take no place.
+    // Only now, so that clients without a password take no connection slot.
     let context = session.context();
     let user = context.login_user();
     let place = server

@@ -32,8 +32,8 @@ pub(crate) enum Progress {
     Used,
 }
 
-/// The prepared statements and portals of a client. The one without a name is replaced silently.
-/// The others share their names with those of PREPARE and DECLARE, in the session's context.
+/// The prepared statements and portals of a client. The unnamed one is replaced silently. The
+/// others share their names with those of PREPARE and DECLARE, in the session's context.
 #[derive(Default)]
 pub(crate) struct Named {
     unnamed: Option<Arc<Prepared>>,
@@ -83,7 +83,7 @@ impl Named {
         }
     }
 
-    /// Adds a portal. One without a name replaces the last.
+    /// Adds a portal. An unnamed one replaces the last.
     pub(crate) fn add_portal(
         &mut self,
         name: String,

@@ -37,12 +37,12 @@ impl Stop {
         Self::Refused(SqlError::new(code, message))
     }
 
-    /// A message that makes no sense here.
+    /// A protocol violation.
     pub(crate) fn violation(message: impl Into<String>) -> Self {
         Self::Refused(violation(message))
     }
 
-    /// The server ends.
+    /// The server shuts down.
     pub(crate) fn shutdown() -> Self {
         Self::Fatal(SqlError::new(
             state::ADMIN_SHUTDOWN,

@@ -13,10 +13,10 @@ use crate::wire::violation;
 /// How a value is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// As people read it.
+    /// The text format.
     #[default]
     Text,
-    /// As programs read it.
+    /// The binary format.
     Binary,
 }
 
@@ -32,7 +32,7 @@ impl Format {
         }
     }
 
-    /// Its number in the protocol.
+    /// Its format code.
     pub(crate) fn code(self) -> i16 {
         match self {
             Self::Text => 0,
@@ -93,7 +93,7 @@ pub(crate) fn parameters(bind: &Bind, prepared: &Prepared, context: &Context) ->
 }
 
 fn parameter(value: &Bytes, format: Format, oid: Oid, context: &Context) -> SqlResult<Datum> {
-    // Types that users have made are known to the engine only.
+    // User-defined types are known to the engine only.
     let is_made = oid.element().unwrap_or(oid).built_in().is_none();
     let (charset, ty) = (context.client_encoding, Type::from(oid));
     match format {
@@ -116,7 +116,7 @@ fn is_plain(oid: Oid) -> bool {
 /// Larger buffers are freed after their value.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// Writes rows. Keeps its buffers from row to row.
+/// Writes rows. Reuses its buffers from row to row.
 #[derive(Default)]
 pub(crate) struct RowWriter {
     text: String,

@@ -1,4 +1,4 @@
-//! Lets clients in and opens their sessions.
+//! Admits clients and opens their sessions.
 
 use std::net::IpAddr;
 use std::sync::Arc;

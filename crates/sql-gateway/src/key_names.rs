@@ -18,7 +18,7 @@ use meridian_types::TableKey;
 
 /// The status is needed most when the cluster cannot answer reads.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longer values are cut.
+/// Longer values are truncated.
 const VALUE_CHARS: usize = 40;
 
 /// Why a catalog cannot be read.
@@ -31,7 +31,7 @@ pub enum CatalogError {
 }
 
 impl CatalogError {
-    /// Whether another attempt would fail too.
+    /// Whether it is permanent: a retry would fail too.
     fn is_lasting(&self) -> bool {
         match self {
             Self::Read(error) => {
@@ -58,7 +58,7 @@ pub struct KeyNames {
 }
 
 impl KeyNames {
-    /// The names for the borders in a status. Reads nothing unless one lies in a table.
+    /// The names for the boundaries in a status. Reads nothing unless one lies in a table.
     pub async fn of(client: &Client, nodes: &[NodeStatus]) -> Self {
         match tokio::time::timeout(CATALOG_TIMEOUT, Self::read(client, databases_of_borders(nodes))).await {
             Ok(Ok(names)) => names,

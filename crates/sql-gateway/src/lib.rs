@@ -3,7 +3,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `gate` | lets clients in |
+//! | `gate` | admits clients |
 //! | `entrance` | gives the gate to the web console |
 //! | `login` | ends the sessions of removed users and of old passwords |
 //! | `tasks` | background work, and since when it fails |
@@ -11,7 +11,7 @@
 //! | `users` | the cluster's users and roles, for the engine |
 //! | `store`, `pages` | the cluster as the engine's store |
 //! | `changes` | the change feed, and what the journal keeps for replication slots |
-//! | `shared_reads` | reads the keys of several sessions in one request |
+//! | `shared_reads` | batches the reads of several sessions into one request |
 //! | `temp_files` | the files that statements spill to |
 //! | `key_names` | shows keys with the names of their tables |
 //! | `peers`, `responder` | asks the other SQL nodes for their statistics, and answers them |

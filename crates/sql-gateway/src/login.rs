@@ -11,8 +11,8 @@ use meridian_sql::roles::{Login, Verifier};
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::Timestamp;
 
-/// Statements are refused at once. The connection stays for so long, because many drivers show an
-/// error only if it answers a statement.
+/// Statements are refused immediately. The connection stays for so long, because many drivers show
+/// an error only if it answers a statement.
 const CLOSE_DELAY: Duration = Duration::from_millis(750);
 
 /// The login of a user of the cluster.

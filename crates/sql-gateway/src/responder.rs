@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use meridian_sql::engine::Engines;
 use tokio::sync::Semaphore;
 
-/// How many answers a server computes at once.
+/// How many answers a server computes concurrently.
 const AT_ONCE: usize = 4;
 
 /// Answers for the server that is started with [`Options::peers`](crate::Options::peers). Clones
@@ -42,7 +42,7 @@ impl Responder {
                 return Ok(engines.answer(&question));
             }
             let turn = turns.acquire_owned().await;
-            // Megabytes of statistics must not hold up the statements of this thread.
+            // Megabytes of statistics must not block the statements of this thread.
             let answer = tokio::task::spawn_blocking(move || {
                 let _turn = turn;
                 engines.answer(&question)

@@ -1,8 +1,7 @@
-//! Reads the keys of several sessions in one request.
+//! Batches the reads of several sessions into one request.
 //!
-//! The first reader opens a group, lets the other tasks run once, closes the group and then sends
-//! the request. So the snapshot is chosen after each member has asked, and is as recent as one of
-//! its own would be.
+//! The first reader opens a group, yields once, closes the group and then sends the request. So the
+//! snapshot is chosen after each member has asked, and is as recent as one of its own would be.
 //!
 //! One member must not harm the others. If the request fails, takes long or is cancelled, each
 //! reads alone.
@@ -15,13 +14,13 @@ use meridian_client::{Client, Error, Execute, Key};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-/// The most readers that join the first one.
+/// The limit of readers that join the first one.
 const MAX_MEMBERS: usize = 128;
 /// A reader with more keys reads alone.
 const MAX_KEYS: usize = 8;
 /// How long a group waits for its answer. The range of one key may be unavailable.
 const GROUP_TIMEOUT: Duration = Duration::from_millis(50);
-/// How long all read alone after a group has waited in vain.
+/// How long all read alone after a group has timed out.
 const SUSPENSION: Duration = Duration::from_secs(1);
 
 type Values = Vec<Option<Bytes>>;

@@ -20,7 +20,7 @@ use crate::shared_reads::SharedReads;
 use crate::token::{parse_token, token_text};
 use crate::transaction::ClientTransaction;
 
-/// How long the engine waits before it looks again for what others do.
+/// The interval at which the engine polls for what others do.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A cluster as the store of the engine.

@@ -14,13 +14,13 @@ use crate::changes::Journals;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
-    /// Deletes temporary tables of ended sessions, and the rows of dropped tables.
+    /// Garbage collection of temporary tables of ended sessions, and of the rows of dropped tables.
     Garbage,
-    /// Continues indexes whose builders have died.
+    /// Resumes index builds whose builders have died.
     Indexes,
     /// Folds the layers of large transactions whose process has died.
     Layers,
-    /// Prolongs and releases advisory locks and leases.
+    /// Renews and releases advisory locks and leases.
     Locks,
     /// Takes the privileges of removed users and roles away, if no session has done so.
     Removals,

@@ -1,4 +1,4 @@
-//! The files that statements spill to. They have no names, so the operating system removes them
+//! The files that statements spill to. They are anonymous, so the operating system removes them
 //! when they are closed, also after a crash.
 
 use std::fs::{File, Permissions};
@@ -39,7 +39,7 @@ impl TempFiles for Directory {
 
 struct Unnamed(Arc<Opening>);
 
-/// A file that is opened when it is first used.
+/// A file that is opened lazily.
 struct Opening {
     directory: PathBuf,
     file: Mutex<Option<File>>,

@@ -120,7 +120,7 @@ impl ClientTransaction {
     }
 }
 
-/// Reads in small batches, all at once. The commit checks the keys.
+/// Reads in small batches, all concurrently. The commit checks the keys.
 async fn read_for_update(txn: Txn, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>, Error> {
     if let [key] = &keys[..] {
         return Ok(vec![txn.get_checked(Key(key.clone())).await?]);

@@ -1,4 +1,4 @@
-//! Indexes that are built while others write their table.
+//! Online index builds with concurrent writers.
 //!
 //! Between any two steps of a builder, and between the reads of a step and its commit, others
 //! write. The builder dies at random moments, and another one continues. At the end, the index must
@@ -50,7 +50,7 @@ async fn run(session: &mut EngineSession, text: &str) -> SqlResult<Vec<Vec<Datum
     Ok(rows)
 }
 
-/// Random numbers that are the same in each run.
+/// Deterministic pseudo-random numbers.
 struct Dice(u64);
 
 impl Dice {
@@ -171,7 +171,7 @@ async fn build(seed: u64, kind: &str, columns: &str, keeps_unique: bool) -> bool
     };
     let running = "SELECT 1 FROM pg_stat_progress_create_index";
     while !run(&mut user, running).await.unwrap().is_empty() {
-        // Another process, which takes over at its second look.
+        // Another process, which takes over at its second poll.
         let (watched, mut held) = WatchedStore::new(store());
         let builder = engine(watched);
         let work = async {

@@ -1,4 +1,4 @@
-//! Changes of the schema while clients write, through the protocol.
+//! Online schema changes while clients write, through the protocol.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;

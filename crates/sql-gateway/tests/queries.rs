@@ -247,7 +247,7 @@ async fn check_secured(script: PathBuf) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn results_are_the_same_for_an_ordinary_user_at_two_nodes() {
-    // With all scripts at once, two workers of a busy machine let a read pass its deadline.
+    // With all scripts in parallel, two workers of a busy machine let a read pass its deadline.
     let mut scripts = scripts();
     scripts.retain(|script| !std::fs::read_to_string(script).unwrap().contains(AS_SUPERUSER));
     let checks = futures::stream::iter(scripts).map(|script| tokio::spawn(check_secured(script)));

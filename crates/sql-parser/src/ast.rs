@@ -1,4 +1,4 @@
-//! The syntax tree.
+//! The abstract syntax tree (AST).
 //!
 //! Names are already folded to lower case and truncated. Parentheses and noise words leave no
 //! trace, and spellings that mean the same have one form.

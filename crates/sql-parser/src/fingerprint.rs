@@ -1,9 +1,10 @@
-//! What statements have in common that differ only in their constants, for statistics.
+//! Query fingerprints: what statements have in common that differ only in their constants, for
+//! statistics.
 //!
-//! The parser marks the tokens that are constants, and the identifier is a hash of the others. It
+//! The parser marks the tokens that are constants, and the query id is a hash of the others. It
 //! follows `pg_stat_statements` of PostgreSQL 15, which hashes the analyzed tree instead:
 //!
-//! - Positions in ORDER BY, GROUP BY and DISTINCT ON, and modifiers of types, are no constants.
+//! - Positions in ORDER BY, GROUP BY and DISTINCT ON, and type modifiers, are no constants.
 //! - A utility statement keeps its constants. PREPARE stands for the statement that it prepares.
 //! - Unlike there, aliases count, and the types of constants and the meanings of names do not.
 
@@ -17,7 +18,7 @@ use crate::ast::Statement;
 use crate::lexer::{Kind, Lexer, Token};
 use crate::passwords::{cut, may_have_password, push_gap, without_passwords};
 
-/// The identifier of a statement, and what is needed to write it without its constants.
+/// The query id of a statement, and what is needed to normalize its text.
 #[derive(Debug, Clone, Default)]
 pub struct Fingerprint {
     id: i64,
@@ -76,7 +77,7 @@ impl Fingerprint {
     }
 
     fn of_utility(tokens: &[Token<'_>], text: &str, extent: Range<usize>) -> Self {
-        // Whoever sees a hash of a password can try guesses.
+        // Whoever sees a hash of a password can brute-force it.
         let hides_strings = may_have_password(text.get(extent.clone()).unwrap_or_default());
         let mut hash = Hash::NEW;
         for token in tokens {

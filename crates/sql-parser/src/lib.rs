@@ -1,8 +1,8 @@
 //! A lexer, parser and printer for the grammar of PostgreSQL 15, with the `ASYNC` forms of Aurora
 //! DSQL.
 //!
-//! The parser descends recursively and never backtracks, so it takes linear time. It knows no
-//! catalog: whether names exist and types agree is for the binder.
+//! The recursive-descent parser never backtracks, so it takes linear time. It knows no catalog:
+//! whether names exist and types agree is for the binder.
 #![forbid(unsafe_code)]
 
 pub mod ast;

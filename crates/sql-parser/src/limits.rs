@@ -8,15 +8,15 @@ use crate::lexer::{Kind, Lexer};
 
 /// The longest text of statements. Data of this size belongs into COPY.
 const MAX_TEXT: usize = 16 << 20;
-/// The most words, numbers and symbols in a text.
+/// The limit of tokens in a text.
 const MAX_TOKENS: usize = 500_000;
-/// The greatest height of a tree. Parentheses and each operator of a chain count as one level.
+/// The maximum height of a tree. Parentheses and each operator of a chain count as one level.
 pub(crate) const MAX_DEPTH: usize = 1_100;
 /// Stored definitions have more parentheses and casts than their authors wrote.
 pub(crate) const MAX_STORED_DEPTH: usize = 4 * MAX_DEPTH;
 /// The levels that a query counts as, because every pass needs several frames for it.
 pub(crate) const QUERY_LEVELS: usize = 4;
-/// The most operands of one AND, OR or set operation.
+/// The limit of operands of one AND, OR or set operation.
 const MAX_OPERANDS: usize = 10_000;
 
 fn too_long(message: String) -> SqlError {

@@ -160,7 +160,7 @@ impl<'a> Parser<'a> {
             .unwrap_or(&self.tokens.last)
     }
 
-    /// The symbol of a coming token.
+    /// The symbol of a lookahead token.
     #[inline]
     fn peek(&self, ahead: usize) -> &'a str {
         self.token(ahead).symbol
@@ -236,7 +236,7 @@ impl<'a> Parser<'a> {
         true
     }
 
-    /// Notes that no syntax error lies before this coming token.
+    /// Notes that no syntax error lies before this lookahead token.
     fn valid_until(&mut self, ahead: usize) {
         self.furthest = self.furthest.max(self.index + ahead);
     }

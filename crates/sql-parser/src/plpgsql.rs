@@ -159,7 +159,7 @@ impl Compiler<'_> {
         self.program.code.len() - 1
     }
 
-    /// Lets an earlier instruction jump to the next one that is appended.
+    /// Backpatches an earlier instruction to jump to the next one that is appended.
     fn patch(&mut self, address: usize) {
         let here = self.program.code.len();
         if let Some(Op::Jump { to, .. } | Op::JumpUnless { to, .. } | Op::Next { to, .. }) =

@@ -4,7 +4,7 @@
 use crate::Options;
 use crate::lexer::{Kind, Lexer};
 
-/// Longer statements are cut.
+/// Longer statements are truncated.
 const MAX_BYTES: usize = 64 << 10;
 
 /// A statement as it was written, with `?` for the constants in a query, a default, and USING.

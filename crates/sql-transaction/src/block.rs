@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! block   flags (1), then the entries; with the flag COMPRESSED: their length (4) and LZ4 of them
-//! entry   length of the key (2), of the value (4; all ones: a deletion), [epoch (8), since (8)],
+//! entry   length of the key (2), of the value (4; all ones: a tombstone), [epoch (8), since (8)],
 //!         key, value
 //! ```
-//! Numbers have the lowest byte first. Only blocks with the flag STAMPED have the part in brackets.
-//! Those of a layer lack it, and are stored: their format must stay readable.
+//! Numbers are little-endian. Only blocks with the flag STAMPED have the part in brackets. Those of
+//! a layer lack it, and are stored: their format must stay readable.
 
 use bytes::{Buf, BufMut, Bytes};
 use meridian_sql_types::error::state;
@@ -33,7 +33,7 @@ pub(crate) struct Version {
     pub(crate) epoch: u64,
     /// The snapshot from which others must not have written the key.
     pub(crate) since: u64,
-    /// `None`: a deletion.
+    /// `None`: a tombstone.
     pub(crate) value: Option<Bytes>,
 }
 
@@ -142,7 +142,7 @@ pub(crate) struct Block {
 struct Place {
     key: usize,
     value: usize,
-    /// `None`: a deletion.
+    /// `None`: a tombstone.
     value_bytes: Option<u32>,
 }
 

@@ -24,13 +24,13 @@ use crate::merge::{Merge, Source};
 use crate::run::{Run, RunWriter, hash};
 use crate::{Span, Transactions, lock};
 
-/// So many runs of one level are merged into one of the next.
+/// So many runs of one level are compacted into one of the next.
 const FAN_IN: usize = 16;
 /// The memory of a version in a memtable, besides its key and value.
 const ENTRY_BYTES: usize = 160;
 /// The memory is counted in steps of this size, so that small transactions do not count at all.
 const COUNTED_STEP_BYTES: usize = 256 << 10;
-/// Filters have 16 bits for each key, as long as all of a transaction stay within the limit.
+/// Bloom filters have 16 bits for each key, as long as all of a transaction stay within the limit.
 const FILTER_BYTES_PER_KEY: usize = 2;
 const MAX_FILTER_BYTES: usize = 64 << 20;
 /// A write prunes so many of its key's newest versions. Savepoints may keep thousands.
@@ -66,7 +66,7 @@ struct State {
 #[derive(Clone)]
 struct Tier {
     run: Arc<Run>,
-    /// How often its versions were merged.
+    /// How often its versions were compacted.
     level: usize,
     first_epoch: u64,
     memory_bytes: usize,
@@ -107,8 +107,8 @@ impl State {
         self.run_bytes = self.runs.iter().map(|tier| tier.memory_bytes).sum();
     }
 
-    /// The size of a filter for a run that replaces those from this position on. It takes half of
-    /// the room at most, so that later runs have filters too.
+    /// The size of a Bloom filter for a run that replaces those from this position on. It takes
+    /// half of the room at most, so that later runs have filters too.
     fn filter_bytes(&self, keys: usize, position: usize) -> usize {
         let used: usize = self.runs[..position]
             .iter()
@@ -117,7 +117,7 @@ impl State {
         (keys * FILTER_BYTES_PER_KEY).min(MAX_FILTER_BYTES.saturating_sub(used) / 2)
     }
 
-    /// The position of the first run of those to merge, if it is time to.
+    /// The position of the first run of those to compact, if it is time to.
     fn due(&self, max_memory_bytes: usize) -> Option<usize> {
         let level = self.runs.last()?.level;
         let position = self.runs.partition_point(|tier| tier.level > level);
@@ -267,7 +267,7 @@ impl Buffer {
         state.count_runs();
     }
 
-    /// Merges the runs from a position on.
+    /// Compacts the runs from a position on.
     async fn compact(&self, position: usize) -> SqlResult<()> {
         let resources = &self.shared.resources;
         let (inputs, epochs, mut writer) = {
@@ -299,7 +299,7 @@ impl Buffer {
         let state = &mut *self.state();
         let replaced = position..position + inputs.len();
         let is_same = |(now, input): (&Tier, &Tier)| Arc::ptr_eq(&now.run, &input.run);
-        // Another write may have merged them meanwhile.
+        // Another write may have compacted them meanwhile.
         if (state.runs.get(replaced.clone())).is_some_and(|now| now.iter().zip(&inputs).all(is_same))
             && let Some(first) = inputs.first()
         {

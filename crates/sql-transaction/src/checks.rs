@@ -1,6 +1,6 @@
 //! The read set of a transaction: keys and ranges that others must not have written, each since a
-//! snapshot (R25). A full set takes in keys that were not read. That can cause conflicts, but hides
-//! none.
+//! snapshot (R25). A full set takes in keys that were not read. That can cause false conflicts, but
+//! hides none.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -11,8 +11,8 @@
 //! | it is read-only, and sends notifications | |
 //! | it has a bulk load, or staged row events | sees that its [lease](crate::lease) still holds |
 //!
-//! A refusal that says nothing against the transaction is followed by another attempt. The others
-//! are for the engine to handle.
+//! A refusal that says nothing against the transaction is retried. The others are for the engine to
+//! handle.
 
 mod divide;
 mod outbox;
@@ -45,7 +45,7 @@ use crate::snapshot::Snapshot;
 use crate::workspace::is_row_key;
 use crate::{Span, Workspace};
 
-/// How many refusals it bears that name a key, and how many that name none.
+/// How many refusals it tolerates that name a key, and how many that name none.
 const REFUSALS: u32 = 200;
 const DELAYS: u32 = 10;
 
@@ -213,7 +213,7 @@ impl<'a> Commit<'a> {
                 || self.is_old())
     }
 
-    /// Whether another attempt may pass after a refusal that names this key, and prepares it.
+    /// Whether a retry may pass after a refusal that names this key, and prepares it.
     fn may_pass(&mut self, key: &Bytes, written_at: Option<u64>) -> bool {
         // Garbage collection has emptied that part of the outbox since its snapshot.
         if keys::is_outbox(key) {

@@ -1,5 +1,5 @@
-//! Layers: how a write set of any size is committed at one timestamp, though every commit of the
-//! store is small.
+//! Layers: how a write set of any size is committed atomically at one timestamp, though every
+//! commit of the store is small.
 //!
 //! ```text
 //! stage     many commits   sorted blocks and their directory, under a leased number
@@ -20,7 +20,7 @@
 //! | index 1 of the number, block, part (1) | a part of a [block](crate::block) |
 //! | index 2 of the number, page | for each block its keys, raw and stored bytes, and its first and last key with their lengths |
 //!
-//! Other numbers have four bytes, the most significant first.
+//! Other numbers have four bytes, big-endian.
 
 mod fold;
 mod stage;
@@ -44,7 +44,7 @@ const BLOCKS: u32 = 1;
 const PAGES: u32 = 2;
 /// A block with a value of the largest size exceeds that size.
 const PART_BYTES: usize = 768 << 10;
-/// A process keeps the directories of so many layers.
+/// A process caches the directories of so many layers.
 const KEPT_DIRECTORIES: usize = 4;
 
 /// A published layer.

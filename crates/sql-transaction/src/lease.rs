@@ -1,9 +1,9 @@
 //! Numbers for keys that are committed before their transaction: the rows of a bulk load, and the
 //! blocks of a layer.
 //!
-//! Each number has a mark for the garbage collector, which is due when its lease ends. The process
-//! renews the lease while the transaction is open. The commit deletes the mark, and so does the
-//! collector together with the keys: only one of them can succeed.
+//! Each number has a mark for the garbage collector, which is due when its lease expires. The
+//! process renews the lease while the transaction is open. The commit deletes the mark, and so does
+//! the collector together with the keys: only one of them can succeed.
 //!
 //! Before cluster version 5, a transaction cannot commit from a snapshot that has the mark. Its
 //! lease outlasts it, and it writes [`keys::kept`] instead.
@@ -22,7 +22,7 @@ use crate::{Resources, Transactions, lock};
 
 /// A lease that is not renewed: a day.
 const FIXED_MICROS: i64 = 86_400_000_000;
-/// Such a lease counts as ended an hour early, because the clocks of processes may differ.
+/// Such a lease counts as expired an hour early, because of clock skew between processes.
 const MARGIN_MICROS: i64 = 3_600_000_000;
 
 /// The keys under its number become garbage when it is dropped, unless they may be published.

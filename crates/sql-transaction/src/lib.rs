@@ -55,10 +55,11 @@ pub use self::workspace::{Usage, Workspace};
 /// Returns the time: microseconds since 2000-01-01 UTC.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
-/// The first key, and the end, which is not included.
+/// The first key, and the end, which is exclusive.
 type Span = (Bytes, Bytes);
 
-/// Where a transaction changes its method. Tests make them tiny; no result depends on them.
+/// The sizes and times at which a transaction changes its method. Tests make them tiny; no result
+/// depends on them.
 #[derive(Clone, Copy, Debug)]
 pub struct Thresholds {
     /// A memtable with so many bytes becomes a sorted run. Runs with twice as many spill.
@@ -83,7 +84,7 @@ impl Default for Thresholds {
 }
 
 impl Thresholds {
-    /// The most keys of a transaction that carries a part of a large one. Other commits of its
+    /// The key limit of a transaction that carries a part of a large one. Other commits of its
     /// range wait while the owner decides it.
     fn chunk_keys(&self) -> usize {
         (self.commit_keys / 4).max(1)
@@ -136,7 +137,7 @@ impl Transactions {
     }
 
     /// Begins a transaction, and reads its snapshot. `expected`: keys that it will probably read,
-    /// and that are fetched in the same step. A wrong guess changes no result.
+    /// and that are prefetched in the same step. A wrong guess changes no result.
     pub fn begin(
         self: &Arc<Self>,
         begin: Begin,

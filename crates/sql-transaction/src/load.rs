@@ -21,7 +21,7 @@ use crate::{CHUNK_BYTES, Clock, Transactions};
 /// So many hashes of keys take 18 MiB.
 const MAX_HASHES: usize = 1_800_000;
 
-/// `None`: the key is deleted.
+/// `None`: a tombstone.
 type Chunk = BTreeMap<Bytes, Option<Bytes>>;
 
 /// The loads of one transaction. One chunk is committed while the next is filled.
@@ -109,7 +109,7 @@ impl Chunks {
         self.committing.finish().await
     }
 
-    /// Waits for the chunk that is under way, and drops the next one.
+    /// Waits for the chunk that is in flight, and drops the next one.
     pub(crate) async fn abandon(mut self) {
         // Its rows are garbage either way.
         let _ = self.committing.finish().await;

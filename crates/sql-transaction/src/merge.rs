@@ -133,7 +133,7 @@ impl PartialEq for Cursor {
 
 impl Eq for Cursor {}
 
-/// A k-way merge. A call that is cancelled loses nothing.
+/// A k-way merge. Cancel-safe.
 pub(crate) struct Merge {
     /// The cursors that have entries. They are boxed because the heap moves them for each key.
     ready: BinaryHeap<Box<Cursor>>,

@@ -20,7 +20,7 @@ use crate::{Span, successor};
 const PAGE_ROWS: usize = 1_024;
 /// With more writes in its ranges, a scan is not pushed down: each costs a round trip.
 const MAX_PROGRAM_WRITES: usize = 32;
-/// Other tasks run after so many keys.
+/// It yields after so many keys.
 const KEYS_PER_PAUSE: usize = 2_048;
 
 /// The visible write of each key in some ranges.
@@ -83,7 +83,7 @@ impl Writes {
     }
 }
 
-/// A scan with a limit, which goes on if deletions have hidden some of its rows.
+/// A scan with a limit, which goes on if tombstones have hidden some of its rows.
 struct Continued {
     txn: Arc<dyn Transaction>,
     /// Begins after the rows that were read.

@@ -9,7 +9,7 @@ use meridian_sql_ir::store::{Begin, Store, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
-/// The pauses between them add up to about a minute, in which the cluster replaces a dead node.
+/// Their exponential backoff adds up to about a minute, in which the cluster replaces a dead node.
 const ATTEMPTS: u32 = 40;
 const LONGEST_PAUSE_MS: u64 = 2_000;
 
@@ -32,7 +32,7 @@ fn may_pass(error: &SqlError) -> bool {
 }
 
 /// Runs and commits a transaction until it succeeds. The work must be idempotent: an attempt whose
-/// outcome is unknown is repeated. It cannot land after the repetition, with which it conflicts.
+/// outcome is unknown is retried. It cannot land after the retry, with which it conflicts.
 pub(crate) async fn persist<T, F: Future<Output = SqlResult<T>>>(
     store: &dyn Store,
     work: impl Fn(Arc<dyn Transaction>) -> F,
@@ -56,7 +56,7 @@ pub(crate) async fn persist<T, F: Future<Output = SqlResult<T>>>(
     }
 }
 
-/// Work in the background, of which a bounded amount is under way.
+/// Work in the background, of which a bounded amount is in flight.
 pub(crate) struct Pipeline {
     store: Arc<dyn Store>,
     depth: usize,
@@ -78,7 +78,7 @@ impl Pipeline {
         self.failure.is_some()
     }
 
-    /// Waits until at most so much is under way. A call that is cancelled loses nothing.
+    /// Waits until at most so much is in flight. Cancel-safe.
     async fn drain(&mut self, most: usize) -> SqlResult<()> {
         while self.running.len() > most
             && let Some(oldest) = self.running.front_mut()

@@ -154,7 +154,8 @@ pub(crate) struct RunWriter {
 }
 
 impl RunWriter {
-    /// With `space`, the run is a file. Its filter has `filter_bytes` for about so many `keys`.
+    /// With `space`, the run is a file. Its Bloom filter has `filter_bytes` for about so many
+    /// `keys`.
     pub(crate) fn new(
         space: Option<(&Arc<TempSpace>, &Arc<Budget>)>,
         block_keys: usize,

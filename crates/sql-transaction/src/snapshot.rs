@@ -1,7 +1,7 @@
 //! One snapshot of the store, with the layers that are published in it.
 //!
 //! It spares a small transaction most of its calls to the store: what it will probably read is
-//! fetched at once, and nothing is read twice.
+//! prefetched in one request, and nothing is read twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use crate::layer::{Layer, decode_list};
 use crate::run::{Run, hash};
 use crate::{Transactions, lock, successor};
 
-/// What the cache holds at most.
+/// The capacity of the cache.
 const MAX_KEYS: usize = 64;
 const MAX_BYTES: usize = 64 << 10;
 /// After a read of so many keys of which none exists, it looks where their indexes end.

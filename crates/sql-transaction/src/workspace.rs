@@ -209,7 +209,8 @@ impl Workspace {
         self.state().snapshot.has_layers
     }
 
-    /// The present snapshot without the transaction's own writes. Its reads are no checks.
+    /// The present snapshot without the transaction's own writes. Its reads do not join the read
+    /// set.
     pub fn committed(self: &Arc<Self>) -> impl Transaction + use<> {
         View::new(self.clone(), Sight::Committed)
     }
@@ -447,7 +448,7 @@ impl Workspace {
             if let Some(chunks) = chunks {
                 chunks.abandon().await;
             }
-            // Otherwise they are deleted when their leases end.
+            // Otherwise they are deleted when their leases expire.
             let _ = Box::pin(self.shared.leases.end_dropped(&self.shared.resources)).await;
         }
     }

@@ -1,8 +1,8 @@
 //! Statements that change the catalog.
 //!
 //! They run within the transaction of the session, so several of them, also together with changes
-//! of data, take effect together or not at all. Every transaction that writes a table checks at its
-//! commit that the table's descriptor is still the one that it used.
+//! of data, are atomic. Every transaction that writes a table checks at its commit that the table's
+//! descriptor is still the one that it used.
 //!
 //! Invariant: a statement finds its targets through `ownership`, which checks the user's rights
 //! before any row is read and before anything is changed.
@@ -76,7 +76,7 @@ pub(crate) struct Ddl<'a> {
     building: Vec<Oid>,
     completed_job: Option<Oid>,
     numbers: &'a Numbers,
-    /// What is left of the numbers that the statement has taken last.
+    /// What is left of the OIDs that the statement has taken last.
     taken: Range<u32>,
     /// Whether it has raised the version of the catalog.
     has_touched: bool,
@@ -90,7 +90,7 @@ pub(crate) struct Ddl<'a> {
 
 /// The result of a statement.
 pub(crate) struct Done {
-    /// The tag for the client.
+    /// The command tag.
     pub(crate) tag: String,
     /// Whether it has changed the schema or privileges.
     pub(crate) has_changed: bool,
@@ -98,7 +98,7 @@ pub(crate) struct Done {
     pub(crate) notices: Vec<Notice>,
     /// Temporary relations that were created, and whether they end with the transaction.
     pub(crate) temporary: Vec<(Oid, bool)>,
-    /// Indexes whose entries a job has to add after the commit.
+    /// Indexes that a job has to backfill after the commit.
     pub(crate) building: Vec<Oid>,
     /// A job that the statement has done itself, and whose number the client gets.
     pub(crate) completed_job: Option<Oid>,
@@ -137,7 +137,7 @@ impl<'a> Ddl<'a> {
         self.run.require_extended_sql(feature)
     }
 
-    /// Runs a statement. `may_build`: whether it may leave the entries of an index for a job.
+    /// Runs a statement. `may_build`: whether it may leave the backfill of an index to a job.
     pub(crate) async fn run(
         frame: &'a Frame,
         numbers: &'a Numbers,
@@ -260,7 +260,7 @@ impl<'a> Ddl<'a> {
         self.catalog.remove(oid);
     }
 
-    /// Marks the rows of a table for deletion, and lets transactions that write them fail.
+    /// Marks the rows of a table for garbage collection, and makes their writers conflict.
     pub(crate) async fn discard(&self, storage: u32) -> SqlResult<()> {
         self.run
             .txn

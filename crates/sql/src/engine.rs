@@ -8,13 +8,13 @@
 //! | `routines` | the functions and procedures of users |
 //! | `plans` | binder, optimizer and plan cache |
 //! | `statistics` | samples tables for the optimizer |
-//! | `point_query` | queries for single rows, without a transaction |
+//! | `point_query` | point queries, without a transaction |
 //! | `utility` | dispatches all statements but DML; PREPARE, EXECUTE, DISCARD, … |
 //! | `schema_change` | DDL within a transaction |
 //! | `copy`, `cursor`, `explain`, `lock_table`, `maintenance`, `set` | those statements |
 //! | `transaction`, `modes` | the state of a transaction; its isolation level and access mode |
 //! | `block` | transaction blocks and savepoints |
-//! | `commit`, `replay` | commits a transaction, and runs it again after a conflict |
+//! | `commit`, `replay` | commits a transaction, and retries it after a conflict |
 //! | `locks` | makes holders of locks conflict |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `snapshots` | newer snapshots, and restarts of statements |
@@ -125,10 +125,9 @@ pub use subscriptions::DueSubscription;
 pub struct Options {
     /// The name of the database. There is one.
     pub database: String,
-    /// The most memory that the rows of a statement may take.
+    /// The memory limit for the rows of a statement.
     pub memory: usize,
-    /// How many rows a transaction reads at most that builds an index. Their entries must fit into
-    /// it.
+    /// The row limit of a transaction that backfills an index. Their entries must fit into it.
     pub index_rows: u64,
     /// From how many rows on a COPY into an empty table is a large load, which has no limit but
     /// conflicts with others that write the table.
@@ -330,7 +329,7 @@ impl Engine {
         locks
     }
 
-    /// Keeps the advisory locks and the leases of open sessions, releases those of others, and
+    /// Renews the advisory locks and the leases of open sessions, releases those of others, and
     /// shows other processes what its sessions do. Must be called every second.
     pub fn keep_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
@@ -351,7 +350,7 @@ impl Engine {
         })
     }
 
-    /// Finishes the large transactions whose process has died after their commit.
+    /// Folds the layers of large transactions whose process has died after their commit.
     pub fn fold_layers(&self) -> BoxFuture<'_, SqlResult<()>> {
         self.transactions.fold_layers()
     }

@@ -3,7 +3,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `body` | compiles a routine for the types of one call, and keeps it |
+//! | `body` | compiles a routine for the types of one call, and caches it |
 //! | `machine` | the loop over instructions; blocks and their handlers |
 //! | `locals`, `conversions`, `assignments` | the variables of a call, and how they get values |
 //! | `loops` | FOR and FOREACH |

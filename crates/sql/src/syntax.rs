@@ -9,7 +9,7 @@ use meridian_sql_types::SqlResult;
 pub(crate) use meridian_sql_types::keywords::quote_identifier as quoted;
 use meridian_sql_types::session::{Statement, StatementKind};
 
-/// The most that statistics and the log show of a statement.
+/// The limit of what statistics and the log show of a statement.
 const SHOWN_BYTES: usize = 8 << 10;
 
 /// What a statement hides.
@@ -90,7 +90,8 @@ fn fingerprint(statement: &Statement) -> Option<&Fingerprint> {
     Some(statement.tree::<Syntax>()?.fingerprint.get_or_init(compute))
 }
 
-/// What statements have in common that differ only in their constants. 0: the engine has made it.
+/// The query id: what statements have in common that differ only in their constants. 0: the engine
+/// has made it.
 pub(crate) fn query_id(statement: &Statement) -> i64 {
     fingerprint(statement).map_or(0, Fingerprint::id)
 }

@@ -1,5 +1,5 @@
-//! The extended protocol: Parse, Bind, Describe, Execute and Close, with which clients prepare
-//! statements and read results in parts.
+//! The extended query protocol: Parse, Bind, Describe, Execute and Close, with which clients
+//! prepare statements and read results in parts.
 
 use std::sync::Arc;
 

@@ -18,7 +18,7 @@ use crate::wire::{standby, violation};
 
 /// How often a consumer is told that the position has advanced.
 const TICK: Duration = Duration::from_millis(200);
-/// The least time between two commits of a slot's position.
+/// The minimum interval between two commits of a slot's position.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the end of a stream waits for the last such commit.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -166,7 +166,7 @@ async fn exchange(
     }
 }
 
-/// Waits for the commit of a position, if one is on its way.
+/// Waits for the commit of a position, if one is in flight.
 async fn stored(storing: &mut Option<(u64, BoxFuture<'static, SqlResult<()>>)>) -> SqlResult<u64> {
     match storing {
         Some((position, commit)) => commit.await.map(|()| *position),

@@ -1,4 +1,4 @@
-//! The simple protocol: a text with any number of statements, and the results of all of them.
+//! The simple query protocol: a text with any number of statements, and the results of all of them.
 
 use std::sync::Arc;
 

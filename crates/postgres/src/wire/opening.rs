@@ -16,18 +16,18 @@ const HEADER: usize = 8;
 /// A client's first message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Opening {
-    /// It wants TLS.
+    /// SSLRequest.
     Tls,
-    /// It wants encryption by Kerberos.
+    /// GSSENCRequest.
     Gss,
-    /// It wants to cancel a statement of another connection.
+    /// CancelRequest, for a statement of another connection.
     Cancel {
-        /// The number of that connection.
+        /// The pid of that connection.
         process: i32,
-        /// The secret that the connection was given.
+        /// The secret key that the connection was given.
         secret: i32,
     },
-    /// It wants a session.
+    /// StartupMessage.
     Session {
         /// The minor version of the protocol, 3.x.
         minor_version: u16,

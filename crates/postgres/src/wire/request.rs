@@ -31,7 +31,7 @@ pub(crate) enum Request {
         name: String,
         /// Its text.
         text: String,
-        /// The types of parameters that the client knows; 0 for others.
+        /// The type OIDs of parameters that the client knows; 0 for others.
         types: Vec<Oid>,
     },
     /// Create a portal.
@@ -42,7 +42,7 @@ pub(crate) enum Request {
     Execute {
         /// Its name.
         portal: String,
-        /// The number of rows after which to pause; 0: none.
+        /// The row limit after which the portal is suspended; 0: none.
         limit: usize,
     },
     /// Forget a statement or portal.
@@ -59,9 +59,9 @@ pub(crate) enum Request {
     CopyDone,
     /// The client cannot send the rest.
     CopyFail(String),
-    /// The old way to call a function by its number.
+    /// The fast-path call of a function by its OID.
     FunctionCall,
-    /// The message makes no sense, but the next one can be read.
+    /// The message is malformed, but the next one can be read.
     Malformed {
         /// What is wrong.
         error: SqlError,

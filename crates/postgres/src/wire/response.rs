@@ -19,7 +19,7 @@ use pgwire::messages::startup::{
 
 use crate::values::Format;
 
-/// Beyond this size, buffers are given back after a large message.
+/// Beyond this size, buffers are freed after a large message.
 const KEPT_BYTES: usize = 1 << 20;
 /// What follows the name of a column in its description.
 const FIELD_BYTES: usize = 18;
@@ -95,7 +95,7 @@ impl Responses {
         }
     }
 
-    /// The answer to the wish for TLS.
+    /// The answer to SSLRequest.
     pub(crate) fn tls(&mut self, is_accepted: bool) {
         self.put_short(if is_accepted {
             &SslResponse::Accept
@@ -104,39 +104,40 @@ impl Responses {
         });
     }
 
-    /// Tells a client that wants a newer version, or options, what this server has.
+    /// NegotiateProtocolVersion: tells a client that wants a newer version, or options, what this
+    /// server has.
     pub(crate) fn version(&mut self, refused_options: Vec<String>) {
         let newest = Startup::PROTOCOL_VERSION_3_0;
         self.put_short(&NegotiateProtocolVersion::new(newest, refused_options));
     }
 
-    /// Asks for a login by one of these methods.
+    /// AuthenticationSASL, with these mechanisms.
     pub(crate) fn login_methods(&mut self, methods: &[&str]) {
         let methods = methods.iter().map(|&method| method.to_owned()).collect();
         self.put_short(&Authentication::SASL(methods));
     }
 
-    /// The next message of a login.
+    /// AuthenticationSASLContinue.
     pub(crate) fn login_continues(&mut self, data: String) {
         self.put_short(&Authentication::SASLContinue(data.into()));
     }
 
-    /// The last message of a login.
+    /// AuthenticationSASLFinal.
     pub(crate) fn login_ends(&mut self, data: String) {
         self.put_short(&Authentication::SASLFinal(data.into()));
     }
 
-    /// The client is logged in.
+    /// AuthenticationOk.
     pub(crate) fn logged_in(&mut self) {
         self.put_short(&Authentication::Ok);
     }
 
-    /// What the client needs to cancel its statements.
+    /// BackendKeyData: what the client needs to cancel its statements.
     pub(crate) fn cancel_key(&mut self, process: i32, secret: i32) {
         self.put_short(&BackendKeyData::new(process, SecretKey::I32(secret)));
     }
 
-    /// The value of a setting, unless the client knows it.
+    /// ParameterStatus, unless the client knows the value.
     pub(crate) fn setting(&mut self, name: String, value: String) {
         match self.reported.iter_mut().find(|(known, _)| *known == name) {
             Some((_, known)) if *known == value => return,
@@ -146,7 +147,7 @@ impl Responses {
         self.put_strings(&ParameterStatus::new(name, value));
     }
 
-    /// The next command can come.
+    /// ReadyForQuery.
     pub(crate) fn ready(&mut self, status: TransactionStatus) {
         self.put_short(&ReadyForQuery::new(match status {
             TransactionStatus::Idle => Status::Idle,
@@ -167,19 +168,19 @@ impl Responses {
         self.put_short(&CloseComplete::new());
     }
 
-    /// The statement returns no rows.
+    /// NoData: the statement returns no rows.
     pub(crate) fn no_columns(&mut self) {
         self.put_short(&NoData::new());
     }
 
-    /// The types of a statement's parameters.
+    /// ParameterDescription: the types of a statement's parameters.
     pub(crate) fn parameters(&mut self, types: &[Oid]) -> SqlResult<()> {
         self.put(&ParameterDescription::new(
             types.iter().map(|oid| oid.0).collect(),
         ))
     }
 
-    /// The columns of a result.
+    /// RowDescription: the columns of a result.
     pub(crate) fn columns(&mut self, columns: &[ResultColumn], formats: &[Format]) -> SqlResult<()> {
         let field = |(index, column): (usize, &ResultColumn)| {
             let (table, number) = column.source;
@@ -200,7 +201,7 @@ impl Responses {
             .inspect_err(|_| self.bytes.truncate(start))
     }
 
-    /// A row. `write` appends its values, each after its length.
+    /// DataRow. `write` appends its values, each after its length.
     pub(crate) fn row(
         &mut self,
         columns: usize,
@@ -217,7 +218,7 @@ impl Responses {
         Ok(())
     }
 
-    /// A statement has ended.
+    /// CommandComplete, or EmptyQueryResponse for an empty tag.
     pub(crate) fn complete(&mut self, tag: String) {
         if tag.is_empty() {
             self.put_short(&EmptyQueryResponse::new());
@@ -226,24 +227,24 @@ impl Responses {
         }
     }
 
-    /// A portal has more rows.
+    /// PortalSuspended: a portal has more rows.
     pub(crate) fn suspended(&mut self) {
         self.put_short(&PortalSuspended::new());
     }
 
-    /// The client may send data for COPY.
+    /// CopyInResponse: the client may send data for COPY.
     pub(crate) fn copy_in(&mut self, format: CopyFormat) -> SqlResult<()> {
         let (overall, count, each) = copy_formats(format)?;
         self.put(&CopyInResponse::new(overall, count, each))
     }
 
-    /// The data of COPY follows.
+    /// CopyOutResponse: the data of COPY follows.
     pub(crate) fn copy_out(&mut self, format: CopyFormat) -> SqlResult<()> {
         let (overall, count, each) = copy_formats(format)?;
         self.put(&CopyOutResponse::new(overall, count, each))
     }
 
-    /// Both sides send data, as in replication.
+    /// CopyBothResponse: both sides send data, as in replication.
     pub(crate) fn copy_both(&mut self) {
         self.put_short(&CopyBothResponse::new(0, 0, Vec::new()));
     }
@@ -256,7 +257,7 @@ impl Responses {
         self.put_short(&CopyDone::new());
     }
 
-    /// An error. `severity` is ERROR, or FATAL if the connection ends.
+    /// ErrorResponse. `severity` is ERROR, or FATAL if the connection ends.
     pub(crate) fn error(&mut self, severity: &str, error: &SqlError) {
         self.put_strings(&ErrorResponse::new(fields(severity, error)));
     }
@@ -281,7 +282,7 @@ impl Responses {
         }
     }
 
-    /// Gives memory back after a large result.
+    /// Frees memory after a large result.
     pub(crate) fn shrink(&mut self) {
         if self.bytes.is_empty() && self.bytes.capacity() > KEPT_BYTES {
             self.bytes = BytesMut::new();

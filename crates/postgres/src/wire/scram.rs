@@ -1,4 +1,4 @@
-//! The login by SCRAM-SHA-256. The exchange and its cryptography are pgwire's, over ring.
+//! Authentication with SCRAM-SHA-256. The exchange and its cryptography are pgwire's, over ring.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,13 +14,14 @@ use ring::hmac;
 use super::violation;
 
 const METHOD: &str = "SCRAM-SHA-256";
-/// With it, the password also proves that the connection ends here and not at an attacker.
+/// With channel binding, the password also proves that the connection ends here and not at an
+/// attacker.
 const BOUND_METHOD: &str = "SCRAM-SHA-256-PLUS";
 
 const ITERATIONS: usize = 4_096;
 const SALT_BYTES: usize = 16;
 
-/// The methods that a client can choose from, the best one first.
+/// The SASL mechanisms that a client can choose from, the best one first.
 pub(crate) fn methods(has_certificate: bool) -> &'static [&'static str] {
     if has_certificate {
         &[BOUND_METHOD, METHOD]
@@ -38,7 +39,7 @@ pub(crate) struct Login {
 impl Login {
     /// Takes the client's first message, and returns the answer. A user without a verifier gets the
     /// same answers as one who types a wrong password; `key` is the server's secret for that.
-    /// `certificate`: that of the server, if the client can bind the login to it.
+    /// `certificate`: that of the server, if the client can use it for channel binding.
     pub(crate) fn begin(
         message: BytesMut,
         certificate: Option<&[u8]>,
@@ -57,7 +58,7 @@ impl Login {
         let known = verifier.and_then(parse);
         let is_user = known.is_some();
         let data = initial.data.unwrap_or_default();
-        // The client's message begins with the binding that it has chosen.
+        // The client's message begins with the channel binding that it has chosen.
         if data.starts_with(b"p=") != (initial.auth_method == BOUND_METHOD) {
             return Err(violation("malformed SCRAM message"));
         }
@@ -105,7 +106,8 @@ fn parse(verifier: &str) -> Option<ScramSecret> {
     })
 }
 
-/// A verifier that no password has. Its salt is the same at each login, like that of a real user.
+/// A mock verifier that no password has. Its salt is the same at each login, like that of a real
+/// user.
 fn invented(user: &str, key: &hmac::Key) -> ScramSecret {
     let derived = |purpose: &str| {
         let tag = hmac::sign(key, format!("{purpose}:{user}").as_bytes());

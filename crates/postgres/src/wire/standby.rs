@@ -10,7 +10,7 @@ use super::violation;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Feedback {
     pub(crate) status: Option<StandbyStatus>,
-    /// It wants a keepalive at once.
+    /// It wants a keepalive immediately.
     pub(crate) wants_reply: bool,
 }
 

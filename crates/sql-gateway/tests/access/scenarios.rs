@@ -42,7 +42,7 @@ async fn errors_show_a_writer_only_the_values_that_it_gave() {
         assert_eq!(writer.detail(statement).await.unwrap(), detail);
     }
     assert_eq!(writer.detail("insert into pay default values").await, None);
-    // The token keeps the server from running the transaction again.
+    // The token keeps the server from replaying the transaction.
     writer
         .run("begin; update pay set n = 2; show meridian.commit_token")
         .await;
@@ -137,7 +137,7 @@ async fn a_session_that_ends_within_a_transaction_drops_no_temporary_table_of_an
     let mut gone = engine.session("stranger", &[]).unwrap();
     run(&mut gone, "begin; create temp table t (a int)").await;
     drop(gone);
-    // Its schema gets the same number.
+    // Its schema gets the same OID.
     let mut next = engine.session("owner", &[]).unwrap();
     run(&mut next, "create temp table t (a int)").await;
     engine.collect_garbage().await.unwrap();

@@ -1,4 +1,4 @@
-//! Sessions see, cancel and end each other.
+//! Sessions see, cancel and terminate each other.
 
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;

@@ -185,7 +185,7 @@ async fn a_large_delete_conflicts_only_with_references_to_its_rows() {
         CREATE TABLE c (p int REFERENCES p)";
     rows(&large, tables).await;
     for (client, parent) in [(&kept, 0), (&gone, 10_010)] {
-        // After a rollback, the server does not run a transaction again.
+        // After a rollback, the server does not replay a transaction.
         let insert = format!("BEGIN; INSERT INTO c VALUES ({parent}); SAVEPOINT t");
         rows(client, &insert).await;
         assert_eq!(answer(client, "SELECT 1 / 0").await, "error 22012");

@@ -1,4 +1,4 @@
-//! Sessions see, cancel and end those of another SQL node, and hear of a node that is silent.
+//! Sessions see, cancel and terminate those of another SQL node, and hear of a node that is silent.
 
 use std::time::Duration;
 

@@ -63,7 +63,7 @@ async fn the_outcome_is_true_after_a_lost_connection() {
     }
 }
 
-/// With a token, the transaction does not run again under another number.
+/// With a token, the transaction is not replayed under another id.
 #[tokio::test]
 async fn a_conflict_ends_a_transaction_with_a_token() {
     let server = Server::open().await;

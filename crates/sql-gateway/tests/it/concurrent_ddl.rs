@@ -1,6 +1,6 @@
 //! Schema changes of two open transactions, on two nodes.
 //!
-//! Each transaction that must not be run again has a rollback to a savepoint or a temporary table,
+//! Each transaction that must not be replayed has a rollback to a savepoint or a temporary table,
 //! so that only a merge of the catalogs lets it commit.
 
 use meridian_client::Key;
@@ -9,7 +9,7 @@ use meridian_sql::catalog::keys;
 use crate::nodes::{Nodes, answer};
 use crate::server::Server;
 
-/// Begins a transaction that the engine cannot run again.
+/// Begins a transaction that the engine cannot replay.
 const BEGIN: &str = "BEGIN; SAVEPOINT s; ROLLBACK TO s; RELEASE s";
 
 async fn run(script: &str) {

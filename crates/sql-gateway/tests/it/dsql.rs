@@ -91,7 +91,7 @@ async fn each_transaction_may_change_the_schema_or_rows_anew() {
     assert_eq!(rows(&client, "SELECT t.a, v.id FROM t, v").await.len(), 1);
 }
 
-/// Without the limits, the server runs the transaction again, and the program learns nothing.
+/// Without the limits, the server replays the transaction, and the program learns nothing.
 #[tokio::test]
 async fn conflicts_reach_the_program() {
     let server = Server::open().await;

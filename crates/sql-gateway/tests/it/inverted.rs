@@ -1,4 +1,4 @@
-//! Inverted indexes: their plans, and that they find what a scan finds however they were filled.
+//! Inverted indexes: their plans, and that they find what a scan finds however they were built.
 
 use tokio_postgres::Client;
 

@@ -1,4 +1,4 @@
-//! Prepared queries that look up single rows need no transaction, and give the same results.
+//! Prepared point queries need no transaction, and give the same results.
 
 use futures::future::join;
 use tokio_postgres::error::SqlState;

@@ -1,4 +1,4 @@
-//! Migrations and LOCK TABLE beside writers: no acknowledged commit is lost.
+//! Migrations and LOCK TABLE with concurrent writers: no acknowledged commit is lost.
 
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -132,7 +132,7 @@ async fn no_replay_discards_rows_that_were_written_meanwhile() {
     assert_eq!(rows(&b, "SELECT count(*) FROM kept").await, ["0"]);
 }
 
-/// With its token asked for, a transaction is not run again, so every conflict shows.
+/// With its token asked for, a transaction is not replayed, so every conflict shows.
 #[tokio::test]
 async fn writers_do_not_disturb_what_does_not_exclude_them() {
     for harmless in [

@@ -108,7 +108,7 @@ async fn an_idle_session_gets_each_notification_once_in_the_order_of_the_commits
     let table = "CREATE TABLE counter (id int PRIMARY KEY, n int); INSERT INTO counter VALUES (1, 0)";
     sender.run(table).await;
     listener.run("LISTEN counted").await;
-    // The commits conflict, and run again.
+    // The commits conflict, and are retried.
     let count = async |node: usize| {
         let client = cluster.connect(node % 2, "me").await;
         let text =

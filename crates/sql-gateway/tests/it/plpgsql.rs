@@ -1,4 +1,4 @@
-//! PL/pgSQL beside other sessions, and what only a client of the protocol sees of it.
+//! PL/pgSQL with concurrent sessions, and what only a client of the protocol sees of it.
 
 use tokio_postgres::error::{ErrorPosition, SqlState};
 

@@ -64,7 +64,7 @@ async fn every_way_to_lock_a_row_excludes_the_others() {
     for lock in locks {
         cases.push((lock, two_sessions().await));
     }
-    // Side by side, because the second holder waits for a second.
+    // Concurrently, because the second holder waits for a second.
     join_all(cases.into_iter().map(async |(lock, (_server, a, b))| {
         assert!(exclude(&a, lock, &b, BY_KEY).await, "first: {lock}");
         assert!(exclude(&a, BY_KEY, &b, lock).await, "second: {lock}");

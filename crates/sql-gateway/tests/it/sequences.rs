@@ -124,7 +124,7 @@ async fn as_in_postgresql_nodes_share_a_short_sequence() {
     .await;
 }
 
-/// Both get the same number for their sequence, and the second one another when it runs again.
+/// Both get the same OID for their sequence, and the second one another in its replay.
 #[tokio::test]
 async fn as_in_postgresql_a_new_sequence_leaves_others_alone() {
     run("

@@ -280,7 +280,7 @@ async fn changes_between_the_parts_of_a_result_do_not_show() {
     assert_eq!(rows(&client, "SELECT count(*) FROM t").await, ["1989"]);
 }
 
-/// After a conflict, statements run again in the order in which they began.
+/// After a conflict, statements are replayed in the order in which they began.
 #[tokio::test]
 async fn rows_that_are_read_late_do_not_change_the_order_of_a_replay() {
     let server = Server::open().await;
@@ -421,7 +421,7 @@ async fn prepared_queries_for_single_rows_see_the_latest_state() {
             .await
             .unwrap();
     }
-    // The rows get another place in the store.
+    // The rows get another storage id.
     b.batch_execute(
         "BEGIN; CREATE TABLE s AS SELECT * FROM t; TRUNCATE t; INSERT INTO t VALUES (1, 0, 'z'); COMMIT",
     )

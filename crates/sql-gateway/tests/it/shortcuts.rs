@@ -1,4 +1,4 @@
-//! What transactions remember, read early or wait for changes no result.
+//! What transactions cache, prefetch or wait for changes no result.
 
 use futures::future::join_all;
 use tokio_postgres::Client;

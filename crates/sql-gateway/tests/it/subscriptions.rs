@@ -196,7 +196,7 @@ impl Subscriber for Process {
     fn wake(&self) {}
 }
 
-/// An engine whose clock stands at this minute, so that the leases of earlier ones have ended.
+/// An engine whose clock stands at this minute, so that the leases of earlier ones have expired.
 fn engine(cluster: &FakeCluster, id: &'static str, minute: i64) -> Arc<Engine> {
     let options = Options {
         subscriber: Some(Arc::new(Process(id))),

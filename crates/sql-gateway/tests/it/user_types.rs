@@ -9,7 +9,7 @@ use tokio_postgres::types::{FromSql, Type};
 
 use crate::nodes::Nodes;
 
-/// Begins a transaction that the engine cannot run again.
+/// Begins a transaction that the engine cannot replay.
 const BEGIN: &str = "BEGIN; SAVEPOINT s; ROLLBACK TO s; RELEASE s";
 
 async fn run(script: &str) {

@@ -48,7 +48,7 @@ async fn lines_have_no_values_and_nothing_that_was_rolled_back() {
         (&bob, "drop table t; select 1 / 0", "22012"),
         (&bob, "begin; savepoint s; drop table t; rollback to s", ""),
         (&bob, "revoke insert on t from public; commit", ""),
-        // The other change makes this one run again.
+        // The other change causes a replay of this one.
         (&bob, "begin; comment on table t is 'mine'", ""),
         (&admin, "create schema s", ""),
         (&bob, "commit", ""),

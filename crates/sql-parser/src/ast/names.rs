@@ -91,7 +91,7 @@ pub struct Alias {
 #[derive(Debug, Clone, PartialEq)]
 pub struct TypeName {
     pub name: QualifiedName,
-    /// What stands in parentheses. For an interval, the precision of its seconds.
+    /// The type modifiers in parentheses. For an interval, the precision of its seconds.
     pub modifiers: Vec<Expr>,
     /// The first and the last field of an interval, which are the same in `INTERVAL DAY`.
     pub interval_fields: Option<(IntervalField, IntervalField)>,

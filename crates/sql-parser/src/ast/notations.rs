@@ -1,4 +1,4 @@
-//! The operators and casts of users.
+//! User-defined operators and casts.
 
 use super::*;
 
@@ -53,7 +53,7 @@ pub struct CreateOperator {
     pub function: Option<QualifiedName>,
     pub commutator: Option<Operator>,
     pub negator: Option<Operator>,
-    /// The functions of `RESTRICT` and `JOIN`.
+    /// The selectivity estimators of `RESTRICT` and `JOIN`.
     pub estimators: Vec<QualifiedName>,
     pub hashes: bool,
     pub merges: bool,

@@ -242,7 +242,7 @@ impl Parser<'_> {
         Ok(Expr { kind, location })
     }
 
-    /// The last operand of an operator. Comparisons do not associate: `a < b < c` is an error.
+    /// The last operand of an operator. Comparisons are non-associative: `a < b < c` is an error.
     fn right_operand(&mut self, precedence: Precedence, operators: Operators) -> SqlResult<Box<Expr>> {
         let operand = self.expr_above(precedence, operators)?;
         self.require(

@@ -9,7 +9,7 @@ use crate::ast::*;
 use crate::lexer::Kind;
 
 impl Parser<'_> {
-    /// Whether a coming token can name a column, a table or most other objects.
+    /// Whether a lookahead token can name a column, a table or most other objects.
     pub(super) fn is_name(&self, ahead: usize) -> bool {
         match self.token(ahead).kind {
             Kind::Identifier | Kind::Keyword(Category::ColumnName) => true,

@@ -1,4 +1,4 @@
-//! The operators and casts of users.
+//! User-defined operators and casts.
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};

@@ -16,7 +16,7 @@ pub(super) struct Enclosing {
     label: Option<String>,
     /// How many controls are active outside of it.
     controls: usize,
-    /// For a loop: the address of its next round, and how many controls are active there.
+    /// For a loop: the address of its next iteration, and how many controls are active there.
     next: Option<(usize, usize)>,
     /// The jumps to its end.
     exits: Vec<usize>,

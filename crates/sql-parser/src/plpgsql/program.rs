@@ -96,7 +96,7 @@ pub struct IntoClause {
     pub is_strict: bool,
 }
 
-/// A statement that is written out, or computed.
+/// A static or dynamic SQL statement.
 #[derive(Debug)]
 pub enum Source {
     Static(Sql),

@@ -22,7 +22,7 @@ use crate::workspace::is_row_key;
 
 /// With more tables, a commit checks the list of layers instead of their fences.
 const MAX_FENCES: usize = 1_000;
-/// What one request to storage has at most.
+/// The limits of one request to storage.
 const BATCH_KEYS: usize = 4_000;
 const BATCH_BYTES: usize = 1 << 20;
 

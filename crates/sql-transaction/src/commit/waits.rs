@@ -154,8 +154,8 @@ impl Commit<'_> {
             .await
     }
 
-    /// The transaction is committed. The client waits for the fold all the same, so that it cannot
-    /// write faster than the cluster folds, and its next transaction meets no layer.
+    /// The transaction is committed. The client waits for the fold all the same, as backpressure:
+    /// it cannot write faster than the cluster folds, and its next transaction meets no layer.
     pub(super) async fn fold_own(&self) {
         if let Some(staged) = &self.divided.staged {
             let fold = Fold::of(&self.workspace.shared, &staged.layer);

@@ -19,14 +19,14 @@ use crate::overlay::{HeldPages, Interleaved, Overlay, Writes, hull};
 /// With more reads, a transaction's additions conflict like other writes.
 const MAX_READS: usize = 64;
 
-/// Which of its own writes a read sees.
+/// Visibility: which of its own writes a read sees.
 pub(super) enum Sight {
     All,
     Before(Arc<Mark>),
     Committed,
 }
 
-/// A transaction that only reads.
+/// A read-only view of a transaction.
 pub(super) struct View {
     pub(super) workspace: Arc<Workspace>,
     pub(super) sight: Sight,
@@ -72,7 +72,7 @@ impl Sources {
 }
 
 impl Workspace {
-    /// Whether the commit checks a read.
+    /// Whether a read joins the read set.
     fn is_checked(&self, for_update: bool) -> SqlResult<bool> {
         match self.begin.read_only {
             true if for_update => Err(read_only()),

@@ -1,4 +1,5 @@
-//! Random writes, savepoints and reads of one transaction, beside a map that is copied for each.
+//! Random writes, savepoints and reads of one transaction, compared with a map that is copied for
+//! each.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -45,7 +45,7 @@ impl Ddl<'_> {
                 "cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS",
             ));
         } else {
-            // Nothing can be created there, and its list stands for all schemas.
+            // Nothing can be created there, and its ACL stands for all schemas.
             schemas.retain(|schema| *schema != PG_CATALOG);
         }
         for oid in schemas {

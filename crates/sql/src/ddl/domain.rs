@@ -112,7 +112,7 @@ impl Ddl<'_> {
         domain: &mut Domain,
         constraint: &Constraint,
     ) -> SqlResult<Option<DomainConstraints>> {
-        // The parser lets no CHECK constraint be deferred.
+        // The parser refuses deferrable CHECK constraints.
         let Constraint {
             name,
             kind,

@@ -119,7 +119,8 @@ impl Ddl<'_> {
         })
     }
 
-    /// Drops the targets with what belongs to them. Without CASCADE, nothing else may need them.
+    /// Drops the targets with what belongs to them. Without CASCADE, nothing else may depend on
+    /// them.
     pub(super) async fn drop_all(&mut self, targets: &[Target], cascade: bool) -> SqlResult<()> {
         let env = self.env();
         let found = Cascade::of(&env, targets)?;
@@ -178,8 +179,8 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    /// Marks the entries of an index for deletion. There may be more of them than a transaction can
-    /// write.
+    /// Marks the entries of an index for garbage collection. There may be more of them than a
+    /// transaction can write.
     pub(super) async fn delete_index(&self, table: &Table, id: u32) -> SqlResult<()> {
         self.run
             .txn

@@ -40,7 +40,7 @@ impl Ddl<'_> {
                 false => error,
             }
         })?;
-        // PostgreSQL keeps a NULL that has to be converted, even if only to a length. It also
+        // PostgreSQL keeps a NULL that has to be coerced, even if only to a typmod. It also
         // overrides the default of a domain.
         let is_null = matches!(value.kind, Kind::Const(Datum::Null))
             && value.ty == column.ty

@@ -15,7 +15,7 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use self::columns::{ColumnChange, column_changes};
 use super::Ddl;
 
-/// What a statement gives or takes.
+/// What a statement grants or revokes.
 pub(super) struct Change {
     /// `None`: all that the object has.
     pub(super) privileges: Option<Privileges>,
@@ -23,9 +23,9 @@ pub(super) struct Change {
     pub(super) columns: Vec<ColumnChange>,
     pub(super) grantees: Vec<String>,
     pub(super) is_grant: bool,
-    /// GRANT: with the right to grant them. REVOKE: only that right.
+    /// GRANT: with the grant option. REVOKE: only the grant option.
     pub(super) is_option: bool,
-    /// Whether REVOKE also takes what the grantees have given to others.
+    /// Whether REVOKE cascades to what the grantees have granted to others.
     pub(super) is_cascade: bool,
 }
 
@@ -43,7 +43,7 @@ impl Change {
         }
     }
 
-    /// Grants or revokes these privileges in a complete list, in the name of `by`.
+    /// Grants or revokes these privileges in a complete ACL, with `by` as the grantor.
     pub(super) fn apply(
         &self,
         listed: &mut Acl,
@@ -255,7 +255,7 @@ impl Ddl<'_> {
         self.change_columns(oid, change)
     }
 
-    /// The stored list of an object after as much of a change as the user may make.
+    /// The stored ACL of an object after as much of a change as the user may make.
     fn changed_acl(&mut self, object: Protected<'_>, change: &Change, asked: Privileges) -> SqlResult<Acl> {
         let (roles, user) = (&self.context.roles, &self.context.user);
         let (by, allowed) = object.grantor(roles, user, asked);

@@ -1,4 +1,4 @@
-//! Hands out the numbers of new objects, of their storage and of jobs.
+//! Allocates the OIDs of new objects, storage ids and job ids.
 //!
 //! A process reserves them in blocks, each in a transaction of its own. So open transactions never
 //! take the same number, and do not conflict about the counter.
@@ -16,7 +16,7 @@ use meridian_sql_types::{Oid, SqlResult, random};
 
 use super::Ddl;
 
-/// How many numbers are taken from the counter at once.
+/// How many numbers one reservation takes from the counter.
 const BLOCK: u32 = 64;
 /// How often a reservation is tried while other processes make theirs.
 const ATTEMPTS: u64 = 100;
@@ -66,7 +66,7 @@ async fn reserve(store: &dyn Store, least: u32) -> SqlResult<(Range<u32>, bool)>
 }
 
 impl Ddl<'_> {
-    /// The number for a new object.
+    /// The OID for a new object.
     pub(crate) async fn oid(&mut self) -> SqlResult<Oid> {
         if self.taken.is_empty() {
             self.taken = Box::pin(self.take_numbers()).await?;

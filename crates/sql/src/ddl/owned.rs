@@ -147,7 +147,7 @@ impl Ddl<'_> {
                 }
                 roles.iter().for_each(|role| new.reassign_extensions(role, heir));
             }
-            // As with REVOKE, a user takes back only what it has granted.
+            // As with REVOKE, a user revokes only what it has granted.
             None => roles
                 .iter()
                 .for_each(|role| new.revoke_all(role, |by| self.has_privileges_of(by))),

@@ -176,7 +176,7 @@ impl Ddl<'_> {
         }
     }
 
-    /// The table and the number of the index with this name, which the user must own.
+    /// The table and the OID of the index with this name, which the user must own.
     pub(super) fn owned_index(&self, name: &QualifiedName) -> SqlResult<(Table, Oid)> {
         let oid = self.owned_number(name)?;
         let found = self.catalog.index(oid).map(|(table, _)| (table.clone(), oid));

@@ -10,8 +10,8 @@ use super::Ddl;
 use crate::system::names::require_current_database;
 
 impl Ddl<'_> {
-    /// The schema and the name of a new relation or type, and whether it ends with the session.
-    /// The user must be allowed to create it there.
+    /// The schema and the name of a new relation or type, and whether it is temporary. The user
+    /// must be allowed to create it there.
     pub(super) async fn placed(
         &mut self,
         written: &QualifiedName,

@@ -178,7 +178,7 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    /// The number and the name of a table or schema. `is_added`: it must be able to be a member.
+    /// The OID and the name of a table or schema. `is_added`: it must be able to be a member.
     fn member_named(&self, object: &PublicationObject, is_added: bool) -> SqlResult<(Oid, String)> {
         let schema = match object {
             // ONLY leaves out child tables, and there is no inheritance.

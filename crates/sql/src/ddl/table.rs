@@ -103,7 +103,7 @@ fn constraint_error(code: &'static str, table: &Table, name: &str, predicate: &s
     )
 }
 
-/// The number of the constraint that a statement names.
+/// The OID of the constraint that a statement names.
 fn target_constraint(table: &Table, name: &str) -> SqlResult<Oid> {
     let found = table.constraint_named(name);
     found.ok_or_else(|| constraint_error(state::UNDEFINED_OBJECT, table, name, "does not exist"))

@@ -195,7 +195,7 @@ impl Ddl<'_> {
         parse_stored(&text).map(|_| text)
     }
 
-    /// The numbers of a relation that the user owns, and of its trigger.
+    /// The OIDs of a relation that the user owns, and of its trigger.
     fn owned_trigger(&self, TriggerName { name, table }: &TriggerName) -> SqlResult<(Oid, Oid)> {
         let relation = self.relation_named(table)?;
         let mut triggers = self

@@ -75,7 +75,7 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    /// Adds the tables whose foreign keys lead to these, or without CASCADE refuses them.
+    /// Adds the tables whose foreign keys reference these, or without CASCADE refuses them.
     fn add_referring_tables(&mut self, tables: &mut Vec<Table>, cascade: bool) -> SqlResult<()> {
         let catalog = self.before.clone();
         let mut next = 0;

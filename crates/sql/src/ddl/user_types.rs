@@ -33,7 +33,7 @@ impl Ddl<'_> {
         Ok(statement.command())
     }
 
-    /// A type with a free name and a new number, which the caller adds.
+    /// A type with a free name and a new OID, which the caller adds.
     pub(super) async fn new_type(
         &mut self,
         name: &QualifiedName,

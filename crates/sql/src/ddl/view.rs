@@ -166,7 +166,7 @@ impl Ddl<'_> {
 
     /// A new query can only add columns at the end. The others keep their defaults and comments.
     fn keep_columns(&self, view: &View, new: &mut [Column]) -> SqlResult<()> {
-        // Version 1 has no collations, and derived lengths by other rules.
+        // Version 1 has no collations, and derived typmods by other rules.
         let (old, is_exact) = (&view.columns, !is_legacy_definition(&view.query));
         let refused = |what: String| {
             Err(SqlError::new(state::INVALID_TABLE_DEFINITION, what)

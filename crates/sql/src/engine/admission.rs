@@ -1,4 +1,5 @@
-//! Who may connect to a database: ALLOW_CONNECTIONS, the privilege CONNECT, and CONNECTION LIMIT.
+//! Admission control for a database: ALLOW_CONNECTIONS, the privilege CONNECT, and CONNECTION
+//! LIMIT.
 //!
 //! The limit is for the whole cluster. While a database has one, each process stores how many
 //! sessions it has there, with a lease, and admits one more in a transaction that reads all counts.

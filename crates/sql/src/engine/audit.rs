@@ -24,7 +24,7 @@ pub(super) async fn recorded(
     result
 }
 
-/// Statements whose commit may have succeeded. A client can also cancel it while it is on its way.
+/// Statements whose commit may have succeeded. A client can also cancel it while it is in flight.
 struct Pending<'a> {
     context: &'a Context,
     statements: &'a [String],

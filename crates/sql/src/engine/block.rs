@@ -45,7 +45,7 @@ pub(super) struct Mark {
     /// How many changes the transaction had for the audit log.
     changes: usize,
     locks: [usize; 4],
-    /// How many checks waited. While a savepoint is open, none is removed.
+    /// How many deferred checks were pending. While a savepoint is open, none is removed.
     deferred: usize,
     rechecks: usize,
     written: [u64; 2],
@@ -242,7 +242,7 @@ impl EngineSession {
         let Some(mut savepoint) = open.savepoints.last().cloned() else {
             return Ok(());
         };
-        // An older portal may still return rows that it has read ahead and locked since.
+        // An older portal may still return rows that it has prefetched and locked since.
         let has_older = self.portals.range(..savepoint.next_portal).next().is_some();
         if has_older {
             savepoint.mark.locks = open.scope.locks.mark();

@@ -1,16 +1,16 @@
 //! Online index builds: backfills the indexes of large tables while others write them.
 //!
 //! ```text
-//! the statement   descriptor: the index exists, writers keep it, nobody reads it; and a job
+//! the statement   descriptor: the index exists, writers maintain it, nobody reads it; and a job
 //! a builder       entries for the next rows, and the position in the job
 //!                 …
 //! a builder       descriptor: the index is complete
 //! ```
 //! Each line is a transaction. Writers check at their commit that the descriptor is still the one
-//! that they used. So after the first transaction, every writer keeps the index.
+//! that they used. So after the first transaction, every writer maintains the index.
 //!
 //! A writer that changes a row's entry also writes the old one, even if it is not there yet. So it
-//! conflicts with a builder that adds this entry at the same time, and with no other.
+//! conflicts with a builder that adds this entry concurrently, and with no other.
 //!
 //! Locks only keep the builder from starving: it queues for a row on which it loses again and
 //! again, and for the table before it changes the descriptor.
@@ -21,7 +21,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `step` | one transaction of a builder |
-//! | `batches` | overlapping transactions, while there are no conflicts |
+//! | `batches` | pipelined transactions, while there are no conflicts |
 //! | `entries` | the entries for some rows |
 //! | `statement` | CREATE INDEX, and what happens if it is cancelled |
 
@@ -46,14 +46,14 @@ use super::Engine;
 const FIRST_ROWS: u64 = 500;
 /// After so many conflicts in a row, a builder locks the next row.
 const CONFLICTS_BEFORE_LOCK: usize = 3;
-/// How often a builder tries again while the store fails.
+/// How often a builder retries while the store fails.
 const ATTEMPTS: usize = 30;
-/// How often a builder looks at a job that another one has, before it takes over.
+/// How often a builder polls a job that another one has, before it takes over.
 const LOOKS: usize = 10;
 /// How long jobs are shown after their end: half an hour.
 const SHOWN_MICROS: i64 = 1_800_000_000;
 
-/// Chooses how many rows a step reads: fewer after conflicts, and more again without.
+/// Adapts the batch size of a step: smaller after conflicts, and larger again without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pace {
     rows: u64,
@@ -164,8 +164,8 @@ impl Engine {
         Ok(open.txn.count(start, end).await?.unwrap_or(0))
     }
 
-    /// Continues the building of indexes whose builders have died, and forgets old jobs. To be
-    /// called every few seconds: a job that has not moved since the last call has no builder.
+    /// Resumes the index builds whose builders have died, and forgets old jobs. To be called every
+    /// few seconds: a job that has not moved since the last call has no builder.
     pub fn continue_building(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let open = self.open(Begin::default()).await?;

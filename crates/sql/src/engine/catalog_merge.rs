@@ -48,7 +48,7 @@ impl TransactionState {
     }
 
     /// For a transaction that keeps its snapshot: adds the objects of `latest` that were created
-    /// since and fit with its own. Returns the storage of each table among them, and the number of
+    /// since and fit with its own. Returns the storage of each table among them, and the OID of
     /// each other object.
     ///
     /// The versions stay, so the process never takes the result for a newer catalog, and the commit

@@ -49,7 +49,7 @@ pub struct EngineSession {
     pub(super) _listed: Option<Listed>,
     /// The context before the transaction, for a rollback.
     pub(super) context_before: Option<Arc<Context>>,
-    /// The settings that the client knows.
+    /// The settings as they were last reported to the client.
     pub(super) reported: Option<Settings>,
     pub(super) open: Option<TransactionState>,
     /// LOCK TABLE, LISTEN and NOTIFY of a transaction that begins again with other modes.
@@ -171,7 +171,7 @@ impl EngineSession {
         Ok(session)
     }
 
-    /// The schemas in which names without one are looked up.
+    /// The schemas in which unqualified names are looked up.
     pub(super) fn search_path(&self, catalog: &Catalog) -> Arc<[Oid]> {
         search_path_of(&self.context, catalog)
     }
@@ -182,7 +182,7 @@ impl EngineSession {
     }
 }
 
-/// The schemas in which names without one are looked up.
+/// The schemas in which unqualified names are looked up.
 pub(super) fn search_path_of(context: &Context, catalog: &Catalog) -> Arc<[Oid]> {
     let names = context.settings.search_path();
     let temporary = context.temporary_schema;

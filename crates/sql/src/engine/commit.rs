@@ -32,7 +32,7 @@ const REFUSALS: usize = 1_000;
 const DELAYS: usize = 100;
 /// The same for a load that lost against no other transaction, but took too long to be checked.
 const LOAD_DELAYS: usize = 4;
-/// Transactions with more statements are not run again.
+/// Transactions with more statements are not replayed.
 const MAX_STEPS: usize = 1_000;
 
 impl TransactionState {
@@ -70,7 +70,7 @@ impl Contender {
 }
 
 impl EngineSession {
-    /// Commits the open transaction, if there is one. After a conflict it goes on as long as the
+    /// Commits the open transaction, if there is one. After a conflict it retries as long as the
     /// client cannot notice.
     pub(super) async fn commit_open(&mut self) -> SqlResult<()> {
         let (mut contender, is_block) = (Contender::default(), self.status == TransactionStatus::Open);
@@ -100,7 +100,7 @@ impl EngineSession {
         }
     }
 
-    /// Prepares the next attempt after a conflict, or returns the error for the client.
+    /// Prepares the retry after a conflict, or returns the error for the client.
     async fn go_on(&mut self, error: SqlError, contender: &mut Contender, is_block: bool) -> SqlResult<()> {
         let Some(open) = &mut self.open else {
             return Err(error);
@@ -197,7 +197,7 @@ impl EngineSession {
         let newest = match contender.wait(&self.engine, open, &conflict, &context).await {
             Err(error) if error.code == state::LOCK_NOT_AVAILABLE => return Err(error),
             Ok(newest) => newest,
-            // A deadlock. The client knows of none of its locks, so they can end.
+            // A deadlock. The client knows of none of its locks, so they can be released.
             Err(_) => {
                 open.release_locks().await;
                 0
@@ -300,7 +300,7 @@ impl Engine {
         let latest = self
             .load_catalog(&open.workspace.committed(), &open.before)
             .await?;
-        // A serializable transaction has read the rows under the old number of such a table.
+        // A serializable transaction has read the rows under the old storage id of such a table.
         let has_moved = |table: &Table| {
             open.scope.locks.has_read(table.storage)
                 && latest
@@ -348,7 +348,7 @@ impl Engine {
             let mut additions = lock(&open.scope.additions).clone();
             additions.retain(|added| !open.scope.locks.has_row(&added.key.0) && !open.changes_schema());
             validation.set_commit_options(CommitOptions {
-                // The client knows the token, so only the store can try again.
+                // The client knows the token, so only the store can retry.
                 fails_if_locked: open.is_redoable || !open.takes_locks,
                 addition_reads: open.workspace.independent(&mut additions),
                 additions,

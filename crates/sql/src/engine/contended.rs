@@ -2,7 +2,7 @@
 //! that meets none of them takes no lock here.
 //!
 //! ```text
-//! owners, commit ─> Recorder of the session ─at once────────────────> rows
+//! owners, commit ─> Recorder of the session ─immediately────────────> rows
 //!                                           └at the statement's end─> statements
 //! ```
 //!
@@ -48,7 +48,7 @@ pub(super) struct Counts {
     pub(super) lock_waits: u64,
     pub(super) wait_micros: u64,
     pub(super) max_wait_micros: u64,
-    /// Errors with 40001.
+    /// Serialization failures: 40001.
     pub(super) serialization_failures: u64,
     /// Waits that have closed a cycle.
     pub(super) deadlocks: u64,
@@ -100,7 +100,7 @@ pub(super) struct ContendedRow {
     pub(super) key: Vec<u8>,
     /// The name of its [`Kind`].
     pub(super) kind: String,
-    /// The identifier of its table; 0: none.
+    /// The OID of its table; 0: none.
     pub(super) table: u32,
 }
 
@@ -118,7 +118,7 @@ pub(super) struct ContendedStatement {
     pub(super) text: String,
 }
 
-/// The database, the identifier, the user, and the last removal of a role.
+/// The database, the query id, the user, and the last removal of a role.
 type StatementKey = (u32, i64, String, u64);
 
 /// The most contended rows and statements of a node, of all its databases.

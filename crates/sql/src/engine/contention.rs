@@ -34,7 +34,7 @@ const CONFLICTS_BEFORE_TABLE_LOCK: usize = 3;
 const RECHECKS: usize = 20;
 /// How long the next transaction of a session waits for the keys on which the last one failed.
 const RETRY_WAIT_MS: u64 = 10_000;
-/// Without locks, the random pause before the next run doubles up to 2 to this power.
+/// Without locks, the exponential backoff with jitter grows up to 2 to this power.
 const MAX_BACKOFF_SHIFT: usize = 7;
 
 /// What a refused commit says about its cause.
@@ -281,8 +281,8 @@ impl TransactionState {
 }
 
 impl EngineSession {
-    /// A client that runs a failed transaction again queues before it reads. Otherwise it could
-    /// never win against transactions that the server replays, or against those of a nearer region.
+    /// A client that retries a failed transaction queues before it reads. Otherwise it could never
+    /// win against transactions that the server replays, or against those of a nearer region.
     pub(super) async fn queue_for_retry(&mut self, lost: Lost, statement: &Statement) {
         if self.open.is_some() || syntax::source(&lost.first) != syntax::source(statement) {
             return;

@@ -420,7 +420,7 @@ impl EngineSession {
         Ok(format!("COPY {}", copy.count))
     }
 
-    /// Lets the transaction run again although the data was sent once, if it has no other effect
+    /// Keeps the transaction replayable although the data was sent once, if it has no other effect
     /// than a bulk load.
     async fn keep_loaded(&mut self, copy: &CopyIn) -> SqlResult<()> {
         let (Some(table), Some(open)) = (&copy.bulk_load, &mut self.open) else {

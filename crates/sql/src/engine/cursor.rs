@@ -1,8 +1,8 @@
 //! Cursors: DECLARE, FETCH, MOVE and CLOSE.
 //!
-//! A cursor reads its rows from a portal when they are asked for. If it can scroll, it keeps those
-//! that it has read. One that outlives its transaction reads and keeps all of them at once, or at
-//! the commit if it calls a volatile routine.
+//! A cursor reads its rows from a portal when they are asked for. If it can scroll, it materializes
+//! those that it has read. One WITH HOLD materializes all of them immediately, or at the commit if
+//! it calls a volatile routine.
 
 mod current;
 mod locked_rows;
@@ -52,7 +52,7 @@ pub(super) struct Cursor {
     /// The row at which it stands, from 1; 0: before the first one.
     position: usize,
     is_scrollable: bool,
-    /// Whether it outlives its transaction.
+    /// Whether it outlives its transaction: WITH HOLD.
     is_holdable: bool,
     /// Whether that transaction is committed.
     is_committed: bool,
@@ -140,7 +140,7 @@ impl EngineSession {
         }
     }
 
-    /// Reads the rest of the cursors that outlive the transaction.
+    /// Materializes the rest of the holdable cursors.
     pub(super) async fn read_held_cursors(&mut self) -> SqlResult<()> {
         let unread: Vec<_> = (self.cursors.iter())
             .filter(|(_, cursor)| cursor.is_holdable && self.portals.contains_key(&cursor.portal.0))

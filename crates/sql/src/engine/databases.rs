@@ -1,8 +1,7 @@
 //! Several databases in one cluster.
 //!
-//! Each has an engine of its own, whose store puts the number of the database in front of all keys.
-//! So no engine needs to know of the others, and the first database has the keys that it always
-//! had.
+//! Each has an engine of its own, whose store prefixes all keys with the number of the database. So
+//! no engine needs to know of the others, and the first database has the keys that it always had.
 
 mod store;
 

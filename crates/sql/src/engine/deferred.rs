@@ -17,7 +17,7 @@ impl EngineSession {
     }
 
     /// Fires those that these modes no longer defer, or before the commit all. Under READ COMMITTED
-    /// they wait for the rows that they change, and begin again if one is outdated.
+    /// they wait for the rows that they change, and restart if one is outdated.
     pub(super) async fn fire_deferred_triggers(&mut self, modes: Option<&ConstraintModes>) -> SqlResult<()> {
         let Some(statement) = syntax::parse("SET CONSTRAINTS ALL IMMEDIATE")?.pop() else {
             return Ok(());

@@ -24,9 +24,9 @@ use self::output::Explained;
 use super::client::EngineSession;
 use super::frame::{Frame, Nested};
 
-/// How often a statement with a transaction of its own runs again after a conflict.
+/// How often a statement with a transaction of its own is retried after a conflict.
 const CONFLICTS: usize = 100;
-/// Larger plans are not described unless the client asks for it, and longer texts are cut.
+/// Larger plans are not described unless the client asks for it, and longer texts are truncated.
 const PLAIN_OPERATORS: usize = 300;
 const PLAIN_BYTES: usize = 8 << 10;
 
@@ -43,7 +43,7 @@ impl EngineSession {
     /// The rows of EXPLAIN.
     ///
     /// With ANALYZE and without a transaction block, the statement gets a transaction of its own,
-    /// which commits at once: so the way of its commit through the cluster can be shown, too.
+    /// which commits immediately: so the trace of its commit through the cluster can be shown, too.
     pub(super) async fn explain(
         &mut self,
         explain: &ast::Explain,

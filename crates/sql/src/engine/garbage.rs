@@ -12,7 +12,7 @@ use meridian_sql_types::{Oid, SqlResult};
 
 use super::Engine;
 
-/// How many entries one transaction deletes, and how many marks are read at once.
+/// How many entries one transaction deletes, and how many marks are read in one batch.
 const CHUNK: u64 = 1_000;
 
 impl Engine {

@@ -2,7 +2,7 @@
 //! 'dsql'`.
 //!
 //! What DSQL refuses is refused with the same code. Conflicts reach the program as they do there,
-//! because transactions are not run again.
+//! because transactions are not replayed.
 
 mod counted;
 

@@ -1,7 +1,7 @@
 //! Bulk loads: which tables can have their rows committed early, and how COPY survives a conflict.
 //!
 //! The client has sent the data of COPY, and will not send it again. But if the rows were
-//! bulk-loaded, they are all there. So the repeated transaction publishes them, if its table has
+//! bulk-loaded, they are all there. So the replayed transaction publishes them, if its table has
 //! the definition under which they were written.
 
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use super::transaction::TransactionState;
 pub(super) struct Loaded {
     /// How many statements of the transaction were before it.
     pub(super) position: usize,
-    /// The table with their number.
+    /// The table with their storage id.
     pub(super) table: Arc<Table>,
     /// How many writes the rows needed.
     pub(super) writes: u64,
 }
 
 impl Loaded {
-    /// Publishes the rows in a transaction that runs again. Returns whether it could.
+    /// Publishes the rows in a replayed transaction. Returns whether it could.
     pub(super) async fn publish(
         &self,
         old: &TransactionState,
@@ -103,7 +103,7 @@ impl TransactionState {
         Ok(self.begin_bulk_load(&table, true).await?.is_some())
     }
 
-    /// Whether other transactions can write the table under its present number.
+    /// Whether other transactions can write the table under its current storage id.
     fn is_shared(&self, table: &Table) -> bool {
         self.shared_table(table.storage).is_some()
     }
@@ -122,10 +122,10 @@ impl TransactionState {
         Ok(self.txn.scan(scan).await?.next().await?.is_empty())
     }
 
-    /// Lets a table have its rows under another number.
+    /// Gives a table another storage id.
     async fn move_to_storage(&mut self, table: &Table, storage: u32) -> SqlResult<Arc<Table>> {
         if self.is_shared(table) {
-            // Transactions that write the old rows at the same time must fail.
+            // Transactions that write the old rows concurrently must fail.
             self.txn.put(keys::garbage(table.storage), Bytes::new()).await?;
             self.txn
                 .put(keys::table_version(table.storage), Bytes::new())
@@ -147,7 +147,7 @@ impl TransactionState {
     }
 }
 
-/// Whether rows and entries written for one table suit the other. The numbers of a table that the
+/// Whether rows and entries written for one table suit the other. The OIDs of a table that the
 /// transaction creates are new in each run.
 fn has_definition(table: &Table, loaded: &Table) -> bool {
     let mut table = table.clone();

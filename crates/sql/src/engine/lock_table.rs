@@ -47,7 +47,7 @@ impl TransactionState {
         } = frame.binder("").table_locks(lock)?;
         self.wait_for_tables(frame, tables.iter(), mode, is_nowait)
             .await?;
-        // A read-only transaction is serial at its snapshot, whatever others do.
+        // A read-only transaction is serializable at its snapshot, whatever others do.
         for table in tables.iter().filter(|_| !self.begin.read_only) {
             let since = self.workspace.snapshot().unwrap_or_default();
             self.scope.locks.lock_table(table.storage, mode, since);

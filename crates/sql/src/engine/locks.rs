@@ -32,7 +32,7 @@ use meridian_types::{LockMode, LockWait};
 
 use super::transaction::TransactionState;
 
-/// How many locked rows are read at once.
+/// How many locked rows are read in one batch.
 const CHUNK: usize = 64;
 /// Locked rows leave this much room for what else the commit writes.
 const SPARE_KEYS: usize = 200;

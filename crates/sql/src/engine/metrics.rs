@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{Engines, lock};
 use crate::syntax;
 
-/// The upper bounds of the buckets for the durations of statements.
+/// The upper bounds of the buckets of the statement latency histogram.
 const BOUNDS_MICROS: [u64; 19] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000, 30_000_000, 60_000_000,
@@ -67,7 +67,7 @@ impl Kind {
     }
 }
 
-/// A number that only grows.
+/// A monotonic counter.
 #[derive(Default)]
 pub(crate) struct Counter(AtomicU64);
 
@@ -84,7 +84,7 @@ impl Counter {
 }
 
 /// What every statement counts. Sessions are spread over several of these, each in cache lines of
-/// its own, so that cores rarely write the same ones.
+/// its own, so that cores rarely contend for them.
 #[derive(Default)]
 #[repr(align(128))]
 struct Stripe {

@@ -1,4 +1,4 @@
-//! How transactions are isolated, and whether they may write.
+//! The isolation level and the access mode of transactions.
 //!
 //! DEFERRABLE promises that a serializable read-only transaction cannot fail. Here every snapshot
 //! is safe in that sense, so the mode never has to wait.
@@ -30,7 +30,7 @@ impl EngineSession {
     }
 
     /// The isolation level. As in PostgreSQL, it is what the client has named, even if the
-    /// transaction is isolated better.
+    /// transaction has stronger isolation.
     fn level(&self) -> IsolationLevel {
         self.isolation
             .or(self.isolation_before)

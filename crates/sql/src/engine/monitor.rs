@@ -11,11 +11,11 @@
 //! | module | purpose |
 //! |---|---|
 //! | `contention` | the contended rows and statements; `meridian.last_commit` |
-//! | `gather` | asks all nodes at once, and warns of those that do not answer |
+//! | `gather` | asks all nodes in parallel, and warns of those that do not answer |
 //! | `nodes` | `meridian.sql_nodes` |
 //! | `replication` | `pg_stat_replication` |
 //! | `sessions` | `pg_stat_activity`, `meridian.sessions`, `pg_stat_ssl` |
-//! | `pids`, `signals` | finds a session by its pid; cancels and ends it |
+//! | `pids`, `signals` | finds a session by its pid; cancels and terminates it |
 //! | `statements` | `pg_stat_statements`, `meridian.statement_plans` |
 //! | `tables` | the counts of databases, tables and indexes |
 
@@ -72,7 +72,7 @@ pub(crate) trait Question: Serialize + DeserializeOwned + Send + Sync {
     fn answer(self, node: &Monitor) -> Self::Answer;
 }
 
-/// A question on its way.
+/// A question in transit.
 #[derive(Serialize, Deserialize)]
 struct Envelope {
     topic: String,
@@ -187,7 +187,7 @@ fn unreadable(error: serde_json::Error) -> String {
 }
 
 impl Engines {
-    /// Whether a question should not wait behind others. An operator must be able to end the
+    /// Whether a question should not wait behind others. An operator must be able to terminate the
     /// sessions that flood this node with them.
     pub fn is_urgent(question: &[u8]) -> bool {
         let topics = [signals::Find::TOPIC, signals::Signal::TOPIC];

@@ -23,7 +23,7 @@ use super::frame::Frame;
 use super::statement::Command;
 use super::statistics::{Assumptions, Shown, StatementMetadata, has_choice, scanned_tables};
 
-/// The most plans that a session keeps.
+/// The capacity of a session's plan cache.
 const MAX_PLANS: usize = 500;
 
 /// A statement that runs as a plan.
@@ -329,7 +329,7 @@ impl EngineSession {
         cached.map(|cached| &*cached.plan)
     }
 
-    /// The plan of a frame's statement; kept for its next execution.
+    /// The plan of a frame's statement; cached for its next execution.
     pub(super) async fn plan(&mut self, frame: &Frame, body: Plannable<'_>) -> SqlResult<Arc<StatementPlan>> {
         let cached = self.cached_plan(&frame.prepared, &frame.env.catalog);
         if let Some(plan) =

@@ -1,11 +1,12 @@
-//! Queries for single rows, without a transaction.
+//! Point queries: reads of single rows, without a transaction.
 //!
 //! A query must use the catalog of its snapshot. Nearly always that is the one that this process
 //! knows. So a query that is alone and has a plan for it reads its rows together with the version
 //! of the catalog, in one step. If the version is another one, or its table has a layer, the query
 //! runs in a transaction.
 //!
-//! In the same way, a transaction reads the rows of its first statement together with the version.
+//! In the same way, a transaction prefetches the rows of its first statement together with the
+//! version.
 
 use std::sync::Arc;
 

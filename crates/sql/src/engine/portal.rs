@@ -1,4 +1,4 @@
-//! Rows that the client reads step by step.
+//! Portals: results that the client fetches incrementally.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::frame::Frame;
 use super::replay::Checksum;
 use super::statement::Command;
 
-/// The most that a session reads ahead.
+/// The prefetch limit of a session.
 const READ_AHEAD_BYTES: usize = 256 << 20;
 
 /// Rows that the client has not read yet.
@@ -31,7 +31,7 @@ pub(super) struct OpenPortal {
     /// Whether `rows` is at its end, and the error that it ended with.
     pub(super) has_ended: bool,
     pub(super) failure: Option<SqlError>,
-    /// Counts rows that are kept beyond one batch: those read ahead, and those of FETCH.
+    /// Counts rows that are kept beyond one batch: prefetched ones, and those of FETCH.
     pub(super) held: Option<Held>,
     /// It is a cursor's, and calls a volatile routine, which sees what is written until FETCH.
     pub(super) is_volatile: bool,
@@ -130,7 +130,7 @@ impl EngineSession {
         self.add_portal(portal)
     }
 
-    /// Reads what clients have not asked for yet, because the transaction is about to change
+    /// Prefetches what clients have not asked for yet, because the transaction is about to change
     /// something: the rows are those before the change. The part of a result that does not fit into
     /// memory is read later, from a frozen view.
     pub(super) async fn read_ahead(&mut self) {

@@ -3,7 +3,7 @@
 //!
 //! - The progress of its long statements, with the time until which that counts.
 //! - A heartbeat for each schema of temporary tables. Another process drops a schema whose
-//!   heartbeat has stood still for minutes. It goes by its own clock, and must have looked several
+//!   heartbeat has stood still for minutes. It goes by its own clock, and must have polled several
 //!   times, so that after an outage of the cluster the owner has time to go on.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ const LONG_MICROS: i64 = 1_000_000;
 /// How long a stored report counts. It is refreshed every second.
 const REPORT_MICROS: i64 = 5_000_000;
 const BEAT_MICROS: i64 = 20_000_000;
-/// A schema is abandoned if so many looks, over so long, have found the same heartbeat.
+/// A schema is abandoned if so many polls, over so long, have found the same heartbeat.
 const SILENT_LOOKS: usize = 3;
 const SILENT_MICROS: i64 = 100_000_000;
 /// How many keys one transaction writes.
@@ -220,7 +220,7 @@ impl Engine {
             let abandoned = lock(&self.presence.state).look(found, now);
             let mut result = Ok(());
             for (schema, heartbeat) in abandoned.into_iter().filter(|_| all_beat) {
-                // After an error, the next look decides again.
+                // After an error, the next poll decides again.
                 result = result.and(self.drop_temporary(schema, Some(heartbeat)).await);
             }
             let ended = reports

@@ -29,9 +29,9 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 
 /// How many descriptors one transaction changes.
 const BATCH: usize = 2_000;
-/// How many conflicts with changes of the schema an attempt bears.
+/// How many conflicts with changes of the schema an attempt tolerates.
 const CONFLICTS: usize = 20;
-/// After a failure, sessions leave the next attempts to the background for so long.
+/// After a failure, sessions leave the retries to the background for so long.
 const PAUSE_MICROS: i64 = 30_000_000;
 
 /// Shared by the engines of all databases.
@@ -40,7 +40,7 @@ pub(super) struct Removals {
     store: Arc<dyn Store>,
     /// Never more than the stored time.
     applied: AtomicU64,
-    /// When sessions try again.
+    /// When sessions retry.
     paused_until: AtomicI64,
     running: Mutex<()>,
 }

@@ -259,7 +259,7 @@ impl Checksum {
     }
 }
 
-/// The text of a large value is hashed piece by piece, because it is many times larger still.
+/// The text of a large value is hashed incrementally, because it is many times larger still.
 impl Write for Checksum {
     fn write_str(&mut self, piece: &str) -> fmt::Result {
         self.hasher.write(piece.as_bytes());

@@ -1,5 +1,5 @@
-//! Counts what a session keeps between its statements: syntax trees, and the steps from which a
-//! transaction can run again.
+//! Accounts for the memory that a session keeps between its statements: syntax trees, and the steps
+//! from which a transaction can be replayed.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ const PARSING_BYTES: usize = 600;
 const TREE_BYTES: usize = 250;
 /// The memory of a short statement.
 const STATEMENT_BYTES: usize = 3 << 10;
-/// A transaction whose steps take more does not run again.
+/// A transaction whose steps take more is not replayed.
 const MAX_STEP_BYTES: usize = 64 << 20;
 
 impl Engine {
@@ -110,7 +110,7 @@ impl StepMemory {
 }
 
 impl TransactionState {
-    /// Remembers a statement, and returns its index. `None`: the transaction cannot run again, so
+    /// Remembers a statement, and returns its index. `None`: the transaction cannot be replayed, so
     /// it needs only a step besides LOCK TABLE, which shows that it has read or written.
     pub(super) fn add_step(&mut self, step: Step) -> Option<usize> {
         let statement = &step.prepared.statement;

@@ -70,7 +70,7 @@ pub(crate) struct Host {
     formulas: Mutex<Vec<formulas::Formula>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
     changing: AtomicUsize,
-    /// Counts the steps of all bodies, for their pauses.
+    /// Counts the steps of all bodies, so that they yield.
     steps: AtomicUsize,
 }
 
@@ -186,8 +186,8 @@ impl Routines for Host {
         callee: &Arc<Callee>,
         args: Vec<Datum>,
     ) -> SqlResult<Rows<'static>> {
-        // Everyone may call it unless its list says otherwise. Within a view, too, the rights of
-        // the current user count.
+        // Everyone may call it unless its ACL says otherwise. Within a view, too, the rights of the
+        // current user count.
         if !callee.routine.acl.is_empty()
             && let Some(object) = env.catalog.object(callee.routine.oid)
         {

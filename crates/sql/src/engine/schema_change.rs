@@ -174,7 +174,7 @@ impl EngineSession {
         let Some(open) = self.open.as_mut().filter(|_| !tables.is_empty()) else {
             return;
         };
-        // Their schema has another number in a replay.
+        // Their schema has another OID in a replay.
         open.is_replayable = false;
         let schema = tables
             .iter()
@@ -219,7 +219,7 @@ impl EngineSession {
 }
 
 impl TransactionState {
-    /// Runs the DDL of a frame. `may_build`: it may leave the entries of an index for a job.
+    /// Runs the DDL of a frame. `may_build`: it may leave the backfill of an index to a job.
     pub(super) async fn change_catalog(&mut self, frame: &Frame, may_build: bool) -> SqlResult<Done> {
         let statement = &frame.prepared.statement;
         let Some(ast::Statement::Ddl(tree)) = syntax::tree(statement) else {

@@ -31,8 +31,8 @@ impl EngineSession {
         Arc::make_mut(&mut self.context)
     }
 
-    /// The schema of the session's temporary relations, unless the open transaction has created
-    /// it. After a rollback, that number goes to the next object of any user.
+    /// The schema of the session's temporary relations, unless the open transaction has created it.
+    /// After a rollback, that OID goes to the next object of any user.
     pub(super) fn committed_temporary_schema(&self) -> Option<Oid> {
         self.context_before
             .as_ref()

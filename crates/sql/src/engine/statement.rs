@@ -178,7 +178,7 @@ impl EngineSession {
     }
 
     /// Plans a statement and starts it, again if it is outdated. An autocommit statement that
-    /// writes is committed too, so that it can run again after a conflict whatever its result is.
+    /// writes is committed too, so that it can be retried after a conflict whatever its result is.
     pub(super) async fn run_planned(
         &mut self,
         prepared: &Arc<Prepared>,

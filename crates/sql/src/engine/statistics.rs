@@ -18,8 +18,8 @@
 //! | `live` | how many rows each table has now, for `pg_stat_all_tables` |
 //! | `sizes`, `size_cache` | `pg_relation_size` and its relatives; bounds what they cost |
 //!
-//! Statistics belong to the storage number of a table, so TRUNCATE and rewrites leave them behind.
-//! They are read and written in transactions of their own, which no other one conflicts with.
+//! Statistics belong to the storage id of a table, so TRUNCATE and rewrites leave them behind. They
+//! are read and written in transactions of their own, which no other one conflicts with.
 //!
 //! Invariant: no other transaction sees a sample of rows or definitions that are not committed.
 
@@ -91,7 +91,7 @@ impl Statistics {
             .retain(|oid| catalog.table(oid).is_some() || catalog.index(oid).is_some());
     }
 
-    /// What this process has committed and the store does not account for, by storage numbers.
+    /// What this process has committed and the store does not account for, by storage ids.
     pub(super) fn unreported(&self) -> Vec<(u32, Vec<Commit>)> {
         self.cache().unreported()
     }

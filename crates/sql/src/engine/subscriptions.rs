@@ -9,8 +9,8 @@
 //!                       …
 //! ```
 //! Each line of a worker that writes rows is one transaction. It checks that the definition is
-//! unchanged, and that no other worker has written its record. So every change is applied once,
-//! however many workers run, and none after DISABLE has committed. Leases only save work.
+//! unchanged, and that no other worker has written its record. So every change is applied exactly
+//! once, however many workers run, and none after DISABLE has committed. Leases only save work.
 //!
 //! The publisher is told only committed positions. The position stands still while a table lacks
 //! its copy, so it is never beyond the LSN of that copy, and the commits in between are left out
@@ -48,12 +48,12 @@ use super::{Engine, Engines};
 
 /// An enabled subscription without a worker.
 pub struct DueSubscription {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its name.
     pub name: String,
-    /// The worker. It ends after an error or a change of the subscription, and at once if another
-    /// process was faster. It may be dropped at any time.
+    /// The worker. It ends after an error or a change of the subscription, and immediately if
+    /// another process was faster. It may be dropped at any time.
     pub work: BoxFuture<'static, SqlResult<()>>,
 }
 

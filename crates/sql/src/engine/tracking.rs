@@ -60,7 +60,7 @@ pub(super) struct Ended {
     pub(super) is_hidden: bool,
     /// The statement as the client has sent it, if that is EXECUTE.
     sent: Option<Arc<Prepared>>,
-    /// The version of the catalog, if it was planned anew.
+    /// The version of the catalog, if it was replanned.
     planned_for: Option<u64>,
 }
 
@@ -120,7 +120,7 @@ impl Tracker {
         }
     }
 
-    /// The identifier of a statement, unless `compute_query_id` is off.
+    /// The query id of a statement, unless `compute_query_id` is off.
     pub(super) fn query_id(&self, statement: &Statement) -> Option<i64> {
         Some(syntax::query_id(statement)).filter(|id| self.options.has_query_ids && *id != 0)
     }

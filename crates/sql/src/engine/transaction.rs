@@ -36,7 +36,7 @@ pub(super) struct TransactionState {
     pub(super) catalog: Arc<Catalog>,
     /// The committed catalog of its snapshot.
     pub(super) before: Arc<Catalog>,
-    /// The numbers for new objects, which the transactions of the process share.
+    /// The OIDs for new objects, which the transactions of the process share.
     pub(super) numbers: Arc<crate::ddl::Numbers>,
     /// What its statements share: locks, deferred checks, written tables.
     pub(super) scope: Arc<TransactionScope>,
@@ -252,7 +252,7 @@ impl Engine {
             outer: Vec::new(),
         });
         let mut run = self.new_run(open, sequences, Effects::default());
-        // The commit follows at once, and validates what they read.
+        // The commit follows immediately, and validates what they read.
         run.locking.locks_writes &= modes.is_some();
         Box::pin(run.check_deferred(modes, !open.savepoints.is_empty(), &env)).await
     }

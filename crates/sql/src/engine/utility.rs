@@ -200,7 +200,7 @@ impl EngineSession {
         })
     }
 
-    /// Changes when constraints are checked. With IMMEDIATE, what waits is checked now.
+    /// Changes when constraints are checked. With IMMEDIATE, pending checks run now.
     pub(super) async fn set_constraints(
         &mut self,
         names: &[ast::QualifiedName],

@@ -29,7 +29,7 @@ pub(super) struct Body {
 }
 
 impl Body {
-    /// The body that the session keeps. `key`: all that the parameters depend on.
+    /// The body that the session caches. `key`: all that the parameters depend on.
     pub(super) fn of(
         spi: &Spi,
         routine: &Arc<Routine>,

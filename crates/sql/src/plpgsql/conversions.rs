@@ -90,7 +90,7 @@ impl Locals<'_> {
         Datum::Record(template.with_values(values))
     }
 
-    /// Converts a value as an assignment does. A `record` accepts any row.
+    /// Coerces a value as an assignment does. A `record` accepts any row.
     pub(super) async fn converted(&self, (value, from): Typed, to: &Shape) -> SqlResult<Datum> {
         if from.ty == to.ty && (to.ty.oid != Oid::RECORD || from.fields == to.fields) {
             return Ok(value);

@@ -24,7 +24,7 @@ pub(super) fn is_raised(error: &SqlError) -> bool {
         .is_some_and(|names| names.routine == Some(RAISING_ROUTINE))
 }
 
-/// The code for a SQLSTATE or the name of a condition. Codes are static, so each one is kept.
+/// The code for a SQLSTATE or the name of a condition. Codes are static, so each one is interned.
 fn code_of(condition: &str) -> SqlResult<&'static str> {
     static CODES: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     if !is_sqlstate(condition) {

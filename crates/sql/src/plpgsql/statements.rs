@@ -1,4 +1,4 @@
-//! Statements of SQL, whether they are written out or computed.
+//! Static and dynamic SQL statements.
 
 use meridian_sql_binder::Variables;
 use meridian_sql_executor::Rows;

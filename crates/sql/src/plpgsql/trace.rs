@@ -64,7 +64,7 @@ impl Place {
         }
     }
 
-    /// The statement that it is running, if that is written out.
+    /// The statement that it is running, if that is static SQL.
     fn statement(&self) -> Option<String> {
         match self
             .body

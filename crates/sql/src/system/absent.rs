@@ -160,7 +160,7 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     ),
 ];
 
-/// PostgreSQL's answer for an identifier that belongs to no object of the kind.
+/// PostgreSQL's answer for an OID that belongs to no object of the kind.
 fn no_such_object(_: &Env, _: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::Null)
 }

@@ -52,7 +52,7 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     ),
 ];
 
-/// The entries of a list, with the name under which its owner is shown.
+/// The entries of an ACL, with the name under which its owner is shown.
 fn renamed(acl: Acl, owner: &str, shown: &str) -> Vec<Granted> {
     let mut all = Acl::default();
     for mut entry in acl.0 {
@@ -70,7 +70,7 @@ fn items(entries: &[Granted]) -> Vec<String> {
     entries.iter().map(ToString::to_string).collect()
 }
 
-/// The complete list of an object.
+/// The complete ACL of an object.
 pub(super) fn entries(env: &Env, object: &Object) -> Vec<Granted> {
     renamed(
         Protected::object(object).listed(),
@@ -79,14 +79,14 @@ pub(super) fn entries(env: &Env, object: &Object) -> Vec<Granted> {
     )
 }
 
-/// The list of an object, unless it is the default.
+/// The ACL of an object, unless it is the default.
 pub(super) fn of_object(env: &Env, object: &Object) -> Option<Vec<String>> {
     // Dumps take NULL for what this schema has in a new database.
     let is_public = object.oid() == meridian_sql_ir::catalog::PUBLIC;
     (is_public || !Protected::object(object).is_default()).then(|| items(&entries(env, object)))
 }
 
-/// The list of a column of a relation.
+/// The ACL of a column of a relation.
 pub(super) fn column_entries(env: &Env, relation: &Object, column: &Column) -> Vec<Granted> {
     renamed(
         column.acl.clone(),
@@ -113,7 +113,7 @@ pub(super) fn of_database(env: &Env, database: &Database) -> Option<Vec<String>>
     })
 }
 
-/// The rows of `pg_default_acl`: a schema, an owner, a class and its letter; and their identifiers.
+/// The rows of `pg_default_acl`: a schema, an owner, a class and its letter; and their OIDs.
 pub(super) fn defaults(env: &Env) -> impl Iterator<Item = ((&Schema, &str, Class, &'static str), Oid)> {
     let letters = [
         (Class::Table, "r"),

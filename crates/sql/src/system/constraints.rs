@@ -85,7 +85,7 @@ enum Source<'a> {
     Domain(&'a UserType, &'a DomainCheck),
 }
 
-/// The table of the constraints of domains. Its number is 0.
+/// The table of the constraints of domains. Its OID is 0.
 static NO_TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(NO_OID, NO_OID, String::new(), String::new()));
 
 fn of_object(object: &Object) -> impl Iterator<Item = Constraint<'_>> {

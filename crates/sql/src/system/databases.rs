@@ -69,7 +69,7 @@ pub(super) fn owner<'a>(env: &'a Env, database: &'a Database) -> &'a str {
     }
 }
 
-/// Each list of settings with its database and its role. No identifier stands for all of them.
+/// Each list of settings with its database and its role. `NO_OID` stands for all of them.
 fn stored_settings(env: &Env) -> Vec<(Oid, Oid, &Assignments)> {
     let databases = || env.catalog.databases.iter();
     let mut all: Vec<_> = databases()

@@ -22,11 +22,11 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 /// }
 /// ```
 ///
-/// A relation with rows for each object has `, keys = &[…]` after the identifier, and takes the
-/// objects from a scope: `|env, scope|`.
+/// A relation with rows for each object has `, keys = &[…]` after the OID, and takes the objects
+/// from a scope: `|env, scope|`.
 ///
-/// `, is_restricted = true` or `, needs = Needs::Jobs` may follow the identifier. A relation that
-/// cannot have rows says `empty;` instead of the loop, and has no values.
+/// `, is_restricted = true` or `, needs = Needs::Jobs` may follow the OID. A relation that cannot
+/// have rows says `empty;` instead of the loop, and has no values.
 ///
 /// A relation whose rows take waiting has `async |run, env| let answers = …; for … in …;`. Only the
 /// `let` may await. With keys, it has `|run, env, scope|`.
@@ -132,7 +132,7 @@ pub(crate) fn run_of(run: &AnyRun) -> SqlResult<&Run> {
 
 /// NULL, in a column of any type.
 pub(crate) const NULL: Datum = Datum::Null;
-/// The identifier that refers to no object.
+/// The OID that refers to no object.
 pub(crate) const NO_OID: Oid = Oid(0);
 
 /// A Rust value that fits columns of a kind.

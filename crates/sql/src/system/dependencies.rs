@@ -1,4 +1,4 @@
-//! Which objects need which others. DROP follows these dependencies, and `pg_depend` shows them.
+//! The dependencies between objects. DROP follows them, and `pg_depend` shows them.
 //!
 //! They are derived from the descriptors, so they cannot be out of date.
 

@@ -128,7 +128,7 @@ fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
     }
 }
 
-/// The identifiers, names and argument types of what a value of this type can name.
+/// The OIDs, names and argument types of what a value of this type can name.
 fn callables(ty: Oid) -> Box<dyn Iterator<Item = (Oid, &'static str, &'static [Oid])>> {
     match ty {
         Oid::REGOPER | Oid::REGOPERATOR => {
@@ -215,7 +215,7 @@ fn signature<'a>(lookup: &Lookup<'_>, text: &'a str, ty: Oid) -> SqlResult<(&'a 
     ))
 }
 
-/// The name of an object; its number if there is none.
+/// The name of an object; its OID if there is none.
 fn write(env: &Env, value: &Datum, ty: Oid) -> Datum {
     match value {
         Datum::Array(all) => {

@@ -23,14 +23,14 @@ const fn costly(column: &'static str, scope: fn(&Catalog, &Wanted) -> Scope) -> 
     }
 }
 
-/// The identifier of the object from which the row is computed, or of one of its parts.
+/// The OID of the object from which the row is computed, or of one of its parts.
 pub(super) const fn oid(column: &'static str) -> Key {
     cheap(column, |catalog, wanted| {
         wanted.oids().flat_map(|oid| owners(catalog, oid)).collect()
     })
 }
 
-/// The same, or the identifier of one of its defaults.
+/// The same, or the OID of one of its defaults.
 pub(super) const fn oid_or_default(column: &'static str) -> Key {
     cheap(column, |catalog, wanted| {
         let of = |oid| owners(catalog, oid).chain(part_owners(catalog, oid));
@@ -66,7 +66,7 @@ pub(super) const fn type_name(column: &'static str) -> Key {
     })
 }
 
-/// The identifier of that object, or 0 for the rows of all others.
+/// The OID of that object, or 0 for the rows of all others.
 pub(super) const fn oid_or_none(column: &'static str) -> Key {
     cheap(column, |catalog, wanted| {
         match wanted.oids().any(|oid| oid.0 == 0) {
@@ -76,7 +76,7 @@ pub(super) const fn oid_or_none(column: &'static str) -> Key {
     })
 }
 
-/// The identifier of that table, or of one to which it refers.
+/// The OID of that table, or of one to which it refers.
 pub(super) const fn referenced_oid(column: &'static str) -> Key {
     cheap(column, |catalog, wanted| {
         match wanted.oids().any(|oid| oid.0 == 0) {
@@ -94,7 +94,7 @@ pub(super) const fn referenced_name(column: &'static str) -> Key {
     })
 }
 
-/// The name of one of its constraints. That of NOT NULL has the identifier of the table.
+/// The name of one of its constraints. That of NOT NULL has the OID of the table.
 pub(super) const fn constraint_name(column: &'static str) -> Key {
     costly(column, |catalog, wanted| {
         let Wanted::Values(_, names) = wanted else {
@@ -115,7 +115,7 @@ pub(super) const fn constraint_name(column: &'static str) -> Key {
     })
 }
 
-/// The identifier of something on which it depends.
+/// The OID of something on which it depends.
 pub(super) const fn needed_oid(column: &'static str) -> Key {
     /// With more, looking at every object for each of them gains little.
     const MOST: usize = 16;
@@ -137,7 +137,7 @@ pub(super) const fn needed_oid(column: &'static str) -> Key {
     })
 }
 
-/// What an identifier may name or be a part of. The built-in extension is one of `pg_catalog`.
+/// What an OID may name or be a part of. The built-in extension is one of `pg_catalog`.
 pub(super) fn owners(catalog: &Catalog, oid: Oid) -> impl Iterator<Item = Oid> {
     let built_in = (oid.0 < FIRST_OID).then_some(PG_CATALOG);
     let of_type = catalog.type_object(oid).map(Object::oid);

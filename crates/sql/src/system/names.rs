@@ -1,4 +1,4 @@
-//! From the names of relations and types to their identifiers, and back.
+//! From the names of relations and types to their OIDs, and back.
 
 use meridian_sql_binder::Binder;
 use meridian_sql_binder::Checks;
@@ -122,7 +122,7 @@ pub(crate) fn require_current_database(name: &QualifiedName, context: &Context) 
     Ok(())
 }
 
-/// A search path with `pg_catalog`, which comes before all lasting schemas unless it is named.
+/// A search path with `pg_catalog`, which comes before all permanent schemas unless it is named.
 pub(super) fn with_catalog(mut path: Vec<Oid>, context: &Context) -> Vec<Oid> {
     if !path.contains(&PG_CATALOG) {
         let after_temporary = path
@@ -179,7 +179,7 @@ pub(crate) fn relation(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<O
     })
 }
 
-/// The relation that an argument gives by its name or its identifier.
+/// The relation that an argument gives by its name or its OID.
 pub(super) fn relation_of(env: &Env, argument: Option<&Datum>) -> SqlResult<Oid> {
     match argument {
         Some(Datum::Oid(oid)) => Ok(*oid),
@@ -258,7 +258,7 @@ pub(super) fn qualified(env: &Env, schema: Oid, name: &str) -> String {
     format!("{}.{}", quoted(env, schema), quoted(env, name))
 }
 
-/// The name of a relation, with its schema if the search path does not find it.
+/// The name of a relation, schema-qualified if the search path does not find it.
 pub(super) fn relation_name(env: &Env, oid: Oid) -> Option<String> {
     let (schema, name) = locate(&env.catalog, oid)?;
     Some(match is_visible(env, schema, name, relation_in) {
@@ -267,7 +267,7 @@ pub(super) fn relation_name(env: &Env, oid: Oid) -> Option<String> {
     })
 }
 
-/// The same for a type without a modifier.
+/// The same for a type without a typmod.
 pub(super) fn type_name(env: &Env, oid: Oid) -> String {
     match oid {
         Oid::BPCHAR => "character".to_owned(),

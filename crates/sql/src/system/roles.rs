@@ -216,7 +216,7 @@ fn members(env: &Env, role: &str) -> Vec<Oid> {
         .collect()
 }
 
-/// The comments on shared objects: for each its identifier, its catalog, and the text.
+/// The comments on shared objects: for each its OID, its catalog, and the text.
 pub(super) fn shared_comments(env: &Env) -> impl Iterator<Item = (Oid, Oid, &String)> {
     let databases = env.catalog.databases.iter().filter_map(|database| {
         let text = database.properties.comment.as_ref()?;

@@ -70,7 +70,7 @@ pub(super) fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = &'a S
         .filter_map(|object| object.as_sequence())
 }
 
-/// The relations that a stored default names by their identifiers, found without binding it.
+/// The relations that a stored default names by their OIDs, found without binding it.
 pub(crate) fn named_relations(text: &str) -> impl Iterator<Item = Oid> {
     let pieces = text.split('\'');
     pieces.clone().zip(pieces.skip(1)).filter_map(|(literal, after)| {

@@ -107,7 +107,7 @@ fn templates(env: &Env) -> impl Iterator<Item = (Oid, &'static str, Oid)> {
         .chain(schema_of_unaccent(env).map(|schema| (UNACCENT_TEMPLATE, "unaccent", schema)))
 }
 
-/// The number, name, schema, template and options of each.
+/// The OID, name, schema, template and options of each.
 fn dictionaries(env: &Env) -> impl Iterator<Item = (Oid, String, Oid, Oid, Option<String>)> {
     let built_in = |language: &Language| {
         let name = language.name;

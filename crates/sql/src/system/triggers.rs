@@ -108,7 +108,7 @@ fn watched<'a>(relation: &'a Object, trigger: &'a Trigger) -> impl Iterator<Item
     trigger.columns.iter().filter_map(named)
 }
 
-/// The relation that has the trigger with this number, and the trigger.
+/// The relation that has the trigger with this OID, and the trigger.
 pub(super) fn find(catalog: &Catalog, oid: Oid) -> Option<(&Object, &Trigger)> {
     catalog
         .holders(oid)
@@ -153,7 +153,7 @@ fn enabled_letter(enabled: Enabled) -> &'static str {
     }
 }
 
-/// Its place, from 1, among the triggers that fire at the same moment.
+/// Its position, from 1, among the triggers that fire at the same moment.
 fn firing_order(relation: &Object, trigger: &Trigger, event: Event) -> usize {
     let is_peer = |other: &&Trigger| {
         (other.timing, other.is_for_rows) == (trigger.timing, trigger.is_for_rows)

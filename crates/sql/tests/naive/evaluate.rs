@@ -1,5 +1,5 @@
-//! The second evaluator: loops over all rows, without a plan. It follows the text of the standard,
-//! as simply as possible.
+//! The reference evaluator: loops over all rows, without a plan. It follows the text of the
+//! standard, as simply as possible.
 
 use crate::query::{
     Aggregate, Body, COLUMNS, Comparison, Expr, From, JoinKind, Query, Select, SetKind, Value,
@@ -165,7 +165,7 @@ fn nulls(relation: &From) -> Scope {
     }
 }
 
-/// Whether a condition is true, and not NULL.
+/// Whether a predicate is true, and not NULL.
 pub fn holds(condition: &Expr, tables: &[Table], scope: &Scope) -> bool {
     evaluate(condition, tables, scope, &[]) == Value::Bool(true)
 }

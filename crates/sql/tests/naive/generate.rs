@@ -1,4 +1,4 @@
-//! Draws tables and queries. Everything that it draws is valid, and no query fails.
+//! Generates tables and queries. Everything that it generates is valid, and no query fails.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -65,7 +65,7 @@ fn value(rng: &mut StdRng, ty: Ty) -> Value {
     }
 }
 
-/// Draws the parts of one query.
+/// Generates the parts of one query.
 pub struct Generator<'a> {
     pub rng: &'a mut StdRng,
     next_alias: usize,
@@ -108,7 +108,7 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// A condition on the columns of one table.
+    /// A predicate on the columns of one table.
     pub fn condition_on(&mut self, alias: usize) -> Expr {
         self.next_alias = alias + 1;
         self.scope = vec![alias];
@@ -275,7 +275,7 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// A query that returns one value.
+    /// A scalar subquery.
     fn single(&mut self, ty: Ty, depth: usize) -> Query {
         let outer = self.scope.len();
         let from = self.relation(depth);

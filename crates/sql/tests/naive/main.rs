@@ -1,14 +1,14 @@
-//! Random queries give the same rows as a second evaluator that is as simple as possible, with and
-//! without indexes. So do the tables after random changes.
+//! Differential tests: random queries give the same rows as a reference evaluator that is as simple
+//! as possible, with and without indexes. So do the tables after random changes.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `query` | queries as trees, and their text |
-//! | `generate` | draws tables and queries |
-//! | `evaluate` | the second evaluator |
+//! | `generate` | generates tables and queries |
+//! | `evaluate` | the reference evaluator |
 //! | `store` | a store in memory for the engine |
 //! | `plans` | recorded plans, on the same store |
-//! | `spilling` | temporary files, their limits, and the top rows of sorts |
+//! | `spilling` | temporary files, their limits, and top-N sorts |
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 mod evaluate;
@@ -35,7 +35,7 @@ use query::{COLUMNS, Ty, Value};
 const SEEDS: u64 = 120;
 const QUERIES: usize = 25;
 
-/// The engine, and the tables as the second evaluator has them.
+/// The engine, and the tables as the reference evaluator has them.
 struct Database {
     seed: u64,
     engine: Arc<Engine>,

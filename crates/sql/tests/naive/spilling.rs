@@ -264,7 +264,7 @@ async fn temporary_files_have_limits() {
     );
     run(&mut first, "ROLLBACK").await;
     assert_eq!(space.used_bytes(), 0);
-    // The top rows need no file.
+    // A top-N sort does not spill.
     let top = format!("SET temp_file_limit = 0; {roomier}; SELECT g FROM ({sort} LIMIT 1) s WHERE v > ''");
     assert_eq!(run(&mut first, &top).await, [[Value::Int(2200)]]);
 }

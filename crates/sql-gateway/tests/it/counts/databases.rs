@@ -97,7 +97,7 @@ async fn times_and_temporary_files_are_counted() {
 #[tokio::test]
 async fn a_resumed_portal_is_active() {
     let mut sessions = Sessions::open().await;
-    // The server reads ahead by a batch, but not by so many rows.
+    // The server prefetches a batch, but not so many rows.
     let text = "SELECT pg_sleep(g / 2000 * 0.5) IS NULL FROM generate_series(1, 2000) g";
     let transaction = sessions.b.transaction().await.unwrap();
     let portal = transaction.bind(text, &[]).await.unwrap();

@@ -1,4 +1,4 @@
-//! Online builds of indexes beside READ COMMITTED writers. PostgreSQL's differ.
+//! Online index builds with concurrent READ COMMITTED writers. PostgreSQL's differ.
 
 use super::script::{Sessions, eventually};
 

@@ -1,4 +1,4 @@
-//! Cycles of waiting sessions. The last one to wait gets the error.
+//! Deadlocks: cycles of waiting sessions. The last one to wait gets the error.
 
 use super::script::Sessions;
 

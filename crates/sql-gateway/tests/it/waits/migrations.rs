@@ -1,4 +1,4 @@
-//! Changes of the schema beside other transactions.
+//! Schema changes with concurrent transactions.
 
 use super::script::{Sessions, by_default, read_committed};
 

@@ -4,7 +4,7 @@ use super::script::{Sessions, by_default, read_committed};
 
 const MODES: [&str; 4] = ["KEY SHARE", "SHARE", "NO KEY UPDATE", "UPDATE"];
 
-/// `conflicts` has an `X` for each mode that cannot be had beside the statement.
+/// `conflicts` has an `X` for each mode that conflicts with the statement.
 async fn assert_conflicts(sessions: &mut Sessions, statement: &str, conflicts: &str) {
     let mut script = format!("\na: BEGIN; {statement}\n");
     for (mode, sign) in MODES.iter().zip(conflicts.chars()) {

@@ -8,8 +8,8 @@
 //! | `a waits for b c` | it comes to wait for exactly these sessions |
 //! | `a resumes => answer` | the statements that have waited end |
 //!
-//! In statements, `$a` is the process number of that session. With `POSTGRES='host=… user=…'`, the
-//! scripts for READ COMMITTED run in new databases of that PostgreSQL server, which checks them.
+//! In statements, `$a` is the pid of that session. With `POSTGRES='host=… user=…'`, the scripts for
+//! READ COMMITTED run in new databases of that PostgreSQL server, which checks them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

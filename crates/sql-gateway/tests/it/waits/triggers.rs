@@ -1,4 +1,4 @@
-//! MERGE and triggers beside other sessions.
+//! MERGE and triggers with concurrent sessions.
 
 use meridian_client::fake::FakeCluster;
 use tokio_util::sync::CancellationToken;

@@ -1,4 +1,4 @@
-//! Finds everything that a DROP takes along.
+//! Finds everything that a DROP cascades to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ pub(super) struct Cascade<'a> {
     env: &'a Env,
     targets: &'a [Target],
     all: BTreeSet<Target>,
-    /// Those that only CASCADE drops, each with the object that it needs.
+    /// Those that only CASCADE drops, each with the object that it depends on.
     others: Vec<(Target, Target)>,
 }
 

@@ -43,7 +43,7 @@ pub(super) fn column_changes(written: &[ast::Privilege]) -> SqlResult<Vec<Column
 }
 
 impl Ddl<'_> {
-    /// Changes the lists of an object's columns. REVOKE for the whole object includes them.
+    /// Changes the ACLs of an object's columns. REVOKE for the whole object includes them.
     pub(super) fn change_columns(&mut self, oid: Oid, change: &Change) -> SqlResult<()> {
         let Some(object) = self.catalog.object(oid).cloned() else {
             return Ok(());

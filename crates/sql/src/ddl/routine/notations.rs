@@ -220,7 +220,8 @@ impl Ddl<'_> {
         types.iter().try_for_each(|ty| self.require_type(*ty))?;
         let (function, result) = self.implementation(function, &types)?;
         self.require_type(result)?;
-        // Only functions in C can be estimators, and PostgreSQL's are all named like this.
+        // Only functions in C can be selectivity estimators, and PostgreSQL's are all named like
+        // this.
         if let Some(name) = estimators.iter().find(|name| !name.name.ends_with("sel")) {
             let what = format!("function {} does not exist", name.dotted());
             return Err(SqlError::new(state::UNDEFINED_FUNCTION, what));

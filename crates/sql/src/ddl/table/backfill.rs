@@ -122,7 +122,7 @@ impl Ddl<'_> {
         self.validate_constraints(old, &table, &retyped).await
     }
 
-    /// Fills the indexes from `first` on. For a large table, a job does that later if it may.
+    /// Backfills the indexes from `first` on. For a large table, a job does that later if it may.
     /// Otherwise the commit fails if others write the table meanwhile.
     pub(super) async fn fill_indexes(&mut self, table: &mut Table, first: usize) -> SqlResult<()> {
         if !self.may_build && self.run.may_write_large() || !self.is_large(table, first).await? {
@@ -136,7 +136,7 @@ impl Ddl<'_> {
         }
     }
 
-    /// Leaves the entries of the indexes from `first` on to jobs.
+    /// Leaves the backfill of the indexes from `first` on to jobs.
     pub(super) async fn schedule_builds(&mut self, table: &mut Table, first: usize) -> SqlResult<()> {
         for index in table.indexes.iter_mut().skip(first) {
             index.is_building = true;

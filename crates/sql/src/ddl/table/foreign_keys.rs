@@ -58,8 +58,7 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    /// The table that a foreign key of `table` names. The user needs the privilege REFERENCES.
-    /// Refuses users who may not refer to these columns of a table, or without any, to none.
+    /// Refuses users who lack REFERENCES on these columns of a table. `None`: any column will do.
     fn require_references(&self, table: Oid, ids: Option<&[u32]>) -> SqlResult<()> {
         let (roles, user) = (&self.context.roles, &self.context.user);
         let is_granted = self.catalog.object(table).is_some_and(|table| match ids {
@@ -72,6 +71,7 @@ impl Ddl<'_> {
         }
     }
 
+    /// The table that a foreign key of `table` names.
     fn referenced_table(&self, table: &Table, name: &QualifiedName) -> SqlResult<Table> {
         // The search path lacks a temporary schema that this statement has created.
         let is_own_temporary = name.name == table.name

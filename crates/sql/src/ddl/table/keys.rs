@@ -81,7 +81,7 @@ impl Ddl<'_> {
         Ok(index)
     }
 
-    /// Adds an index to a descriptor: gives it its numbers, and a name if it has none.
+    /// Adds an index to a descriptor: gives it its OID and id, and a name if it has none.
     pub(super) async fn attach_index(&mut self, table: &mut Table, mut index: Index) -> SqlResult<Oid> {
         if index.replaces.is_none() && index.columns.len() + index.included.len() > MAX_INDEX_COLUMNS {
             let what = format!("cannot use more than {MAX_INDEX_COLUMNS} columns in an index");

@@ -1,7 +1,7 @@
-//! REINDEX: rebuilds indexes while others write.
+//! REINDEX: rebuilds indexes online.
 //!
 //! A new index is built beside the old one, as for CREATE INDEX. When it is complete, the old one
-//! takes over its entries, and keeps its name, number and constraint. The index that holds the rows
+//! takes over its entries, and keeps its name, OID and constraint. The index that holds the rows
 //! has nothing to build.
 
 use meridian_sql_binder::Found;

@@ -136,10 +136,11 @@ impl Ddl<'_> {
     }
 }
 
-/// Whether every stored value of one type is the same value of the other.
+/// Whether the cast is binary-coercible: every stored value of one type is the same value of the
+/// other.
 fn keeps_values(from: Type, to: Type) -> bool {
     let is_wider = to.modifier < 0 || (0..=to.modifier).contains(&from.modifier);
-    // The modifier of a numeric has the precision above the 16 bits of the scale.
+    // The typmod of a numeric has the precision above the 16 bits of the scale.
     let has_same_scale = (from.modifier ^ to.modifier) & 0xffff == 0;
     match (from.oid, to.oid) {
         (Oid::VARCHAR | Oid::TEXT, Oid::VARCHAR | Oid::TEXT) => is_wider,

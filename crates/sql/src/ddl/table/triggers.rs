@@ -1,5 +1,5 @@
-//! Switches triggers on and off. Here it shows that
-//! PostgreSQL enforces foreign keys with triggers on both tables.
+//! Enables and disables triggers. Here it shows that PostgreSQL enforces foreign keys with triggers
+//! on both tables.
 
 use std::sync::PoisonError;
 
@@ -58,7 +58,7 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    /// Refuses to change a table while deferred checks of its rows are waiting.
+    /// Refuses to change a table while deferred checks of its rows are pending.
     pub(in crate::ddl) fn refuse_pending_checks(&self, table: &Table, command: &str) -> SqlResult<()> {
         let pending = self
             .run

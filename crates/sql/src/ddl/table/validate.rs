@@ -1,4 +1,4 @@
-//! Checks the rows that a table has already against its constraints.
+//! Validates the existing rows of a table against its constraints.
 //!
 //! A constraint that was added with NOT VALID is known to all writers since its transaction has
 //! committed. So VALIDATE CONSTRAINT reads one snapshot, and does not conflict with them. For any
@@ -20,7 +20,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use super::column_error;
 use crate::ddl::Ddl;
 
-/// So many values are remembered whose referenced rows were found.
+/// The limit of the cache of values whose referenced rows were found.
 const MAX_SEEN: usize = 16_384;
 
 /// What ALTER COLUMN … TYPE has done to a table.

@@ -1,8 +1,9 @@
-//! Lets a builder that meets no conflicts read the next rows while it commits the last entries.
+//! Pipelines the backfill: without conflicts, a builder reads the next rows while it commits the
+//! last entries.
 //!
 //! Transactions that write the job cannot overlap. So each batch has a transaction of its own,
 //! which checks the descriptor like any writer, and the step records how far all were committed.
-//! Entries beyond that position do no harm: writers keep them, and they are written again.
+//! Entries beyond that position do no harm: writers maintain them, and they are written again.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -32,7 +33,7 @@ impl Engine {
         let done = job.rows_done;
         match self.commit_batches(table, job, limit).await {
             Err(error) if job.rows_done == done => Err(error),
-            // An error that lasts fails the first batch of the next step.
+            // A permanent error fails the first batch of the next step.
             _ => Ok(job.rows_done > done),
         }
     }

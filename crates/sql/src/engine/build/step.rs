@@ -17,7 +17,7 @@ use super::super::transaction::TransactionState;
 use super::Pace;
 use super::entries::{next_rows, put_all};
 
-/// How many conflicts a step bears before it gives up the lock of the table.
+/// How many conflicts a step tolerates before it gives up the lock of the table.
 const LOCKED_CONFLICTS: usize = 20;
 /// After 25 hours, the snapshot of every transaction that began before has lost its pin.
 const WRITERS_MICROS: i64 = 90_000_000_000;
@@ -54,7 +54,7 @@ pub(super) struct Work {
 }
 
 impl Engine {
-    /// Adds the entries of the next rows.
+    /// Backfills the next rows.
     pub(super) async fn build_step(&self, work: Work) -> SqlResult<Step> {
         let mut open = self.open(Begin::default()).await?;
         let mut rows = work.pace.rows;
@@ -134,7 +134,7 @@ impl Engine {
         })
     }
 
-    /// Adds the entries of the next rows. After the last one, readers get the index.
+    /// Backfills the next rows. After the last one, readers get the index.
     async fn add_next(
         &self,
         open: &TransactionState,
@@ -260,7 +260,7 @@ async fn lock_next_row(open: &TransactionState, index: Oid) -> SqlResult<bool> {
     Ok(grant.map(|grant| held.note_outdated(grant.newest.0)).is_some())
 }
 
-/// Ends the job and removes the index, because of an error that will not go away.
+/// Ends the job and removes the index, because of a permanent error.
 async fn give_up(txn: &dyn Transaction, table: &Table, job: &mut Job, error: &SqlError) -> SqlResult<()> {
     job.fail(error);
     remove(txn, table, job.index).await

@@ -15,7 +15,7 @@ use crate::engine::{limits, lock};
 impl EngineSession {
     /// Ends the transaction after an error.
     pub(in crate::engine) async fn fail(&mut self) {
-        // As in PostgreSQL, the locks of the failed subtransaction end at once.
+        // As in PostgreSQL, the locks of the failed subtransaction are released immediately.
         if let Some(open) = self
             .open
             .as_ref()
@@ -35,8 +35,8 @@ impl EngineSession {
         }
     }
 
-    /// Gives up the running statement. A block fails; any other transaction ends, and is returned
-    /// to be rolled back.
+    /// Aborts the running statement. A block fails; any other transaction ends, and is returned to
+    /// be rolled back.
     pub(super) fn interrupt(&mut self) -> Option<TransactionState> {
         // As in PostgreSQL, every error does that.
         self.locks.slots.end_temporary();

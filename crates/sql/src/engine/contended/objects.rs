@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
 
-/// Longer keys are cut, and so have no values to show.
+/// Longer keys are truncated, and so have no values to show.
 const MAX_KEY_BYTES: usize = 1_024;
 /// The kind of a shared lock and a random number, at the end of its marker.
 const MARKER_BYTES: usize = 9;

@@ -156,7 +156,7 @@ impl Recorder {
         self.met().lost = key;
     }
 
-    /// The server tries again after a refused commit. Returns what [`Self::begin_step`] does.
+    /// The server retries after a refused commit. Returns what [`Self::begin_step`] does.
     pub(in crate::engine) fn retries(&self) -> Option<i64> {
         let key = self.met().lost.clone();
         self.count(key.as_ref(), one(|counts| &mut counts.retries));

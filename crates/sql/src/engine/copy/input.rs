@@ -22,7 +22,7 @@ use crate::engine::Frame;
 
 /// The longest row, as in PostgreSQL.
 const MAX_ROW: usize = 1 << 30;
-/// A larger buffer is given back once its row is read.
+/// A larger buffer is freed once its row is read.
 const KEPT_BYTES: usize = 1 << 20;
 
 /// A table whose bulk load has not begun yet.
@@ -32,7 +32,7 @@ pub(super) struct CopyTable {
     pub(super) positions: Vec<usize>,
     /// WHERE
     pub(super) filter: Option<Expr>,
-    /// Whether the transaction could run again before COPY.
+    /// Whether the transaction was replayable before COPY.
     pub(super) was_replayable: bool,
 }
 
@@ -61,7 +61,7 @@ pub(in crate::engine) struct CopyIn {
     pub(super) refusal: Option<SqlError>,
     /// The table until the first rows are written.
     pub(super) target: Option<CopyTable>,
-    /// The table if it is bulk-loaded, and the transaction could run again before.
+    /// The table if it is bulk-loaded, and the transaction was replayable before.
     pub(super) bulk_load: Option<Arc<Table>>,
     pub(super) has_filter: bool,
     pub(super) has_triggers: bool,

@@ -53,7 +53,7 @@ impl RowKeys {
         Self { tables, is_locking }
     }
 
-    /// Whether one of the tables is stored under this number.
+    /// Whether one of the tables has this storage id.
     pub(in crate::engine) fn has(&self, storage: u32) -> bool {
         self.tables.iter().any(|known| known.table.storage == storage)
     }

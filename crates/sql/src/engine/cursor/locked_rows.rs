@@ -16,7 +16,7 @@ use meridian_sql_types::{Datum, SqlResult};
 use super::current::KeyedTable;
 use crate::engine::EngineSession;
 
-/// How many rows are read at once.
+/// How many rows are read in one batch.
 const CHUNK: usize = 64;
 
 pub(super) struct LockedRows {

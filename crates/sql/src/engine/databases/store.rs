@@ -1,4 +1,4 @@
-//! Puts the number of a database in front of the keys of its engine.
+//! Prefixes the keys of an engine with the number of its database.
 
 use std::any::Any;
 use std::sync::Arc;

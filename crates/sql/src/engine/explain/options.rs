@@ -13,7 +13,7 @@ pub(super) struct Options {
     pub(super) has_summary: bool,
     pub(super) has_settings: bool,
     pub(super) is_json: bool,
-    /// Whether operators show their columns, conditions and keys.
+    /// Whether operators show their columns, predicates and keys.
     pub(super) is_verbose: bool,
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Explained {
     pub(super) triggers: BTreeMap<(String, String), Measure>,
     /// `None`: the statement did not run.
     pub(super) execution_micros: Option<i64>,
-    /// The way of its transaction through the cluster.
+    /// The trace of its transaction through the cluster.
     pub(super) hops: Vec<Hop>,
 }
 
@@ -140,7 +140,7 @@ fn millis(micros: i64) -> String {
     format!("{}.{:03}", micros / 1_000, micros % 1_000)
 }
 
-/// As in PostgreSQL, at least one row is expected.
+/// As in PostgreSQL, at least one row is estimated.
 fn rows(estimate: Estimate) -> u64 {
     estimate.rows.round().max(1.0) as u64
 }

@@ -1,4 +1,4 @@
-//! What EXPLAIN says about the work of storage nodes.
+//! What EXPLAIN says about pushdown to storage nodes.
 
 use meridian_sql_executor::{Measures, measure_key};
 use meridian_sql_ir::plan::Plan;

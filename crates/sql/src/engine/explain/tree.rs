@@ -28,14 +28,14 @@ pub(super) struct Node {
     pub(super) fields: Vec<(&'static str, String)>,
     /// What it has done. `None`: it has not run.
     pub(super) measure: Option<Measure>,
-    /// What the optimizer expects. `None`: it is no operator.
+    /// The optimizer's estimate. `None`: it is no operator.
     pub(super) estimate: Option<Estimate>,
     pub(super) inputs: Vec<Node>,
     /// Further lines with their labels.
     pub(super) notes: Vec<(&'static str, String)>,
     /// Its columns, for VERBOSE.
     pub(super) output: Vec<String>,
-    /// Its conditions and keys with their labels, for VERBOSE.
+    /// Its predicates and keys with their labels, for VERBOSE.
     pub(super) details: Vec<(&'static str, String)>,
 }
 
@@ -64,7 +64,7 @@ struct Describer<'a> {
     is_verbose: bool,
     /// How often each relation has been read so far.
     scans: BTreeMap<String, usize>,
-    /// The columns of the enclosing rows, the nearest one last.
+    /// The columns of the outer rows, the nearest one last.
     outer: Vec<Vec<String>>,
 }
 
@@ -262,7 +262,7 @@ impl Describer<'_> {
         node.detail("Limit Hint", &self.texts(&scan.limit, &[]), " + ");
     }
 
-    /// The bounds of a scan as conditions. `row`: the names of the table's columns.
+    /// The bounds of a scan as predicates. `row`: the names of the table's columns.
     fn bounds(&self, scan: &TableScan, row: &[String]) -> Vec<String> {
         let indexes = [scan.index, 0]
             .into_iter()

@@ -190,7 +190,7 @@ fn statements<'a>(
         .map(move |(statement, counts)| (statement, sees_all || statement.user == *user, counts))
 }
 
-/// `None` also if the table was emptied or rewritten since: the key may have other types now.
+/// `None` also if the table was truncated or rewritten since: the key may have other types now.
 fn index_of<'a>(table: &'a Table, key: &[u8]) -> Option<&'a Index> {
     let id = keys::index_of(key).filter(|_| keys::storage(key) == Some(table.storage))?;
     shown_indexes(table).find(|index| index.id == id)

@@ -1,4 +1,5 @@
-//! Asks all SQL nodes at once. A node that does not answer gives a warning, never an error.
+//! Scatter-gather: asks all SQL nodes in parallel. A node that does not answer gives a warning,
+//! never an error.
 
 use std::any::Any;
 use std::sync::{Arc, Mutex, PoisonError};

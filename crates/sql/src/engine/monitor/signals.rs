@@ -18,7 +18,7 @@ use super::gather::Asker;
 use super::nodes::Status;
 use super::{Answers, Monitor, Question, ask};
 
-/// How often `pg_terminate_backend` looks whether the session has ended.
+/// How often `pg_terminate_backend` polls whether the session has ended.
 const POLL_MS: i64 = 50;
 
 pub(super) static FUNCTIONS: &[WaitingFunction] = &[
@@ -239,8 +239,8 @@ async fn wait_for_end(
 }
 
 impl Monitor {
-    /// DROP DATABASE … FORCE. If `drop` has dropped it, ends those of its sessions that the user
-    /// may end.
+    /// DROP DATABASE … FORCE. If `drop` has dropped it, terminates those of its sessions that the
+    /// user may signal.
     pub(in crate::engine) fn drop_by_force<'a>(
         &'a self,
         context: &'a Context,

@@ -88,7 +88,7 @@ pub(super) struct NodeRelations {
     relations: Vec<(Oid, RelationTotals)>,
     /// When all of them were last reset.
     reset: Option<i64>,
-    /// By the storage numbers of the tables.
+    /// By the storage ids of the tables.
     unreported: Vec<(u32, Vec<Commit>)>,
 }
 

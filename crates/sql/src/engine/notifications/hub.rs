@@ -15,7 +15,7 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 use super::queue::Reader;
 use crate::engine::lock;
 
-/// The pause between two reads of the queue, and that after an error.
+/// The polling interval of the queue, and the backoff after an error.
 const PAUSE_MS: u64 = 50;
 const ERROR_PAUSE_MS: u64 = 500;
 /// Bounds the memory of a session.
@@ -24,7 +24,7 @@ const MAX_CHANNELS: usize = 100_000;
 /// Sessions by their ids.
 type Subscribers = BTreeMap<u64, Arc<SessionObjects>>;
 
-/// Hands notifications to the sessions that listen on their channels.
+/// Fans notifications out to the sessions that listen on their channels.
 pub(in crate::engine) struct Hub {
     store: Arc<dyn Store>,
     /// No channel is without subscribers. They are added only while `reading` is locked.
@@ -65,7 +65,7 @@ impl Hub {
         Ok(reading)
     }
 
-    /// Afterwards there is a reader. Nothing is lost if the future is dropped.
+    /// Afterwards there is a reader. Cancel-safe.
     async fn read(&self, reader: &mut Option<Reader>) -> SqlResult<()> {
         if let Some(open) = reader {
             let is_wanted = |channel: &str| lock(&self.channels).contains_key(channel);

@@ -1,10 +1,10 @@
 //! The notifications of a database, as keys that their transactions write.
 //!
 //! A key has a *lane* and a number. One commit at a time uses a lane, so senders never conflict,
-//! and the keys of a lane appear in the order of their numbers. A reader remembers its place in
-//! each lane, and scans only what lies between these places and the next lanes. Storage tells it
-//! when each key was committed, which orders those of different lanes (R28), and shows none
-//! before its timestamp has passed (R4).
+//! and the keys of a lane appear in the order of their numbers. A reader remembers its position in
+//! each lane, and scans only what lies between these positions and the next lanes. Storage tells it
+//! when each key was committed, which orders those of different lanes (R28), and shows none before
+//! its timestamp has passed (R4).
 //!
 //! Keys are deleted after some minutes. The queue then records the snapshot in which they all
 //! existed, and a reader that has not got that far knows that it may have missed some.
@@ -29,11 +29,11 @@ use crate::engine::lock;
 const FORMAT: u8 = 1;
 /// A value is full at this size.
 const VALUE_BYTES: usize = 64 << 10;
-/// For how long readers can get a notification, at least.
+/// The minimum retention of a notification.
 const KEPT_MICROS: i64 = 100_000_000;
-/// The most that one read returns.
+/// The size limit of one read.
 const READ_BYTES: usize = 4 * INBOX_BYTES;
-/// For how many keys at once a reader asks when they were committed.
+/// How many commit timestamps a reader looks up concurrently.
 const CONCURRENT_LOOKUPS: usize = 64;
 /// A reader with more lanes forgets those that are deleted.
 const REMEMBERED_LANES: usize = 100;
@@ -137,7 +137,7 @@ async fn delete(store: &dyn Store, look: &Look) -> SqlResult<()> {
     }
 }
 
-/// Reads each notification once, in the order of the commits.
+/// Reads each notification once, in commit order.
 pub(super) struct Reader {
     /// It has read all that was committed up to this snapshot.
     through: u64,

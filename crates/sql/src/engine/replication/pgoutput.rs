@@ -16,7 +16,7 @@ use meridian_sql_types::{Oid, SqlResult};
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 /// Lower transaction ids have special meanings.
 const FIRST_XID: u32 = 3;
-/// So many relations are remembered. Describing one again does no harm.
+/// The capacity of the cache of described relations. Describing one again does no harm.
 const MAX_DESCRIBED: usize = 10_000;
 
 pub(super) struct Encoder {

@@ -12,7 +12,7 @@ use crate::engine::{Engine, Engines};
 
 /// After a takeover, the session of a temporary slot has restored its lock within this time.
 const RENEWAL_MS: u64 = 5_000;
-/// Slots that are not further behind are not checked: their consumers would notice a loss.
+/// Slots that lag less are not checked: their consumers would notice a loss.
 const BEHIND_NANOS: u64 = 30_000_000_000;
 const PROBE_TIMEOUT_MS: u64 = 10_000;
 
@@ -37,7 +37,7 @@ impl Engine {
 }
 
 impl Engines {
-    /// What the journal must keep. `None`: the cluster version has no slots.
+    /// What the journal must retain. `None`: the cluster version has no slots.
     pub fn needed_by_slots(&self) -> BoxFuture<'_, SqlResult<Option<SlotHold>>> {
         Box::pin(async move {
             let Some(listing) = Listing::records(&*self.first.store).await? else {

@@ -1,7 +1,7 @@
 //! The cursors that routines open. They last until their transaction ends, so that a client can
 //! fetch from a `refcursor` that a function has returned.
 //!
-//! Each has read all its rows, because the snapshot may advance before the next FETCH.
+//! Each is materialized, because the snapshot may advance before the next FETCH.
 //!
 //! In PostgreSQL, a query has the privileges of the user who opens the cursor, but runs as the one
 //! who fetches. So within a `SECURITY DEFINER` routine a cursor stays unread until its first FETCH,
@@ -140,7 +140,7 @@ impl Cursors {
         }
     }
 
-    /// Whether CURRENT OF can mean a row of the table that is stored under this number.
+    /// Whether CURRENT OF can mean a row of the table that has this storage id.
     pub(super) fn follow(&mut self, env: &Env, storage: u32) -> bool {
         self.declared
             .retain(|name, _| env.context.objects.cursors().contains_key(name));

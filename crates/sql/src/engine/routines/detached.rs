@@ -21,9 +21,9 @@ use super::{Spi, results};
 use crate::engine::transaction::TransactionState;
 use crate::engine::{Engine, Options, lock};
 
-/// Nothing can cancel a call, so it fails after so many pauses: about a million statements.
+/// Nothing can cancel a call, so it fails after so many yields: about a million statements.
 const MAX_PAUSES: usize = 4_000;
-/// How many such calls may enclose each other, or run side by side for one session.
+/// How many such calls may enclose each other, or run concurrently for one session.
 const MAX_CALLS: usize = 64;
 
 /// An engine with a transaction that can read nothing.

@@ -118,7 +118,7 @@ impl Embedded {
         is_valid.then_some(planned)
     }
 
-    /// Makes a plan, and keeps it.
+    /// Makes a plan, and caches it.
     pub(super) async fn plan(
         &self,
         mut frame: Frame,

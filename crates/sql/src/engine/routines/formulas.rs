@@ -1,7 +1,8 @@
 //! A fast path for functions in SQL that compute one expression from their arguments.
 //!
 //! The first call takes the usual way, which checks rights and makes the plan. Further calls from
-//! the same place evaluate its expression directly, while nothing has changed that it depends on.
+//! the same call site evaluate its expression directly, while nothing has changed that it depends
+//! on.
 
 use std::sync::{Arc, Weak};
 
@@ -15,10 +16,10 @@ use super::{Embedded, Host, Spi};
 use crate::engine::lock;
 use crate::engine::tracking::NestedCall;
 
-/// The most that a transaction keeps.
+/// The limit of a transaction's cache.
 const MAX_FORMULAS: usize = 16;
 
-/// The plan of a function, for one place that calls it.
+/// The plan of a function, for one call site.
 pub(super) struct Formula {
     callee: Weak<Callee>,
     context: Weak<Context>,
@@ -31,7 +32,7 @@ fn is<T>(known: &Weak<T>, present: &Arc<T>) -> bool {
 }
 
 impl Spi {
-    /// Keeps the plan of the only statement of a body, if its value is the result as it is.
+    /// Caches the plan of the only statement of a body, if its value is the result as it is.
     pub(super) fn note_formula(
         &self,
         callee: &Arc<Callee>,

@@ -36,9 +36,9 @@ use crate::engine::frame::Frame;
 use crate::engine::lock;
 use crate::plpgsql::CallStack;
 
-/// Bodies let other tasks run, and notice a cancellation, after so many steps.
+/// Bodies yield, and notice a cancellation, after so many steps.
 const PAUSE_STEPS: usize = 256;
-/// The most compiled bodies that a session keeps.
+/// The capacity of a session's cache of compiled bodies.
 const MAX_BODIES: usize = 500;
 
 /// The environment of the body of a routine.
@@ -257,7 +257,7 @@ impl Spi {
         &self.base.requests
     }
 
-    /// Starts to count memory of the body.
+    /// Starts to account for memory of the body.
     pub(crate) fn hold(&self) -> Held {
         self.level().run.memory.hold()
     }
@@ -267,7 +267,7 @@ impl Spi {
         &self.calls
     }
 
-    /// Counts a step, and pauses if it is time.
+    /// Counts a step, and yields if it is time.
     pub(crate) async fn pace(&self) {
         let steps = lock(&self.level).host.steps.fetch_add(1, Ordering::Relaxed);
         if steps % PAUSE_STEPS == PAUSE_STEPS - 1 {
@@ -316,7 +316,7 @@ impl Spi {
                     .coerce(given.clone(), to, CastContext::Assignment)
                     .or_else(|_| {
                         let text = binder.coerce(given, Oid::TEXT.into(), CastContext::Explicit)?;
-                        // An explicit cast to a length would cut a value that is too long.
+                        // An explicit cast with a typmod would truncate a value that is too long.
                         let read = binder.coerce(text, to.oid.into(), CastContext::Explicit)?;
                         binder.coerce(read, to, CastContext::Assignment)
                     })?;
@@ -332,7 +332,7 @@ impl Spi {
         self.level().run.eval(&cast, &[], &env).await
     }
 
-    /// The compiled body of a routine, which the session keeps. `key`: what else it depends on.
+    /// The compiled body of a routine, which the session caches. `key`: what else it depends on.
     pub(crate) fn compiled<T: Any + Send + Sync>(
         &self,
         routine: &Arc<Routine>,

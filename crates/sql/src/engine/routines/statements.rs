@@ -51,7 +51,7 @@ enum Reading {
     AtOnce,
     /// The same, as the value of an expression.
     AsValue,
-    /// While it goes on.
+    /// Streamed while it goes on.
     Gradually,
 }
 

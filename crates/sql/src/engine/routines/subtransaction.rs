@@ -38,14 +38,14 @@ impl Spi {
         })
     }
 
-    /// Ends a subtransaction, and keeps what it has done.
+    /// Releases a subtransaction, which keeps its effects.
     pub(crate) fn release(&self, subtransaction: &Subtransaction) -> SqlResult<()> {
         let level = self.level();
         self.subtransactions.fetch_sub(1, Ordering::Relaxed);
         level.host.workspace.release(&subtransaction.mark.id)
     }
 
-    /// Ends a subtransaction, and undoes what it has done.
+    /// Rolls a subtransaction back.
     pub(crate) async fn roll_back(&self, subtransaction: Subtransaction) -> SqlResult<()> {
         let level = self.level();
         let Subtransaction {

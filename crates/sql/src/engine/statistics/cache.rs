@@ -10,11 +10,11 @@ use meridian_sql_types::{Datum, Oid};
 
 use super::record::{Summary, columns_mut};
 
-/// The most memory for the samples of a database. Those that were not used for longest go first.
+/// The memory limit for the samples of a database. The longest idle are evicted first.
 const MAX_BYTES: usize = 64 << 20;
 /// A table is no longer followed after so many rounds of the background task without a use.
 const IDLE_ROUNDS: u32 = 120;
-/// The optimizer is told a number of rows that is off by at most this fraction.
+/// The optimizer is told a cardinality that is off by at most this fraction.
 const TOLERANCE: f64 = 0.05;
 
 /// How many unreported commits of a table are told apart.
@@ -23,7 +23,7 @@ const MAX_COMMITS: usize = 16;
 /// The time of a commit, and how many rows of a table it has added and changed.
 pub(in crate::engine) type Commit = (i64, i64, i64);
 
-/// By the storage numbers of the tables.
+/// By the storage ids of the tables.
 #[derive(Default)]
 pub(super) struct Cache(BTreeMap<u32, Entry>);
 
@@ -42,7 +42,8 @@ pub(super) struct Entry {
     /// When `total` has reached which value since. Another process may sample between two commits.
     commits: Vec<(i64, Changes)>,
     idle_rounds: u32,
-    /// Held while the table is loaded or sampled for a plan, so that many sessions do it once.
+    /// Held while the table is loaded or sampled for a plan, so that concurrent sessions do it only
+    /// once.
     pub(super) gate: Arc<futures::lock::Mutex<()>>,
 }
 
@@ -217,7 +218,7 @@ impl Cache {
         self.entry_of(table, storage).count(changes, time);
     }
 
-    /// How many rows the process has changed under a storage number.
+    /// How many rows the process has changed under a storage id.
     pub(super) fn changed(&self, storage: u32) -> i64 {
         self.0.get(&storage).map_or(0, |entry| entry.total.changed)
     }
@@ -227,7 +228,7 @@ impl Cache {
         self.0.values().map(|entry| entry.total.changed).sum()
     }
 
-    /// The commits that the store does not account for, by storage numbers.
+    /// The commits that the store does not account for, by storage ids.
     pub(super) fn unreported(&self) -> Vec<(u32, Vec<Commit>)> {
         let changed = self.0.iter().filter(|(_, entry)| !entry.commits.is_empty());
         changed
@@ -255,7 +256,7 @@ impl Cache {
         self.0.remove(&storage);
     }
 
-    /// Forgets samples until the others fit.
+    /// Evicts samples until the others fit.
     pub(super) fn trim(&mut self) {
         let bytes = |entry: &Entry| entry.known.as_ref().map_or(0, |known| known.bytes);
         let mut total: usize = self.0.values().map(bytes).sum();

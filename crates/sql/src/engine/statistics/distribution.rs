@@ -54,7 +54,8 @@ impl Values {
         self.others += 1;
     }
 
-    /// `rows`: of how many these are a sample. `target`: the most common values, and buckets.
+    /// `rows`: of how many these are a sample. `target`: the limit of most common values, and of
+    /// histogram buckets.
     pub(super) fn distribution(mut self, rows: f64, target: usize) -> Option<ColumnStatistics> {
         let present = (self.ordered.len() + self.others) as f64;
         let sampled = present + self.nulls as f64;
@@ -89,7 +90,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The estimator Duj1 of Haas and Stokes, for a sample of this fraction of the rows.
+/// The number of distinct values by Haas and Stokes' estimator Duj1, for a sample of this fraction
+/// of the rows.
 fn distinct(runs: &[Run<'_>], others: usize, fraction: f64) -> f64 {
     let seen = (runs.len() + others) as f64;
     let once = (runs.iter().filter(|run| run.blocks == 1).count() + others) as f64;

@@ -18,7 +18,7 @@ use super::sizes::range_size;
 use super::stored::summaries;
 use super::{Commit, Statistics};
 
-/// How many summaries or tables are read at once.
+/// How many summaries or tables are read in one batch.
 const CHUNK: usize = 1_000;
 /// A table with more rows is not counted to its end.
 const FEW_ROWS: i64 = 1_000;
@@ -58,7 +58,7 @@ fn rows_of(table: &Table) -> Range {
 }
 
 impl Statistics {
-    /// For all tables of a catalog. `unreported`: the commits of all processes, by storage numbers.
+    /// For all tables of a catalog. `unreported`: the commits of all processes, by storage ids.
     pub(in crate::engine) async fn estimate_rows(
         &self,
         run: &Run,
@@ -94,8 +94,8 @@ impl Statistics {
     }
 }
 
-/// The rows of the first of these tables, which are in the order of their storage numbers. `None`
-/// for one that has too many.
+/// The rows of the first of these tables, which are in the order of their storage ids. `None` for
+/// one that has too many.
 async fn count_rows(txn: &dyn Transaction, tables: &[&Table]) -> SqlResult<Vec<Option<i64>>> {
     let (mut counts, mut bytes) = (Vec::new(), 0);
     while counts.len() < tables.len() && bytes < MAX_COUNTED_BYTES {

@@ -1,4 +1,4 @@
-//! What the optimizer gets to know, and for how long its plan is good.
+//! The statistics that the optimizer gets, and when they invalidate a cached plan.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ pub(in crate::engine) fn has_choice(plan: &Plan) -> bool {
     scans > 1 || scans == 1 && (joins > 0 || has_options && !is_point)
 }
 
-/// Whether a condition gives a value for each column of a unique index.
+/// Whether a predicate gives a value for each column of a unique index.
 fn finds_one_row(input: &Plan, condition: &Expr) -> bool {
     let Plan::Scan(table, ids) = input else {
         return false;
@@ -81,7 +81,7 @@ fn fixes(condition: &Expr, column: ColumnId) -> bool {
     }
 }
 
-/// The samples and the sizes of tables for which a plan was chosen.
+/// The samples and the cardinalities of tables for which a plan was chosen.
 #[derive(Default)]
 pub(in crate::engine) struct Assumptions(Vec<(Arc<Table>, Option<Assumed>)>);
 
@@ -102,7 +102,7 @@ impl Assumed {
 }
 
 impl Assumptions {
-    /// To be made before the plan, so that a sample that comes in between outdates it.
+    /// To be made before the plan, so that a sample that comes in between invalidates it.
     pub(in crate::engine) fn new(tables: Vec<Arc<Table>>, frame: &Frame) -> Self {
         let assume = |table: Arc<Table>| {
             let assumed = Assumed::now(&table, frame);

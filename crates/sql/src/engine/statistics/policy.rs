@@ -1,4 +1,4 @@
-//! The parameters that concern a table's statistics, and when they are too old.
+//! The parameters that concern a table's statistics, and when they are stale.
 
 use meridian_sql_ir::catalog::{Index, StorageParameters, Table};
 use meridian_sql_ir::statistics::TableStatistics;

@@ -20,7 +20,7 @@ use crate::engine::Engine;
 
 /// A table that keeps its size is sampled at most once in this time.
 const PAUSE_MICROS: i64 = 60_000_000;
-/// How many summaries are read at once, and how many tables one round samples at most.
+/// How many summaries are read in one batch, and how many tables one round samples at most.
 const CHUNK: usize = 1_000;
 const MAX_SAMPLES: usize = 100;
 /// A process reports its changes when they are this part of those that make a sample stale.

@@ -12,7 +12,7 @@ use super::cache::Known;
 use super::stored::{distributions, summaries};
 use crate::engine::Frame;
 
-/// How many summaries are read at once.
+/// How many summaries are read in one batch.
 const CHUNK: usize = 1_000;
 
 /// How much of the statistics a statement shows.

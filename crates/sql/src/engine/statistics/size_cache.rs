@@ -1,8 +1,8 @@
-//! Decides when a size is measured again, so that monitors may ask as often as they like.
+//! Rate-limits the measuring of sizes, so that monitors may ask as often as they like.
 //!
 //! While measuring is cheap, every answer is fresh. Beyond that, a process spends a fixed share of
-//! its time on it, and all sizes take turns. A range that it has changed much is measured at once:
-//! that costs little beside those writes.
+//! its time on it, and all sizes take turns. A range that it has changed much is measured
+//! immediately: that costs little beside those writes.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use bytes::Bytes;
 
 /// The time that must pass for each unit of [cost](meridian_sql_executor::sample::Sample::cost).
 const MICROS_PER_COST: i64 = 20;
-/// So much unused time is saved up.
+/// The burst allowance: so much unused time is saved up.
 const SAVED_MICROS: i64 = 20_000_000;
 /// No size waits for its turn while all of them together cost no more.
 const FREE_COST: u64 = 100_000;
-/// A size that nobody has asked for so long is forgotten.
+/// A size that nobody has asked for so long is evicted.
 const UNUSED_MICROS: i64 = 3_600_000_000;
 const SWEEP_MICROS: i64 = 60_000_000;
 const MAX_ENTRIES: usize = 50_000;

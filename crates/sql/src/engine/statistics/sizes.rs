@@ -22,7 +22,7 @@ use crate::engine::lock;
 use crate::engine::monitor::tables::statistics_of;
 
 const PAGE_BYTES: i64 = 8_192;
-/// How many ranges are measured at the same time.
+/// How many ranges are measured concurrently.
 const CONCURRENCY: usize = 8;
 const LIMITS: Limits = Limits {
     rows: 0,
@@ -102,7 +102,7 @@ async fn relation_size(run: &Run, env: &Env, args: &[Datum], part: Part) -> SqlR
     }
 }
 
-/// Whether other transactions see the same keys in a relation, and no job is filling it.
+/// Whether other transactions see the same keys in a relation, and no job is backfilling it.
 fn is_shared(run: &Run, catalog: &Catalog, oid: Oid) -> bool {
     let table = catalog.table(oid).or_else(|| Some(catalog.index(oid)?.0));
     run.committed.is_none()

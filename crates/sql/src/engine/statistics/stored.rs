@@ -135,7 +135,7 @@ async fn commit(
     summary: &Summary,
     statistics: Option<&TableStatistics>,
 ) -> SqlResult<()> {
-    // Nothing would delete a record that is written after its table was collected.
+    // Nothing would delete a record that is written after its table was garbage-collected.
     txn.check_at_commit(keys::table_version(table.storage)).await?;
     txn.put(keys::statistics_summary(table.storage), summary.encode())
         .await?;

@@ -19,12 +19,12 @@ use crate::engine::{Frame, lock};
 /// The statistics of a transaction.
 pub(in crate::engine) struct TransactionStatistics {
     pub(super) shared: Arc<Statistics>,
-    /// Its commit checks all that it reads, so it must not read others' tables for a sample.
+    /// Its commit validates its read set, so it must not read others' tables for a sample.
     is_serializable: bool,
     own: Mutex<OwnSamples>,
 }
 
-/// By the storage numbers of their tables.
+/// By the storage ids of their tables.
 #[derive(Clone, Default)]
 pub(in crate::engine) struct OwnSamples(BTreeMap<u32, OwnSample>);
 

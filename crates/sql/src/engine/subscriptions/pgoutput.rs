@@ -22,7 +22,7 @@ pub(super) enum Message {
     /// With the LSN after that.
     Commit(u64),
     Relation(Relation),
-    /// With the publisher's number of the relation.
+    /// With the publisher's OID of the relation.
     Change(u32, Change),
     Truncate {
         relations: Vec<u32>,

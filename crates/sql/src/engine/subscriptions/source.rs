@@ -197,7 +197,8 @@ impl Source {
             .map(|name| quoted(name))
             .collect();
         let columns = columns.join(", ");
-        // Child tables are published by themselves, but a partitioned table stands for its parts.
+        // Child tables are published by themselves, but a partitioned table stands for its
+        // partitions.
         let only = if field(first, 1)? == "p" { "" } else { "ONLY " };
         let text = format!(
             "COPY (SELECT {columns} FROM {only}{}.{}{}) TO STDOUT",

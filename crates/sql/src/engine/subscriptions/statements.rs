@@ -24,7 +24,7 @@ use crate::engine::client::EngineSession;
 use crate::engine::modes::read_only;
 use crate::syntax::redacted;
 
-/// The numbers of subscriptions are random from here on, so that creating two does not conflict.
+/// The OIDs of subscriptions are random from here on, so that creating two does not conflict.
 const FIRST_OID: u32 = 1 << 30;
 
 fn not_allowed(what: &str) -> SqlError {
@@ -355,7 +355,7 @@ impl EngineSession {
         })
     }
 
-    /// Each step can be repeated, so after an interruption the statement can run again.
+    /// Each step is idempotent, so after an interruption the statement can run again.
     async fn drop_subscription(
         &mut self,
         subscriber: &dyn Subscriber,

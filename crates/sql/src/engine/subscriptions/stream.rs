@@ -1,7 +1,7 @@
-//! Receives the publisher's transactions, and commits as many at once as have arrived.
+//! Receives the publisher's transactions, and commits all that have arrived as one batch.
 //!
-//! A commit never separates the changes of one of them. Those of a large one are written piece by
-//! piece into the open transaction, whose write buffer spills.
+//! A commit never separates the changes of one of them. Those of a large one are written
+//! incrementally into the open transaction, whose write buffer spills.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,8 +24,8 @@ use super::worker::{Worker, overtaken};
 use crate::engine::client::EngineSession;
 use crate::engine::lock;
 
-/// So many changes, or messages with so many bytes, are written at once, and then committed at the
-/// next end of a transaction. With a few indexes they still fit into one commit of the store.
+/// So many changes, or messages with so many bytes, are written as one batch, and then committed at
+/// the next end of a transaction. With a few indexes they still fit into one commit of the store.
 const BATCH_CHANGES: usize = 1_000;
 const BATCH_BYTES: usize = 2 << 20;
 /// How often at most the position is committed while nothing is published.
@@ -35,7 +35,7 @@ struct Stream<'a> {
     worker: &'a Worker,
     session: &'a mut EngineSession,
     source: &'a Source,
-    /// By the publisher's numbers.
+    /// By the publisher's OIDs.
     relations: BTreeMap<u32, Arc<Relation>>,
     batch: Batch,
     /// The transaction into which batches were written.

@@ -24,11 +24,11 @@ use crate::engine::{Engine, lock};
 
 /// After so long without a renewal, another process may begin a worker.
 const LEASE_MICROS: i64 = 10_000_000;
-/// After so long, a worker that is cut off from its cluster ends, and so frees the slot.
+/// After so long, a worker that is partitioned from its cluster ends, and so frees the slot.
 const ISOLATION_MICROS: i64 = 30_000_000;
-/// The pause after an error: `wal_retrieve_retry_interval`.
+/// The backoff after an error: `wal_retrieve_retry_interval`.
 const RETRY_MICROS: i64 = 5_000_000;
-/// How often in a row it tries again after a conflict, or while the slot is still in use.
+/// How often in a row it retries after a conflict, or while the slot is still in use.
 const ATTEMPTS: u64 = 10;
 const PAUSE_MS: u64 = 50;
 /// How much of an error is stored.
@@ -60,7 +60,7 @@ pub(super) async fn run(engine: Arc<Engine>, key: Bytes) -> SqlResult<()> {
         return Ok(());
     };
     let ending = select(Box::pin(worker.keep_lease()), Box::pin(worker.watch_lease()));
-    // The work comes last, because it may use up all that the runtime allows a task at once.
+    // The work comes last, because it may use up the task's cooperative scheduling budget.
     let error = match select(ending, Box::pin(worker.work())).await {
         Either::Left(_) => None,
         Either::Right((error, _)) => Some(error),
@@ -68,7 +68,7 @@ pub(super) async fn run(engine: Arc<Engine>, key: Bytes) -> SqlResult<()> {
     worker.release(error).await
 }
 
-/// Whether an error says nothing against the subscription or its rows.
+/// Whether an error is transient: not due to the subscription or its rows.
 fn is_transient(error: &SqlError) -> bool {
     let class = error.code.get(..2).unwrap_or_default();
     ["08", "40", "53", "57", "72"].contains(&class) || error.code == state::OBJECT_IN_USE
@@ -172,7 +172,7 @@ impl Worker {
         }
     }
 
-    /// Ends the lease. After an error, any process may try again later. Returns that error.
+    /// Releases the lease. After an error, any process may retry later. Returns that error.
     async fn release(&self, error: Option<SqlError>) -> SqlResult<()> {
         let txn = self.engine.store.begin(Begin::default()).await?;
         if !self.has_lease(&*txn).await? {

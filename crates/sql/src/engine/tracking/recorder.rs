@@ -12,7 +12,7 @@ use super::table::{Handle, Key, Table};
 use crate::engine::lock;
 use crate::syntax;
 
-/// The most entries that a session finds without the lock of the table.
+/// The limit of entries that a session finds without the lock of the table.
 const MAX_HANDLES: usize = 256;
 /// The plan of an entry is taken again after this time, or when the catalog has changed.
 const PLAN_AGE_MICROS: i64 = 60_000_000;
@@ -31,8 +31,8 @@ pub(super) struct Recorder {
     table: Arc<Table>,
     database: Oid,
     is_top_level: bool,
-    /// By the identifiers of statements, because a simple query is parsed anew each time. With the
-    /// user who ran it last.
+    /// By query id, because a simple query is parsed again each time. With the user who ran it
+    /// last.
     handles: BTreeMap<i64, (String, Handle)>,
 }
 

@@ -190,7 +190,7 @@ impl Table {
         (entries.evictions, entries.reset_at)
     }
 
-    /// Removes some entries. As in PostgreSQL, the evictions are counted anew if none is left.
+    /// Removes some entries. As in PostgreSQL, the count of evictions is reset if none is left.
     pub(crate) fn reset(&self, now: i64, is_removed: impl Fn(&Key) -> bool) {
         let mut entries = lock(&self.0);
         let removed: Vec<Key> = entries

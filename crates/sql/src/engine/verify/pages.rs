@@ -16,11 +16,11 @@ use super::rules::{Rules, Stored};
 
 /// Rows are checked together until their large values have so many bytes.
 const BATCH_BYTES: usize = 4 << 20;
-/// So many entries are read at once.
+/// So many entries are read in one batch.
 const BATCH_ENTRIES: usize = 1_000;
-/// So many rows are read by their keys at once. Each can have half a megabyte.
+/// So many rows are read by their keys in one batch. Each can have half a megabyte.
 const BATCH_ROWS: usize = 128;
-/// Other tasks run after so many rows.
+/// It yields after so many rows.
 const PAUSE_ROWS: usize = 64;
 
 pub(super) struct Checker<'a> {
@@ -54,7 +54,7 @@ impl Checker<'_> {
         self.check_batch(&rows).await
     }
 
-    /// A row with its large values. The inner error is about the row, and lasts.
+    /// A row with its large values. The inner error is about the row, and is permanent.
     async fn read(&self, bytes: &Bytes, held: &mut Held) -> SqlResult<Result<Row, SqlError>> {
         let Rules { table, env, .. } = self.rules;
         match load_row(self.txn, table, bytes.clone(), &|_| true, held).await {
@@ -100,7 +100,7 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// A lasting error leaves out only its own constraint.
+    /// A permanent error leaves out only its own constraint.
     fn go_on(&mut self, rule: &'static str, constraint: &str, result: SqlResult<()>) -> SqlResult<()> {
         match result {
             Err(error) if !is_transient(&error) => {

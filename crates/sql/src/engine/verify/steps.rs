@@ -20,7 +20,7 @@ use super::rules::Rules;
 use crate::engine::transaction::TransactionState;
 use crate::engine::{Engine, Engines};
 
-/// The most rows or entries of a page.
+/// The limit of rows or entries in a page.
 const PAGE_KEYS: u64 = 500;
 /// The same if they call functions of users, each of which may run for long.
 const ROUTINE_PAGE_KEYS: u64 = 16;

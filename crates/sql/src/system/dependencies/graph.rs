@@ -104,7 +104,7 @@ pub(crate) fn may_name_type(object: &Object, on: &Object) -> bool {
 /// False only if no part of `object` depends on a part of `on`, unless that is used as a type.
 pub(crate) fn may_depend(object: &Object, on: &Object) -> bool {
     let oid = on.oid();
-    // An expression reaches another relation only through a literal with its identifier or name.
+    // An expression reaches another relation only through a literal with its OID or name.
     let mentions = |text: &String| {
         let name = on.name().split(['"', '\'', '\\']).next().unwrap_or_default();
         text.contains(&oid.to_string()) || text.to_ascii_lowercase().contains(&name.to_ascii_lowercase())

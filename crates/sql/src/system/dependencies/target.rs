@@ -19,7 +19,7 @@ const PG_REWRITE: Oid = Oid(2618);
 const PG_TRIGGER: Oid = Oid(2620);
 const PG_EXTENSION: Oid = Oid(3079);
 const PG_POLICY: Oid = Oid(3256);
-/// The distance between the identifiers of the parts of two objects.
+/// The distance between the OIDs of the parts of two objects.
 const PARTS: u32 = 2_048;
 /// How many such distances the highest `attnum` spans.
 const MAX_CARRY: u32 = i16::MAX as u32 / PARTS;
@@ -45,7 +45,7 @@ pub(crate) enum Target {
     Extension(Oid),
 }
 
-/// An identifier for a numbered part of an object, which stores none of its own.
+/// An OID for a numbered part of an object, which stores none of its own.
 pub(in crate::system) fn part_oid(object: Oid, number: u32) -> Oid {
     Oid(object.0.wrapping_mul(PARTS).wrapping_add(number))
 }
@@ -108,7 +108,7 @@ impl Target {
         }
     }
 
-    /// The system relation that lists it, its identifier there, and its column number.
+    /// The system relation that lists it, its OID there, and its column number.
     pub(in crate::system) fn address(self, catalog: &Catalog) -> (Oid, Oid, u32) {
         match self {
             Self::Object(oid) => match catalog.object(oid).map(|object| &**object) {

@@ -177,7 +177,7 @@ fn grants<'a>(
     all.into_iter()
 }
 
-/// The single privileges in the entries of a list that concern the user.
+/// The single privileges in the entries of an ACL that concern the user.
 fn listed<'a>(env: &Env, object: &'a Object, entries: Vec<Granted>, with_public: bool) -> Vec<Grant<'a>> {
     let mut all = Vec::new();
     for entry in entries {

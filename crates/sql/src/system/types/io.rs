@@ -12,7 +12,7 @@ use meridian_sql_types::{Datum, Oid, SqlError};
 
 use super::has_modifier;
 
-/// PostgreSQL's identifier of `array_in`, which comes first.
+/// PostgreSQL's OID of `array_in`, which comes first.
 const FIRST_ID: u32 = 750;
 /// So many sets of functions serve a kind of types, and come before those of the built-in ones.
 const GENERIC: usize = 5;

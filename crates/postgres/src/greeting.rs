@@ -35,7 +35,7 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 
 /// What a client's startup message asks for.
-struct Wish {
+struct StartupRequest {
     user: String,
     database: String,
     settings: Vec<(String, String)>,
@@ -146,10 +146,10 @@ pub(crate) async fn log_in(
     else {
         return Err(Stop::Gone);
     };
-    let wish = wish(*minor_version, std::mem::take(parameters)).map_err(Stop::Fatal)?;
+    let startup = startup_request(*minor_version, std::mem::take(parameters)).map_err(Stop::Fatal)?;
     let io = &mut client.io;
-    if wish.is_new_version || !wish.options.is_empty() {
-        io.responses.version(wish.options);
+    if startup.is_new_version || !startup.options.is_empty() {
+        io.responses.version(startup.options);
     }
     let gate = &server.gate;
     if server.tls.is_some() && gate.needs_tls() && !io.is_encrypted() {
@@ -160,29 +160,33 @@ pub(crate) async fn log_in(
         return Err(Stop::Fatal(error.hint("Connect with sslmode=require.")));
     }
     let mut verifier = None;
-    if matches!(&client.peer, Peer::User(name) if **name == *wish.user) {
-        gate.certificate_accepted(&wish.user, address);
+    if matches!(&client.peer, Peer::User(name) if **name == *startup.user) {
+        gate.certificate_accepted(&startup.user, address);
     } else if gate.needs_login() {
-        gate.check_login(&wish.user, address).map_err(Stop::Fatal)?;
-        verifier = check_password(io, client.certificate.as_deref(), &wish.user, server).await?;
+        gate.check_login(&startup.user, address).map_err(Stop::Fatal)?;
+        verifier = check_password(io, client.certificate.as_deref(), &startup.user, server).await?;
         let is_right = verifier.is_some();
-        gate.login_ended(&wish.user, address, is_right);
+        gate.login_ended(&startup.user, address, is_right);
         if !is_right {
             return Err(Stop::Fatal(SqlError::new(
                 state::INVALID_PASSWORD,
-                format!("password authentication failed for user \"{}\"", wish.user),
+                format!("password authentication failed for user \"{}\"", startup.user),
             )));
         }
     }
     io.responses.logged_in();
     let session = match &verifier {
-        Some(verifier) => {
-            gate.open_with_password(&wish.user, verifier, address, &wish.database, &wish.settings)
-        }
-        None => gate.open(&wish.user, address, &wish.database, &wish.settings),
+        Some(verifier) => gate.open_with_password(
+            &startup.user,
+            verifier,
+            address,
+            &startup.database,
+            &startup.settings,
+        ),
+        None => gate.open(&startup.user, address, &startup.database, &startup.settings),
     };
     let mut session = session.await.map_err(Stop::Fatal)?;
-    if wish.is_replication {
+    if startup.is_replication {
         session.allow_replication().map_err(Stop::Fatal)?;
     }
     io.responses.charset = session.context().client_encoding;
@@ -193,7 +197,7 @@ pub(crate) async fn log_in(
     }
     if !is_own("session_authorization") {
         io.responses
-            .setting("session_authorization".to_owned(), wish.user);
+            .setting("session_authorization".to_owned(), startup.user);
     }
     for (name, value) in own {
         io.responses.setting(name, value);
@@ -225,7 +229,7 @@ async fn check_password(
     Ok(verifier.filter(|_| is_right))
 }
 
-fn wish(minor_version: u16, parameters: Vec<(String, String)>) -> SqlResult<Wish> {
+fn startup_request(minor_version: u16, parameters: Vec<(String, String)>) -> SqlResult<StartupRequest> {
     let mut user = String::new();
     let mut database = String::new();
     let mut settings = Vec::new();
@@ -255,7 +259,7 @@ fn wish(minor_version: u16, parameters: Vec<(String, String)>) -> SqlResult<Wish
     if database.is_empty() {
         database.clone_from(&user);
     }
-    Ok(Wish {
+    Ok(StartupRequest {
         user,
         database,
         settings,
@@ -324,7 +328,7 @@ mod tests {
     #[test]
     fn the_database_is_named_like_the_user_by_default() {
         let parameters = vec![("user".to_owned(), "alice".to_owned())];
-        assert_eq!(wish(0, parameters).unwrap().database, "alice");
-        assert_eq!(wish(0, Vec::new()).err().unwrap().code, "28000");
+        assert_eq!(startup_request(0, parameters).unwrap().database, "alice");
+        assert_eq!(startup_request(0, Vec::new()).err().unwrap().code, "28000");
     }
 }

@@ -21,15 +21,15 @@ use crate::stop::Stop;
 /// The connections whose statements can be cancelled, by their pids and secret keys. Two sessions
 /// may have the same pid.
 #[derive(Default)]
-pub(crate) struct Cancels(Mutex<BTreeMap<(i32, i32), Arc<Wish>>>);
+pub(crate) struct Cancels(Mutex<BTreeMap<(i32, i32), Arc<CancelSignal>>>);
 
 /// A client's cancel request: for statements that wait, and for those that compute.
-struct Wish {
+struct CancelSignal {
     notify: Notify,
     flag: Arc<AtomicBool>,
 }
 
-impl Wish {
+impl CancelSignal {
     fn make(&self) {
         self.flag.store(true, Ordering::Relaxed);
         self.notify.notify_one();
@@ -43,7 +43,7 @@ impl Wish {
 }
 
 impl Cancels {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(i32, i32), Arc<Wish>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(i32, i32), Arc<CancelSignal>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -60,7 +60,7 @@ pub(crate) struct Interrupts {
     /// The pid of the connection, and its secret key.
     pub(crate) key: (i32, i32),
     cancels: Arc<Cancels>,
-    cancelled: Arc<Wish>,
+    cancelled: Arc<CancelSignal>,
     shutdown: Shutdown,
     /// The session's [flag](meridian_sql_types::session::Session::commit_flag).
     pub(crate) is_committing: Arc<AtomicBool>,
@@ -88,7 +88,7 @@ impl Interrupts {
         cancels: Arc<Cancels>,
         shutdown: &Shutdown,
     ) -> io::Result<Self> {
-        let cancelled = Arc::new(Wish {
+        let cancelled = Arc::new(CancelSignal {
             notify: Notify::new(),
             flag,
         });
@@ -114,8 +114,8 @@ impl Interrupts {
 
     /// Cancels like a request of the client.
     pub(crate) fn canceller(&self) -> impl Fn() + Send + Sync + use<> {
-        let wish = self.cancelled.clone();
-        move || wish.make()
+        let signal = self.cancelled.clone();
+        move || signal.make()
     }
 
     /// Forgets a cancel request that came when no statement was running.

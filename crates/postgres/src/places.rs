@@ -15,7 +15,7 @@ const FOR_SUPERUSERS: usize = 3;
 const FAIR_PART: usize = 6;
 
 /// The connection slots.
-pub(crate) struct Places {
+pub(crate) struct Slots {
     limit: usize,
     free: Semaphore,
     taken: Mutex<Taken>,
@@ -29,14 +29,14 @@ struct Taken {
 }
 
 /// The slot of one session.
-pub(crate) struct Place<'a> {
-    places: &'a Places,
+pub(crate) struct Slot<'a> {
+    slots: &'a Slots,
     user: String,
     database: String,
     _permit: SemaphorePermit<'a>,
 }
 
-impl Places {
+impl Slots {
     pub(crate) fn new(limit: usize) -> Self {
         Self {
             limit,
@@ -50,7 +50,7 @@ impl Places {
     }
 
     /// A slot for a user who has logged in; 53300 if there is none for this one.
-    pub(crate) fn take(&self, user: &str, database: &str, is_superuser: bool) -> SqlResult<Place<'_>> {
+    pub(crate) fn take(&self, user: &str, database: &str, is_superuser: bool) -> SqlResult<Slot<'_>> {
         let refusal = |what: &str| SqlError::new(state::TOO_MANY_CONNECTIONS, what);
         let taken = &mut *self.lock();
         let Ok(permit) = self.free.try_acquire() else {
@@ -72,8 +72,8 @@ impl Places {
         taken.all += 1;
         *taken.users.entry(user.to_owned()).or_default() += 1;
         *taken.databases.entry(database.to_owned()).or_default() += 1;
-        Ok(Place {
-            places: self,
+        Ok(Slot {
+            slots: self,
             user: user.to_owned(),
             database: database.to_owned(),
             _permit: permit,
@@ -88,9 +88,9 @@ impl Places {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        let taken = &mut *self.places.lock();
+        let taken = &mut *self.slots.lock();
         taken.all -= 1;
         for (counts, name) in [
             (&mut taken.users, &self.user),
@@ -111,28 +111,28 @@ mod tests {
     use super::*;
     use crate::Limits;
 
-    fn fill<'a>(places: &'a Places, user: &str, database: &str, is_superuser: bool) -> Vec<Place<'a>> {
-        std::iter::from_fn(|| places.take(user, database, is_superuser).ok()).collect()
+    fn fill<'a>(slots: &'a Slots, user: &str, database: &str, is_superuser: bool) -> Vec<Slot<'a>> {
+        std::iter::from_fn(|| slots.take(user, database, is_superuser).ok()).collect()
     }
 
     #[test]
-    fn one_user_leaves_places_for_others() {
-        let places = Places::new(Limits::default().connections);
-        let ann = fill(&places, "ann", "shop", false);
-        let bob = fill(&places, "bob", "shop", false);
+    fn one_user_leaves_slots_for_others() {
+        let slots = Slots::new(Limits::default().connections);
+        let ann = fill(&slots, "ann", "shop", false);
+        let bob = fill(&slots, "bob", "shop", false);
         assert_eq!((ann.len(), bob.len()), (5_000, 332));
-        assert!(places.take("ann", "blog", false).is_ok());
+        assert!(slots.take("ann", "blog", false).is_ok());
         drop((ann, bob));
-        let taken = places.lock();
+        let taken = slots.lock();
         assert!(taken.all == 0 && taken.users.is_empty() && taken.databases.is_empty());
     }
 
     #[test]
-    fn the_last_places_are_for_superusers() {
-        let places = Places::new(60);
-        let users = (0..60).flat_map(|number| fill(&places, &number.to_string(), "shop", false));
+    fn the_last_slots_are_for_superusers() {
+        let slots = Slots::new(60);
+        let users = (0..60).flat_map(|number| fill(&slots, &number.to_string(), "shop", false));
         let users: Vec<_> = users.collect();
-        let superusers = fill(&places, "admin", "shop", true);
+        let superusers = fill(&slots, "admin", "shop", true);
         assert!(superusers.len() >= FOR_SUPERUSERS);
         assert_eq!(users.len() + superusers.len(), 60);
     }

@@ -25,7 +25,7 @@ use crate::greeting::{greet, log_in, refuse};
 use crate::interrupts::{Cancels, Interrupts, Shutdown};
 use crate::io::Io;
 use crate::logins::Logins;
-use crate::places::{Place, Places};
+use crate::places::{Slot, Slots};
 use crate::stop::Stop;
 
 /// How long commits, and the last messages to clients, may take after the drain.
@@ -71,7 +71,7 @@ pub(crate) struct Server {
     pub(crate) login_key: hmac::Key,
     pub(crate) tls: Option<Arc<NodeTls>>,
     login_timeout: Duration,
-    places: Places,
+    slots: Slots,
     logins: Arc<Logins>,
     cancels: Arc<Cancels>,
     shutdown: Shutdown,
@@ -117,7 +117,7 @@ pub fn serve_and_drain(
             login_key: hmac::Key::new(hmac::HMAC_SHA256, &key),
             tls,
             login_timeout: limits.login_timeout,
-            places: Places::new(limits.connections),
+            slots: Slots::new(limits.connections),
             logins: Arc::new(Logins::new(limits.logins)),
             cancels: Arc::default(),
             shutdown: Shutdown {
@@ -127,7 +127,7 @@ pub fn serve_and_drain(
         });
         let mut drained = pin!(async {
             shutdown.cancelled().await;
-            let _ = timeout(drain, server.places.vacated()).await;
+            let _ = timeout(drain, server.slots.vacated()).await;
         });
         let mut open = JoinSet::new();
         loop {
@@ -170,7 +170,7 @@ async fn connect(stream: TcpStream, address: SocketAddr, server: Arc<Server>) {
     };
     drop(login);
     match entered {
-        Ok(Ok(Some((connection, _place)))) => connection.run().await,
+        Ok(Ok(Some((connection, _slot)))) => connection.run().await,
         Ok(Ok(None)) => {}
         Ok(Err(_)) => tracing::debug!(%address, "a client left before it had a session"),
         Err(_) => tracing::debug!(%address, "a login took too long"),
@@ -182,7 +182,7 @@ async fn enter(
     stream: TcpStream,
     address: IpAddr,
     server: &Server,
-) -> Result<Option<(Connection, Place<'_>)>, Stop> {
+) -> Result<Option<(Connection, Slot<'_>)>, Stop> {
     stream.set_nodelay(true)?;
     SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
     let Some(mut client) = greet(stream, server.tls.as_deref(), &server.cancels).await? else {
@@ -201,11 +201,11 @@ async fn enter(
     // Only now, so that clients without a password take no connection slot.
     let context = session.context();
     let user = context.login_user();
-    let place = server
-        .places
+    let slot = server
+        .slots
         .take(user, &context.database, context.roles.is_superuser(user));
-    let place = match place {
-        Ok(place) => place,
+    let slot = match slot {
+        Ok(slot) => slot,
         Err(error) => {
             drop(session);
             let (error, why) = match server.shutdown.draining.is_cancelled() {
@@ -223,7 +223,7 @@ async fn enter(
     io.responses.cancel_key(process, secret);
     Ok(Some((
         Connection::new(Channel::new(io, session), interrupts),
-        place,
+        slot,
     )))
 }
 

@@ -8,7 +8,7 @@ use meridian_sql::engine::Engines;
 use tokio::sync::Semaphore;
 
 /// How many answers a server computes concurrently.
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 
 /// Answers for the server that is started with [`Options::peers`](crate::Options::peers). Clones
 /// share it.
@@ -22,7 +22,7 @@ impl Default for Responder {
     fn default() -> Self {
         Self {
             engines: Arc::default(),
-            turns: Arc::new(Semaphore::new(AT_ONCE)),
+            turns: Arc::new(Semaphore::new(CONCURRENCY)),
         }
     }
 }

@@ -85,12 +85,12 @@ impl ClientTransaction {
     /// Reads in large batches, and in smaller ones when an answer would be too large.
     async fn read_batches(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         let mut found = Vec::with_capacity(keys.len());
-        let mut most = BATCH;
-        while let Some(batch) = keys[found.len()..].chunks(most).next() {
+        let mut batch_size = BATCH;
+        while let Some(batch) = keys[found.len()..].chunks(batch_size).next() {
             match self.txn.batch_get(batch).await {
                 Ok(values) => found.extend(values),
                 Err(error) if exceeds_limit(&error) && batch.len() > SAFE_BATCH => {
-                    most = SAFE_BATCH.max(batch.len() / 4);
+                    batch_size = SAFE_BATCH.max(batch.len() / 4);
                 }
                 Err(error) => return Err(error),
             }

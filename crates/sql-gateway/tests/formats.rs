@@ -96,7 +96,7 @@ async fn run(cluster: &FakeCluster, text: &str) -> Result<Vec<String>, tokio_pos
     let messages = client.simple_query(text).await;
     let row = |message: SimpleQueryMessage| match message {
         SimpleQueryMessage::Row(row) => {
-            let fields = (0..row.len()).map(|place| row.get(place).unwrap_or("NULL").to_owned());
+            let fields = (0..row.len()).map(|index| row.get(index).unwrap_or("NULL").to_owned());
             Some(fields.collect::<Vec<_>>().join("|"))
         }
         _ => None,
@@ -116,7 +116,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn bytes(hex: &str) -> Vec<u8> {
-    let digits = |place: usize| u8::from_str_radix(&hex[place..place + 2], 16).unwrap();
+    let digits = |index: usize| u8::from_str_radix(&hex[index..index + 2], 16).unwrap();
     (0..hex.len()).step_by(2).map(digits).collect()
 }
 

@@ -35,7 +35,7 @@ async fn rows(client: &Client, text: &str) -> Vec<String> {
     let messages = messages.unwrap_or_else(|error| panic!("{text}: {error:?}"));
     let row = |message: &SimpleQueryMessage| match message {
         SimpleQueryMessage::Row(row) => {
-            let fields = (0..row.len()).map(|place| row.get(place).unwrap_or_default());
+            let fields = (0..row.len()).map(|index| row.get(index).unwrap_or_default());
             Some(fields.collect::<Vec<_>>().join("|"))
         }
         _ => None,
@@ -222,7 +222,7 @@ async fn constraints_take_over_indexes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn indexes_are_built_anew_while_clients_write() {
+async fn indexes_are_rebuilt_while_clients_write() {
     let cluster = FakeCluster::new();
     let client = connect(&cluster).await;
     client.batch_execute(TABLE).await.unwrap();

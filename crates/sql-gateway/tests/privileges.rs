@@ -111,7 +111,7 @@ async fn run(client: &Client, text: &str) -> String {
     };
     let row = |message: &SimpleQueryMessage| match message {
         SimpleQueryMessage::Row(row) => {
-            let fields = (0..row.len()).map(|place| row.get(place).unwrap_or("NULL"));
+            let fields = (0..row.len()).map(|index| row.get(index).unwrap_or("NULL"));
             Some(fields.collect::<Vec<_>>().join("|"))
         }
         _ => None,

@@ -82,7 +82,7 @@ impl AsyncDB for Session {
                         Some("") => "(empty)".to_owned(),
                         Some(text) => text.replace('\n', "\\n"),
                     };
-                    rows.push((0..row.len()).map(|place| shown(row.get(place))).collect());
+                    rows.push((0..row.len()).map(|index| shown(row.get(index))).collect());
                 }
                 SimpleQueryMessage::CommandComplete(rows) => count = rows,
                 _ => {}

@@ -135,11 +135,11 @@ pub(crate) struct Block {
     bytes: Bytes,
     is_stamped: bool,
     /// Invariant: all lie within `bytes`.
-    entries: Vec<Place>,
+    entries: Vec<Offsets>,
 }
 
 #[derive(Clone, Copy)]
-struct Place {
+struct Offsets {
     key: usize,
     value: usize,
     /// `None`: a tombstone.
@@ -169,7 +169,7 @@ impl Block {
             let value = key + usize::from(lengths.get_u16_le());
             let value_bytes = Some(lengths.get_u32_le()).filter(|bytes| *bytes != DELETION);
             at = value + value_bytes.unwrap_or(0) as usize;
-            entries.push(Place {
+            entries.push(Offsets {
                 key,
                 value,
                 value_bytes,
@@ -192,28 +192,28 @@ impl Block {
     /// How many entries have a key before this one.
     pub(crate) fn position(&self, key: &[u8]) -> usize {
         self.entries
-            .partition_point(|place| &self.bytes[place.key..place.value] < key)
+            .partition_point(|offsets| &self.bytes[offsets.key..offsets.value] < key)
     }
 
     /// `None` after the last entry.
     pub(crate) fn key(&self, position: usize) -> Option<&[u8]> {
-        let place = self.entries.get(position)?;
-        Some(&self.bytes[place.key..place.value])
+        let offsets = self.entries.get(position)?;
+        Some(&self.bytes[offsets.key..offsets.value])
     }
 
     /// The entry at a position below [`Self::len`].
     pub(crate) fn entry(&self, position: usize) -> (Bytes, Version) {
-        let place = self.entries[position];
+        let offsets = self.entries[position];
         let mut version = Version {
-            value: (place.value_bytes)
-                .map(|bytes| self.bytes.slice(place.value..place.value + bytes as usize)),
+            value: (offsets.value_bytes)
+                .map(|bytes| self.bytes.slice(offsets.value..offsets.value + bytes as usize)),
             ..Version::default()
         };
         if self.is_stamped {
-            let mut stamp = &self.bytes[place.key - STAMP_BYTES..place.key];
+            let mut stamp = &self.bytes[offsets.key - STAMP_BYTES..offsets.key];
             (version.epoch, version.since) = (stamp.get_u64_le(), stamp.get_u64_le());
         }
-        (self.bytes.slice(place.key..place.value), version)
+        (self.bytes.slice(offsets.key..offsets.value), version)
     }
 }
 

@@ -400,10 +400,10 @@ impl Buffer {
     }
 
     /// All writes, if there are no runs and at most so many keys.
-    pub(crate) fn few(&self, most: usize) -> Option<Vec<(Bytes, Version)>> {
+    pub(crate) fn few(&self, limit: usize) -> Option<Vec<(Bytes, Version)>> {
         let state = self.state();
         let memtable = state.memtable.as_deref().map(lock);
-        if !state.runs.is_empty() || memtable.as_ref().is_some_and(|memtable| memtable.len() > most) {
+        if !state.runs.is_empty() || memtable.as_ref().is_some_and(|memtable| memtable.len() > limit) {
             return None;
         }
         let visibility = state.epochs.visibility(None);

@@ -79,8 +79,8 @@ impl Pipeline {
     }
 
     /// Waits until at most so much is in flight. Cancel-safe.
-    async fn drain(&mut self, most: usize) -> SqlResult<()> {
-        while self.running.len() > most
+    async fn drain(&mut self, limit: usize) -> SqlResult<()> {
+        while self.running.len() > limit
             && let Some(oldest) = self.running.front_mut()
         {
             let result = oldest.await;

@@ -400,8 +400,8 @@ impl Workspace {
     }
 
     /// The keys that it has written, if they are few.
-    pub fn few_written(&self, most: usize) -> Option<BTreeSet<Bytes>> {
-        Some(self.buffer.few(most)?.into_iter().map(|(key, _)| key).collect())
+    pub fn few_written(&self, limit: usize) -> Option<BTreeSet<Bytes>> {
+        Some(self.buffer.few(limit)?.into_iter().map(|(key, _)| key).collect())
     }
 
     /// Keeps the additions on whose results nothing in the transaction depends, and returns the

@@ -46,8 +46,8 @@ async fn portals_are_read_in_parts() {
     let transaction = client.transaction().await.unwrap();
     let portal = transaction.bind("SELECT counting", &[]).await.unwrap();
     let mut sizes = Vec::new();
-    for most in [4, 4, 4, 4] {
-        sizes.push(transaction.query_portal(&portal, most).await.unwrap().len());
+    for limit in [4, 4, 4, 4] {
+        sizes.push(transaction.query_portal(&portal, limit).await.unwrap().len());
         // Others do not disturb it.
         transaction.query("SELECT 'x'", &[]).await.unwrap();
     }

@@ -334,12 +334,12 @@ impl Session for FakeSession {
         ready(self.run(&text, parameters)).boxed()
     }
 
-    fn fetch(&mut self, portal: Portal, most: usize) -> BoxFuture<'_, SqlResult<Batch>> {
+    fn fetch(&mut self, portal: Portal, limit: usize) -> BoxFuture<'_, SqlResult<Batch>> {
         self.log.fetched.fetch_add(1, SeqCst);
         let batch = match &mut self.portals[portal.0 as usize] {
             Rows::Counting { next, last } => {
                 let first = *next;
-                let end = first + if most == 0 { 1_000 } else { most };
+                let end = first + if limit == 0 { 1_000 } else { limit };
                 let end = end.min(last.saturating_add(1));
                 *next = end;
                 Batch {

@@ -222,7 +222,7 @@ async fn connections_are_limited() {
 
 #[tokio::test]
 #[ignore = "needs psql"]
-async fn a_client_without_a_password_takes_no_place() {
+async fn a_client_without_a_password_takes_no_slot() {
     let limits = Limits {
         connections: 1,
         ..Limits::default()

@@ -55,8 +55,8 @@ impl Raw {
         self
     }
 
-    fn execute(&mut self, portal: &str, most: i32) -> &mut Self {
-        frontend::execute(portal, most, &mut self.out).unwrap();
+    fn execute(&mut self, portal: &str, limit: i32) -> &mut Self {
+        frontend::execute(portal, limit, &mut self.out).unwrap();
         self
     }
 

@@ -223,7 +223,7 @@ async fn a_lock_that_a_large_commit_has_held_up_returns_the_new_row() {
 }
 
 #[tokio::test]
-async fn two_sessions_load_one_empty_table_at_once() {
+async fn two_sessions_load_one_empty_table_concurrently() {
     for parameters in ["", READ_COMMITTED] {
         let (cluster, a, b) = Cluster::open(parameters).await;
         rows(&a, "CREATE TABLE e (id int PRIMARY KEY, number serial UNIQUE)").await;

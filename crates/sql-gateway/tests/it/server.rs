@@ -94,7 +94,7 @@ pub async fn rows(client: &Client, text: &str) -> Vec<String> {
     let messages = messages.unwrap_or_else(|error| panic!("{text}: {error:?}"));
     let row = |message: &SimpleQueryMessage| match message {
         SimpleQueryMessage::Row(row) => {
-            let fields = (0..row.len()).map(|place| row.get(place).unwrap_or_default());
+            let fields = (0..row.len()).map(|index| row.get(index).unwrap_or_default());
             Some(fields.collect::<Vec<_>>().join("|"))
         }
         _ => None,

@@ -16,7 +16,7 @@ impl Ddl<'_> {
             CommentTarget::Object { kind, name } => self.comment_on_object(*kind, name, text).await?,
             CommentTarget::Trigger(trigger) => self.comment_on_trigger(trigger, text)?,
             CommentTarget::Column { relation, name } => {
-                let oid = self.owned_number(relation)?;
+                let oid = self.owned_oid(relation)?;
                 let Some(object) = self
                     .catalog
                     .object(oid)
@@ -37,7 +37,7 @@ impl Ddl<'_> {
                 self.comment_on_domain_check(domain, &name.value, text)?
             }
             CommentTarget::Constraint { table, name } => {
-                let found = self.catalog.table(self.owned_number(table)?);
+                let found = self.catalog.table(self.owned_oid(table)?);
                 let found =
                     found.and_then(|found| Some((found.clone(), found.constraint_named(&name.value)?)));
                 let (table, oid) = found.ok_or_else(|| {
@@ -62,7 +62,7 @@ impl Ddl<'_> {
         let oid = match kind {
             ObjectKind::Table | ObjectKind::View | ObjectKind::MaterializedView | ObjectKind::Sequence => {
                 self.require_kind(self.relation_named(name)?, &name.name, kind)?;
-                self.owned_number(name)?
+                self.owned_oid(name)?
             }
             ObjectKind::Type if self.own_object(self.type_named(name)?).is_none() => {
                 return Err(SqlError::unsupported(

@@ -65,7 +65,7 @@ impl Ddl<'_> {
         name: &QualifiedName,
         actions: &[(AttributeAction, bool)],
     ) -> SqlResult<()> {
-        let oid = self.owned_number(name)?;
+        let oid = self.owned_oid(name)?;
         // As in ALTER TABLE, drops come first.
         let is_drop = |action: &&(AttributeAction, bool)| matches!(action.0, AttributeAction::Drop { .. });
         for (action, cascade) in actions

@@ -150,7 +150,7 @@ impl Ddl<'_> {
 
     /// The table or materialized view with this name, which the user must own.
     pub(super) fn owned_table(&self, name: &QualifiedName) -> SqlResult<Arc<Table>> {
-        let oid = self.owned_number(name)?;
+        let oid = self.owned_oid(name)?;
         if self.catalog.table(oid).is_none() {
             self.require_kind(oid, &name.name, ObjectKind::Table)?;
         }
@@ -158,19 +158,19 @@ impl Ddl<'_> {
     }
 
     /// The relation with this name, which may be an index. The user must own it.
-    pub(super) fn owned_number(&self, name: &QualifiedName) -> SqlResult<Oid> {
+    pub(super) fn owned_oid(&self, name: &QualifiedName) -> SqlResult<Oid> {
         let oid = self.relation_named(name)?;
         self.require_owner(oid)?;
         Ok(oid)
     }
 
-    /// As [`Self::owned_number`]. `None` if IF EXISTS allows that.
+    /// As [`Self::owned_oid`]. `None` if IF EXISTS allows that.
     pub(super) fn owned_if_exists(
         &mut self,
         name: &QualifiedName,
         if_exists: bool,
     ) -> SqlResult<Option<Oid>> {
-        match self.owned_number(name) {
+        match self.owned_oid(name) {
             Ok(oid) => Ok(Some(oid)),
             Err(error) => self.skip_missing(error, if_exists).map(|()| None),
         }
@@ -178,7 +178,7 @@ impl Ddl<'_> {
 
     /// The table and the OID of the index with this name, which the user must own.
     pub(super) fn owned_index(&self, name: &QualifiedName) -> SqlResult<(Table, Oid)> {
-        let oid = self.owned_number(name)?;
+        let oid = self.owned_oid(name)?;
         let found = self.catalog.index(oid).map(|(table, _)| (table.clone(), oid));
         found.ok_or_else(|| {
             SqlError::new(

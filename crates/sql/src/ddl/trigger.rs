@@ -219,7 +219,7 @@ impl Ddl<'_> {
     }
 
     pub(super) fn rename_trigger(&mut self, trigger: &TriggerName, to: &str) -> SqlResult<&'static str> {
-        self.owned_number(&trigger.table)?;
+        self.owned_oid(&trigger.table)?;
         let (relation, oid) = self.owned_trigger(trigger)?;
         let all = self
             .catalog

@@ -49,7 +49,7 @@ const CONFLICTS_BEFORE_LOCK: usize = 3;
 /// How often a builder retries while the store fails.
 const ATTEMPTS: usize = 30;
 /// How often a builder polls a job that another one has, before it takes over.
-const LOOKS: usize = 10;
+const POLLS: usize = 10;
 /// How long jobs are shown after their end: half an hour.
 const SHOWN_MICROS: i64 = 1_800_000_000;
 
@@ -100,7 +100,7 @@ impl Engine {
     async fn build(&self, index: Oid, takes_over: bool) -> SqlResult<()> {
         let builder = meridian_sql_types::random::identifier().max(1);
         let (mut pace, mut failures) = (Pace::new(self.options.index_rows), 0);
-        let (mut takes_over, mut looks, mut seen) = (takes_over, 0, None);
+        let (mut takes_over, mut polls, mut seen) = (takes_over, 0, None);
         let mut total = None;
         loop {
             let work = Work {
@@ -114,15 +114,15 @@ impl Engine {
                 Ok(Step::Ended(result)) => return result,
                 Ok(Step::Advanced(job)) => {
                     (pace, failures) = (pace.advanced(), 0);
-                    (takes_over, looks) = (false, 0);
+                    (takes_over, polls) = (false, 0);
                     if job.rows_total == 0 && total.is_none() {
                         total = Some(self.count_rows(job.table).await.unwrap_or(0));
                     }
                 }
                 Ok(Step::Busy(job)) => {
-                    looks = if seen.as_ref() == Some(&job) { looks + 1 } else { 0 };
+                    polls = if seen.as_ref() == Some(&job) { polls + 1 } else { 0 };
                     seen = Some(job);
-                    takes_over = looks >= LOOKS;
+                    takes_over = polls >= POLLS;
                     self.store.wait().await;
                 }
                 Err(error) if error.code == state::SERIALIZATION_FAILURE => pace = pace.refused(),

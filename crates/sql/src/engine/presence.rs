@@ -27,7 +27,7 @@ const LONG_MICROS: i64 = 1_000_000;
 const REPORT_MICROS: i64 = 5_000_000;
 const BEAT_MICROS: i64 = 20_000_000;
 /// A schema is abandoned if so many polls, over so long, have found the same heartbeat.
-const SILENT_LOOKS: usize = 3;
+const SILENT_POLLS: usize = 3;
 const SILENT_MICROS: i64 = 100_000_000;
 /// How many keys one transaction writes.
 const CHUNK: usize = 1_000;
@@ -53,7 +53,7 @@ struct State {
 struct Silence {
     heartbeat: Option<Bytes>,
     since: i64,
-    looks: usize,
+    polls: usize,
 }
 
 impl State {
@@ -73,18 +73,18 @@ impl State {
             let known = before
                 .remove(&schema)
                 .filter(|known| known.heartbeat == heartbeat);
-            let (since, looks) = known.map_or((now, 1), |known| (known.since, known.looks + 1));
+            let (since, polls) = known.map_or((now, 1), |known| (known.since, known.polls + 1));
             self.watched.insert(
                 schema,
                 Silence {
                     heartbeat,
                     since,
-                    looks,
+                    polls,
                 },
             );
         }
         let is_long =
-            |silence: &Silence| silence.looks >= SILENT_LOOKS && now - silence.since >= SILENT_MICROS;
+            |silence: &Silence| silence.polls >= SILENT_POLLS && now - silence.since >= SILENT_MICROS;
         let abandoned = self.watched.iter().filter(|(_, silence)| is_long(silence));
         abandoned
             .map(|(schema, silence)| (*schema, silence.heartbeat.clone()))

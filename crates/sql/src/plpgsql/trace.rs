@@ -10,9 +10,9 @@ use super::body::Body;
 
 /// The calls that are running in a transaction, the innermost last.
 #[derive(Default)]
-pub(crate) struct CallStack(Mutex<Vec<Arc<Place>>>);
+pub(crate) struct CallStack(Mutex<Vec<Arc<StackFrame>>>);
 
-struct Place {
+struct StackFrame {
     body: Arc<Body>,
     /// That of the running instruction.
     address: AtomicUsize,
@@ -21,7 +21,7 @@ struct Place {
 /// Keeps a call on the stack until it is dropped.
 pub(super) struct Activation<'a> {
     stack: &'a CallStack,
-    place: Arc<Place>,
+    frame: Arc<StackFrame>,
 }
 
 /// Adds the statement of a body to an error that it has raised.
@@ -39,12 +39,12 @@ fn statement_line(text: &str) -> String {
 }
 
 impl CallStack {
-    fn places(&self) -> MutexGuard<'_, Vec<Arc<Place>>> {
+    fn frames(&self) -> MutexGuard<'_, Vec<Arc<StackFrame>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Place {
+impl StackFrame {
     fn line(&self) -> String {
         let title = &self.body.title;
         let Some(instruction) = self.body.program.code.get(self.address.load(Ordering::Relaxed)) else {
@@ -86,27 +86,27 @@ impl Place {
 
 impl<'a> Activation<'a> {
     pub(super) fn begin(stack: &'a CallStack, body: &Arc<Body>) -> Self {
-        let place = Arc::new(Place {
+        let frame = Arc::new(StackFrame {
             body: body.clone(),
             address: AtomicUsize::new(0),
         });
-        stack.places().push(place.clone());
-        Self { stack, place }
+        stack.frames().push(frame.clone());
+        Self { stack, frame }
     }
 
     pub(super) fn reach(&self, address: usize) {
-        self.place.address.store(address, Ordering::Relaxed);
+        self.frame.address.store(address, Ordering::Relaxed);
     }
 
     /// Adds the running instruction to the context of an error.
     pub(super) fn located(&self, error: SqlError) -> SqlError {
-        error.within(&self.place.line())
+        error.within(&self.frame.line())
     }
 
     /// The context of an error, or else the running instruction, and then the enclosing calls.
     pub(super) fn with_callers(&self, context: Option<&str>) -> String {
-        let mut lines = vec![context.map_or_else(|| self.place.line(), str::to_owned)];
-        for caller in self.stack.places().iter().rev().skip(1) {
+        let mut lines = vec![context.map_or_else(|| self.frame.line(), str::to_owned)];
+        for caller in self.stack.frames().iter().rev().skip(1) {
             lines.extend(caller.statement().into_iter().chain([caller.line()]));
         }
         lines.join("\n")
@@ -115,9 +115,9 @@ impl<'a> Activation<'a> {
 
 impl Drop for Activation<'_> {
     fn drop(&mut self) {
-        let mut places = self.stack.places();
-        if let Some(index) = places.iter().rposition(|place| Arc::ptr_eq(place, &self.place)) {
-            places.remove(index);
+        let mut frames = self.stack.frames();
+        if let Some(index) = frames.iter().rposition(|frame| Arc::ptr_eq(frame, &self.frame)) {
+            frames.remove(index);
         }
     }
 }

@@ -118,11 +118,11 @@ pub(super) const fn constraint_name(column: &'static str) -> Key {
 /// The OID of something on which it depends.
 pub(super) const fn needed_oid(column: &'static str) -> Key {
     /// With more, looking at every object for each of them gains little.
-    const MOST: usize = 16;
+    const LIMIT: usize = 16;
     costly(column, |catalog, wanted| {
         let needed: Option<Vec<_>> = wanted.oids().map(|oid| catalog.object(oid)).collect();
         let is_few = |needed: &Vec<&std::sync::Arc<Object>>| {
-            needed.len() <= MOST && !needed.iter().any(|on| catalog.is_used_as_type(on.oid()))
+            needed.len() <= LIMIT && !needed.iter().any(|on| catalog.is_used_as_type(on.oid()))
         };
         let Some(needed) = needed.filter(is_few) else {
             return Scope::ALL;

@@ -52,11 +52,11 @@ fn body(body_: &Body, tables: &[Table], outer: &Scope) -> Vec<Row> {
                 right = distinct(right);
             }
             for row in if *is_all { left } else { distinct(left) } {
-                let place = right.iter().position(|other| *other == row);
-                if let Some(place) = place {
-                    right.remove(place);
+                let index = right.iter().position(|other| *other == row);
+                if let Some(index) = index {
+                    right.remove(index);
                 }
-                if place.is_some() == (*kind == SetKind::Intersect) {
+                if index.is_some() == (*kind == SetKind::Intersect) {
                     rows.push(row);
                 }
             }
@@ -137,12 +137,12 @@ fn from(relation: &From, tables: &[Table], outer: &Scope) -> Vec<Scope> {
     let mut used = vec![false; rights.len()];
     for one in &lefts {
         let mut is_used = false;
-        for (place, other) in rights.iter().enumerate() {
+        for (index, other) in rights.iter().enumerate() {
             let both = [one.clone(), other.clone()].concat();
             if holds(on, tables, &[outer.clone(), both.clone()].concat()) {
                 joined.push(both);
                 is_used = true;
-                used[place] = true;
+                used[index] = true;
             }
         }
         if !is_used && matches!(kind, JoinKind::Left | JoinKind::Full) {

@@ -53,13 +53,13 @@ impl Database {
             engine,
             tables: (0..TABLES).map(|table| generate::table(rng, table)).collect(),
         };
-        for (place, table) in database.tables.clone().iter().enumerate() {
+        for (index, table) in database.tables.clone().iter().enumerate() {
             database
-                .run(&format!("CREATE TABLE t{place} (a int, b int, c text)"))
+                .run(&format!("CREATE TABLE t{index} (a int, b int, c text)"))
                 .await;
             for row in table {
                 let values: Vec<String> = row.iter().map(ToString::to_string).collect();
-                let text = format!("INSERT INTO t{place} VALUES ({})", values.join(", "));
+                let text = format!("INSERT INTO t{index} VALUES ({})", values.join(", "));
                 database.run(&text).await;
             }
         }

@@ -126,8 +126,8 @@ struct List<'a, T>(&'a [T]);
 
 impl<T: fmt::Display> fmt::Display for List<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, item) in self.0.iter().enumerate() {
-            let comma = if place > 0 { ", " } else { "" };
+        for (index, item) in self.0.iter().enumerate() {
+            let comma = if index > 0 { ", " } else { "" };
             write!(f, "{comma}{item}")?;
         }
         Ok(())
@@ -235,8 +235,8 @@ impl fmt::Display for Body {
 impl fmt::Display for Query {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.body)?;
-        for (place, (column, is_descending, nulls_first)) in self.order.iter().enumerate() {
-            let begin = if place > 0 { "," } else { " ORDER BY" };
+        for (index, (column, is_descending, nulls_first)) in self.order.iter().enumerate() {
+            let begin = if index > 0 { "," } else { " ORDER BY" };
             let direction = if *is_descending { " DESC" } else { "" };
             // The default is written sometimes, and left out sometimes.
             let nulls = match (*is_descending == *nulls_first, nulls_first) {

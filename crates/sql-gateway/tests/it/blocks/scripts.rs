@@ -120,8 +120,8 @@ impl Random {
     fn statement(&mut self, more: &[(u64, &str)]) -> String {
         let all = STATEMENTS.iter().chain(more);
         let mut weighted = all.flat_map(|(weight, text)| (0..*weight).map(move |_| *text));
-        let place = self.below(weighted.clone().count() as u64);
-        let text = weighted.nth(usize::try_from(place).unwrap()).unwrap();
+        let index = self.below(weighted.clone().count() as u64);
+        let text = weighted.nth(usize::try_from(index).unwrap()).unwrap();
         let name = if self.below(3) == 0 { "b" } else { "a" };
         text.replace('#', &self.below(5).to_string()).replace('@', name)
     }

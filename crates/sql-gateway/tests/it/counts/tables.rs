@@ -164,7 +164,7 @@ async fn resets_reach_all_nodes_and_dropped_relations_count_nothing() {
 
 /// By default it is replayed at its commit. With READ COMMITTED its last statement restarts.
 #[tokio::test]
-async fn a_transaction_that_runs_again_is_counted_once() {
+async fn a_retried_transaction_is_counted_once() {
     for setting in ["off", "on"] {
         let sessions = Sessions::open().await;
         let script = format!(

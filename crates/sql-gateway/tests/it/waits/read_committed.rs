@@ -187,24 +187,24 @@ async fn a_deferred_foreign_key_waits_at_the_commit() {
 #[tokio::test]
 async fn autocommit_statements_never_conflict() {
     for sessions in [Sessions::read_committed().await, Sessions::by_default().await] {
-        let at_once = async |text: &str| {
+        let concurrently = async |text: &str| {
             let mut answers = join_all(["a", "b", "c"].map(|name| answer(sessions.client(name), text))).await;
             answers.sort();
             answers
         };
         for id in 5..15 {
             let insert = format!("INSERT INTO t VALUES ({id}, 0) RETURNING n");
-            assert_eq!(at_once(&insert).await, ["0", "error 23505", "error 23505"]);
+            assert_eq!(concurrently(&insert).await, ["0", "error 23505", "error 23505"]);
             let update = format!("UPDATE t SET n = n + 1 WHERE id = {id} RETURNING n");
-            assert_eq!(at_once(&update).await, ["1", "2", "3"]);
+            assert_eq!(concurrently(&update).await, ["1", "2", "3"]);
             let delete = format!("DELETE FROM t WHERE id = {id} RETURNING n");
-            assert_eq!(at_once(&delete).await, ["", "", "3"]);
+            assert_eq!(concurrently(&delete).await, ["", "", "3"]);
             let upsert = format!(
                 "INSERT INTO t VALUES ({id}, 1) ON CONFLICT (id) DO UPDATE SET n = t.n + 1 RETURNING n"
             );
-            assert_eq!(at_once(&upsert).await, ["1", "2", "3"]);
+            assert_eq!(concurrently(&upsert).await, ["1", "2", "3"]);
             let ignore = format!("INSERT INTO t VALUES (-{id}, 0) ON CONFLICT DO NOTHING RETURNING n");
-            assert_eq!(at_once(&ignore).await, ["", "", "0"]);
+            assert_eq!(concurrently(&ignore).await, ["", "", "0"]);
         }
     }
 }

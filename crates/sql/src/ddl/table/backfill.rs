@@ -111,7 +111,7 @@ impl Ddl<'_> {
             retyped.with_new_values = self.rewrite(old, &mut table, values).await?;
         } else {
             if let Some(first) = table.indexes.iter().position(|index| index.id >= old.next_index) {
-                self.fill_indexes(&mut table, first).await?;
+                self.backfill_indexes(&mut table, first).await?;
             }
             if table.storage == old.storage {
                 self.validate_not_null(old, &table).await?;
@@ -124,7 +124,7 @@ impl Ddl<'_> {
 
     /// Backfills the indexes from `first` on. For a large table, a job does that later if it may.
     /// Otherwise the commit fails if others write the table meanwhile.
-    pub(super) async fn fill_indexes(&mut self, table: &mut Table, first: usize) -> SqlResult<()> {
+    pub(super) async fn backfill_indexes(&mut self, table: &mut Table, first: usize) -> SqlResult<()> {
         if !self.may_build && self.run.may_write_large() || !self.is_large(table, first).await? {
             self.add_entries(table, first).await
         } else if self.may_build {

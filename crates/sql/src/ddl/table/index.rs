@@ -67,7 +67,7 @@ impl Ddl<'_> {
         self.attach_index(&mut table, index).await?;
         match is_async {
             true => self.schedule_builds(&mut table, first).await?,
-            false => self.fill_indexes(&mut table, first).await?,
+            false => self.backfill_indexes(&mut table, first).await?,
         }
         self.put_table(table);
         Ok("CREATE INDEX")

@@ -93,7 +93,7 @@ impl Ddl<'_> {
                 return Ok((vec![table], Some(index)));
             }
             ReindexTarget::Table => {
-                let Some(table) = self.catalog.table(self.owned_number(name)?) else {
+                let Some(table) = self.catalog.table(self.owned_oid(name)?) else {
                     let what = format!("\"{}\" is not a table or materialized view", name.name);
                     return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
                 };

@@ -298,9 +298,9 @@ mod tests {
                 session,
                 user: String::new(),
             };
-            let answers = nodes.iter().enumerate().map(|(place, sessions)| {
+            let answers = nodes.iter().enumerate().map(|(index, sessions)| {
                 let peer = Peer {
-                    name: place.to_string(),
+                    name: index.to_string(),
                     region: String::new(),
                 };
                 let targets = sessions

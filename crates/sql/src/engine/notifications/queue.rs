@@ -141,11 +141,11 @@ async fn delete(store: &dyn Store, look: &Look) -> SqlResult<()> {
 pub(super) struct Reader {
     /// It has read all that was committed up to this snapshot.
     through: u64,
-    places: BTreeMap<u64, Place>,
+    positions: BTreeMap<u64, Position>,
 }
 
 /// The last number that was read in a lane, and in which snapshot.
-struct Place {
+struct Position {
     last: u64,
     snapshot: u64,
 }
@@ -164,7 +164,7 @@ impl Reader {
         let ends = ends(&*txn).await?;
         let mut reader = Self {
             through: 0,
-            places: BTreeMap::new(),
+            positions: BTreeMap::new(),
         };
         reader.advance(snapshot(&*txn)?, ends, 0);
         txn.rollback().await;
@@ -226,22 +226,22 @@ impl Reader {
     /// The whole queue without the keys that it has read.
     fn unread(&self) -> Vec<(Bytes, Bytes)> {
         let (mut ranges, mut start) = (Vec::new(), keys::notifications());
-        for (lane, place) in &self.places {
+        for (lane, position) in &self.positions {
             ranges.push((start, key(*lane, 0)));
-            start = key(*lane, place.last.saturating_add(1));
+            start = key(*lane, position.last.saturating_add(1));
         }
         ranges.push((start, keys::prefix_end(&keys::notifications())));
         ranges
     }
 
     fn advance(&mut self, snapshot: u64, ends: Ends, trimmed: u64) {
-        if self.places.len() > REMEMBERED_LANES {
-            self.places.retain(|_, place| place.snapshot > trimmed);
+        if self.positions.len() > REMEMBERED_LANES {
+            self.positions.retain(|_, position| position.snapshot > trimmed);
         }
-        let places = ends
+        let positions = ends
             .into_iter()
-            .map(|(lane, last)| (lane, Place { last, snapshot }));
-        self.places.extend(places);
+            .map(|(lane, last)| (lane, Position { last, snapshot }));
+        self.positions.extend(positions);
         self.through = snapshot;
     }
 

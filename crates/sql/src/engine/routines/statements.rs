@@ -48,11 +48,11 @@ pub(crate) struct Results {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reading {
     /// Before it goes on.
-    AtOnce,
+    Eagerly,
     /// The same, as the value of an expression.
     AsValue,
     /// Streamed while it goes on.
-    Gradually,
+    Streaming,
 }
 
 /// A query that has its plan and its view of the tables, and has not begun.
@@ -150,7 +150,7 @@ impl Spi {
         variables: &dyn Variables,
         limit: Option<usize>,
     ) -> SqlResult<Results> {
-        let (opened, planned) = self.begin(statement, variables, Reading::AtOnce).await?;
+        let (opened, planned) = self.begin(statement, variables, Reading::Eagerly).await?;
         opened
             .collect(planned, self.hold(), limit.unwrap_or(usize::MAX))
             .await
@@ -185,14 +185,14 @@ impl Spi {
 
     /// Runs a statement to its end without keeping its rows. Returns [`Results::count`].
     pub(crate) async fn drain(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<u64> {
-        let (opened, _) = self.begin(statement, variables, Reading::AtOnce).await?;
+        let (opened, _) = self.begin(statement, variables, Reading::Eagerly).await?;
         let returned = Run::drain(opened.rows).await?;
         Ok(opened.changed.unwrap_or(returned))
     }
 
     /// Begins a statement whose rows show no later writes, whenever they are read.
     pub(crate) async fn open(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<Opened> {
-        Ok(self.begin(statement, variables, Reading::Gradually).await?.0)
+        Ok(self.begin(statement, variables, Reading::Streaming).await?.0)
     }
 
     /// The value of a query with one column and at most one row.
@@ -265,7 +265,7 @@ impl Spi {
             true => None,
             false => NestedCall::begin(&frame, &statement.prepared.statement),
         };
-        let is_kept = reading == Reading::Gradually;
+        let is_kept = reading == Reading::Streaming;
         let mut rows = frame.open(&planned.statement).await?;
         // The rows of a loop outlast a transaction that its body ends.
         if is_change || !is_query || is_kept && self.control.is_some() {

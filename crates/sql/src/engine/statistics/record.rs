@@ -115,12 +115,12 @@ pub(super) fn decode_distributions(
 /// Halves the longest lists of values until the distributions fit into a value of the store.
 pub(super) fn make_fit(statistics: &mut TableStatistics) {
     let lengths = columns_mut(statistics).map(|column| column.common.len().max(column.histogram.len()));
-    let mut most = lengths.max().unwrap_or_default();
-    while most > 0 && encode_distributions(statistics).len() > MAX_VALUE_BYTES {
-        most /= 2;
+    let mut limit = lengths.max().unwrap_or_default();
+    while limit > 0 && encode_distributions(statistics).len() > MAX_VALUE_BYTES {
+        limit /= 2;
         for column in columns_mut(statistics) {
-            column.common.truncate(most);
-            let bounds = evenly(&column.histogram, most.min(column.histogram.len()));
+            column.common.truncate(limit);
+            let bounds = evenly(&column.histogram, limit.min(column.histogram.len()));
             column.histogram = bounds.cloned().collect();
         }
     }

@@ -16,7 +16,7 @@ const SAVED_MICROS: i64 = 20_000_000;
 const FREE_COST: u64 = 100_000;
 /// A size that nobody has asked for so long is evicted.
 const UNUSED_MICROS: i64 = 3_600_000_000;
-const SWEEP_MICROS: i64 = 60_000_000;
+const EVICTION_MICROS: i64 = 60_000_000;
 const MAX_ENTRIES: usize = 50_000;
 
 pub(super) type Range = (Bytes, Bytes);
@@ -46,7 +46,7 @@ pub(super) struct SizeCache {
     cost: u64,
     /// When the past measurements are paid for.
     paid_at: Option<i64>,
-    swept: i64,
+    evicted_at: i64,
 }
 
 fn micros(cost: u64) -> i64 {
@@ -75,11 +75,11 @@ impl SizeCache {
             .unwrap_or(i64::MIN)
             .max(now.saturating_sub(SAVED_MICROS));
         self.paid_at = Some(paid_at.saturating_add(micros(size.cost)));
-        if now.saturating_sub(self.swept) >= SWEEP_MICROS {
+        if now.saturating_sub(self.evicted_at) >= EVICTION_MICROS {
             self.entries
                 .retain(|_, entry| now.saturating_sub(entry.asked) < UNUSED_MICROS);
             self.cost = self.entries.values().map(|entry| entry.size.cost).sum();
-            self.swept = now;
+            self.evicted_at = now;
         }
         self.cost -= self.entries.remove(&range).map_or(0, |old| old.size.cost);
         if self.entries.len() < MAX_ENTRIES {

@@ -1,4 +1,4 @@
-//! Limits the retries of a client with a budget that all its calls share.
+//! Limits the retries of a client with a token bucket that all its calls share.
 //!
 //! A retry costs one token and a success earns a hundredth. So in an outage a busy client sends
 //! about 1% more calls in the long run, and not a multiple. Conflicts cost nothing: they mean that
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// How many retries a client may make. One retry costs one token.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RetryBudget {
-    /// The most tokens that can be saved up. A new client has this many.
+    /// The capacity of the token bucket. A new client has this many.
     pub capacity: f64,
     /// Tokens that each successful call adds.
     pub per_success: f64,
@@ -91,7 +91,7 @@ impl Random {
     }
 
     /// The next delay of a backoff, added to the one that the server asked for. The server asks all
-    /// clients for the same delay, so the random part has to come on top.
+    /// clients for the same delay, so the jitter has to come on top.
     pub(crate) fn delay(&self, backoff: &mut Backoff, server_asked: Option<Duration>) -> Duration {
         server_asked.unwrap_or_default() + self.with(|rng| backoff.next(rng))
     }

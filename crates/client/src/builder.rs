@@ -95,9 +95,9 @@ impl Builder {
         self
     }
 
-    /// Adds a router of another region. The client uses it only while no router of its own region
-    /// answers, or while calls there fail one after another because the region is cut off. New
-    /// transactions go back to the own region as soon as it works again.
+    /// Adds a router of another region, for failover. The client uses it only while no router of
+    /// its own region answers, or while calls there fail one after another because the region is
+    /// cut off. New transactions fail back to the client's region as soon as it works again.
     #[must_use]
     pub fn far_endpoint(mut self, address: impl AsRef<str>) -> Self {
         self.far.push(Endpoint::Address(address.as_ref().to_owned()));
@@ -135,16 +135,16 @@ impl Builder {
         self
     }
 
-    /// Encrypts the connections, and trusts servers with a certificate of the authorities in this
-    /// file. The files of certificates are read again when they change.
+    /// Uses TLS, and trusts the certificate authorities (CAs) in this file. Certificate files are
+    /// reloaded when they change.
     #[must_use]
     pub fn tls(mut self, authorities: impl Into<PathBuf>) -> Self {
         self.authorities = Some(authorities.into());
         self
     }
 
-    /// Shows this certificate, whose common name is the user. `key` is the file with its private
-    /// key. Needs [`Self::tls`].
+    /// Presents this client certificate, whose common name is the user. `key` is the file with its
+    /// private key. Needs [`Self::tls`].
     #[must_use]
     pub fn certificate(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.certificate = Some((certificate.into(), key.into()));
@@ -179,7 +179,7 @@ impl Builder {
         })
     }
 
-    /// How long a call may take; for [`Client::transact`] with all its retries. 10 seconds by
+    /// The timeout of a call; for [`Client::transact`] with all its retries. 10 seconds by
     /// default, at most 60 seconds.
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Self {
@@ -202,7 +202,7 @@ impl Builder {
         self
     }
 
-    /// How long new transactions use the same session; 10 minutes by default. Open transactions
+    /// How long a session is used for new transactions; 10 minutes by default. Open transactions
     /// keep theirs until they end.
     #[must_use]
     pub fn session_lifetime(mut self, lifetime: Duration) -> Self {
@@ -210,13 +210,13 @@ impl Builder {
         self
     }
 
-    /// How long a new transaction may wait in the client while the servers are busy with others of
-    /// this client; half a second by default. A server works on 256 operations of a session at a
-    /// time, unless it is configured otherwise.
+    /// The queue timeout: how long a new transaction may wait in the client while the servers are
+    /// busy with others of this client; half a second by default. A server works on 256 operations
+    /// of a session at a time, unless it is configured otherwise.
     ///
     /// After that the call ends with [`Error::Refused`](crate::Error::Refused), and nothing was
     /// applied. Time in which a server does not answer at all does not count: the deadline limits
-    /// that. With a patience as long as the deadline nothing is refused early.
+    /// that. With a queue timeout as long as the deadline nothing is refused early.
     #[must_use]
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
@@ -249,7 +249,7 @@ impl Builder {
         self
     }
 
-    /// Starts connecting and returns at once. Must be called within a tokio runtime.
+    /// Starts connecting and returns immediately. Must be called within a tokio runtime.
     ///
     /// # Errors
     /// [`KvError::Invalid`] if there is no endpoint, an address is malformed, or a certificate

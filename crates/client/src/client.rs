@@ -109,15 +109,15 @@ impl Client {
     }
 
     /// Runs `work` in a transaction and commits it. If the transaction conflicts with another one
-    /// or loses its connection, it is rolled back and `work` runs again.
+    /// or loses its connection, it is rolled back and `work` is retried.
     ///
     /// `work` may run several times but is applied at most once. Only the database is rolled back
-    /// between runs, so `work` should have no other effects.
+    /// between runs, so `work` should have no side effects.
     ///
     /// After a conflict, the next run waits for up to half a second while other losers write the
-    /// same keys. It fetches up to twelve keys that the last run has read in one call, except for
-    /// serializable reads and reads for update. The keys of reads for update are locked before the
-    /// next run begins.
+    /// same keys. It prefetches, in one call, up to twelve keys that the last run has read, except
+    /// for serializable reads and reads for update. The keys of reads for update are locked before
+    /// the next run begins.
     ///
     /// `work` gets the [`Txn`] by value, not by reference, so that the future can be spawned: a
     /// future that borrows its argument cannot be required to be `Send` in stable Rust. Clone or
@@ -264,8 +264,8 @@ impl Client {
         Ok(self.execute(&Execute::new().delete(key)).await?.committed)
     }
 
-    /// Adds to a value that is a 64-bit integer in decimal text. A missing key counts as 0.
-    /// Concurrent calls need not wait for each other.
+    /// Atomically adds to a value that is a 64-bit integer in decimal text.
+    /// A missing key counts as 0. Concurrent calls need not wait for each other.
     ///
     /// ```
     /// # use meridian_client::{fake::FakeCluster, Error};
@@ -283,12 +283,12 @@ impl Client {
         Ok(self.execute(&Execute::new().add(key, operand)).await?.committed)
     }
 
-    /// Like [`Self::add`], but keeps the lesser number. A missing key gets the operand.
+    /// Like [`Self::add`], but keeps the minimum. A missing key gets the operand.
     pub async fn min(&self, key: impl Into<Key>, operand: i64) -> Result<Committed> {
         Ok(self.execute(&Execute::new().min(key, operand)).await?.committed)
     }
 
-    /// Like [`Self::add`], but keeps the greater number. A missing key gets the operand.
+    /// Like [`Self::add`], but keeps the maximum. A missing key gets the operand.
     pub async fn max(&self, key: impl Into<Key>, operand: i64) -> Result<Committed> {
         Ok(self.execute(&Execute::new().max(key, operand)).await?.committed)
     }
@@ -484,7 +484,7 @@ impl Client {
                 Ok(Ok(answer)) => return Ok(answer.into_inner()),
                 Ok(Err(status)) => {
                     let error = KvError::from_status(&status);
-                    // A second try would be refused too, or might change something twice.
+                    // A retry would be refused too, or the call is not idempotent.
                     if let Some(error @ (KvError::Invalid { .. } | KvError::DeadlineExceeded { .. })) = error
                     {
                         return Err(error.into());

@@ -12,28 +12,28 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 ///
 /// What each error means, and what to do next. [`Client::transact`](crate::Client::transact) and
 /// the calls for single keys do the retries themselves, so they return these errors only when the
-/// deadline or the retry budget is used up.
+/// deadline has passed or the retry budget is exhausted.
 ///
 /// | error | was it applied? | what to do |
 /// |---|---|---|
-/// | [`KvError::Conflict`] | no | run the transaction again: it then sees the other one's write |
-/// | [`KvError::Aborted`], [`KvError::SnapshotTooOld`] | no | run the transaction again |
-/// | [`KvError::Unavailable`], [`KvError::Overloaded`] | no | try again after [`Error::retry_after`] |
+/// | [`KvError::Conflict`] | no | retry the transaction: it then sees the other one's write |
+/// | [`KvError::Aborted`], [`KvError::SnapshotTooOld`] | no | retry the transaction |
+/// | [`KvError::Unavailable`], [`KvError::Overloaded`] | no | retry after [`Error::retry_after`] |
 /// | [`Error::Refused`] | no, it was not sent | send fewer operations at a time, open more [sessions](crate::Builder::sessions), or raise the [queue timeout](crate::Builder::patience) |
 /// | [`KvError::OutcomeUnknown`] | unknown | ask with [`Client::outcome`](crate::Client::outcome) and [`Error::token`]; run it again only after *aborted* |
-/// | [`KvError::DeadlineExceeded`] | a transaction: no; a change of ranges: unknown | try again, or allow more time |
-/// | [`KvError::PreconditionFailed`] | no | a condition of an [`Execute`](crate::Execute) does not hold: read the key and decide |
+/// | [`KvError::DeadlineExceeded`] | a transaction: no; a change of ranges: unknown | retry, or raise the deadline |
+/// | [`KvError::PreconditionFailed`] | no | a precondition of an [`Execute`](crate::Execute) does not hold: read the key and decide |
 /// | [`KvError::Invalid`], [`KvError::LimitExceeded`], [`KvError::ReadOnly`] | no | correct the program: the same call fails again |
 /// | [`KvError::WrongCluster`], [`KvError::UnsupportedFormat`] | no | correct the endpoints, or upgrade the older side |
 /// | [`KvError::Internal`] | unknown | read the logs of the nodes: it is a bug or a damaged disk |
-/// | [`Error::Transport`] | unknown | only calls of administration end with this: check the state, then repeat the call |
+/// | [`Error::Transport`] | unknown | only administrative calls end with this: check the state, then repeat the call |
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The cluster reported an error, or this library did after it lost the connection.
     #[error(transparent)]
     Kv(#[from] KvError),
-    /// This library did not send the operation, because too many are waiting already. Always holds
-    /// a [`KvError::Overloaded`]. Nothing was applied.
+    /// Load shedding: this library did not send the operation, because too many are waiting
+    /// already. Always holds a [`KvError::Overloaded`]. Nothing was applied.
     ///
     /// The library does not retry it: the operation has waited for the whole
     /// [queue timeout](crate::Builder::patience) already.
@@ -51,7 +51,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether running the whole transaction again from the start is safe and may help.
+    /// Whether retrying the whole transaction is safe and may help.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Kv(error) | Self::Refused(error) => error.is_retryable(),
@@ -84,7 +84,7 @@ impl Error {
         }
     }
 
-    /// How long to wait before the next try, if the cluster said so.
+    /// How long to wait before a retry, if the cluster said so.
     pub fn retry_after(&self) -> Option<Duration> {
         self.kv().and_then(KvError::retry_after)
     }

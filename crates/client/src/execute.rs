@@ -29,7 +29,7 @@ pub struct Execute {
     preconditions: Vec<v1::Precondition>,
     reads: Vec<Key>,
     writes: Vec<(Key, Option<Bytes>)>,
-    /// Each with its position among the writes, where it has only its key.
+    /// Each with its position among the writes, where its placeholder has only the key.
     atomics: Vec<(usize, v1::AtomicRequest)>,
     expiries: Vec<v1::ExpireRequest>,
     trace: bool,
@@ -63,7 +63,7 @@ impl Execute {
         self
     }
 
-    /// Makes it serializable: checks everything that it reads at commit as well.
+    /// Makes it serializable: the commit also validates its read set.
     #[must_use]
     pub fn serializable(mut self) -> Self {
         self.isolation = Isolation::Serializable;
@@ -82,8 +82,8 @@ impl Execute {
         self.precondition(key.into(), Test::ValueEquals(value.into()))
     }
 
-    /// Commits only if the key still has the version with this timestamp, which an earlier read
-    /// returned as [`Versioned::timestamp`].
+    /// Compare-and-swap: commits only if the key still has the version with this timestamp, which
+    /// an earlier read returned as [`Versioned::timestamp`].
     #[must_use]
     pub fn if_version(self, key: impl Into<Key>, timestamp: Timestamp) -> Self {
         self.precondition(key.into(), Test::TimestampEquals(timestamp.0))
@@ -110,7 +110,7 @@ impl Execute {
         self
     }
 
-    /// Lets the last value expire that it sets for the key, like
+    /// Sets the expiry of the last value that it writes to the key, like
     /// [`Txn::expire`](crate::Txn::expire).
     #[must_use]
     pub fn expire(mut self, key: impl Into<Key>, expiry: Expiry) -> Self {
@@ -124,13 +124,13 @@ impl Execute {
         self.atomic(key.into(), v1::AtomicOperation::Add, operand)
     }
 
-    /// Keeps the lesser number, like [`Txn::min`](crate::Txn::min).
+    /// Keeps the minimum, like [`Txn::min`](crate::Txn::min).
     #[must_use]
     pub fn min(self, key: impl Into<Key>, operand: i64) -> Self {
         self.atomic(key.into(), v1::AtomicOperation::Min, operand)
     }
 
-    /// Keeps the greater number, like [`Txn::max`](crate::Txn::max).
+    /// Keeps the maximum, like [`Txn::max`](crate::Txn::max).
     #[must_use]
     pub fn max(self, key: impl Into<Key>, operand: i64) -> Self {
         self.atomic(key.into(), v1::AtomicOperation::Max, operand)
@@ -182,13 +182,13 @@ impl Execute {
         writes.chain(reads).chain(expiries).sum()
     }
 
-    /// Whether it can be repeated without asking for the outcome first.
+    /// Whether it can be retried without asking for the outcome first.
     fn only_reads(&self) -> bool {
         self.writes.is_empty()
     }
 
     /// Whether it has atomic operations, and no other reason for the server to find an empty key.
-    fn has_only_empty_places(&self) -> bool {
+    fn only_placeholders_are_empty(&self) -> bool {
         !self.atomics.is_empty()
             && self
                 .preconditions
@@ -203,8 +203,8 @@ impl Execute {
         };
         let mut mutations: Vec<_> = self.writes.iter().map(mutation).collect();
         for (position, _) in &self.atomics {
-            if let Some(place) = mutations.get_mut(*position) {
-                *place = v1::Mutation::default();
+            if let Some(placeholder) = mutations.get_mut(*position) {
+                *placeholder = v1::Mutation::default();
             }
         }
         v1::ExecuteRequest {
@@ -256,9 +256,10 @@ impl Execute {
         let doubt = match answer {
             Ok(Reply::Executed(executed)) => return Ok(finished(executed, token, began)),
             Ok(_) => KvError::internal("the server answered a transaction with a message of another kind"),
-            // The keys were checked here, so the server has met the place of an atomic operation.
+            // The keys were checked here, so the server has met the placeholder of an atomic
+            // operation.
             Err(Failure::Kv(KvError::Invalid { what }))
-                if what == EMPTY_KEY && self.has_only_empty_places() =>
+                if what == EMPTY_KEY && self.only_placeholders_are_empty() =>
             {
                 return Err(atomics_unsupported());
             }

@@ -18,8 +18,8 @@ use crate::execute::Execute;
 use crate::lease::{Expiry, LeaseId, OUTAGE_PAUSE, is_temporary};
 use crate::txn::{Txn, Versioned};
 
-/// The first and the longest pause between two reads of a key that is waited for. The pauses are
-/// random, so that few waiters race for a lock that has become free.
+/// The initial and the maximum backoff for polling a key. It has jitter, so that few waiters race
+/// for a lock that has become free.
 const POLL: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
 /// A lock, or the leadership of an election, that this program has won. A task renews its lease.

@@ -1,8 +1,8 @@
 //! Detects that the near endpoints accept sessions but cannot serve them.
 //!
 //! A region that is cut off from the majority still greets its clients, but it can neither commit
-//! nor read the present. So the client moves to another region when calls fail one after another,
-//! or when one gets no answer for long, although the session itself works.
+//! nor read the present. So the client fails over to another region when calls fail one after
+//! another, or when one gets no answer for long, although the session itself works.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Times to live and leases.
+//! Times to live (TTLs) and leases.
 
 use std::fmt;
 use std::num::ParseIntError;
@@ -23,7 +23,7 @@ use crate::scan::wrong_answer;
 use crate::session::{Failure, is_unknown_operation};
 use crate::transaction::Committed;
 
-/// The pause of a call that outlasts outages, after its retries have failed.
+/// The delay of a call that retries through outages, after its retries have failed.
 pub(crate) const OUTAGE_PAUSE: Duration = Duration::from_millis(200);
 /// The shortest wait for the answer to a renewal. The longest is the time between two.
 const MIN_RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ impl FromStr for LeaseId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Expiry {
-    /// This long after its commit: up to ten years.
+    /// A time to live (TTL), counted from its commit: up to ten years.
     Ttl(Duration),
     /// When this lease ends, together with its other keys.
     Lease(LeaseId),
@@ -77,7 +77,7 @@ impl Expiry {
 pub struct Lease {
     /// Its name.
     pub id: LeaseId,
-    /// How long it lasts after each renewal.
+    /// Its time to live (TTL) after each renewal.
     pub ttl: Duration,
     /// How long it lasts without another one. Zero if it is overdue.
     pub remaining: Duration,
@@ -146,7 +146,7 @@ impl Client {
         Ok(granted.ok_or_else(|| wrong_answer("a request for a lease"))?.id)
     }
 
-    /// Begins a new period of a lease. `None` if it has ended.
+    /// Renews a lease for another TTL. `None` if it has ended.
     ///
     /// # Errors
     /// [`KvError::Invalid`] if the user may not write all its keys.
@@ -154,7 +154,7 @@ impl Client {
         Ok(only(self.call_lease(request(Action::Renew, lease), None).await?))
     }
 
-    /// Renews a lease three times in each period, until the future is dropped. It has no deadline,
+    /// Renews a lease three times per TTL, until the future is dropped. It has no deadline,
     /// and keeps trying during an outage. It returns only when the lease has ended or the user may
     /// no longer renew it, with the reason.
     pub async fn keep_alive(&self, lease: LeaseId) -> Error {
@@ -244,8 +244,8 @@ impl Client {
         Ok(keys)
     }
 
-    /// Repeats the request even if its outcome is unknown: at worst that grants a second lease,
-    /// which expires unused. `max_wait`: the longest wait for one answer.
+    /// Retries the request even if its outcome is unknown: at worst that grants a second lease,
+    /// which expires unused. `max_wait`: the timeout of one attempt.
     async fn call_lease(&self, request: LeaseRequest, max_wait: Option<Duration>) -> Result<LeaseResponse> {
         let mut retries = CallRetries::new(&self.inner);
         loop {
@@ -291,7 +291,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-/// Whether a call that may be repeated can succeed later.
+/// Whether the error is transient, so that a retry can succeed.
 pub(crate) fn is_temporary(error: &Error) -> bool {
     error.is_retryable() || !error.is_definite()
 }

@@ -32,11 +32,11 @@
 //! |---|---|
 //! | read or write one key | [`Client::get`], [`Client::put`], [`Client::delete`] |
 //! | read, then write what depends on it | [`Client::transact`] |
-//! | do so in turn with others that want the same key | [`Txn::get_for_update`] |
+//! | do so with a lock on the key, to avoid conflicts | [`Txn::get_for_update`] |
 //! | count without conflicts | [`Client::add`], [`Txn::add`] |
 //! | check, read and write known keys in one round trip | [`Client::execute`] |
-//! | let a key expire | [`Client::put_expiring`], [`Txn::expire`], [`Client::grant_lease`] |
-//! | exclude other programs, or elect a leader | [`Client::fenced_lock`], [`Client::campaign`] |
+//! | give a key a time to live (TTL) or a lease | [`Client::put_expiring`], [`Txn::expire`], [`Client::grant_lease`] |
+//! | take a distributed lock, or elect a leader | [`Client::fenced_lock`], [`Client::campaign`] |
 //! | read many rows | [`Txn::scan`], or [`Client::scan`] if they fit into memory |
 //! | learn of changes as they commit | [`Client::watch`] |
 //! | read the past, or in a region that is cut off | [`TxnOptions::at`], [`TxnOptions::stale`] |
@@ -54,9 +54,9 @@
 //!
 //! # Connections
 //!
-//! A client keeps *sessions* open: streams that carry many transactions at once. It reconnects by
-//! itself, to another endpoint if necessary. A transaction does not survive the loss of its session
-//! before the commit; `transact` then runs it again.
+//! A client keeps *sessions* open: streams that multiplex many concurrent transactions. It
+//! reconnects by itself, to another endpoint if necessary. A transaction does not survive the loss
+//! of its session before the commit; `transact` then runs it again.
 //!
 //! Create a client within a tokio runtime. Its background tasks run there.
 //!
@@ -78,7 +78,7 @@
 //!
 //! # Tests
 //!
-//! The feature `fake` adds an in-memory cluster, `fake::FakeCluster`, with faults on demand.
+//! The feature `fake` adds an in-memory cluster, `fake::FakeCluster`, with fault injection.
 // Invariant: nothing here knows which services are behind an endpoint.
 #![forbid(unsafe_code)]
 

@@ -11,21 +11,21 @@
 //!
 //! | the client | because |
 //! |---|---|
-//! | repeats a request that is answered WAITING, after `pause_ms` | a request waits for a second at most; its place in the queue stays |
+//! | repeats a request that is answered WAITING, after `pause_ms` | a request waits for a second at most; its position in the queue stays |
 //! | sets `seeks_deadlock` once per second of waiting | only then are cycles across ranges found |
 //! | sends RENEW with all held locks every 1.5 s | locks end after 6 s of silence, and at a takeover or split |
 //! | sends RELEASE in the session of its last request | there it interrupts that request, and cannot overtake it |
 //! | names the locker in its commit | its locks then let the commit pass; those in `unlocked` have ended |
 //!
-//! A commit that meets another session's lock is tried again until its deadline. After a second,
-//! only firm locks still hold it up. At the deadline, or at once with `fails_if_locked`, it gets
+//! A commit that meets another session's lock is retried until its deadline. After a second,
+//! only firm locks still block it. At the deadline, or immediately with `fails_if_locked`, it gets
 //! CONFLICT with the timestamp 0.
 //!
 //! | | limit |
 //! |---|---|
 //! | one request | 10,000 locks with 4 MiB of keys, and as many watched ranges; this library splits larger sets of locks |
-//! | requests that wait at an owner | a quarter of a session's operations; 8,192 per query processor, besides its other operations. Further ones are answered at once, with a pause of up to 100 ms |
-//! | commits that wait | half of a session's operations, together with those that may wait for a turn; 4,096 per query processor. Further ones get that CONFLICT at once |
+//! | requests that wait at an owner | a quarter of a session's operations; 8,192 per query processor, besides its other operations. Further ones are answered immediately, with a pause of up to 100 ms |
+//! | commits that wait | half of a session's operations, together with those that may wait for a turn; 4,096 per query processor. Further ones get that CONFLICT immediately |
 //! | permissions | `write` on each key; `admin` for firm locks, watched ranges, the keys of SQL and `list_locks` |
 
 mod acquire;
@@ -108,8 +108,8 @@ impl Locker {
     }
 
     /// Like [`Self::lock`], and tells `waited` for how long the request has waited for which key. A
-    /// long wait is told in parts, about once per second. A caller that gives up sooner can have
-    /// the first part after `first_report`.
+    /// long wait is reported in parts, about once per second. A caller that gives up sooner can
+    /// have the first part after `first_report`.
     pub async fn lock_reporting(
         &self,
         request: LockRequest,

@@ -18,9 +18,9 @@ fn waits_for_members(error: &KvError) -> bool {
 }
 
 impl Client {
-    /// Removes a node from the cluster for good, whether it runs or not. Returns `false` while the
-    /// node still finishes its work, and `true` once it is removed. The cluster continues by
-    /// itself; call it again to find out.
+    /// Decommissions a node: removes it from the cluster permanently, whether it runs or not.
+    /// Returns `false` while the node still finishes its work, and `true` once it is removed. The
+    /// cluster continues by itself; call it again to find out.
     ///
     /// # Errors
     /// [`KvError::Invalid`] if no other nodes could do its work. [`KvError::Unavailable`] if those

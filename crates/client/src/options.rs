@@ -6,7 +6,7 @@ use bytes::Bytes;
 use meridian_rpc::v1;
 use meridian_types::Timestamp;
 
-/// How strictly a transaction is isolated from concurrent ones.
+/// The isolation level of a transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
     /// Strong snapshot isolation. A transaction sees everything that was committed before it began,
@@ -15,25 +15,25 @@ pub enum Isolation {
     /// conflicts.
     #[default]
     Snapshot,
-    /// Serializable: everything that the transaction has read is checked at commit as well.
+    /// Serializable: the commit also validates the read set, which prevents write skew.
     Serializable,
 }
 
 /// Options of a transaction. The default reads and writes the present with snapshot isolation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TxnOptions {
-    /// How strictly it is isolated from concurrent transactions.
+    /// The isolation level.
     pub isolation: Isolation,
     /// Refuse writes. A read-only transaction never conflicts.
     pub read_only: bool,
     /// Read the past at this timestamp. For read-only transactions.
     pub at: Option<Timestamp>,
-    /// Accept a snapshot that is up to this old, so that reads need not wait. For read-only
-    /// transactions.
+    /// Bounded staleness: accept a snapshot that is up to this old, so that reads need not wait.
+    /// For read-only transactions.
     pub max_staleness: Option<Duration>,
     /// The lowest timestamp that the snapshot may have.
     pub min_start: Option<Timestamp>,
-    /// The server rolls the transaction back when it is unused for this long. `None`: the server's
+    /// The server rolls the transaction back when it is idle for this long. `None`: the server's
     /// default.
     pub idle_timeout: Option<Duration>,
     /// How long [`Client::transact`](crate::Client::transact) may take with all its retries. For a
@@ -64,8 +64,8 @@ impl TxnOptions {
         }
     }
 
-    /// A transaction that reads data up to this old and does not wait for newer data. It works in a
-    /// region that is cut off too.
+    /// A transaction with bounded staleness: it reads data up to this old, without waiting for
+    /// newer data. It works in a region that is cut off too.
     pub fn stale(at_most: Duration) -> Self {
         Self {
             read_only: true,
@@ -120,7 +120,8 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A test of a row's value. The storage node evaluates it, so rows that fail it are not sent.
+/// A predicate on a row's value. It is pushed down to the storage node, so rows that fail it are
+/// not sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Predicate {
     /// The value begins with this.
@@ -170,7 +171,7 @@ pub struct ScanOptions {
     pub reverse: bool,
     /// Return keys without their values.
     pub keys_only: bool,
-    /// Return only rows whose values pass all these tests.
+    /// Return only rows whose values satisfy all these predicates.
     pub predicates: Vec<Predicate>,
     /// Check at commit that no other transaction has written in the range since the snapshot.
     pub for_update: bool,
@@ -198,7 +199,7 @@ impl ScanOptions {
         self
     }
 
-    /// Returns only rows whose value passes this test too.
+    /// Returns only rows whose value also satisfies this predicate.
     #[must_use]
     pub fn filter(mut self, predicate: Predicate) -> Self {
         self.predicates.push(predicate);

@@ -1,4 +1,4 @@
-//! Finds out whether a transaction committed, after the answer to its commit was lost.
+//! Resolves an in-doubt transaction, one whose commit was sent but whose answer was lost.
 //!
 //! A session sends the whole token (id, start, home stream) before any commit message leaves (R1).
 //! But a lower bound of the start suffices, without the home, so commits set `token_may_wait`,
@@ -39,12 +39,12 @@ pub enum Outcome {
     Forgotten,
 }
 
-/// How long to wait for one answer, so that a server that hangs does not use up the whole deadline.
+/// The timeout of one attempt, so that a server that hangs does not use up the whole deadline.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const FIRST_DELAY: Duration = Duration::from_millis(10);
 const MAX_DELAY: Duration = Duration::from_millis(500);
 
-/// Finds out whether a commit that this client has sent succeeded. An error of the question says
+/// Finds out whether a commit that this client has sent succeeded. An error of this request says
 /// nothing about the commit, so no error is final: the outcome stays unknown.
 pub(crate) async fn resolve_commit(
     client: &Inner,
@@ -55,7 +55,7 @@ pub(crate) async fn resolve_commit(
 }
 
 /// Asks until the cluster answers, an error is final, or the deadline passes; then the result is
-/// `OutcomeUnknown` with the token. These questions are few and do not draw on the retry budget,
+/// `OutcomeUnknown` with the token. These requests are few and do not draw on the retry budget,
 /// because leaving a commit in doubt is worse.
 pub(crate) async fn resolve(
     client: &Inner,

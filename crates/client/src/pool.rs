@@ -1,8 +1,8 @@
-//! Keeps sessions open. One task per session connects, reconnects with backoff, and moves to the
-//! next endpoint when the current one fails.
+//! The session pool. One task per session connects, reconnects with exponential backoff, and fails
+//! over to the next endpoint when the current one fails.
 //!
 //! - Far endpoints are used only while no near one answers. The task keeps trying the near ones,
-//!   and new transactions go back to them as soon as one answers.
+//!   and new transactions fail back to them as soon as one answers.
 //! - If a near endpoint accepts sessions but its calls fail or get no answer, the task leaves it
 //!   and tries it again after a pause.
 //! - A server that is about to stop asks for another session. New transactions then use the new
@@ -33,12 +33,10 @@ use crate::transport::Target;
 
 const FIRST_DELAY: Duration = Duration::from_millis(20);
 const MAX_DELAY: Duration = Duration::from_secs(1);
-/// How long the task waits between two attempts to return from a far endpoint to a near one: the
-/// first time, and at most.
+/// The initial and the maximum backoff between attempts to fail back to a near endpoint.
 const FIRST_NEAR_CHECK: Duration = Duration::from_millis(250);
 const MAX_NEAR_CHECK: Duration = Duration::from_secs(4);
-/// How long the near endpoints are not tried after their calls have failed: the first time, and at
-/// most.
+/// The initial and the maximum time for which near endpoints are avoided after failed calls.
 const MIN_NEAR_PAUSE: Duration = Duration::from_secs(2);
 const MAX_NEAR_PAUSE: Duration = Duration::from_secs(30);
 
@@ -61,7 +59,7 @@ impl Targets {
 pub(crate) struct Sessions {
     pub(crate) count: usize,
     pub(crate) lifetime: Duration,
-    /// How long a new transaction may wait for a slot.
+    /// The queue timeout: how long a new transaction may wait for a slot.
     pub(crate) patience: Duration,
 }
 

@@ -1,4 +1,5 @@
-//! Scans of many ranges, with a program for the storage nodes. SQL engines use them.
+//! Scans of many ranges, with a program that is pushed down to the storage nodes. SQL engines use
+//! them.
 
 use std::collections::VecDeque;
 
@@ -58,7 +59,7 @@ pub struct RangesScan {
     scan: Option<Scan>,
     /// How many of `left` were sent as further ranges. An older server ignores them.
     unconfirmed: usize,
-    most_further: usize,
+    max_further: usize,
 }
 
 impl Txn {
@@ -73,7 +74,7 @@ impl Txn {
                 .collect(),
             scan: None,
             unconfirmed: 0,
-            most_further: MAX_BATCH_KEYS,
+            max_further: MAX_BATCH_KEYS,
         };
         scan.start_next().await?;
         Ok(scan)
@@ -103,7 +104,7 @@ impl RangesScan {
         match std::mem::take(&mut self.unconfirmed) {
             0 => {}
             sent if page.reads_further => drop(self.left.drain(..sent)),
-            _ => self.most_further = 0,
+            _ => self.max_further = 0,
         }
         Ok(Some(page))
     }
@@ -118,7 +119,7 @@ impl RangesScan {
         let further = self
             .left
             .iter()
-            .take(self.most_further)
+            .take(self.max_further)
             .take_while(|(start, end)| {
                 bytes += start.len() + end.len();
                 bytes <= MAX_SCAN_RANGE_BYTES

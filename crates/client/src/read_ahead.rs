@@ -1,14 +1,15 @@
-//! Lets a transaction that runs again after a conflict fetch its keys in one round trip.
+//! Prefetches the keys of a transaction in one round trip when it is retried after a conflict.
 //!
 //! ```text
 //! first run    get a ──> get b ──> get c ──> commit: conflict
 //! next run     get a, b and c ──> (b) ──> (c) ──> commit
 //! ```
-//! The sooner a commit follows its snapshot, the less likely is another conflict. A fetched value
-//! is the one of the snapshot, so it answers a read only until the transaction writes the key.
+//! The sooner a commit follows its snapshot, the less likely is another conflict. A prefetched
+//! value is the one of the snapshot, so it answers a read only until the transaction writes the
+//! key.
 //!
-//! Reads that the commit checks do not come here: a key that is fetched but not needed any more
-//! would cause conflicts.
+//! Reads that the commit validates do not come here: a key that is prefetched but not needed any
+//! more would cause conflicts.
 
 use meridian_types::Key;
 use meridian_types::mutation::{Rule, is_broken};
@@ -35,21 +36,22 @@ enum Progress {
     Fetched(Option<Versioned>),
 }
 
-/// The reads of one run of a transaction, and those that the previous run suggests.
+/// The reads of one run of a transaction, and the keys to prefetch, which the previous run has
+/// read.
 #[derive(Debug, Default)]
-pub(crate) struct ReadAhead {
+pub(crate) struct Prefetch {
     done: Vec<Key>,
     /// Invariant: the transaction has written none of these keys.
-    ahead: Vec<(Key, Progress)>,
+    keys: Vec<(Key, Progress)>,
 }
 
-impl ReadAhead {
+impl Prefetch {
     /// For the run after this one.
     pub fn next_run(self) -> Self {
         let expected = |key| (key, Progress::Expected);
         Self {
             done: Vec::new(),
-            ahead: self.done.into_iter().map(expected).collect(),
+            keys: self.done.into_iter().map(expected).collect(),
         }
     }
 
@@ -58,14 +60,14 @@ impl ReadAhead {
         if self.done.len() < MAX_KEYS && !self.done.contains(key) {
             self.done.push(key.clone());
         }
-        let Some(index) = self.ahead.iter().position(|(ahead, _)| ahead == key) else {
+        let Some(index) = self.keys.iter().position(|(other, _)| other == key) else {
             return Source::Single;
         };
-        match self.ahead.remove(index).1 {
+        match self.keys.remove(index).1 {
             Progress::Fetched(value) => Source::Fetched(value),
-            Progress::Expected if !self.ahead.is_empty() => {
+            Progress::Expected if !self.keys.is_empty() => {
                 let mut keys = vec![key.clone()];
-                for (other, progress) in &mut self.ahead {
+                for (other, progress) in &mut self.keys {
                     *progress = Progress::Requested;
                     keys.push(other.clone());
                 }
@@ -77,19 +79,19 @@ impl ReadAhead {
 
     /// Keeps a value of the batch, unless its key was written or read meanwhile.
     pub fn on_fetched(&mut self, key: &Key, value: Option<Versioned>) {
-        if let Some((_, progress)) = self.ahead.iter_mut().find(|(ahead, _)| ahead == key) {
+        if let Some((_, progress)) = self.keys.iter_mut().find(|(other, _)| other == key) {
             *progress = Progress::Fetched(value);
         }
     }
 
     /// Must be called before a write of the key is sent.
     pub fn on_write(&mut self, key: &Key) {
-        self.ahead
-            .retain(|(ahead, _)| ahead != key || is_broken(Rule::ReadAhead));
+        self.keys
+            .retain(|(other, _)| other != key || is_broken(Rule::ReadAhead));
     }
 
     /// Must be called before the deletion of a range is sent.
     pub fn on_range_write(&mut self) {
-        self.ahead.clear();
+        self.keys.clear();
     }
 }

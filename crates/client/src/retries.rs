@@ -1,9 +1,9 @@
-//! Decides whether a transaction runs again, when, and what the next run learns from the last.
+//! Decides whether a transaction is retried, when, and what the next run learns from the last.
 //!
-//! After a conflict the server may give the next run a *turn*, and it then begins at once. Only
-//! `transact` asks for turns: not `execute`, `begin` or SQL, nor a transaction that holds locks.
-//! The owner gives none with less than a second until the deadline, or while half of the operations
-//! of the session wait already.
+//! After a conflict the server may give the next run a *turn*, and it then begins without backoff.
+//! Only `transact` asks for turns: not `execute`, `begin` or SQL, nor a transaction that holds
+//! locks. The owner gives none with less than a second until the deadline, or while half of the
+//! operations of the session wait already.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,18 +14,18 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::Inner;
 use crate::error::Error;
-use crate::read_ahead::ReadAhead;
+use crate::read_ahead::Prefetch;
 
 const FIRST_DELAY: Duration = Duration::from_millis(4);
 const MAX_DELAY: Duration = Duration::from_millis(500);
 /// A transaction that loses in so many turns competes with writers that take none. Further turns
-/// would only add to the load, so it gets growing delays instead.
+/// would only add to the load, so it gets exponential backoff instead.
 const MAX_TURNS: u32 = 10;
 
-/// The state of one run of a transaction that the library repeats after a conflict.
+/// The state of one run of a transaction that the library retries after a conflict.
 #[derive(Debug, Default)]
 pub(crate) struct Run {
-    pub read_ahead: ReadAhead,
+    pub prefetch: Prefetch,
     /// After a conflict, the server may hold its answer back until the keys are free.
     pub waits_for_turn: bool,
     /// The server has done that.
@@ -41,7 +41,7 @@ pub(crate) struct Retries<'a> {
     backoff: Backoff,
     turns: u32,
     /// What the last run has read, if it ended with a conflict.
-    read_ahead: ReadAhead,
+    prefetch: Prefetch,
     /// The keys that the next run locks before it begins.
     pub lock_ahead: BTreeSet<Key>,
 }
@@ -53,7 +53,7 @@ impl<'a> Retries<'a> {
             deadline: Instant::now() + deadline.unwrap_or(client.deadline),
             backoff: Backoff::full_jitter(FIRST_DELAY, MAX_DELAY),
             turns: 0,
-            read_ahead: ReadAhead::default(),
+            prefetch: Prefetch::default(),
             lock_ahead: BTreeSet::new(),
         }
     }
@@ -61,7 +61,7 @@ impl<'a> Retries<'a> {
     /// The state with which the next run begins.
     pub fn begin_run(&mut self) -> Run {
         Run {
-            read_ahead: std::mem::take(&mut self.read_ahead),
+            prefetch: std::mem::take(&mut self.prefetch),
             waits_for_turn: self.turns < MAX_TURNS,
             has_turn: false,
             locked: BTreeSet::new(),
@@ -71,7 +71,7 @@ impl<'a> Retries<'a> {
     /// Like [`Self::next`], after a run that has failed.
     pub async fn next_after(&mut self, run: Run, error: &Error) -> Result<(), ()> {
         if is_conflict(error) {
-            self.read_ahead = run.read_ahead.next_run();
+            self.prefetch = run.prefetch.next_run();
             self.lock_ahead = run.locked;
             if let Some(KvError::Conflict {
                 key,
@@ -91,10 +91,10 @@ impl<'a> Retries<'a> {
         self.next(error).await
     }
 
-    /// Waits before the next run; an error if there should be none.
+    /// Backs off before the next run; an error if there should be none.
     pub async fn next(&mut self, error: &Error) -> Result<(), ()> {
-        // The operation has waited for the whole patience already. Waiting here again would make
-        // the queue unbounded. The retry budget is for refusals by servers.
+        // The operation has waited for the whole queue timeout already. Waiting here again would
+        // make the queue unbounded. The retry budget is for refusals by servers.
         if matches!(error, Error::Refused(_)) {
             return Err(());
         }

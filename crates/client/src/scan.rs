@@ -1,4 +1,4 @@
-//! Reads the rows of a range page by page. While the caller reads one page, the next is under way.
+//! Reads the rows of a range page by page. While the caller reads one page, the next is prefetched.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ impl From<v1::Row> for Row {
 pub struct Scan {
     open: Arc<OpenTxn>,
     id: u64,
-    /// The request for the page that is under way; `None` for the first page.
+    /// The request for the page in flight; `None` for the first page.
     asked: Option<u64>,
     answers: Answers,
     pages: mpsc::Receiver<Result<Reply, Failure>>,
@@ -69,7 +69,7 @@ pub struct Scan {
 
 impl Scan {
     pub(crate) async fn start(open: Arc<OpenTxn>, request: v1::ScanRequest) -> Result<Self> {
-        // Room for the one page that is under way and for an error after it.
+        // Room for the one page in flight and for an error after it.
         let (answers, pages) = mpsc::channel(4);
         open.check()?;
         let id = open
@@ -145,7 +145,7 @@ impl Scan {
         Ok(())
     }
 
-    /// Waits for the page that is under way, and asks for the next one.
+    /// Waits for the page in flight, and prefetches the next one.
     pub(crate) async fn receive(&mut self) -> Result<ScanPage> {
         let answer = timeout_at(self.open.deadline(), self.pages.recv()).await;
         let page = match answer {

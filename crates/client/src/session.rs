@@ -1,5 +1,5 @@
-//! One `Session` stream: sends the operations of many transactions over it and passes each reply to
-//! the call that waits for it.
+//! One `Session` stream: multiplexes the operations of many transactions over it and passes each
+//! reply to the call that waits for it.
 //!
 //! Writes are pipelined: the client does not wait for one before it sends the next. What an
 //! operation waits for before it is sent is in [`admission`].
@@ -49,7 +49,7 @@ const BATCH_OPS: usize = 512;
 const BATCH_BYTES: usize = 512 << 10;
 /// A lone caller that awaits each call gets up to so many replies in one message. It needs no cork.
 const REPLIES_OF_ONE_CALLER: usize = 3;
-/// How long the server may take to greet.
+/// The timeout for the server's greeting.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 /// How much longer than the server we wait. The server's own error says what it waited for.
 const GRACE: Duration = Duration::from_millis(100);
@@ -97,7 +97,7 @@ pub(crate) struct Session {
 
 struct Shared {
     state: Mutex<SessionState>,
-    /// Limits how many operations the server works on at a time.
+    /// Limits the operations in flight.
     slots: Arc<Slots>,
     lost: CancellationToken,
     /// The server has asked the client to open another session.

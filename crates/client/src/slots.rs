@@ -1,4 +1,4 @@
-//! Limits how many operations of one session the server works on at a time, and queues the rest.
+//! Limits the operations in flight in one session, queues the rest, and sheds load.
 //!
 //! A server states its limit in the session's greeting. An operation takes a [`Slot`] before it is
 //! sent and gives it back when it is answered. Without a free slot it waits here, in the client,
@@ -8,10 +8,10 @@
 //! caller wait until it has almost given up. So the queue has a timeout, the client's *patience*:
 //!
 //! - While the oldest waiter has waited for less than half of the patience, slots go out in the
-//!   order of arrival.
+//!   order of arrival (FIFO).
 //! - After that, operations of open transactions go first, because finishing them frees what they
-//!   hold. Among operations that begin a transaction the *newest* goes first, because its caller
-//!   is still waiting.
+//!   hold. Among operations that begin a transaction the *newest* goes first (LIFO), because its
+//!   caller is still waiting.
 //! - An operation that has waited for the whole patience to begin a transaction is refused. Nothing
 //!   of it was sent.
 //!
@@ -29,7 +29,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-/// The longest queue. At 25,000 answers per second it holds more than half a second of work.
+/// The limit of the queue's length. At 25,000 answers per second it holds more than half a second
+/// of work.
 const MAX_WAITING: usize = 16_384;
 /// Between two slots that come back, at most this much counts as waiting time. A longer gap means
 /// that the server is silent.
@@ -67,7 +68,7 @@ pub(crate) enum NoSlot {
     Closed,
 }
 
-/// The right to have one operation at the server. Dropping it passes it to the next waiter.
+/// The permit for one operation in flight. Dropping it passes it to the next waiter.
 pub(crate) struct Slot(Arc<Slots>);
 
 impl Drop for Slot {
@@ -299,7 +300,7 @@ enum Arrival {
     Queued(Ticket),
 }
 
-/// A place in the queue. Dropping it leaves the queue.
+/// An entry in the queue. Dropping it leaves the queue.
 struct Ticket {
     slots: Arc<Slots>,
     purpose: Purpose,

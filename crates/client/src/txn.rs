@@ -20,7 +20,7 @@ use meridian_types::{CommitToken, Key, KeyRange, TxnId, limits};
 use tokio::time::Instant;
 
 use crate::error::Result;
-use crate::read_ahead::ReadAhead;
+use crate::read_ahead::Prefetch;
 use crate::trace::{Calls, Trace};
 
 pub(crate) use atomic::{atomic_request, atomics_unsupported};
@@ -77,18 +77,18 @@ impl Txn {
         self.open.lock().calls.as_ref().map(Calls::trace)
     }
 
-    /// The error that ended the transaction, if one did. Run the transaction again.
+    /// The error that ended the transaction, if one did. Retry the transaction.
     pub fn failure(&self) -> Option<KvError> {
         self.open.lock().dead.clone()
     }
 
-    /// The last error after which the whole transaction may be run again.
+    /// The last error after which the whole transaction may be retried.
     pub(crate) fn retryable(&self) -> Option<KvError> {
         self.open.lock().retryable.clone()
     }
 
-    fn read_ahead<T>(&self, note: impl FnOnce(&mut ReadAhead) -> T) -> Option<T> {
-        self.open.lock().run.as_mut().map(|run| note(&mut run.read_ahead))
+    fn prefetch<T>(&self, note: impl FnOnce(&mut Prefetch) -> T) -> Option<T> {
+        self.open.lock().run.as_mut().map(|run| note(&mut run.prefetch))
     }
 
     async fn call(&self, op: Op, doing: &str) -> Result<Reply> {

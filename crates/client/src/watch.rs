@@ -25,7 +25,7 @@ use subscriptions::{Batch, Subscription};
 
 pub(crate) use connection::Connection;
 
-/// The shortest pause before what a server has refused is tried again.
+/// The minimum delay before a request that a server has refused is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Where a watch begins, and what it sees. The default begins now: it has every commit that begins
@@ -81,9 +81,9 @@ pub enum WatchEvent {
     Rows(Vec<Row>),
     /// The next transaction. Several may have the same commit timestamp.
     Transaction(Arc<WatchedTransaction>),
-    /// All transactions up to this timestamp were returned, and no later one. So a copy that is
-    /// built from the events now equals a scan at that timestamp. It follows each run of
-    /// transactions at once.
+    /// A watermark: all transactions up to this timestamp were returned, and no later one. So a
+    /// copy that is built from the events now equals a scan at that timestamp. It follows each run
+    /// of transactions immediately.
     Progress(Timestamp),
 }
 
@@ -103,7 +103,7 @@ pub struct WatchedTransaction {
 
 /// The changes of a range of keys. Made by [`Client::watch`]; dropping it ends the watch.
 ///
-/// It returns each transaction once, also when it has to continue at another node or region. A read
+/// It returns each transaction once, also when it has to resume at another node or region. A read
 /// that begins after an event sees that event's writes, or later ones.
 pub struct Watch {
     client: Client,
@@ -145,8 +145,8 @@ impl Client {
         let (start, end) = range_to_bytes(keys.clone());
         for bound in [&start, &end] {
             // A message that is too large would end the call of all watches.
-            let most = meridian_types::limits::MAX_KEY_BYTES + 1;
-            meridian_rpc::error::check_limit("length of a range's bound in bytes", bound.len(), most)?;
+            let limit = meridian_types::limits::MAX_KEY_BYTES + 1;
+            meridian_rpc::error::check_limit("length of a range's bound in bytes", bound.len(), limit)?;
         }
         let mut watch = Watch {
             client: self.clone(),
@@ -195,7 +195,7 @@ impl Watch {
     }
 
     /// The timestamp of the last [`WatchEvent::Progress`], or else the one after which the watch
-    /// began. Store it together with the effects of the events, and continue with
+    /// began. Store it together with the effects of the events, and resume with
     /// [`WatchOptions::after`].
     pub fn position(&self) -> Timestamp {
         Timestamp(self.start.after.unwrap_or_default())

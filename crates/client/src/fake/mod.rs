@@ -202,7 +202,7 @@ impl FakeCluster {
         self.lock().generation += 1;
     }
 
-    /// Forgets all locks and places in queues, as the takeover of a range does.
+    /// Forgets all locks and lock queues, as the takeover of a range does.
     pub fn forget_locks(&self) {
         if let Some(locks) = &mut self.lock().locks {
             *locks = Locks::default();
@@ -230,12 +230,12 @@ impl FakeCluster {
         self.lock().store.pins.values().copied().map(Timestamp).collect()
     }
 
-    /// Sets how many rows a page of a scan has at most.
+    /// Sets the row limit of a scan's pages.
     pub fn set_page_rows(&self, rows: usize) {
         self.lock().page_rows = rows.max(1);
     }
 
-    /// Sets how many operations at a time the cluster announces to accept in each new session. With
+    /// Sets the limit of concurrent operations that the cluster announces in each new session. With
     /// 0 it announces no limit.
     pub fn set_operations(&self, operations: u32) {
         self.lock().operations = operations;

@@ -230,7 +230,7 @@ impl Store {
         Ok(())
     }
 
-    /// A read and a write. Unlike in a real cluster, concurrent ones always conflict.
+    /// A read-modify-write. Unlike in a real cluster, concurrent ones always conflict.
     pub(super) fn atomic(&mut self, txn: &mut Txn, request: AtomicRequest) -> KvResult<()> {
         let operation = AtomicOperation::try_from(request.operation())?;
         let key = Key(request.key);

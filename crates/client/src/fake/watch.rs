@@ -46,7 +46,7 @@ impl FakeCluster {
             };
             let (updates, server_position) =
                 step(&mut self.lock().store, &mut watches, request.unwrap_or_default());
-            // The last message also tells a client without watches that the server gets further.
+            // The last message also tells a client without watches that the server advances.
             for updates in updates.into_iter().map(|update| vec![update]).chain([Vec::new()]) {
                 if responses
                     .send(Ok(WatchResponse {

@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::scan::wrong_answer;
 use crate::txn::check_key;
 
-/// How often a waiter has the server search for a deadlock: after each full poll.
+/// How often a waiter triggers deadlock detection: after each full poll.
 const SEARCH_EVERY: Duration = Duration::from_millis(950);
 
 /// A request in progress. Dropping it releases what it may have got and does not keep.

@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::scan::wrong_answer;
 use crate::session::{Failure, is_unknown_operation};
 
-/// How long to wait for one answer, so that a server that hangs does not use up the whole deadline.
+/// The timeout of one attempt, so that a server that hangs does not use up the whole deadline.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const FIRST_DELAY: Duration = Duration::from_millis(10);
 const MAX_DELAY: Duration = Duration::from_millis(500);
@@ -74,12 +74,12 @@ impl<'a> CallRetries<'a> {
         }
     }
 
-    /// The deadline of the next try.
+    /// The deadline of the next attempt.
     pub(crate) fn next_deadline(&self) -> Instant {
         self.deadline.min(Instant::now() + ANSWER_TIMEOUT)
     }
 
-    /// Waits before the next try. Returns the error if there should be none.
+    /// Backs off before the next attempt. Returns the error if there should be none.
     pub(crate) async fn pause(&mut self, failure: Failure) -> Result<()> {
         let (error, is_temporary) = error_of(failure);
         self.client.pool.health.failed(&error);

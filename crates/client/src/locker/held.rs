@@ -38,7 +38,7 @@ pub(crate) struct Holder {
 struct State {
     /// With whether each is firm.
     held: BTreeMap<Lock, bool>,
-    /// Locks and places in queues that are not wanted any more, but that owners may still have.
+    /// Locks and queued requests that are not wanted any more, but that owners may still have.
     abandoned: BTreeSet<Lock>,
     /// That of the last request.
     session: Weak<Session>,

@@ -26,7 +26,7 @@ const PIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A pin is renewed so often within its lease.
 const RENEWALS: u32 = 10;
 
-/// Looks after the resumable transactions of one client.
+/// Manages the resumable transactions of one client.
 #[derive(Default)]
 pub(crate) struct Keeper {
     /// How the status names the pin.

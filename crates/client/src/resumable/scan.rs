@@ -163,7 +163,7 @@ impl ResumableScan {
             Request::Many(request) => {
                 let mut request = request.clone();
                 if let Some(border) = border {
-                    // Ranges before the border become empty, and are left out.
+                    // Ranges before the resume key become empty, and are left out.
                     let passed = request.ranges.iter_mut().filter(|(start, _)| start < border);
                     passed.for_each(|(start, _)| *start = border.clone());
                 }

@@ -314,7 +314,7 @@ impl Shared {
         true
     }
 
-    /// After a read has failed: waits before the next one, or returns the error.
+    /// After a read has failed: backs off before the retry, or returns the error.
     pub async fn recover<'a>(
         &'a self,
         source: &Arc<Source>,
@@ -372,7 +372,7 @@ async fn open(client: &Arc<Inner>, options: TxnOptions) -> Result<Arc<Source>> {
     }))
 }
 
-/// Waits before another transaction is tried. Not after overload, which that would add to.
+/// Backs off before another transaction is tried. Not after overload, which that would add to.
 async fn pause(retries: &mut CallRetries<'_>, error: Error) -> Result<()> {
     match error {
         Error::Kv(error @ (KvError::Aborted { .. } | KvError::Unavailable { .. })) => {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{Failure, Outgoing, QUEUE_BYTES, Session};
 use crate::slots::{NoSlot, Purpose, Slot};
 
-/// The most bytes that an operation takes on the wire besides keys and values.
+/// An upper bound of an operation's size on the wire besides keys and values.
 const OVERHEAD: usize = 32;
 
 /// What an operation needs before it is sent.
@@ -82,7 +82,7 @@ impl Session {
     }
 
     async fn wait_for(&self, need: Need, deadline: Instant) -> Result<Admitted<'_>, Failure> {
-        // A caller that is refused at once and retries in a loop has to let other tasks run.
+        // A caller that is refused immediately and retries in a loop has to let other tasks run.
         // Otherwise no slot would ever come back.
         consume_budget().await;
         let slot = match need.slot {

@@ -1,4 +1,4 @@
-//! Holds a session's operations back while callers take their replies.
+//! Batches a session's operations: holds them back while callers take their replies.
 //!
 //! The callers that one message wakes send their next operations within moments. If the first of
 //! these left alone, it would cost every node a message, and every journal node a sync.

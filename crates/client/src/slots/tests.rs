@@ -290,7 +290,7 @@ async fn every_slot_comes_back() {
         let mut tasks = JoinSet::new();
         for _ in 0..400 {
             let purpose = [Purpose::Begin, Purpose::Continue][random.random_range(0..2)];
-            let mut draw = |most| ms(random.random_range(0..most));
+            let mut draw = |limit| ms(random.random_range(0..limit));
             let (arrives, deadline, leaves, work) = (draw(400), draw(300), draw(200), draw(8));
             let (slots, out) = (slots.clone(), out.clone());
             tasks.spawn(async move {

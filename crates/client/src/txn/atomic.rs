@@ -1,4 +1,4 @@
-//! Add, min and max on values that are integers in decimal text.
+//! Atomic add, min and max on values that are integers in decimal text.
 
 use meridian_rpc::KvError;
 use meridian_rpc::v1::session_op::Op;
@@ -26,7 +26,8 @@ pub(crate) fn atomics_unsupported() -> Error {
 }
 
 impl Txn {
-    /// Adds to a value that is a 64-bit integer in decimal text. A missing key counts as 0.
+    /// Atomically adds to a value that is a 64-bit integer in decimal text.
+    /// A missing key counts as 0.
     ///
     /// Concurrent transactions that only add to a key usually do not conflict on it, if each
     /// touches a single range. A transaction that also reads, scans or writes the key conflicts as
@@ -39,19 +40,19 @@ impl Txn {
         self.atomic(key.into(), AtomicOperation::Add, operand).await
     }
 
-    /// Like [`Self::add`], but keeps the lesser number. A missing key gets the operand.
+    /// Like [`Self::add`], but keeps the minimum. A missing key gets the operand.
     pub async fn min(&self, key: impl Into<Key>, operand: i64) -> Result<()> {
         self.atomic(key.into(), AtomicOperation::Min, operand).await
     }
 
-    /// Like [`Self::add`], but keeps the greater number. A missing key gets the operand.
+    /// Like [`Self::add`], but keeps the maximum. A missing key gets the operand.
     pub async fn max(&self, key: impl Into<Key>, operand: i64) -> Result<()> {
         self.atomic(key.into(), AtomicOperation::Max, operand).await
     }
 
     async fn atomic(&self, key: Key, operation: AtomicOperation, operand: i64) -> Result<()> {
         self.check_write(&key, 0)?;
-        self.read_ahead(|ahead| ahead.on_write(&key));
+        self.prefetch(|prefetch| prefetch.on_write(&key));
         let atomic = Op::Atomic(atomic_request(key, operation, operand));
         match self.call(atomic, "changing a number").await {
             Ok(Reply::Atomic(_)) => Ok(()),

@@ -13,9 +13,9 @@ use crate::scan::wrong_answer;
 use crate::session::is_unknown_operation;
 
 impl Txn {
-    /// Lets a value expire that this transaction has written, also with [`Self::add`]. The cluster
-    /// then deletes the key with an ordinary commit, which can be late but never early. Any later
-    /// write of the key cancels the expiry.
+    /// Sets a time to live (TTL) or a lease on a value that this transaction has written, also with
+    /// [`Self::add`]. The cluster then deletes the key with an ordinary commit, which can be late
+    /// but never early. Any later write of the key cancels the expiry.
     ///
     /// # Errors
     /// [`KvError::Invalid`] if the transaction has not set the key, the lease has ended, or the
@@ -36,7 +36,7 @@ impl Txn {
     }
 
     /// Fails unless the key has the value that was committed at this timestamp, and has the commit
-    /// check that again. With the key and token of a [`FencedLock`](crate::FencedLock), the
+    /// validate that. With the key and token of a [`FencedLock`](crate::FencedLock), the
     /// transaction commits only while that lock is held.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! The locks of reads for update, and what a commit says about locks.
 //!
 //! Waiting for a lock helps only before the snapshot is taken. A transaction that the library can
-//! run again therefore never waits while it holds a lock, which could cost both sides a second:
+//! retry therefore never waits while it holds a lock, which could cost both sides a second:
 //!
 //! ```text
 //! first run    wait for a ──> snapshot ──> try b: not free ──> commit: refused at once
@@ -23,24 +23,24 @@ use super::open::TxnState;
 use crate::error::Result;
 use crate::locker::Locker;
 
-/// Most keys that the next run locks before it begins.
+/// The limit of the keys that the next run locks before it begins.
 const MAX_LOCKED_AHEAD: usize = 1_000;
 
 /// How a transaction commits. For SQL engines, and for programs that use a [`Locker`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct CommitOptions {
-    /// Its locks do not hold the commit up. A successful commit may end some of them; the others
+    /// Its locks do not block the commit. A successful commit may end some of them; the others
     /// stay until they are released.
     pub locker: Option<Locker>,
-    /// If another session has locked one of its keys, fail at once instead of waiting. The error is
-    /// a [`Conflict`](crate::KvError::Conflict) with that key and the timestamp zero.
+    /// If another session has locked one of its keys, fail immediately instead of waiting. The
+    /// error is a [`Conflict`](crate::KvError::Conflict) with that key and the timestamp zero.
     pub fails_if_locked: bool,
-    /// No lock holds the commit up. Needs
+    /// No lock blocks the commit. Needs
     /// [`Builder::changes_tables`](crate::Builder::changes_tables) and cluster version 5.
     pub ignores_locks: bool,
-    /// Writes that the owner of their range may repeat on a newer value, instead of reporting a
-    /// conflict. Needs [`Builder::changes_tables`](crate::Builder::changes_tables).
+    /// Commutative writes that the owner of their range may repeat on a newer value, instead of
+    /// reporting a conflict. Needs [`Builder::changes_tables`](crate::Builder::changes_tables).
     pub additions: Vec<Addition>,
     /// Keys that are checked for conflicts only if the owner does so.
     pub addition_reads: Vec<Key>,
@@ -133,7 +133,8 @@ impl Txn {
         let _ = self.lock_keys(keys, LockWait::Together).await;
     }
 
-    /// Goes on without the locks if they cannot be had, because the commit checks the keys anyway.
+    /// Goes on without the locks if they cannot be had, because the commit validates the keys
+    /// anyway.
     async fn lock_keys(&self, keys: BTreeSet<Key>, wait: LockWait) -> Result<()> {
         self.open.check()?;
         let Some(locker) = self.own_locker() else {
@@ -199,7 +200,7 @@ impl Txn {
             let [random, scope] = client
                 .random
                 .with(|rng| [(); 2].map(|()| rng.random_range(1..=u64::MAX)));
-            // Locks of the same session do not hold its commit up.
+            // Locks of the same session do not block its commit.
             let session = given.map_or(random, |given| given.session);
             Locker::new(client, LockerId { session, scope })
         });

@@ -77,10 +77,10 @@ pub(crate) struct TxnState {
     pub(crate) calls: Option<Calls>,
     /// The keys whose additions its commit has repeated.
     pub(crate) repeated_keys: Vec<Key>,
-    /// `None` unless the library runs the transaction again after a conflict.
+    /// `None` unless the library retries the transaction after a conflict.
     pub(crate) run: Option<Run>,
     began: Option<oneshot::Receiver<Result<Reply, Failure>>>,
-    /// The last error after which the whole transaction may be run again.
+    /// The last error after which the whole transaction may be retried.
     pub(super) retryable: Option<KvError>,
     /// The error that ended it. Every later call returns it.
     pub(super) dead: Option<KvError>,
@@ -181,7 +181,7 @@ impl OpenTxn {
     }
 
     /// Turns a failure before the commit into an error, and records whether the transaction has
-    /// ended and can be run again.
+    /// ended and can be retried.
     pub(crate) fn failed(&self, failure: Failure, doing: &str) -> crate::Error {
         let error = match failure {
             // A transaction ends with its session (R1).
@@ -195,7 +195,7 @@ impl OpenTxn {
             Failure::Kv(KvError::TransactionNotFound { txn }) => KvError::Aborted {
                 why: format!("the server has ended transaction {txn}: it was idle for too long or too old"),
             },
-            // The transaction is still open. Running it again would only add to the load.
+            // The transaction is still open. Retrying it would only add to the load.
             Failure::Refused(error) => {
                 self.lock().retryable = None;
                 return crate::Error::Refused(error);

@@ -41,7 +41,7 @@ impl Txn {
     /// [`Self::batch_get_for_update`]. Within [`Client::transact`](crate::Client::transact), later
     /// reads take only free locks.
     ///
-    /// The lock holds others up for a second at most; then the commits decide. There is no lock if
+    /// The lock blocks others for a second at most; then the commits decide. There is no lock if
     /// the user may not write the key, the cluster version is below 3, half of the time until the
     /// deadline has passed, or the client [changes tables](crate::Builder::changes_tables).
     pub async fn get_for_update(&self, key: impl Into<Key>) -> Result<Option<Bytes>> {
@@ -67,7 +67,7 @@ impl Txn {
     pub(super) async fn read(&self, key: Key, for_update: bool) -> Result<Option<Versioned>> {
         check_key(&key)?;
         let is_checked = for_update || self.open.is_serializable;
-        let source = (!is_checked).then(|| self.read_ahead(|ahead| ahead.on_read(&key)));
+        let source = (!is_checked).then(|| self.prefetch(|prefetch| prefetch.on_read(&key)));
         match source.flatten() {
             Some(Source::Fetched(value)) => self.open.check().map(|()| value),
             // Boxed because few reads need it.
@@ -82,7 +82,7 @@ impl Txn {
         let values = self.request_batch(wanted, false).await?;
         let mut found = keys.iter().zip(values.into_iter().map(Versioned::from_proto));
         let first = found.next().and_then(|(_, value)| value);
-        self.read_ahead(|ahead| found.for_each(|(key, value)| ahead.on_fetched(key, value)));
+        self.prefetch(|prefetch| found.for_each(|(key, value)| prefetch.on_fetched(key, value)));
         Ok(first)
     }
 
@@ -177,8 +177,9 @@ impl Txn {
         self.start_scan(request).await?.into_count().await
     }
 
-    /// Lets the commit fail if another transaction has written any key of the range since the
-    /// snapshot, like a scan for update. It reads nothing, so it takes constant time.
+    /// Adds the range to the read set: the commit fails if another transaction has written any key
+    /// of the range since the snapshot, like a scan for update. It reads nothing, so it takes
+    /// constant time.
     pub async fn check_range(&self, range: KeyRange) -> Result<()> {
         let (start, end) = range_to_wire(range);
         let mut request = ScanOptions::default().keys_only().to_request(start, end);

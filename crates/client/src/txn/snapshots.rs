@@ -1,8 +1,8 @@
 //! Several snapshots in one transaction, for SQL engines.
 //!
-//! A commit can check up to 20,000 keys and ranges of 4 MiB from earlier snapshots. Those that are
-//! not written also count as checked reads. The token stays that of the first snapshot, and the age
-//! limit that of the begin.
+//! A commit can validate up to 20,000 keys and ranges of 4 MiB from earlier snapshots. Those that
+//! are not written also count as checked reads. The token stays that of the first snapshot, and the
+//! age limit that of the begin.
 
 use bytes::Bytes;
 use meridian_rpc::v1::session_op::Op;
@@ -12,7 +12,7 @@ use meridian_types::{Key, KeyRange, Timestamp, limits};
 
 use super::{Txn, check_limit};
 use crate::error::Result;
-use crate::read_ahead::ReadAhead;
+use crate::read_ahead::Prefetch;
 use crate::scan::wrong_answer;
 
 impl Txn {
@@ -24,7 +24,7 @@ impl Txn {
     /// Needs [`Builder::changes_tables`](crate::Builder::changes_tables) and cluster version 3:
     /// then [`Self::snapshot`] is set after a read. Otherwise the next read or the commit fails.
     pub async fn refresh(&self, min_start: Timestamp) -> Result<()> {
-        self.read_ahead(ReadAhead::on_range_write);
+        self.prefetch(Prefetch::on_range_write);
         let refresh = Op::Refresh(RefreshRequest {
             min_start: min_start.0,
             only_before_reads: false,
@@ -32,7 +32,7 @@ impl Txn {
         self.post(refresh, "asking for a new snapshot").await
     }
 
-    /// Lets the commit fail if another transaction has written one of these keys or ranges after
+    /// Makes the commit fail if another transaction has written one of these keys or ranges after
     /// `since`. Needs the same as [`Self::refresh`].
     pub async fn check_since(&self, since: Timestamp, keys: Vec<Key>, ranges: Vec<KeyRange>) -> Result<()> {
         self.check_writable()?;

@@ -8,15 +8,16 @@ use meridian_types::{Key, KeyRange};
 
 use super::{Txn, range_to_wire};
 use crate::error::Result;
-use crate::read_ahead::ReadAhead;
+use crate::read_ahead::Prefetch;
 use crate::scan::wrong_answer;
 
 impl Txn {
-    /// Sets a key. Returns when the write is queued; waits only while the queue is full.
+    /// Sets a key. Returns when the write is queued; waits only while the queue is full
+    /// (backpressure).
     pub async fn put(&self, key: impl Into<Key>, value: impl Into<Bytes>) -> Result<()> {
         let (key, value) = (key.into(), value.into());
         self.check_write(&key, value.len())?;
-        self.read_ahead(|ahead| ahead.on_write(&key));
+        self.prefetch(|prefetch| prefetch.on_write(&key));
         let put = v1::PutRequest {
             transaction: Bytes::new(),
             key: key.0,
@@ -29,7 +30,7 @@ impl Txn {
     pub async fn delete(&self, key: impl Into<Key>) -> Result<()> {
         let key = key.into();
         self.check_write(&key, 0)?;
-        self.read_ahead(|ahead| ahead.on_write(&key));
+        self.prefetch(|prefetch| prefetch.on_write(&key));
         let delete = v1::DeleteRequest {
             transaction: Bytes::new(),
             key: key.0,
@@ -42,7 +43,7 @@ impl Txn {
     /// more.
     pub async fn delete_range(&self, range: KeyRange) -> Result<u64> {
         self.check_writable()?;
-        self.read_ahead(ReadAhead::on_range_write);
+        self.prefetch(Prefetch::on_range_write);
         let (start, end) = range_to_wire(range);
         let delete = Op::DeleteRange(v1::DeleteRangeRequest {
             transaction: Bytes::new(),
@@ -63,7 +64,7 @@ impl Txn {
     /// operation yet.
     pub async fn clear_range(&self, range: KeyRange) -> Result<()> {
         self.check_writable()?;
-        self.read_ahead(ReadAhead::on_range_write);
+        self.prefetch(Prefetch::on_range_write);
         let (start, end) = range_to_wire(range);
         let clear = Op::ClearRange(v1::ClearRangeRequest {
             start,

@@ -1,8 +1,8 @@
 //! The task that keeps one call open for all watches of a client, as long as there are any.
 //!
-//! It goes to the next endpoint when the call breaks, or when its server no longer gets further in
-//! the journal: a region that is cut off still answers. From a far endpoint it returns to a near
-//! one as soon as that gets further again.
+//! It fails over to the next endpoint when the call breaks, or when its server no longer advances
+//! in the journal: a region that is cut off still answers. From a far endpoint it fails back to a
+//! near one as soon as that advances again.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,14 +26,14 @@ use crate::pool::Targets;
 use crate::session::describe;
 use crate::transport::Target;
 
-/// How long a server may stand still. Longer than another region needs to take over.
+/// How long a server may stall. Longer than another region needs to take over.
 const MAX_SILENCE: Duration = Duration::from_secs(6);
 /// How long the call stays open without a watch. A next one then finds the server's reader running.
 const LINGER: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_DELAY: Duration = Duration::from_millis(20);
 const MAX_DELAY: Duration = Duration::from_secs(1);
-/// The pause between two attempts to return to a near endpoint.
+/// The pause between two attempts to fail back to a near endpoint.
 const NEAR_CHECK: Duration = Duration::from_secs(3);
 
 /// The way to the task, which starts with the first watch and ends with the client.
@@ -167,7 +167,7 @@ impl Task {
                         return Ended::Unused;
                     }
                     if moved_at.elapsed() >= MAX_SILENCE {
-                        return Ended::Broken(format!("{} gets no further", target.name));
+                        return Ended::Broken(format!("{} makes no progress", target.name));
                     }
                     check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
                 }
@@ -200,7 +200,7 @@ fn ended(endpoint: &str, status: &Status) -> Ended {
     }
 }
 
-/// Returns the index of an endpoint whose server gets further in the journal.
+/// Returns the index of an endpoint whose server advances in the journal.
 async fn wait_for_near(near: &[Target]) -> usize {
     loop {
         sleep(NEAR_CHECK).await;

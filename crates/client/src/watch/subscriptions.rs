@@ -17,7 +17,7 @@ const QUEUE_BATCHES: usize = 1_024;
 const QUEUE_BYTES: usize = 4 << 20;
 /// The memory of a transaction, a write or a range besides its keys and values.
 const OVERHEAD_BYTES: usize = 64;
-/// The most starts and cancellations in one message.
+/// The limit of starts and cancellations in one message.
 const REQUEST_ITEMS: usize = 256;
 
 /// Transactions, and the timestamp through which they are complete.

@@ -48,7 +48,7 @@ async fn scans_are_streamed_in_pages() {
 }
 
 #[tokio::test]
-async fn a_scan_reads_ahead_one_page_and_stops_when_it_is_dropped() {
+async fn a_scan_prefetches_one_page_and_stops_when_it_is_dropped() {
     let cluster = FakeCluster::new();
     cluster.set_page_rows(5);
     let client = filled(&cluster, 1_000).await;

@@ -1,11 +1,12 @@
-//! More operations under way than the server accepts at a time.
+//! More operations in flight than the server accepts.
 
 use std::time::Duration;
 
 use meridian_client::fake::{FakeCluster, Fault};
 use meridian_client::{Client, Error, KvError, RetryBudget, TxnOptions};
 
-/// A client without patience, whose only slot is taken by an operation that is never answered.
+/// A client with a queue timeout of zero, whose only slot is taken by an operation that is never
+/// answered.
 async fn busy(cluster: &FakeCluster, budget: RetryBudget) -> (Client, tokio::task::JoinHandle<()>) {
     cluster.set_operations(1);
     cluster.inject([Fault::Silence]);

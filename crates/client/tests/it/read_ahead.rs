@@ -1,4 +1,4 @@
-//! What a transaction reads when it runs again, after the library has fetched its keys at once.
+//! What a transaction reads when it is retried, after the library has prefetched its keys.
 
 use std::sync::Mutex;
 

@@ -1,4 +1,4 @@
-//! When and how often a transaction runs again.
+//! When and how often a transaction is retried.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

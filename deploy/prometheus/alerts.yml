@@ -249,7 +249,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'the writer of the write-ahead log of {{ $labels.node }} is busy for {{ $value | humanizePercentage }} of the time'
-          cause: 'The disk is near its limit. Groups of records grow first, then commits wait.'
+          cause: 'The disk is near its limit. The batches of group commit grow first, then commits wait.'
           remedy: 'Use a faster disk, or reduce the number of commits.'
       - alert: MeridianJournalRefuses
         expr: 'increase(meridian_journal_refused_messages_total[5m]) > 0'
@@ -345,7 +345,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.node }} has little memory left for SQL, so large statements fail'
-          cause: 'Many large statements run at once, or cursors stay open.'
+          cause: 'Many large statements run concurrently, or cursors stay open.'
           remedy: 'Set meridian.user_memory_limit or meridian.database_memory_limit, or give the node more memory.'
       - alert: MeridianSqlTempFilesFull
         expr: 'meridian_sql_temp_file_bytes > 0.8 * meridian_sql_temp_file_limit_bytes'
@@ -353,7 +353,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.node }} has little room left for temporary files'
-          cause: 'Large sorts, joins or transactions run at once.'
+          cause: 'Large sorts, joins or transactions run concurrently.'
           remedy: 'Set meridian.user_temp_file_limit, or raise settings.sql_temp_bytes.'
       - alert: MeridianSqlSubscriptionFails
         # Any node may run the next attempt. A restart of the publisher passes sooner.
@@ -413,8 +413,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'reads at {{ $labels.node }} reach their deadline'
-          cause: 'A range is not closed far enough: its owner hangs or is unreachable, or this storage node is behind.'
-          remedy: 'Run `kv-cli status`, find the range whose closed time does not advance, and check its owner.'
+          cause: 'The closed timestamp of a range lags: its owner hangs or is unreachable, or this storage node is behind.'
+          remedy: 'Run `kv-cli status`, find the range whose closed timestamp does not advance, and check its owner.'
       - alert: MeridianApplierBusy
         expr: 'rate(meridian_storage_apply_pass_seconds_sum[5m]) > 0.8'
         for: 10m

@@ -1,4 +1,4 @@
-// The rows and statements that conflict, run again and wait most.
+// The rows and statements that conflict, are retried and wait most.
 
 import { query } from "./api.js";
 import { database, databaseChoice, databases } from "./databases.js";
@@ -87,7 +87,7 @@ function reset() {
   confirm("Reset the statistics?", warning, "Reset", async () => {
     await query(RESET_CONTENTION);
     both.refresh();
-    return "The statistics begin anew.";
+    return "The statistics were reset.";
   });
 }
 

@@ -42,7 +42,7 @@ export function redraw() {
   });
 }
 
-/** Children without a key are identified by their place, which absent siblings do not shift. */
+/** Children without a key are identified by their index, which absent siblings do not shift. */
 function* keyed(children, path = "") {
   for (const [index, child] of children.entries()) {
     if (Array.isArray(child)) {

@@ -66,9 +66,9 @@ export function sentence(text) {
 }
 
 /** `a, b, c and 4 more`. */
-export function some(names, most = 3) {
-  if (names.length <= most) return names.join(", ");
-  return `${names.slice(0, most).join(", ")} and ${names.length - most} more`;
+export function some(names, limit = 3) {
+  if (names.length <= limit) return names.join(", ");
+  return `${names.slice(0, limit).join(", ")} and ${names.length - limit} more`;
 }
 
 export function sum(items, value = (item) => item) {

@@ -1,4 +1,4 @@
-// Loads something again and again: one request at a time, and none while the tab is hidden.
+// Polls: one request at a time, and none while the tab is hidden.
 
 import { Failure } from "./api.js";
 import { redraw } from "./dom.js";
@@ -32,7 +32,7 @@ export class Poll {
     this.#intervalMs = typeof intervalMs === "function" ? intervalMs : () => intervalMs;
   }
 
-  /** Loads at once, and from then on. */
+  /** Loads immediately, and from then on. */
   start() {
     if (started.has(this)) return this.resume();
     started.add(this);
@@ -45,7 +45,7 @@ export class Poll {
     this.#abort();
   }
 
-  /** Loads at once, or right after the request in flight. */
+  /** Loads immediately, or right after the request in flight. */
   refresh() {
     if (this.#request) this.#isOutdated = true;
     else this.#run();

@@ -9,7 +9,7 @@ import { act, button, dim, empty, facts, notice, panel, pill } from "./widgets.j
 const TONES = { healthy: "good", degraded: "warn", down: "bad" };
 const SEVERITY = ["down", "degraded", "healthy"];
 /** A region with more nodes than this shows those that are healthy without their names. */
-const MOST_NAMED = 9;
+const MAX_NAMED = 9;
 
 export function regionCards() {
   // Without an answer from the cluster, only `dev` still knows which nodes run.
@@ -42,7 +42,7 @@ function regionCard(name, region, cluster) {
       dim(kind.join(", ")),
       h("div.tools", faults.report && faultButton(name)),
     ),
-    h("ul.nodes", nodes.map((node) => chip(node, nodes.length > MOST_NAMED))),
+    h("ul.nodes", nodes.map((node) => chip(node, nodes.length > MAX_NAMED))),
     cluster && roundTrips(name, cluster),
   );
 }

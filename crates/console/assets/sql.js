@@ -13,7 +13,7 @@ export const polls = [databases];
 
 const REMEMBERED = 20;
 /** Of a script with more statements, only the last results are shown. */
-const MOST_RESULTS = 50;
+const MAX_RESULTS = 50;
 
 let draft = "";
 let editor = null;
@@ -81,7 +81,7 @@ async function run(sql) {
   const clock = setInterval(redraw, 1_000);
   try {
     const answer = await send(sql);
-    const results = answer.results.slice(-MOST_RESULTS).map(withTable);
+    const results = answer.results.slice(-MAX_RESULTS).map(withTable);
     last = { ...answer, sql, results, leftOut: answer.results.length - results.length };
     transaction = answer.transaction;
     if (answer.is_ended || !session) forget();

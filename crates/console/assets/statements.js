@@ -62,7 +62,7 @@ function reset() {
   confirm("Reset the statistics?", warning, "Reset", async () => {
     await query(RESET_STATEMENTS);
     list.refresh();
-    return "The statistics begin anew.";
+    return "The statistics were reset.";
   });
 }
 

@@ -63,7 +63,7 @@ export class Table {
     return h("input.filter", { ...attributes, spellcheck: "false", value: this.#filter, oninput });
   }
 
-  /** Goes to the first page, and sorts anew. */
+  /** Goes to the first page, and sorts again. */
   rewind() {
     this.#page = 0;
     this.#order.clear();

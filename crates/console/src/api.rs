@@ -35,7 +35,7 @@ use crate::overview::Overview;
 use crate::server::Visitor;
 use crate::sql::{Servers, check_name};
 
-/// The longest body of a call with statements, and of any other.
+/// The size limits for the body of a call with statements, and of any other.
 const SQL_BYTES: usize = 1 << 20;
 const BODY_BYTES: usize = 8 << 10;
 /// How the audit log tells these logins from others.

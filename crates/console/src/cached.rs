@@ -1,4 +1,4 @@
-//! A value that all callers share while it is fetched, and for a short time afterwards.
+//! A short-lived cache of one value. Concurrent callers share one fetch (single flight).
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -26,7 +26,7 @@ impl<T: Clone + Send + Sync + 'static> Cached<T> {
         }
     }
 
-    /// The value. Calls `fetch` unless there is a recent one, or one on its way.
+    /// The value. Calls `fetch` unless there is a recent one, or one in flight.
     pub(crate) fn get(&self, fetch: impl FnOnce() -> BoxFuture<'static, T>) -> BoxFuture<'static, T> {
         let mut last = lock(&self.last);
         let is_fresh = |last: &Fetch<T>| last.peek().is_none_or(|(_, at)| at.elapsed() < self.lifetime);
@@ -40,7 +40,7 @@ impl<T: Clone + Send + Sync + 'static> Cached<T> {
         current.map(|(value, _)| value).boxed()
     }
 
-    /// Lets the next caller fetch again.
+    /// Invalidates the value, so that the next caller fetches it.
     pub(crate) fn forget(&self) {
         *lock(&self.last) = None;
     }

@@ -10,16 +10,16 @@ use tokio_util::sync::CancellationToken;
 use crate::failure::{Failure, Kind};
 use crate::lock;
 
-/// The most connections. It is above [`REQUESTS`], so there is always one that may be closed.
+/// The connection limit. It is above [`REQUESTS`], so there is always one that may be evicted.
 pub(crate) const CONNECTIONS: usize = 256;
-/// The most requests that are served at once: of all users, and of one.
+/// The limits of concurrent requests: of all users, and of one.
 const REQUESTS: usize = 128;
 const REQUESTS_OF_A_USER: usize = 24;
 
 /// The open connections, the oldest first.
 ///
-/// Anyone can open one. So beyond the limit, the oldest one is closed that comes from where most of
-/// them come from, unless it serves a user's request.
+/// Anyone can open one. So beyond the limit, the oldest one of the source with the most connections
+/// is evicted, unless it serves a user's request.
 pub(crate) struct Connections {
     limit: usize,
     open: Vec<Weak<Place>>,
@@ -29,7 +29,7 @@ pub(crate) struct Connections {
 /// [`Slot`] another one.
 pub(crate) struct Place {
     source: IpAddr,
-    /// The connection has to end, to make room for another one.
+    /// The connection is evicted, to make room for another one.
     pub(crate) lost: CancellationToken,
 }
 
@@ -62,7 +62,7 @@ impl Connections {
     }
 
     fn victim(&self) -> Option<usize> {
-        // For each source: how many connections may be closed, and the oldest of them.
+        // For each source: how many connections may be evicted, and the oldest of them.
         let mut sources: BTreeMap<IpAddr, (usize, Reverse<usize>)> = BTreeMap::new();
         for (index, place) in self.open.iter().enumerate() {
             if place.strong_count() == 1

@@ -21,8 +21,8 @@ use crate::failure::{Failure, Kind};
 use crate::lock;
 use crate::sql::{Boxes, Pool};
 
-/// The most logins: of all users, and of one. Beyond that, the longest idle one of the user with
-/// the most ends.
+/// The limits of logins: of all users, and of one. Beyond that, the longest idle one of the user
+/// with the most is evicted.
 const LOGINS: usize = 256;
 const LOGINS_OF_A_USER: usize = 32;
 /// A login ends after so long without a request.
@@ -30,7 +30,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// It ends after so long in any case: an open tab polls, so it is never idle.
 const LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 /// How often a login looks for what has been idle for too long.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A user in one browser tab.
 pub(crate) struct Login {
@@ -89,11 +89,11 @@ impl Login {
     }
 
     /// Closes idle sessions, until the login itself has ended.
-    async fn sweep(&self) {
+    async fn reap_idle(&self) {
         let began = Instant::now();
         while self
             .ended
-            .run_until_cancelled(sleep(SWEEP_INTERVAL))
+            .run_until_cancelled(sleep(IDLE_CHECK_INTERVAL))
             .await
             .is_some()
         {
@@ -154,7 +154,7 @@ impl Logins {
         }
         let table = self.table.clone();
         tokio::spawn(async move {
-            login.sweep().await;
+            login.reap_idle().await;
             lock(&table).remove(&key);
         });
         Ok(token)
@@ -173,7 +173,7 @@ impl Logins {
     }
 }
 
-/// The login that has to end before `user` gets another one.
+/// The login that is evicted before `user` gets another one.
 fn victim<'a>(table: &'a Table, user: &str) -> Option<&'a Login> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for login in table.values() {
@@ -235,7 +235,7 @@ mod tests {
             assert!(holds(&logins, &token));
             sleep(IDLE_TIMEOUT / 2).await;
         }
-        sleep(SWEEP_INTERVAL).await;
+        sleep(IDLE_CHECK_INTERVAL).await;
         assert!(!holds(&logins, &token));
     }
 

@@ -23,7 +23,7 @@ use crate::failure::{Failure, Kind};
 const STATUS_LIFETIME: Duration = Duration::from_millis(500);
 /// Reading the names takes whole catalogs.
 const NAMES_LIFETIME: Duration = Duration::from_secs(10);
-/// When further routers are asked. A router waits two seconds for nodes that do not answer.
+/// The delay before the request is hedged. A router waits two seconds for nodes that do not answer.
 const HEDGE_DELAY: Duration = Duration::from_millis(2_500);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -45,7 +45,7 @@ impl Overview {
         }
     }
 
-    /// `has_names`: the borders of ranges and shards name their tables and primary keys.
+    /// `has_names`: the boundaries of ranges and shards name their tables and primary keys.
     pub(crate) async fn get(&self, has_names: bool) -> Result<Bytes, Failure> {
         let (cached, names) = match has_names {
             true => (&self.with_names, Some(self.names.clone())),
@@ -87,7 +87,7 @@ fn no_router(why: &str) -> Failure {
 /// Asks a router for the status, once it is polled.
 type Question = BoxFuture<'static, Result<ClusterStatusResponse, Failure>>;
 
-/// Asks the routers in turn: the next one when one has failed, and twice as many whenever they are
+/// Hedged requests: asks the next router when one has failed, and twice as many whenever they are
 /// late, because all routers of a region may be silent.
 async fn first_status(questions: Vec<Question>) -> Result<ClusterStatusResponse, Failure> {
     let (mut questions, mut further) = (questions.into_iter(), 1);

@@ -114,7 +114,7 @@ pub fn serve(socket: TcpListener, config: Config, shutdown: CancellationToken) -
     })
 }
 
-/// Serves a connection until it ends, is too slow, or has to make room.
+/// Serves a connection until it ends, is too slow, or is evicted.
 async fn connect(server: Arc<Server>, stream: TcpStream, address: IpAddr, place: Arc<Place>) {
     let (is_waiting, changes) = watch::channel(false);
     let lost = place.lost.clone();

@@ -1,4 +1,4 @@
-//! The round trips between regions, from what nodes have measured anyway.
+//! The round-trip times (RTTs) between regions, from what nodes have measured anyway.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Which failures the cluster would survive right now.
+//! Fault tolerance: which failures the cluster would survive right now.
 //!
 //! A failure takes some nodes away, in addition to those that are missing already. The cluster
 //! survives it if the rest meets all of its needs. In doubt, a node does not count: the answer may
@@ -16,7 +16,7 @@ use needs::{Need, Needs};
 
 /// A larger cluster has too many pairs of nodes to try them for every status.
 const MAX_NODES_FOR_PAIRS: usize = 100;
-/// The most reasons of a verdict for each of its two questions.
+/// The limit of a verdict's reasons for each of its two questions.
 const MAX_REASONS: usize = 3;
 /// How many nodes or regions the summary names; it counts the others.
 const MAX_NAMED: usize = 5;
@@ -26,9 +26,11 @@ type Names<'a> = BTreeSet<&'a str>;
 /// What a failure would do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// Whether reads and commits of all keys go on, after a takeover if that is necessary.
+    /// Availability: whether reads and commits of all keys go on, after a takeover if that is
+    /// necessary.
     pub stays_available: bool,
-    /// Whether every acknowledged commit remains, even if the missing disks never return.
+    /// Durability: whether every acknowledged commit remains, even if the missing disks never
+    /// return.
     pub keeps_commits: bool,
     /// Why the cluster does not survive. Empty if it does.
     pub reasons: Vec<String>,
@@ -145,7 +147,7 @@ fn survives_pairs(needs: &Needs<'_>, names: &[&str]) -> bool {
     let survives = |first: &str, second: &str| needs.are_met_without(&Names::from([first, second]));
     let mut firsts = names.iter().enumerate();
     needs.are_met_without(&Names::new())
-        && firsts.all(|(place, first)| names[place..].iter().all(|second| survives(first, second)))
+        && firsts.all(|(index, first)| names[index..].iter().all(|second| survives(first, second)))
 }
 
 /// The names of the failures that are not survived, as `a, b or c`.

@@ -1,4 +1,4 @@
-//! `user` and `role`: who may do what.
+//! `user` and `role`: access control.
 
 use std::os::unix::ffi::OsStrExt;
 

@@ -27,7 +27,7 @@ pub(crate) const DEFAULT_TIMEOUT_S: &str = "10";
 /// The Meridian shell and its one-shot commands.
 ///
 /// Results go to standard output, everything else to standard error. Exit codes: 0 success, 1
-/// refused or failed, 2 wrong usage, 3 conflict (nothing was applied: run it again), 4 unavailable,
+/// refused or failed, 2 wrong usage, 3 conflict (nothing was applied: retry), 4 unavailable,
 /// 5 outcome unknown.
 #[derive(Debug, Parser)]
 #[command(name = "kv-cli", version, max_term_width = 100)]
@@ -66,7 +66,7 @@ pub struct Global {
     /// Use TLS, and trust servers with a certificate of this certificate authority (CA).
     #[arg(long, global = true, env = "MERIDIAN_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// Your certificate. Its common name is the user.
+    /// Your client certificate. Its common name is the user.
     #[arg(
         long,
         global = true,
@@ -78,8 +78,8 @@ pub struct Global {
     /// The private key of your certificate.
     #[arg(long, global = true, env = "MERIDIAN_CERT_KEY", value_name = "FILE")]
     pub cert_key: Option<PathBuf>,
-    /// A directory that `meridian cert` has filled: the authority, and your certificate if it is
-    /// there.
+    /// A directory that `meridian cert` has filled: the CA certificate, and your certificate if it
+    /// is there.
     #[arg(long, global = true, env = "MERIDIAN_CERTS", value_name = "DIR")]
     pub certs: Option<PathBuf>,
     /// The user. Without a certificate, the password comes from MERIDIAN_PASSWORD or the profile,
@@ -120,11 +120,11 @@ pub enum Action {
     },
     /// Set a key.
     Put(Put),
-    /// Add to the integer that is the value of a key. A missing key counts as 0.
+    /// Atomically add to the integer that is the value of a key. A missing key counts as 0.
     Add(Atomic),
-    /// Set a key to the lesser of its integer and another one.
+    /// Atomically set a key to the minimum of its integer and another one.
     Min(Atomic),
-    /// Set a key to the greater of its integer and another one.
+    /// Atomically set a key to the maximum of its integer and another one.
     Max(Atomic),
     /// Delete keys, all in one transaction.
     Del {
@@ -155,7 +155,7 @@ pub enum Action {
     },
     /// Print the transactions that change the keys of a range, in commit order, until ^C.
     Watch(Watch),
-    /// Show when a key expires. Exit code 1 if it does not.
+    /// Show the time to live (TTL) of a key. Exit code 1 if it does not expire.
     Ttl {
         /// The key, taken literally.
         key: OsString,
@@ -165,7 +165,8 @@ pub enum Action {
     Lease(LeaseAction),
     /// Wait for a lock with a fencing token, and hold it while a program runs or until ^C.
     Lock(Lock),
-    /// Wait until this process is the leader, and stay so while a program runs or until ^C.
+    /// Leader election: wait until this process is the leader, and stay so while a program runs or
+    /// until ^C.
     Elect(Elect),
     /// Show the fencing token and the value of a leader, or of the holder of a lock.
     Leader {
@@ -179,7 +180,7 @@ pub enum Action {
     Import(Import),
     /// Export the records of one snapshot to a file.
     Export(Export),
-    /// Move a database from PostgreSQL into the cluster while it is in use.
+    /// Migrate a database from PostgreSQL into the cluster online, by logical replication.
     ///
     /// It reports what is unsupported, copies schema and rows, and returns when the cluster has
     /// caught up. The cluster keeps following the source until --cutover or --abandon. After ^C or
@@ -209,8 +210,8 @@ pub enum Action {
     /// Show the key ranges: their keys, owners and regions, their lead, and how far each region
     /// lags.
     Ranges,
-    /// Cut and heal links between regions, kill and restart nodes and regions. Works only with a
-    /// cluster that `dev` runs.
+    /// Inject faults: cut and heal links between regions, kill and restart nodes and regions. Works
+    /// only with a cluster that `dev` runs.
     ///
     /// Messages on a cut link arrive after it is healed. The connections of clients are never cut.
     Fault(Fault),
@@ -228,10 +229,10 @@ pub enum Action {
     Split(Border),
     /// Merge a range into the one before it.
     Merge(Border),
-    /// Move all ranges and clients out of a region before maintenance, and back afterwards.
+    /// Drain a region: move all ranges and clients out before maintenance, and back afterwards.
     #[command(subcommand)]
     Region(RegionAction),
-    /// Remove nodes. `meridian serve --join` adds them.
+    /// Decommission nodes. `meridian serve --join` adds them.
     #[command(subcommand)]
     Node(NodeAction),
     /// Let exactly the adjudicators of the configuration own ranges, after you have added or
@@ -263,12 +264,12 @@ pub enum Action {
     /// Add users, change their passwords and permissions.
     #[command(subcommand)]
     User(UserAction),
-    /// Group permissions that several users need.
+    /// Manage roles: groups of permissions that several users need.
     #[command(subcommand)]
     Role(RoleAction),
     /// Run a command in its own transaction, and show where its time went, step by step.
     Trace(Trace),
-    /// Measure how fast single puts and gets are.
+    /// Measure the latency and throughput of single puts and gets.
     Bench(Bench),
     /// Print the script with which a Unix shell completes commands and options.
     Completions {

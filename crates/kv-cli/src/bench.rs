@@ -53,7 +53,7 @@ pub async fn bench(client: &Client, args: &Bench, printer: &mut Printer) -> Resu
     run.is_stopped.store(true, Ordering::Relaxed);
     run.clients.close();
     let deleted = interrupt.stops(async {
-        // A put that is still under way would bring its key back.
+        // A put that is still in flight would bring its key back.
         run.clients.wait().await;
         delete(
             client,

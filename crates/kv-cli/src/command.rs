@@ -26,7 +26,7 @@ const BENCH_TIME: Duration = Duration::from_secs(3);
 pub enum Command {
     /// Begin a transaction.
     Begin {
-        /// Check all reads at commit.
+        /// Validate all reads at commit.
         serializable: bool,
         /// Refuse writes.
         read_only: bool,
@@ -45,7 +45,7 @@ pub enum Command {
     Get {
         /// The key.
         key: Key,
-        /// Lock it, and check it at commit.
+        /// Lock it, and validate it at commit.
         for_update: bool,
     },
     /// Set one key.
@@ -106,9 +106,9 @@ pub enum Command {
     ChangeRanges(RangeChange),
     /// Change the key ranges, and wait until the change is complete.
     CompleteChange(RangeChange),
-    /// Split or merge ranges at a place in a table.
+    /// Split or merge ranges at a boundary in a table.
     ChangeAtRow {
-        /// The place.
+        /// The boundary.
         row: TableRow,
         /// Otherwise it is a merge.
         is_split: bool,

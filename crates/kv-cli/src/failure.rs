@@ -15,7 +15,7 @@ pub enum Code {
     Failed = 1,
     /// The command is malformed.
     Usage = 2,
-    /// The transaction was aborted, for example by a conflict. Nothing was applied: run it again.
+    /// The transaction was aborted, for example by a conflict. Nothing was applied: retry it.
     Conflict = 3,
     /// The cluster cannot do it now.
     Unavailable = 4,

@@ -18,7 +18,7 @@ pub use find::TableRow;
 pub struct KeyNames(meridian_sql_gateway::KeyNames);
 
 impl KeyNames {
-    /// The names for the borders in a status. Reads nothing unless one lies in a table.
+    /// The names for the boundaries in a status. Reads nothing unless one lies in a table.
     pub async fn of(client: &Client, nodes: &[NodeStatus]) -> Self {
         Self(meridian_sql_gateway::KeyNames::of(client, nodes).await)
     }
@@ -34,7 +34,7 @@ impl KeyNames {
         escape(name.as_ref().map_or(key, String::as_bytes))
     }
 
-    /// The reason for an automatic change, with the name of the border that it has made.
+    /// The reason for an automatic change, with the name of the boundary that it has made.
     pub(crate) fn in_reason(&self, reason: &str, nodes: &[NodeStatus]) -> String {
         let named = borders(nodes).find_map(|key| {
             let (before, after) = reason.split_once(&format!(" at {}: ", NumberedKey(key)))?;

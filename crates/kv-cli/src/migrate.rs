@@ -33,7 +33,7 @@ use crate::shell::remark;
 
 const RECONNECT_AFTER: Duration = Duration::from_secs(2);
 
-/// Runs the command. Once it has reached both servers, it outlasts their outages.
+/// Runs the command. Once it has reached both servers, it retries through their outages.
 pub(crate) async fn migrate(
     args: &Migrate,
     global: &Global,

@@ -1,4 +1,4 @@
-//! Calculates the shortest latency of commits and reads that the delays between regions allow.
+//! Calculates the minimum latency of commits and reads that the delays between regions allow.
 //! Measurements are compared with it.
 
 use std::collections::{BTreeMap, BTreeSet};

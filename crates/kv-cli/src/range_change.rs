@@ -43,7 +43,7 @@ pub(crate) async fn complete(client: &Client, change: &RangeChange, limit: Durat
     })
 }
 
-/// The split or merge at a place in a table.
+/// The split or merge at a boundary in a table.
 pub(crate) async fn at_row(client: &Client, row: &TableRow, is_split: bool) -> Result<RangeChange, Failure> {
     let key = row.key(client).await?;
     match is_split {

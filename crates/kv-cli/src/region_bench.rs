@@ -1,5 +1,5 @@
 //! `bench` in the shell: measures reads and commits from each region, in ranges with owners in each
-//! region, and compares them with the least time that the delays between regions allow.
+//! region, and compares them with the minimum latency that the delays between regions allow.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -95,7 +95,7 @@ struct Measurement {
     targets: Vec<Target>,
 }
 
-/// Measures every combination one after another, each for `time`, with one operation under way.
+/// Measures every combination one after another, each for `time`, with one operation in flight.
 /// Deletes its keys at the end, also after ^C or a failure.
 pub async fn measure(
     clients: &BTreeMap<String, Client>,
@@ -283,7 +283,7 @@ async fn lead(client: &Client, measurement: &Measurement) -> Option<Duration> {
         .max()
 }
 
-/// The least latencies, if the cluster runs in one process. Any other cluster does not know its
+/// The minimum latencies, if the cluster runs in one process. Any other cluster does not know its
 /// delays.
 async fn min_latency(client: &Client, regions: &[String]) -> Option<MinLatency> {
     let report = client.inject_fault("show", "").await.ok()?;

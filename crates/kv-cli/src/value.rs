@@ -30,17 +30,17 @@ impl Source {
 
     /// All bytes, a final line break included.
     pub(crate) async fn read(&self) -> Result<Vec<u8>, Failure> {
-        let (mut value, most) = (Vec::new(), MAX_VALUE_BYTES as u64 + 1);
+        let (mut value, limit) = (Vec::new(), MAX_VALUE_BYTES as u64 + 1);
         let (name, read) = match self {
             Self::StandardInput => (
                 "standard input".to_owned(),
-                tokio::io::stdin().take(most).read_to_end(&mut value).await,
+                tokio::io::stdin().take(limit).read_to_end(&mut value).await,
             ),
             Self::File(path) => {
                 let read = async {
                     tokio::fs::File::open(path)
                         .await?
-                        .take(most)
+                        .take(limit)
                         .read_to_end(&mut value)
                         .await
                 };

@@ -1,4 +1,4 @@
-//! `meridian cert`: creates an authority, and certificates for nodes and users.
+//! `meridian cert`: creates a certificate authority (CA), and certificates for nodes and users.
 //!
 //! ```text
 //! certs/ca.crt      the authority: every machine and client needs it

@@ -120,7 +120,7 @@ pub enum CertCommand {
         /// Where the certificates are.
         #[command(flatten)]
         place: CertArgs,
-        /// For how many days it is valid.
+        /// Its validity, in days.
         #[arg(long, default_value_t = AUTHORITY_DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
     },
@@ -131,7 +131,8 @@ pub enum CertCommand {
         /// Where the certificates are.
         #[command(flatten)]
         place: CertArgs,
-        /// Further names and addresses at which it is reached, besides that in the configuration.
+        /// Further host names and IP addresses (subject alternative names), besides that in the
+        /// configuration.
         #[arg(long, value_delimiter = ',')]
         host: Vec<String>,
         /// For a node that joins a running cluster: the others accept this certificate from any
@@ -142,7 +143,7 @@ pub enum CertCommand {
         /// --join stays anyway.
         #[arg(long)]
         forget_hosts: bool,
-        /// For how many days it is valid.
+        /// Its validity, in days.
         #[arg(long, default_value_t = CERTIFICATE_DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
     },
@@ -153,7 +154,7 @@ pub enum CertCommand {
         /// Where the certificates are.
         #[command(flatten)]
         place: CertArgs,
-        /// For how many days it is valid.
+        /// Its validity, in days.
         #[arg(long, default_value_t = CERTIFICATE_DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
     },
@@ -213,7 +214,7 @@ pub struct ServeArgs {
     /// Number of worker threads. Default: one per core.
     #[arg(long, env = "MERIDIAN_THREADS")]
     pub threads: Option<NonZeroUsize>,
-    /// How many seconds the services may take to stop. After that the process ends anyway, with
+    /// The timeout of a graceful shutdown, in seconds. After that the process ends anyway, with
     /// exit code 1.
     #[arg(
         long,
@@ -248,17 +249,17 @@ pub struct InitArgs {
     /// Copy this file to the configuration's path if there is no configuration yet.
     #[arg(long, env = "MERIDIAN_TEMPLATE", value_name = "FILE")]
     pub template: Option<PathBuf>,
-    /// Use TLS, and create the authority, the certificates of the nodes and that of the first
-    /// administrator. This is the default for a new cluster that other machines can reach. A
-    /// cluster that exists already accepts both kinds of connections until you set `mode =
-    /// "required"`.
+    /// Use TLS, and create the certificate authority (CA), the certificates of the nodes and that
+    /// of the first administrator. This is the default for a new cluster that other machines can
+    /// reach. A cluster that exists already accepts both TLS and plaintext connections until you
+    /// set `mode = "required"`.
     #[arg(long, conflicts_with = "insecure")]
     pub secure: bool,
     /// Do not use TLS: everyone who reaches a node can read and change everything.
     #[arg(long)]
     pub insecure: bool,
-    /// Succeed when there is nothing left to create. For scripts and containers that run `init` at
-    /// every start.
+    /// Be idempotent: succeed when there is nothing left to create. For scripts and containers that
+    /// run `init` at every start.
     #[arg(long)]
     pub if_needed: bool,
 }

@@ -81,7 +81,7 @@ const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
 const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
 const RAISE_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A running embedded cluster. Dropping it stops everything at once, like a crash, and loses
+/// A running embedded cluster. Dropping it stops everything immediately, like a crash, and loses
 /// nothing that was acknowledged. [`Self::shutdown`] stops it cleanly, which makes the next start
 /// faster.
 pub struct Cluster {

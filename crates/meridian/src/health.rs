@@ -1,4 +1,4 @@
-//! `grpc.health.v1`: answers whether the process is alive and whether it can do its work.
+//! `grpc.health.v1`: the liveness and the readiness of the process.
 //!
 //! | service | SERVING when |
 //! |---|---|
@@ -146,7 +146,7 @@ impl Health for NodeHealth {
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
 
-    /// Sends the status at once and after each change. A service that does not exist is
+    /// Sends the status immediately and after each change. A service that does not exist is
     /// SERVICE_UNKNOWN, as the health protocol requires.
     async fn watch(
         &self,

@@ -214,7 +214,7 @@ fn create_certificates(loaded: &Loaded, options: &InitOptions, report: &mut Repo
     Ok(())
 }
 
-/// Writes the file in one step: after a crash it is complete or missing.
+/// Writes the file atomically: after a crash it is complete or missing.
 fn copy_template(template: &Path, config: &Path, report: &mut Report) -> Result<(), Error> {
     let text = std::fs::read_to_string(template).map_err(|source| Error::Io {
         what: "read the template",

@@ -16,8 +16,7 @@ const MIB: u64 = 1 << 20;
 
 /// The memory of an idle process.
 const IDLE_BYTES: u64 = 32 * MIB;
-/// What a storage node needs besides its caches: the tables that its engine has not written to disk
-/// yet.
+/// What a storage node needs besides its caches: the memtables that its engine has not flushed yet.
 const STORAGE_BYTES: u64 = 64 * MIB;
 /// One in this many bytes is reserved for what no setting limits: calls in progress, and a journal
 /// node's index of record positions.
@@ -101,7 +100,7 @@ pub struct Process<'a> {
 /// The result of [`fit`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fitted {
-    /// The most that the process can use, with every limit reached.
+    /// The peak memory of the process, with every limit reached.
     pub max_bytes: u64,
     /// The settings that were lowered below their defaults: service, name, value.
     pub lowered: Vec<(Role, &'static str, u64)>,

@@ -8,7 +8,7 @@
 //! 2. into the directory of each node: `CLUSTER_ID` with the new id.
 //!
 //! The stored data keeps the id under which it was written, because rewriting it could not be done
-//! in one step; nodes name the new id in their calls. An interrupted run is finished by running the
+//! atomically; nodes name the new id in their calls. An interrupted run is finished by running the
 //! command again: until then, directories without the file's id are refused.
 
 use std::path::{Path, PathBuf};

@@ -63,7 +63,7 @@ pub struct NodeStart<'a> {
     pub clock: SharedClock,
     /// How it calls other nodes.
     pub network: Network,
-    /// Who may do what. `None`: everyone may do everything.
+    /// The access control. `None`: everyone has full access.
     pub access: Option<Access>,
     /// The node's certificates, for its status.
     pub tls: Option<TlsStatus>,
@@ -363,12 +363,12 @@ impl Node {
         stop_all(&self.services).await;
     }
 
-    /// Makes the node refuse new work and report itself as not ready, before it stops.
+    /// Drains the node: makes it refuse new work and report itself as not ready, before it stops.
     pub fn drain(&self) {
         self.draining.cancel();
     }
 
-    /// Cancels all services at once, without waiting for any of them.
+    /// Cancels all services immediately, without waiting for any of them.
     pub fn cancel(&self) {
         self.draining.cancel();
         for running in &self.services {

@@ -20,7 +20,7 @@ use crate::status::TlsStatus;
 pub struct Security {
     /// Its certificates.
     pub tls: Arc<NodeTls>,
-    /// Who may do what.
+    /// Its access control.
     pub access: Access,
     /// Whether everyone must use TLS.
     pub mode: TlsMode,
@@ -154,7 +154,7 @@ pub(crate) fn is_loopback(address: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-/// Warns that everyone who reaches the node may do everything.
+/// Warns that everyone who reaches the node has full access.
 pub(crate) fn warn_if_open(config: &Path, node: &NodeSection, listen: &str, mode: Option<TlsMode>) {
     if is_loopback(listen) {
         return;

@@ -218,9 +218,9 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
     ended
 }
 
-/// The maximum age of a client's connection: a random 75 to 100 % of the configured age, so that
-/// the processes of a cluster do not all renew theirs at once. Nodes without the router role have
-/// no limit: their callers are other nodes, which check their connections themselves.
+/// The maximum age of a client's connection: 75 to 100 % of the configured age. The jitter keeps
+/// the processes of a cluster from all renewing theirs at the same time. Nodes without the router
+/// role have no limit: their callers are other nodes, which check their connections themselves.
 fn max_connection_age(node: &NodeSection, seed: u64) -> Option<Duration> {
     let age = Duration::from_millis(node.settings.router.max_connection_age_ms);
     let part = StdRng::seed_from_u64(seed).random_range(0.75..=1.0);

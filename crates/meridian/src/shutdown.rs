@@ -32,7 +32,7 @@ pub fn watch_signals(shutdown: &CancellationToken, timeout: Duration) -> io::Res
     Ok(())
 }
 
-/// Waits until the process has to end at once, and returns the reason.
+/// Waits until the process has to end immediately, and returns the reason.
 async fn must_exit(shutdown: &CancellationToken, mut signals: [Signal; 2], timeout: Duration) -> String {
     tokio::select! {
         () = next(&mut signals) => shutdown.cancel(),

@@ -99,7 +99,7 @@ pub async fn shrink(release: &Release) -> Result<(), Error> {
             Err(why) => waiting.pause(why).await,
         }
     };
-    // All at once, so that no data moves to a node that leaves next.
+    // All together, so that no data moves to a node that leaves next.
     loop {
         let (mut left, mut reasons) = (Vec::new(), Vec::new());
         for node in surplus {

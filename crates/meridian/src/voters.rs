@@ -1,8 +1,9 @@
 //! Keeps the first voters of a cluster, the journal nodes that it was created with, as they were.
 //! Only the log of a stream changes its voters afterwards (R32).
 //!
-//! Majorities of two different sets need not overlap: two empty disks beside one old one would
-//! commit a second history. So the first set is recorded three times, and any other is refused:
+//! Quorums of two different sets need not intersect: two empty disks and one old one would commit a
+//! second history (split brain). So the first set is recorded three times, and any other is
+//! refused:
 //!
 //! | record | refuses |
 //! |---|---|
@@ -44,7 +45,7 @@ pub(crate) fn is_new(file: &File) -> bool {
     cluster.id.is_none() || !(is_recorded || file.nodes.iter().any(|node| node.disk_id.is_some()))
 }
 
-/// The first voters of an existing cluster that the file gives no disk, with their places.
+/// The first voters of an existing cluster that the file gives no disk, with their indexes.
 pub(crate) fn without_disk(file: &File) -> impl Iterator<Item = (usize, &NodeSection)> {
     file.nodes.iter().enumerate().filter(|(_, node)| {
         let is_awaited = is_new(file) || file.cluster.unregistered.contains(&node.name);

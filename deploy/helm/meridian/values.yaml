@@ -53,7 +53,7 @@ subscriptionSecret: ""
 tls:
   # Without TLS, everyone who reaches a pod can read and change everything.
   enabled: true
-  # The chart creates an authority at the installation, and renews the certificates at each upgrade.
+  # The chart creates a CA at the installation, and renews the certificates at each upgrade.
   days: 365
   # Or name Secrets of your own with ca.crt, tls.crt and tls.key, as cert-manager writes them, and set
   # `clusterId`. The nodes' certificate needs the DNS names CLUSTER_ID.meridian.internal,

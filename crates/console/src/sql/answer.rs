@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// The most bytes of all rows, columns and notices of an answer.
+/// The size limit of all rows, columns and notices of an answer.
 const ANSWER_BYTES: usize = 4 << 20;
 /// What a value, a column or a row counts besides its text.
 const OVERHEAD_BYTES: usize = 24;
@@ -120,7 +120,7 @@ pub(super) struct Collector {
     answer: Answer,
     /// The result whose tag has not come yet.
     current: Option<ResultSet>,
-    /// The most rows of each result.
+    /// The row limit of each result.
     row_limit: usize,
     room_bytes: usize,
     omitted_results: u64,

@@ -19,7 +19,7 @@ use crate::failure::{Failure, Kind};
 use crate::lock;
 use crate::logins::{Login, random_name};
 
-/// The most sessions of a login.
+/// The session limit of a login.
 const SESSIONS: usize = 4;
 const ROWS: usize = 1_000;
 /// Frees the locks of a transaction whose tab is gone.
@@ -170,7 +170,7 @@ impl Boxes {
         })
     }
 
-    /// Returns the session's name. The longest idle one may have to end for it.
+    /// Returns the session's name. The longest idle one may be evicted for it.
     fn add(&self, session: Session) -> Result<String, Failure> {
         let name = random_name()?;
         let mut all = lock(&self.0);

@@ -19,11 +19,11 @@ use tokio_util::sync::CancellationToken;
 use super::answer::{Answer, Collector, Column, Note, Row, Transaction};
 use crate::failure::{Failure, Kind};
 
-/// The most that is kept of a value or of an error.
+/// A value or an error is truncated to this size.
 const VALUE_BYTES: usize = 64 << 10;
 /// Enough for the description of the most columns with the longest names.
 const DESCRIPTION_BYTES: usize = 1 << 20;
-/// The server forgets a wish to cancel that comes before it has begun the statement.
+/// The server ignores a cancel request that comes before it has begun the statement.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(100);
 const TEXT_OID: u32 = 25;
 const NO_COPY: &str = "the console cannot send files; use \\copy in psql, or INSERT";
@@ -288,7 +288,7 @@ fn columns(mut body: &[u8]) -> Vec<Column> {
     let mut columns = Vec::new();
     for _ in 0..body.try_get_u16().unwrap_or_default() {
         let name = take_string(&mut body);
-        // The table and the column, the type, and its size, modifier and format.
+        // The table and the column, the type, and its size, typmod and format.
         let Some((&[_, _, _, _, _, _, a, b, c, d, ..], rest)) = body.split_first_chunk::<18>() else {
             break;
         };

@@ -14,14 +14,14 @@ use crate::failure::Failure;
 use crate::lock;
 use crate::logins::Login;
 
-/// How many statements run at once, and how many sessions are kept.
+/// How many statements run concurrently, and how many sessions are kept.
 const SESSIONS: usize = 3;
 const ROWS: usize = 5_000;
 /// For a statement, with the wait for its turn.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// An open session counts against connection limits, and keeps its database from being dropped.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The pages read the values, and no function of a user may stand in for one of the system.
+/// The pages read the values, and no function of a user may shadow a built-in one.
 const SETTINGS: &[(&str, &str)] = &[
     // The statistics leave out what sessions with this name read from system views.
     ("application_name", "meridian console"),

@@ -10,7 +10,8 @@ use super::{Findings, Severity, answering};
 use crate::status::{figure, services};
 use crate::text::utc;
 
-/// By how much the loss may exceed the archive's interval before it is a warning, and a problem.
+/// By how much the archive lag may exceed the archive's interval before it is a warning, and a
+/// problem.
 const BEHIND: Duration = Duration::from_secs(30);
 const FAR_BEHIND: Duration = Duration::from_secs(300);
 /// A shorter retention is over before most mistakes are noticed.

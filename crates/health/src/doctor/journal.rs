@@ -1,4 +1,4 @@
-//! Checks the journal: whether every stream has a majority of its replicas, and one to spare.
+//! Checks the journal: whether every stream has a quorum of its replicas, and one to spare.
 
 use std::collections::{BTreeMap, BTreeSet};
 

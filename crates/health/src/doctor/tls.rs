@@ -8,7 +8,7 @@ use meridian_client::proto::NodeStatus;
 use super::{Findings, Severity, answering};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long before its end a certificate is worth a warning, and when it is a problem.
+/// How long before its expiry a certificate is worth a warning, and when it is a problem.
 const EXPIRES_SOON: Duration = Duration::from_secs(30 * DAY.as_secs());
 const EXPIRES_NOW: Duration = Duration::from_secs(3 * DAY.as_secs());
 
@@ -71,7 +71,8 @@ fn authorities(found: &mut Findings, nodes: &[NodeStatus]) {
     }
 }
 
-/// How serious an end is, and when it comes, if that is soon. `expires`: seconds since 1970, or 0.
+/// How serious an expiry is, and when it comes, if that is soon. `expires`: seconds since 1970, or
+/// 0.
 fn near_end(node: &NodeStatus, expires: u64) -> Option<(Severity, String)> {
     let left = Duration::from_secs(expires).saturating_sub(Duration::from_nanos(node.clock_latest));
     let severity = match left {

@@ -352,9 +352,9 @@ fn coverage<'a>(replicas: Vec<&Replica<'a>>, lack: impl Fn(&str) -> String) -> V
         }
     }
     let (mut seen, mut needs) = (BTreeSet::new(), Vec::new());
-    for (place, (start, holders)) in parts.iter().enumerate() {
+    for (index, (start, holders)) in parts.iter().enumerate() {
         if seen.insert(holders) {
-            let keys = match (start.is_empty(), parts.get(place + 1)) {
+            let keys = match (start.is_empty(), parts.get(index + 1)) {
                 (true, None) => "the keys".to_owned(),
                 (true, Some((end, _))) => format!("the keys before {}", NumberedKey(end)),
                 (false, None) => format!("the keys from {} on", NumberedKey(start)),

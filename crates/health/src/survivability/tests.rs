@@ -28,8 +28,8 @@ fn after(names: &str, change: Change) -> Vec<NodeStatus> {
 }
 
 fn check(names: &str, cases: &[(Change, &str)]) {
-    for (place, (change, expected)) in cases.iter().enumerate() {
-        assert_eq!(fatal_losses(&after(names, *change)), *expected, "case {place}");
+    for (index, (change, expected)) in cases.iter().enumerate() {
+        assert_eq!(fatal_losses(&after(names, *change)), *expected, "case {index}");
     }
 }
 

@@ -30,7 +30,7 @@ pub enum ArchiveAction {
     Export(Export),
     /// Accept that the moments in the archive's gaps are lost, which ends the alarm about them.
     AcceptGaps(Source),
-    /// Let the files expire that a deleted fork has kept.
+    /// Release the pin of a deleted fork, so that the files that it has kept can expire.
     Unpin {
         /// The id of the fork, as `archive list` shows it.
         fork: String,
@@ -113,11 +113,11 @@ pub struct Restore {
     /// The database of the tables.
     #[arg(long, value_name = "NAME", requires = "table")]
     pub database: Option<String>,
-    /// Into a new embedded cluster in this directory. Run it again to continue.
+    /// Into a new embedded cluster in this directory. Run it again to resume.
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Into the new cluster of this configuration, instead of `meridian init`. Run it again to
-    /// continue.
+    /// resume.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// With --config: only this node's directory.
@@ -132,7 +132,7 @@ pub struct Restore {
     /// Into the running cluster, with this unused prefix in place of --prefix.
     #[arg(long, value_name = "PREFIX", requires = "prefix")]
     pub into: Option<OsString>,
-    /// With --into: continue an interrupted restore.
+    /// With --into: resume an interrupted restore.
     #[arg(long, conflicts_with_all = ["data", "config"])]
     pub resume: bool,
 }
@@ -143,14 +143,14 @@ pub struct Check {
     /// Which archive.
     #[command(flatten)]
     pub source: Source,
-    /// Compare this moment, which the cluster must still hold. By default the present, for which
-    /// the check waits.
+    /// Compare this moment, which must be within the cluster's retention. By default the present,
+    /// for which the check waits.
     #[arg(long, value_name = "MOMENT", value_parser = moment)]
     pub at: Option<Moment>,
     /// How many random ranges of keys to compare, of about a megabyte each.
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..))]
     pub sample: u16,
-    /// Compare all keys. This must end before the cluster forgets the moment.
+    /// Compare all keys. This must end before the moment leaves the cluster's retention.
     #[arg(long, conflicts_with = "sample")]
     pub all: bool,
 }

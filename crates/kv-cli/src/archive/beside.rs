@@ -12,7 +12,7 @@ use super::{failed, public, warn_of_expiries, with_prefix};
 use crate::failure::Failure;
 use crate::shell::remark;
 
-/// The most keys of one transaction, and about its most bytes.
+/// The limits of one transaction: in keys, and roughly in bytes.
 const BATCH: (usize, usize) = (4_096, 2 << 20);
 /// How many keys of an interrupted run are read at a time.
 const COMPARED_ROWS: u64 = 256;

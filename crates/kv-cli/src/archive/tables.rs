@@ -14,7 +14,7 @@ use crate::shell::remark;
 
 const FIRST_DATABASE: &str = "meridian";
 
-/// The definitions of the whole database, and the rows of these tables. Tables that they refer to
+/// The catalog of the whole database, and the rows of these tables. Tables that they refer to
 /// come with them, so that all foreign keys hold. So do the tables of layers that are not folded
 /// yet, if one of them is needed: a layer cannot be divided.
 pub(super) async fn keys(

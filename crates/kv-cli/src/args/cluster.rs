@@ -19,12 +19,12 @@ pub struct Wait {
 /// `split` and `merge`.
 #[derive(Clone, Debug, Args)]
 pub struct Border {
-    /// The first key of the range after the border.
+    /// The first key of the range after the boundary.
     pub key: OsString,
     /// KEY names a table of SQL: TABLE, SCHEMA.TABLE or DATABASE.SCHEMA.TABLE.
     #[arg(long)]
     pub table: bool,
-    /// With --table: the first values of a primary key. Without them, the border is the beginning
+    /// With --table: the first values of a primary key. Without them, the boundary is the beginning
     /// of the table.
     #[arg(value_name = "VALUE", requires = "table", allow_negative_numbers = true)]
     pub values: Vec<String>,
@@ -118,7 +118,8 @@ pub enum RegionAction {
 /// `node`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum NodeAction {
-    /// Remove a node for good, whether it runs or not. It hands over its work and data, and stops.
+    /// Remove a node permanently, whether it runs or not. It hands over its work and data, and
+    /// stops.
     ///
     /// It is refused unless other nodes are ready to take over. The command waits until the node is
     /// removed. The name cannot be used again.

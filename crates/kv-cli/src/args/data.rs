@@ -19,7 +19,8 @@ pub struct Put {
     /// Store the value as it is, even if it is `-` or begins with `@`.
     #[arg(long)]
     pub literal: bool,
-    /// Delete the key after this time, unless it is written again: seconds, or 500ms, 5m, 2h, 30d.
+    /// Time to live: delete the key after this time, unless it is written again: seconds, or 500ms,
+    /// 5m, 2h, 30d.
     #[arg(long, value_parser = ttl, conflicts_with = "lease")]
     pub ttl: Option<Duration>,
     /// Delete the key when this lease ends, unless it is written again.
@@ -124,7 +125,8 @@ pub struct Bench {
     #[arg(long, default_value = "5", value_parser = seconds)]
     pub time: Duration,
     /// Measure reads and commits from each region in ranges with owners in each region. With a
-    /// cluster that `dev` runs, also show the least time that its delays allow. Uses one client.
+    /// cluster that `dev` runs, also show the minimum latency that its delays allow. Uses one
+    /// client.
     #[arg(long, conflicts_with_all = ["clients", "keys", "value_bytes"])]
     pub by_region: bool,
     /// The number of keys to write and read: bench/0.RUN, bench/1.RUN and so on. They are deleted

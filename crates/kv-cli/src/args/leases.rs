@@ -14,11 +14,12 @@ pub(crate) const LOCK_TTL: Duration = Duration::from_secs(10);
 pub enum LeaseAction {
     /// Create a lease, and print its id. Attach keys with put --lease.
     Grant {
-        /// It ends unless it is renewed within this time: seconds, or 5m, 2h, 30d.
+        /// Time to live: the lease ends unless it is renewed within this time: seconds, or 5m, 2h,
+        /// 30d.
         #[arg(value_parser = ttl)]
         ttl: Duration,
     },
-    /// Begin a new period of a lease.
+    /// Renew a lease once.
     Renew {
         /// The lease.
         #[arg(value_parser = lease_id)]
@@ -74,7 +75,8 @@ pub struct Elect {
 /// What `lock` and `elect` have in common.
 #[derive(Clone, Debug, Args)]
 pub struct Holding {
-    /// How long it lasts after this process has died: seconds (10 by default), or 5m, 2h, 30d.
+    /// Time to live: how long it lasts after this process has died: seconds (10 by default), or 5m,
+    /// 2h, 30d.
     #[arg(long, value_parser = ttl)]
     pub ttl: Option<Duration>,
     /// A program to run meanwhile, after `--`. It gets MERIDIAN_FENCING_TOKEN and MERIDIAN_LEASE,

@@ -54,7 +54,7 @@ pub struct Claim {
     pub key: Key,
     /// The value of the key meanwhile.
     pub value: Vec<u8>,
-    /// The period of its lease.
+    /// The time to live of its lease.
     pub ttl: Duration,
     /// Wait while it is held. Only a claim without a value can do otherwise.
     pub waits: bool,

@@ -13,12 +13,12 @@ use meridian_types::ClusterVersion;
 use crate::failure::{Code, Failure};
 use crate::text::escape;
 
-/// A place in a table, as an operator names it.
+/// A range boundary in a table, as an operator names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableRow {
     /// `table`, `schema.table` or `database.schema.table`, without quotes.
     pub table: String,
-    /// The first values of a primary key. Without any, the place is the beginning of the table.
+    /// The first values of a primary key. Without any, the boundary is the beginning of the table.
     pub values: Vec<String>,
 }
 
@@ -27,7 +27,7 @@ fn failed(what: &str) -> Failure {
 }
 
 impl TableRow {
-    /// The key of the place.
+    /// The key of the boundary.
     pub(crate) async fn key(&self, client: &Client) -> Result<Bytes, Failure> {
         let catalog = read_catalog(client, 0).await?;
         let in_first = self.table.strip_prefix("meridian.");

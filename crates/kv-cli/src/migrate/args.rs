@@ -18,7 +18,8 @@ pub struct Migrate {
     /// The empty database in Meridian. By default: `meridian`, at port 5433 of the endpoint's host.
     #[arg(long, value_name = "URL")]
     pub to: Option<String>,
-    /// Only report what is unsupported or in the way. Exit code 1 if the migration cannot begin.
+    /// Only report what is unsupported or blocks the migration. Exit code 1 if the migration cannot
+    /// begin.
     #[arg(long, group = "step")]
     pub check: bool,
     /// Finish, after you have stopped the source's writers: compare checksums, advance sequences,
@@ -82,7 +83,7 @@ impl Migrate {
             Some(url) => parse("--to", url)?,
             None => parse(
                 "--endpoint",
-                &beside(endpoints.first().map_or("", String::as_str)),
+                &default_target(endpoints.first().map_or("", String::as_str)),
             )?,
         };
         complete(&mut target, credentials);
@@ -101,7 +102,7 @@ fn parse(what: &str, url: &str) -> Result<Conninfo, Failure> {
 }
 
 /// The first database, on the host of an endpoint.
-fn beside(endpoint: &str) -> String {
+fn default_target(endpoint: &str) -> String {
     let address = endpoint.rsplit("://").next().unwrap_or(endpoint);
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     format!("postgres://{host}:5433/meridian")
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_target_is_beside_the_endpoint_and_a_password_goes_only_with_its_user() {
+    fn the_target_is_on_the_endpoints_host_and_a_password_goes_only_with_its_user() {
         let credentials = Credentials {
             ca: Some("ca.crt".into()),
             certificate: None,

@@ -1,4 +1,4 @@
-//! The report: what is in the way of a migration, and what Meridian lacks.
+//! The report: what blocks a migration, and what Meridian lacks.
 
 use meridian_sql_types::SqlError;
 use serde_json::{Map, Value};

@@ -114,7 +114,7 @@ fn still_written(sign: &str) -> Failure {
         .advise(STILL_FOLLOWING)
 }
 
-/// Counts the rows, and adds their hashes: a sum needs no order, and unlike XOR it notices pairs of
+/// Counts the rows, and adds their hashes: a sum is commutative, and unlike XOR it notices pairs of
 /// equal rows.
 fn checksum_query(table: &Relation) -> String {
     format!(
@@ -164,7 +164,7 @@ async fn compare(source: &Server, target: &Server, relations: &[Relation]) -> Re
         .advise(STILL_FOLLOWING))
 }
 
-/// Fills the materialized views that are filled in the source.
+/// Refreshes the materialized views that are populated in the source.
 async fn refresh_views(source: &Server, target: &Server) -> Result<(), Failure> {
     let query = "SELECT schemaname, matviewname, ispopulated FROM pg_matviews";
     let is_filled = |view: &&Row| view.is_true(2);

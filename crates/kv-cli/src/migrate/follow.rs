@@ -1,4 +1,4 @@
-//! Waits for the subscription, and shows how far it is.
+//! Waits for the subscription, and shows its progress.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -65,7 +65,7 @@ pub(super) async fn copy(
     }
 }
 
-/// Waits until the target has all that the source has committed so far.
+/// Waits until the target has caught up with all that the source has committed so far.
 pub(super) async fn catch_up(source: &Server, target: &Server, name: &str) -> Result<(), Failure> {
     // With a transaction id this writes a commit record, so that even an idle source sends a later
     // position. Asynchronous commits may be ahead of `pg_current_wal_lsn`.
@@ -91,8 +91,8 @@ pub(super) async fn catch_up(source: &Server, target: &Server, name: &str) -> Re
     }
 }
 
-/// The bytes of WAL before a position that the subscription has not confirmed. It confirms only
-/// what it has committed.
+/// The lag: the bytes of WAL before an LSN that the subscription has not confirmed. It confirms
+/// only what it has committed.
 async fn lag(source: &Server, name: &str, position: &str) -> Result<u64, Failure> {
     // PostgreSQL 12 lacks `wal_status`.
     let query = format!(

@@ -1,4 +1,4 @@
-//! What a migration remembers: an empty schema in the target, with a comment in JSON.
+//! The state of a migration: an empty schema in the target, with a comment in JSON.
 
 use std::collections::BTreeSet;
 

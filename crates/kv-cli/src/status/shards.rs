@@ -1,4 +1,4 @@
-//! The shards in `status`: how much each storage node holds, and which replicas are on their way.
+//! The shards in `status`: how much each storage node holds, and which replicas are being copied.
 
 use std::io;
 
@@ -20,7 +20,7 @@ pub(super) fn print(printer: &mut Printer, nodes: &[NodeStatus], names: &KeyName
     }
     match copy_rows(nodes, names).as_slice() {
         [] => Ok(()),
-        rows => printer.columns(Some("\nshards on their way"), &COPY_COLUMNS, rows),
+        rows => printer.columns(Some("\nshards being copied"), &COPY_COLUMNS, rows),
     }
 }
 

@@ -27,7 +27,7 @@ pub struct Import {
     /// Records per transaction.
     #[arg(long, default_value_t = DEFAULT_BATCH, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     pub batch: u64,
-    /// Transactions that run at the same time.
+    /// The number of concurrent transactions.
     #[arg(long, default_value_t = DEFAULT_PARALLEL, value_parser = clap::value_parser!(u64).range(1..=256))]
     pub parallel: u64,
 }

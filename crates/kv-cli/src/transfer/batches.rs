@@ -20,7 +20,7 @@ const BATCH_BYTES: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) records: Vec<Record>,
-    /// Those to set aside.
+    /// The bad ones, for `--skip-errors`.
     pub(super) rejected: Vec<Problem>,
     bytes: usize,
 }

@@ -1,11 +1,11 @@
-//! `import`: writes the records of a file in batches, several transactions at a time.
+//! `import`: writes the records of a file in batches, with concurrent transactions.
 //!
 //! ```text
 //!   file ── a thread reads and parses ──> bounded queue of batches ── up to N transactions ──> acknowledged in order
 //! ```
-//! The acknowledged records are always the first ones of the file, so a failed import can continue
-//! after them. Two batches with the same key never run at the same time, so the last record of a
-//! key wins.
+//! The acknowledged records are always the first ones of the file, so a failed import can resume
+//! after them. Two batches with the same key never run concurrently, so the last record of a key
+//! wins.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -129,7 +129,7 @@ struct Writer<'a> {
     tables: Tables,
 }
 
-/// A transaction under way.
+/// A transaction in flight.
 struct Sent {
     keys: BTreeSet<Key>,
     records: u64,

@@ -2,7 +2,7 @@
 //!
 //! A cluster accepts them from any writer until it has a catalogue, and from none afterwards. So
 //! they go only into a cluster without tables, and the keys that make SQL nodes act on the others
-//! are written last: the tables appear complete or not at all.
+//! are written last: the tables appear atomically.
 
 use std::collections::BTreeMap;
 

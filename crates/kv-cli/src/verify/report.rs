@@ -17,7 +17,7 @@ use crate::text::{escape, grouped};
 
 /// Every pass finds the same again. It is printed again after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(600);
-/// The most findings that are remembered for that.
+/// The limit of findings that are remembered for that.
 const MAX_REMEMBERED: usize = 100_000;
 
 #[derive(Default)]

@@ -22,8 +22,8 @@ impl File {
     /// The founders, in the order of [`Self::nearest`].
     pub(crate) fn nearest_founders(&self, node: &NodeSection) -> Vec<NodeName> {
         let (nearest, mut founders) = (self.nearest(Role::Journal, node), self.founders());
-        let place = |name: &NodeName| nearest.iter().position(|other| other == name);
-        founders.sort_by_cached_key(|name| place(name).unwrap_or(usize::MAX));
+        let index = |name: &NodeName| nearest.iter().position(|other| other == name);
+        founders.sort_by_cached_key(|name| index(name).unwrap_or(usize::MAX));
         founders
     }
 
@@ -70,9 +70,9 @@ impl File {
             file.nodes.push(section);
         }
         // The router shows the nodes in this order.
-        let place = |node: &NodeSection| self.nodes.iter().position(|other| other.name == node.name);
+        let index = |node: &NodeSection| self.nodes.iter().position(|other| other.name == node.name);
         file.nodes
-            .sort_by_cached_key(|node| place(node).unwrap_or(usize::MAX));
+            .sort_by_cached_key(|node| index(node).unwrap_or(usize::MAX));
         file
     }
 }

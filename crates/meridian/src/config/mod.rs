@@ -85,7 +85,7 @@ pub struct ClusterSection {
     /// Default: none, and such passwords are refused.
     #[serde(default)]
     pub subscription_key_file: Option<PathBuf>,
-    /// Encrypted connections and logins. Default: none.
+    /// TLS and authentication. Default: none.
     #[serde(default)]
     pub tls: Option<TlsSection>,
     /// The audit log. Default: none.

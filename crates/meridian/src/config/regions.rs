@@ -12,8 +12,8 @@ pub enum RegionKind {
     /// Has all roles: clients read and write there.
     #[default]
     Active,
-    /// Has a journal node only: the third vote, which lets either of two active regions continue
-    /// without the other.
+    /// Has a journal node only: the third vote of the quorum, which lets either of two active
+    /// regions continue without the other.
     Witness,
 }
 

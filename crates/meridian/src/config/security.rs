@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-/// `[cluster.tls]`: encrypted connections and logins. Without this section, everyone who reaches a
-/// node may do everything.
+/// `[cluster.tls]`: encryption and authentication. Without this section, everyone who reaches a
+/// node has full access.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsSection {
@@ -16,7 +16,7 @@ pub struct TlsSection {
     /// the configuration file.
     #[serde(default = "default_dir")]
     pub dir: PathBuf,
-    /// The authorities that sign the certificates of users. Default: `ca.crt`.
+    /// The certificate authorities (CAs) that sign the certificates of users. Default: `ca.crt`.
     #[serde(default)]
     pub user_ca: Option<PathBuf>,
 }

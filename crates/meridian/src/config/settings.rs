@@ -17,7 +17,7 @@ pub struct AgreedSettings {
     /// The largest clock error to work with. A node whose clock may be further off takes no new
     /// transactions; a timestamp further ahead is refused (R20). Milliseconds.
     pub max_clock_error_ms: u64,
-    /// How far ahead a lease reaches. When an owner is lost, writes to its ranges stop for about
+    /// The duration of an owner's lease. When an owner is lost, writes to its ranges stop for about
     /// this long. Milliseconds.
     pub lease_ms: u64,
     /// How far in the future commits are placed (R16): `{ fixed = { ms = 0 } }`, the default, or
@@ -26,7 +26,8 @@ pub struct AgreedSettings {
     /// the commits in flight. With a sufficient lead reads do not wait, and each commit takes at
     /// least the lead.
     pub lead: Lead,
-    /// How long old versions are kept; the newest version of a key is always kept. Seconds.
+    /// The MVCC retention: how long old versions are kept; the newest version of a key is always
+    /// kept. Seconds.
     pub retention_s: u64,
     /// When ranges move, split and merge by themselves.
     pub balance: Balance,
@@ -143,8 +144,8 @@ pub struct ServiceSettings {
     /// it, so set it if nodes share a machine. Default: the memory of the machine, container or
     /// `ulimit`.
     pub memory_bytes: Option<u64>,
-    /// The most that the temporary files of SQL may take, in bytes; 0: none are used. Default: a
-    /// quarter of the free space of their disk, and at most 16 GiB.
+    /// The size limit of the temporary files to which SQL spills, in bytes; 0: nothing spills.
+    /// Default: a quarter of the free space of their disk, and at most 16 GiB.
     pub sql_temp_bytes: Option<u64>,
     /// The settings of the role `journal`.
     pub journal: meridian_journal::Config,

@@ -34,8 +34,8 @@ impl Cluster {
         self.inner.place(text)
     }
 
-    /// Cuts links: what is sent over them arrives only after they are healed. The links of clients
-    /// are not affected.
+    /// Cuts links, as in a network partition: what is sent over them arrives only after they are
+    /// healed. The links of clients are not affected.
     ///
     /// # Errors
     /// If the target is a node: it has no link of its own.
@@ -51,8 +51,8 @@ impl Cluster {
         self.inner.set_links(place, false)
     }
 
-    /// Kills all running nodes of the target at once, and returns when they have stopped. Unlike
-    /// with [`Cluster::kill`], nothing that they do while they stop reaches another region.
+    /// Kills all running nodes of the target simultaneously, and returns when they have stopped.
+    /// Unlike with [`Cluster::kill`], nothing that they do while they stop reaches another region.
     ///
     /// # Errors
     /// If the target is a link.

@@ -32,7 +32,8 @@ pub struct Options {
     /// The settings with which the sessions of these clients begin, unless their database, their
     /// role or they themselves give other values. They are not stored in the directory.
     pub sql_settings: Vec<(String, String)>,
-    /// Serve other processes with TLS, and only users who log in. Clients in this process need not.
+    /// Serve other processes with TLS, and require authentication. Clients in this process need
+    /// neither.
     pub secure: bool,
     /// Seed for all randomness. `None`: a random seed.
     pub seed: Option<u64>,
@@ -100,8 +101,8 @@ impl Options {
         self.sql_setting("meridian.read_committed", "on")
     }
 
-    /// Serves other processes with TLS, and only users who log in. The certificates are created in
-    /// the data directory: see [`Cluster::certificates`](super::Cluster::certificates).
+    /// Serves other processes with TLS, and requires authentication. The certificates are created
+    /// in the data directory: see [`Cluster::certificates`](super::Cluster::certificates).
     #[must_use]
     pub fn secure(mut self) -> Self {
         self.secure = true;

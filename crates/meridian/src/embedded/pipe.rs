@@ -12,13 +12,13 @@ use super::links::OneWayLink;
 /// How much each end may write before its first byte arrives. HTTP/2 does not send more without an
 /// acknowledgement, so a larger buffer would waste memory.
 const BUFFER_BYTES: usize = 256 << 10;
-/// The most bytes that travel as one chunk.
+/// The maximum size of a chunk.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The most chunks in transit in one direction.
+/// The limit of chunks in flight in one direction.
 const MAX_CHUNKS: usize = 1_024;
 
 /// Connects two ends. `there` is the link from the first to the second, `back` the opposite one.
-/// Each token breaks the connection at once, as when the machine at one end dies.
+/// Each token breaks the connection immediately, as when the machine at one end dies.
 pub(super) fn connect(there: OneWayLink, back: OneWayLink, breaks: [CancellationToken; 2]) -> (Io, Io) {
     let (near, near_far) = tokio::io::duplex(BUFFER_BYTES);
     let (far, far_near) = tokio::io::duplex(BUFFER_BYTES);

@@ -1,7 +1,7 @@
 //! A timer that wakes tasks to within a tenth of a millisecond.
 //!
-//! The runtime's timers have steps of a millisecond and round up. For a commit that crosses two
-//! links this would add 2 ms that no real link costs.
+//! The runtime's timers have a resolution of a millisecond and round up. For a commit that crosses
+//! two links this would add 2 ms that no real link costs.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;

@@ -262,14 +262,14 @@ mod tests {
 
     #[test]
     fn an_unread_pipe_blocks_no_caller_and_its_queue_is_bounded() {
-        for (length, most) in [(5, QUEUE_LINES), (1 << 20, QUEUE_BYTES >> 20)] {
+        for (length, limit) in [(5, QUEUE_LINES), (1 << 20, QUEUE_BYTES >> 20)] {
             let reader = Arc::new((Mutex::new(false), Condvar::new()));
             let output = Output::start(Stuck(reader.clone())).unwrap();
             // One more than the queue holds: the line that is being written.
             let taken = (0..QUEUE_LINES + 10).filter(|_| output.push(vec![b'.'; length]));
             let taken = taken.count();
             assert!(
-                (most..=most + 1).contains(&taken),
+                (limit..=limit + 1).contains(&taken),
                 "{taken} lines of {length} bytes"
             );
             output.flush();

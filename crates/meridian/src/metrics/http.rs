@@ -25,7 +25,7 @@ use crate::security::Security;
 
 const PATH: &str = "/metrics";
 const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
-/// The number of connections served at once. More have to wait.
+/// The limit of concurrent connections. More have to wait.
 const CONNECTIONS: usize = 4;
 /// A connection carries one request, which must be answered in this time.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -140,7 +140,8 @@ async fn answer(
     }
 }
 
-/// Asks for a user and password, which Prometheus and browsers can send, if nobody can read along.
+/// Asks for a user and password, which Prometheus and browsers can send, if the connection is
+/// encrypted.
 fn refuse(error: &KvError, is_encrypted: bool) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(format!("{error}\n"))));
     let is_denied = error.reason() == "PERMISSION_DENIED";

@@ -169,7 +169,7 @@ fn member(name: String, status: &ClusterStatusResponse) -> Identity {
 }
 
 /// The pods after the first whose volumes may hold a node. While there is one, a new cluster could
-/// be a second one beside a cluster that is merely down.
+/// cause a split brain with one that is merely down.
 async fn not_known_empty(release: &Release) -> Vec<String> {
     let check = async |pod: &String| {
         let address = format!("{pod}.{}:{EMPTY_PORT}", release.domain);

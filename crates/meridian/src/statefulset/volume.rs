@@ -76,7 +76,7 @@ impl NodeDir {
         }
     }
 
-    /// Gives it the name of `other`, which has the same parent, in one durable step.
+    /// Renames it to `other`, which has the same parent, atomically and durably.
     pub(super) fn rename(&self, other: &Self) -> Result<(), Error> {
         let parent = self.0.parent().unwrap_or(Path::new("."));
         std::fs::rename(&self.0, &other.0)

@@ -1,4 +1,4 @@
-//! A process refuses work before it exceeds its memory limit.
+//! A process sheds load before it exceeds its memory limit.
 
 use std::fs;
 use std::net::TcpListener;

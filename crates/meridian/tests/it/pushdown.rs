@@ -1,4 +1,4 @@
-//! Queries give the same answers whether storage nodes or the executor do their work.
+//! Queries give the same answers with and without pushdown to the storage nodes.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -132,7 +132,7 @@ async fn explained(client: &Client, query: &str, label: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_are_the_same_beside_own_writes() {
+async fn answers_are_the_same_with_own_writes() {
     let (_dir, cluster, address) = start().await;
     connect(address, "meridian")
         .await
@@ -316,7 +316,7 @@ async fn answers_are_the_same_across_the_borders_of_shards() {
         let expected = answer(&whole, query).await;
         assert_eq!(answer(&divided, query).await, expected, "{query}");
     }
-    // The rows that storage nodes keep to themselves are counted too.
+    // The rows that storage nodes do not send are counted too.
     for query in [
         "SELECT sum(weight) FROM parcel WHERE weight < 0",
         "SELECT max(sent) FROM parcel",

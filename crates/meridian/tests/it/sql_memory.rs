@@ -18,7 +18,7 @@ struct Capped {
 }
 
 impl Capped {
-    /// Without temporary files.
+    /// Without spilling.
     async fn start(mib: u64) -> Self {
         Self::spilling(mib, 0).await
     }

@@ -5,7 +5,7 @@ use crate::text::escape;
 /// How many characters of a file a message quotes.
 const EXCERPT_CHARS: usize = 40;
 
-/// A place in a file. Both numbers start at 1, and the column counts characters.
+/// A position in a file. Both numbers start at 1, and the column counts characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     /// The line.
@@ -17,7 +17,7 @@ pub struct Place {
 impl Place {
     pub(super) const START: Self = Self { line: 1, column: 1 };
 
-    /// The place after `text`, which begins here. A line ends with `\r\n`, `\r` or `\n`.
+    /// The position after `text`, which begins here. A line ends with `\r\n`, `\r` or `\n`.
     pub(super) fn after(mut self, text: &[u8]) -> Self {
         let mut previous = 0;
         for &byte in text {
@@ -105,13 +105,13 @@ pub(super) fn excerpt(text: impl AsRef<[u8]>) -> String {
 
 /// The first of some names, for a message.
 pub(super) fn listed(names: &[impl AsRef<str>]) -> String {
-    const MOST: usize = 12;
+    const LIMIT: usize = 12;
     let shown: Vec<_> = names
         .iter()
-        .take(MOST)
+        .take(LIMIT)
         .map(|name| excerpt(name.as_ref()))
         .collect();
-    match names.len().saturating_sub(MOST) {
+    match names.len().saturating_sub(LIMIT) {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),
     }

@@ -41,7 +41,7 @@ impl<'a> Window<'a> {
         self.place
     }
 
-    /// The place of a byte of the window.
+    /// The line and column of a byte of the window.
     pub(super) fn place_of(&self, offset: usize) -> Place {
         match &self.bytes()[..offset] {
             [b'\n', rest @ ..] if self.after_return => self.place.after(rest),

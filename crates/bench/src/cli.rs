@@ -36,11 +36,12 @@ pub enum Action {
     Compare(CompareArgs),
     /// Run the same SQL statements on Meridian and PostgreSQL, in turns.
     Sql(SqlArgs),
-    /// Measure how soon watchers get a put, and how much they slow puts down, beside etcd.
+    /// Measure how soon watchers get a put, and how much they slow puts down, compared with etcd.
     Watch(WatchArgs),
     /// Offer a system up to ten times its peak load, and measure how it recovers.
     Overload(OverloadArgs),
-    /// Measure one client of Meridian, beside the least time that the disk and the network allow.
+    /// Measure one client of Meridian, compared with the minimum latency that the disk and the
+    /// network allow.
     Floors(MinimumArgs),
     /// Measure what Meridian costs as it grows: ranges, nodes, keys, open transactions, log.
     Scale(ScaleArgs),

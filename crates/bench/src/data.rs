@@ -12,7 +12,7 @@ use crate::load::Failure;
 use crate::system::{Client, ClientOptions, Region, Regions, Row, System};
 use crate::workload::{DataSize, bank, keys};
 
-/// Clients that load data at the same time.
+/// Clients that load data in parallel.
 pub const LOADERS: usize = 8;
 
 /// Loads all users and accounts.

@@ -29,7 +29,7 @@ pub struct LoadOptions {
     pub generators: Generators,
     /// The number of clients in each region.
     pub clients: usize,
-    /// How long the clients run before the measurement.
+    /// The warm-up before the measurement.
     pub warm_up: Duration,
     /// How long the measurement takes.
     pub length: Duration,
@@ -78,7 +78,7 @@ struct Times {
     rate: Option<f64>,
 }
 
-/// Runs clients in all of these regions at the same time.
+/// Runs clients in all of these regions concurrently.
 ///
 /// # Errors
 /// Clients cannot connect. Operations that fail are counted in the summary.
@@ -108,7 +108,7 @@ pub async fn measure(
     Ok(run(system, by_region, times, timer).await)
 }
 
-/// Runs all workers at the same time.
+/// Runs all workers concurrently.
 async fn run(
     system: &dyn System,
     by_region: Vec<RegionWorkers>,

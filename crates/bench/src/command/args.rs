@@ -47,13 +47,13 @@ pub struct CommonArgs {
 #[derive(Clone, Debug, Args)]
 pub struct RoundsArgs {
     /// Numbers of clients in each region, with a measurement for each number. In an open loop: the
-    /// most operations in flight.
+    /// limit of operations in flight.
     #[arg(long, value_delimiter = ',', default_value = "1,16,64,256", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub clients: Vec<u32>,
     /// Length of each round of a measurement.
     #[arg(long, default_value = "8", value_parser = seconds)]
     pub seconds: Duration,
-    /// How long clients run before each round.
+    /// The warm-up before each round.
     #[arg(long, default_value = "2", value_parser = seconds_or_zero)]
     pub warm_up: Duration,
     /// Rounds of each measurement. The systems take turns.
@@ -62,7 +62,7 @@ pub struct RoundsArgs {
 }
 
 impl RoundsArgs {
-    /// The most clients of a measurement.
+    /// The largest number of clients of a measurement.
     pub fn most_clients(&self) -> usize {
         self.clients.iter().max().copied().unwrap_or_default() as usize
     }

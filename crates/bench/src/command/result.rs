@@ -39,7 +39,7 @@ pub struct WorkloadResult {
     pub p99_ms: f64,
     /// The 99.9th percentile.
     pub p999_ms: f64,
-    /// How often a transaction ran again because of a conflict. `None` if there were no
+    /// How often a transaction was retried because of a conflict. `None` if there were no
     /// transactions.
     pub aborts_per_commit: Option<f64>,
     /// Operations that failed. They are not part of any other figure.

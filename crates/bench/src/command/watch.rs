@@ -44,7 +44,7 @@ pub struct WatchArgs {
     /// Length of each round of a measurement.
     #[arg(long, default_value = "2", value_parser = seconds)]
     pub seconds: Duration,
-    /// How long clients run before each round.
+    /// The warm-up before each round.
     #[arg(long, default_value = "0.5", value_parser = seconds_or_zero)]
     pub warm_up: Duration,
     /// Rounds of each measurement.

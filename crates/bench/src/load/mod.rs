@@ -26,7 +26,7 @@ pub(crate) use record::{count_error, latency_histogram, record_latency};
 /// The result of an operation that succeeded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Success {
-    /// How often it ran again because of a conflict.
+    /// How often it was retried because of a conflict.
     pub aborts: u64,
     /// Whether it was a transaction, which can have conflicts.
     pub is_transaction: bool,

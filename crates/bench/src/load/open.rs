@@ -1,5 +1,6 @@
 //! Open loop: operations arrive at a fixed rate. Latency counts from when an operation was due, so
-//! a stall shows in all operations that were due meanwhile, and not only in the few in flight.
+//! a stall shows in all operations that were due meanwhile, and not only in the few in flight (no
+//! coordinated omission).
 //!
 //! Arrivals are numbered, and the number determines the time. Each worker takes the next number,
 //! waits for its time and runs the operation. So no queue grows while the system falls behind: the

@@ -12,7 +12,7 @@ use super::{Event, Failure, Sink};
 /// Workers share this many locked summaries: few enough to need little memory, and enough that
 /// workers rarely wait for each other.
 const SHARDS: usize = 16;
-/// The most error messages that are counted separately.
+/// The limit of error messages that are counted separately.
 const MAX_MESSAGES: usize = 20;
 /// Significant digits of a latency.
 const DIGITS: u8 = 3;
@@ -52,7 +52,7 @@ pub struct Summary {
     pub operations: u64,
     /// Transactions that committed.
     pub commits: u64,
-    /// How often transactions ran again because of a conflict.
+    /// How often transactions were retried because of a conflict.
     pub aborts: u64,
     /// Operations that failed.
     pub errors: u64,
@@ -99,7 +99,7 @@ impl Summary {
         self.latencies.value_at_quantile(quantile) as f64 / 1e3
     }
 
-    /// How often a transaction ran again on average. `None` if there were no transactions.
+    /// How often a transaction was retried on average. `None` if there were no transactions.
     pub fn aborts_per_commit(&self) -> Option<f64> {
         (self.commits > 0).then(|| self.aborts as f64 / self.commits as f64)
     }

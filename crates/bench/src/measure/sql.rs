@@ -27,7 +27,7 @@ pub struct SqlLoad {
     pub number: u32,
     /// The number of clients in each region.
     pub clients: usize,
-    /// How long the clients run before the measurement.
+    /// The warm-up before the measurement.
     pub warm_up: std::time::Duration,
     /// How long the measurement takes.
     pub length: std::time::Duration,
@@ -55,7 +55,7 @@ pub async fn load_tables(system: &dyn System, size: SqlSize) -> Result<()> {
     system.maintain().await
 }
 
-/// Runs clients in all of these regions at the same time.
+/// Runs clients in all of these regions concurrently.
 ///
 /// # Errors
 /// Clients cannot connect, or prepare their statements.
@@ -92,7 +92,7 @@ struct SqlClient {
 
 /// Why an operation did not succeed.
 enum Problem {
-    /// It can run again.
+    /// It can be retried.
     Conflict,
     Failure(Failure),
 }

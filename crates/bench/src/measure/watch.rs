@@ -20,7 +20,7 @@ use crate::load::{
 use crate::system::{Client, ClientOptions, Region, System, WatchedValues};
 use crate::workload::keys;
 
-/// The keys that are put, and so the most watchers.
+/// The keys that are put, and so the limit of watchers.
 pub const KEYS: u32 = 10_000;
 /// The length of a put's number.
 const DIGITS: usize = 20;
@@ -43,7 +43,7 @@ pub struct WatchLoad {
     pub value_bytes: usize,
     /// Chooses keys and values.
     pub seed: u64,
-    /// How long the clients run before the measurement.
+    /// The warm-up before the measurement.
     pub warm_up: Duration,
     /// How long the measurement takes.
     pub length: Duration,

@@ -22,7 +22,7 @@ pub struct StartOptions {
     pub dir: PathBuf,
     /// The delays between regions.
     pub regions: Regions,
-    /// The most clients that will be connected at a time, in each region.
+    /// The maximum number of concurrent clients in each region.
     pub max_clients: usize,
     /// Where the server programs are.
     pub programs: Programs,
@@ -35,7 +35,7 @@ pub struct StartOptions {
 pub struct MeridianOptions {
     /// Where the second and all later ranges start. The active nodes own the ranges in turn.
     pub range_starts: &'static [&'static str],
-    /// What storage nodes keep versions in. `None` leaves the choice to them.
+    /// The storage engine. `None` leaves the choice to the storage nodes.
     pub engine: Option<String>,
     /// Settings of each node, and of the cluster where they begin with `cluster.`.
     pub settings: Vec<String>,
@@ -113,7 +113,7 @@ pub trait Client: Send + Sync {
     fn scan(&self, from: Bytes, to: Bytes, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, Failure>>;
 
     /// Runs an interactive transaction: reads the keys one after the other, and then writes the
-    /// computed values. Runs it again after a conflict, and returns the number of conflicts.
+    /// computed values. Retries it after a conflict, and returns the number of conflicts.
     fn update<'a>(
         &'a self,
         keys: &'a [Bytes],

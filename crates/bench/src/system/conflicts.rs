@@ -1,4 +1,5 @@
-//! Retries after conflicts, with the delays and the deadline of Meridian's client library.
+//! Retries after conflicts, with the exponential backoff and the deadline of Meridian's client
+//! library.
 
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ impl ConflictRetries {
         Ok(())
     }
 
-    /// Counts a conflict whose retry starts at once.
+    /// Counts a conflict whose retry starts immediately.
     ///
     /// # Errors
     /// The deadline has passed.

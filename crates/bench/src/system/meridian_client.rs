@@ -16,13 +16,13 @@ use crate::load::Failure;
 
 /// Clients that share a session, or a connection of etcd.
 const CLIENTS_PER_CONNECTION: usize = 32;
-/// The most sessions, or connections.
+/// The limit of sessions, or connections.
 const MAX_CONNECTIONS: usize = 32;
 /// Rows that are loaded in one transaction.
 const BATCH: usize = 1_000;
 
-/// With an empty retry budget the library returns refusals at once. Retries after conflicts do not
-/// use the budget.
+/// With an empty retry budget the library returns refusals immediately. Retries after conflicts do
+/// not use the budget.
 const NO_RETRIES: RetryBudget = RetryBudget {
     capacity: 0.0,
     per_success: 0.0,

@@ -10,7 +10,7 @@
 //! know a node by the same address, they share one proxy, and it finds the delay by the process
 //! that connects ([`DelayRule::ByProcess`]).
 //!
-//! The proxy accepts connections at once, so opening one costs no round trip.
+//! The proxy accepts connections immediately, so opening one costs no round trip.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,9 +27,9 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::region::LinkDelays;
 use crate::procfs::owns_connection;
 
-/// The most bytes that are forwarded together.
+/// The maximum size of a chunk.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The most chunks in flight in one direction of a connection. Then the sender has to wait.
+/// The limit of chunks in flight in one direction of a connection, for backpressure.
 const MAX_CHUNKS: usize = 1_024;
 
 /// Which delays a connection gets.
@@ -101,8 +101,8 @@ async fn serve(listener: TcpListener, target: SocketAddr, rule: DelayRule, timer
     }
 }
 
-/// Forwards both directions until both have ended. Closes the connection at once if the node cannot
-/// be reached.
+/// Forwards both directions until both have ended. Closes the connection immediately if the node
+/// cannot be reached.
 async fn relay(near: TcpStream, target: SocketAddr, delays: LinkDelays, timer: Timer) -> io::Result<()> {
     let far = TcpStream::connect(target).await?;
     near.set_nodelay(true)?;

@@ -13,7 +13,7 @@ const THETA: f64 = 0.99;
 const HOT_KEYS: u64 = 100;
 /// The number of keys that `scan` reads. YCSB E reads up to this many.
 const SCAN_KEYS: u32 = 100;
-/// The most keys that can be inserted in one measurement.
+/// The limit of keys that can be inserted in one measurement.
 const INSERTS: u64 = 1 << 32;
 
 /// Creates the generators of all clients of one measurement.

@@ -115,7 +115,7 @@ pub enum Op {
         from: Bytes,
         /// The end of the range, which is farther than needed.
         to: Bytes,
-        /// The most rows to read.
+        /// The row limit.
         limit: u32,
     },
     /// A transaction that reads these keys, one after the other, and then writes the value to each.

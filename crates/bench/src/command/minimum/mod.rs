@@ -1,4 +1,4 @@
-//! `floors`: the latency of one client of Meridian, beside the least time that is possible. A put
+//! `floors`: the latency of one client of Meridian, compared with its theoretical minimum. A put
 //! needs at least one sync of a disk and two calls between processes. All of these are measured in
 //! turns, on the same disk, in one run.
 
@@ -47,9 +47,9 @@ pub struct MinimumArgs {
 struct MinimumLatency {
     /// A write of 200 bytes and its fdatasync.
     fdatasync_us: u64,
-    /// The same while two other threads do it at the same time, like three nodes on one disk.
+    /// The same while two other threads do it concurrently, like three nodes on one disk.
     fdatasync_of_three_us: u64,
-    /// A unary gRPC call to a server process that refuses it at once.
+    /// A unary gRPC call to a server process that refuses it immediately.
     unary_us: u64,
     /// The minimum of a put: one sync, the client's call, and the call to a replica.
     #[serde(rename = "floor_us")]

@@ -23,8 +23,8 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// Syncs, or calls, in one round.
 const PER_ROUND: usize = 500;
 
-/// Writes records into a file that was allocated before, and syncs each. Every round starts at the
-/// beginning of the file.
+/// Writes records into a preallocated file, and syncs each. Every round starts at the beginning of
+/// the file.
 pub(super) struct SyncProbe {
     file: File,
     latencies: Histogram<u64>,
@@ -84,7 +84,7 @@ pub(super) fn measure_together(probes: &mut [SyncProbe]) -> Result<()> {
     results.into_iter().collect()
 }
 
-/// Makes calls that the server refuses at once: they ask for the outcome of no transaction.
+/// Makes calls that the server refuses immediately: they ask for the outcome of no transaction.
 pub(super) struct CallProbe {
     client: KvClient<tonic::transport::Channel>,
     latencies: Histogram<u64>,

@@ -23,7 +23,7 @@ pub struct OverloadArgs {
     /// Clients that measure the peak, in a closed loop.
     #[arg(long, default_value = "256", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub clients: u32,
-    /// The most operations in flight.
+    /// The limit of operations in flight.
     #[arg(long, default_value = "20000", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub in_flight: u32,
     /// Give up an operation that could not start within this many seconds.

@@ -138,7 +138,7 @@ pub async fn overload(
     Ok(all)
 }
 
-/// The use of the processors in one step.
+/// The CPU utilisation in one step.
 #[derive(Clone, Copy, Debug)]
 struct StepCpu {
     server_cores: Option<f64>,
@@ -146,7 +146,7 @@ struct StepCpu {
     stolen: Option<f64>,
 }
 
-/// Measures the use of the processors in each step.
+/// Measures the CPU utilisation in each step.
 async fn cpu_per_step(servers: &[u32], begin: Instant, length: Duration) -> Vec<StepCpu> {
     let read = || {
         let servers = (!servers.is_empty()).then(|| procfs::cpu_micros(servers));

@@ -18,7 +18,7 @@ pub struct StepResult {
     pub offered_per_s: f64,
     /// Those that succeeded, even if after the step.
     pub goodput_per_s: f64,
-    /// Operations that succeeded during this step, whenever they were due.
+    /// Goodput: operations that succeeded during this step, whenever they were due.
     pub answers_per_s: f64,
     /// Those that the system refused.
     pub shed_per_s: f64,

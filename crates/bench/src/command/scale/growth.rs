@@ -20,7 +20,7 @@ use crate::timer;
 use crate::workload::{Generators, Workload};
 
 const WORKLOADS: [Workload; 3] = [Workload::Put, Workload::Get, Workload::Txn];
-/// The most operations in flight.
+/// The limit of operations in flight.
 const IN_FLIGHT: usize = 64;
 const WARM_UP: Duration = Duration::from_millis(500);
 /// A cluster is idle after this time: it sends nothing for a range that was not used for three

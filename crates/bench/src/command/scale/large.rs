@@ -27,7 +27,7 @@ use crate::workload::{DataSize, Generators, Workload, keys};
 
 /// The loading rate is reported for this many parts.
 const PARTS: u64 = 6;
-/// The keys that are generated at once.
+/// The keys that are generated in one batch.
 const BATCH: u64 = 500_000;
 /// Many clients first: they warm the caches for the single one.
 const CLIENTS: [usize; 2] = [64, 1];

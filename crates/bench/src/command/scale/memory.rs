@@ -19,7 +19,7 @@ use crate::workload::keys;
 
 /// After this time everything that was written is applied and flushed to disk.
 const SETTLE: Duration = Duration::from_secs(2);
-/// Transactions that are opened at the same time.
+/// Transactions that are opened concurrently.
 const AT_ONCE: usize = 64;
 /// Open transactions per session.
 const PER_SESSION: u64 = 500;

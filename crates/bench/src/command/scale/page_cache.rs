@@ -33,7 +33,7 @@ pub(super) fn fill(dirs: &[PathBuf]) -> io::Result<()> {
     files_in(dirs).try_for_each(|mut file| io::copy(&mut file, &mut io::sink()).map(drop))
 }
 
-/// Drops the cached pages of all files below these directories, except unwritten ones.
+/// Drops the cached pages of all files below these directories, except dirty ones.
 pub(super) fn evict(dirs: &[PathBuf]) -> io::Result<()> {
     files_in(dirs).try_for_each(|file| evict_file(&file))
 }
@@ -48,13 +48,13 @@ fn evict_file(_: &File) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Reads random blocks of the servers' files past the page cache, and leaves that cache as it is.
+/// Reads random blocks of the servers' files with direct I/O, which bypasses the page cache.
 pub(super) struct Disk {
     /// With their sizes in bytes.
     files: Vec<(u64, File)>,
 }
 
-/// A read past the page cache needs aligned memory.
+/// Direct I/O needs aligned memory.
 #[repr(align(4096))]
 struct Block([u8; BLOCK_BYTES]);
 

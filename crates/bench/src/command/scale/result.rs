@@ -139,7 +139,7 @@ pub struct LoadingRate {
 pub struct ReadTimes {
     /// What is read, and from where.
     pub what: &'static str,
-    /// Reads at a time.
+    /// Concurrent reads.
     pub clients: usize,
     /// Reads that succeeded, per second.
     pub ops_per_s: f64,

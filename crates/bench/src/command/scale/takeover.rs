@@ -18,7 +18,7 @@ use crate::workload::keys;
 
 /// The owner that the range prefers. There is one other adjudicator.
 const OWNER: &str = "adjudicator-1";
-/// Transactions that are committed at the same time.
+/// Transactions that are committed concurrently.
 const AT_ONCE: usize = 512;
 /// The sessions that they share.
 const SESSIONS: usize = 16;

@@ -12,7 +12,7 @@ use crate::system::SystemKind;
 use crate::workload::sql::{SqlSize, SqlWorkload, Suite, Variables, tpcc};
 
 /// With pgbench's largest scale here, the numbers of accounts are still integers of 32 bits.
-const MOST_ROWS: i32 = 2_000_000;
+const MAX_ROWS: i32 = 2_000_000;
 
 /// A value of `--workload`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl ValueEnum for Choice {
         match self {
             Self::Operation(workload) => workload.to_possible_value(),
             Self::Tpcc => {
-                let help = "TPC-C's five transactions, and its checks of consistency afterwards";
+                let help = "TPC-C's five transactions, and its consistency checks afterwards";
                 Some(PossibleValue::new(tpcc::NAME).help(help))
             }
             Self::Suite(suite) => suite.to_possible_value(),
@@ -69,10 +69,10 @@ pub struct SqlArgs {
     /// standard's sizes with 2000000.
     #[arg(long, default_value = "200000", value_parser = clap::value_parser!(i32).range(2_000..=5_000_000))]
     pub rows: i32,
-    /// Seconds after which a query of everyday, reports, in-list or many-joins has failed.
+    /// The timeout of a query of everyday, reports, in-list or many-joins, in seconds.
     #[arg(long, default_value = "10", value_parser = seconds)]
     pub timeout: Duration,
-    /// The most runs of such a query on each system. Slow queries get fewer.
+    /// The maximum number of runs of such a query on each system. Slow queries get fewer.
     #[arg(long, default_value = "51", value_parser = clap::value_parser!(u16).range(1..))]
     pub most_runs: u16,
     /// Clients and times.
@@ -112,9 +112,7 @@ impl SqlArgs {
     pub fn size(&self) -> SqlSize {
         SqlSize {
             scale: self.scale,
-            rows: i32::try_from(self.common.keys)
-                .unwrap_or(MOST_ROWS)
-                .min(MOST_ROWS),
+            rows: i32::try_from(self.common.keys).unwrap_or(MAX_ROWS).min(MAX_ROWS),
             value_bytes: self.common.value_bytes as usize,
         }
     }

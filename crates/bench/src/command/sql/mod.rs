@@ -57,15 +57,12 @@ async fn measure_and_print(running: &RunningSystems, args: &SqlArgs) -> Result<(
 /// Checks what TPC-C's transactions have left, if they were chosen.
 ///
 /// # Errors
-/// A condition of consistency does not hold.
+/// A consistency condition does not hold.
 pub async fn check_consistency(running: &RunningSystems, args: &SqlArgs) -> Result<()> {
     if args.workload.contains(&Choice::Tpcc) {
         for system in &running.systems {
             check_tpcc(system.as_ref(), args.variables()).await?;
-            note(&format!(
-                "{}: TPC-C's conditions of consistency hold",
-                system.kind()
-            ));
+            note(&format!("{}: TPC-C's consistency conditions hold", system.kind()));
         }
     }
     Ok(())

@@ -20,7 +20,7 @@ pub type Timed = Result<Vec<Duration>, String>;
 pub struct Limits {
     /// A run that takes longer has failed.
     pub time: Duration,
-    /// The most runs.
+    /// The maximum number of runs.
     pub runs: usize,
 }
 

@@ -20,7 +20,7 @@ use crate::workload::sql::{Step, Variables};
 
 type Parameters<'a> = &'a [&'a (dyn ToSql + Sync)];
 
-/// Runs clients in all of these regions at the same time. The regions share out the warehouses, if
+/// Runs clients in all of these regions concurrently. The regions share out the warehouses, if
 /// their number allows it.
 ///
 /// # Errors
@@ -47,7 +47,7 @@ pub async fn measure_tpcc(
     Ok(run(system, by_region, load.times(), timer).await)
 }
 
-/// Checks the conditions of consistency.
+/// Checks the consistency conditions.
 ///
 /// # Errors
 /// One of them does not hold, or its query fails.
@@ -92,7 +92,7 @@ impl TpccClient {
             .blocks(size)
             .into_iter()
             .flat_map(|block| block.steps);
-        // All at once, because the server may be a region away.
+        // Pipelined, because the server may be a region away.
         let statements = try_join_all(steps.map(|step| prepare(&session, step))).await?;
         Ok(Self {
             session,

@@ -212,7 +212,7 @@ impl Client for EtcdClient {
                 if answer.succeeded {
                     return Ok(retries.conflicts());
                 }
-                // Retry at once, as etcd's own client library does: the answer has the newest
+                // Retry immediately, as etcd's own client library does: the answer has the newest
                 // values, and waiting would make them old.
                 retries.no_delay()?;
                 found = values_read_again(answer);

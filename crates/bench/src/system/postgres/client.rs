@@ -1,5 +1,5 @@
-//! A client of PostgreSQL. It uses prepared statements, and sends those that do not depend on each
-//! other without waiting in between.
+//! A client of PostgreSQL. It uses prepared statements, and pipelines those that do not depend on
+//! each other.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -104,8 +104,8 @@ impl PostgresClient {
     }
 }
 
-/// Serialization failures and deadlocks are conflicts: the transaction had no effect and can run
-/// again.
+/// Serialization failures and deadlocks are conflicts: the transaction had no effect and can be
+/// retried.
 fn conflict_or(error: Error) -> Result<Attempt, Error> {
     let retryable = [
         &SqlState::T_R_SERIALIZATION_FAILURE,

@@ -33,8 +33,8 @@ pub(super) fn settings(max_connections: usize) -> String {
         format!("max_connections = {max_connections}"),
         // The default of 128 MB is for small machines.
         "shared_buffers = '256MB'".to_owned(),
-        // With the default there is a checkpoint every few seconds, and after each one whole pages
-        // go to the log.
+        // With the default there is a checkpoint every few seconds, and after each one full-page
+        // writes go to the WAL.
         "max_wal_size = '4GB'".to_owned(),
         "fsync = on".to_owned(),
         "synchronous_commit = on".to_owned(),
@@ -116,7 +116,7 @@ impl Installation {
         append(&data.join("postgresql.auto.conf"), &upstream)
     }
 
-    /// Starts a server. SIGQUIT stops it and all of its children at once.
+    /// Starts a server. SIGQUIT stops it and all of its children immediately.
     pub(super) fn serve(&self, region: Region, port: u16) -> Result<Process> {
         let mut command = self.command("postgres");
         command.arg("-D").arg(self.data(region));

@@ -10,13 +10,13 @@ use super::tables::{SqlSize, TELLERS};
 const RANGE_ROWS: i32 = 100;
 /// The rows that `ten-statements` reads and changes.
 const CHANGED_ROWS: usize = 5;
-/// The most money that pgbench moves.
-const MOST: i32 = 5_000;
+/// The largest amount that pgbench moves.
+const MAX_AMOUNT: i32 = 5_000;
 
 /// The execution of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// The place of the statement among those of the workload.
+    /// The index of the statement among those of the workload.
     pub statement: usize,
     /// Its parameters.
     pub parameters: Vec<i32>,
@@ -47,7 +47,7 @@ impl SqlGenerator {
         let parameters = match self.workload {
             SqlWorkload::Get => return Vec::new(),
             SqlWorkload::PointRead => vec![vec![self.up_to(self.size.rows)]],
-            SqlWorkload::PointUpdate => vec![vec![self.up_to(MOST), self.up_to(self.size.rows)]],
+            SqlWorkload::PointUpdate => vec![vec![self.up_to(MAX_AMOUNT), self.up_to(self.size.rows)]],
             SqlWorkload::SelectOnly => vec![vec![self.account()]],
             SqlWorkload::Tpcb => {
                 let [aid, delta, bid, tid] = self.transfer();
@@ -97,7 +97,7 @@ impl SqlGenerator {
         for _ in 0..CHANGED_ROWS {
             let id = self.up_to(self.size.rows);
             calls.push(call(1, vec![id]));
-            calls.push(call(2, vec![self.up_to(MOST), id]));
+            calls.push(call(2, vec![self.up_to(MAX_AMOUNT), id]));
         }
         calls.push(call(3, Vec::new()));
         calls
@@ -107,7 +107,7 @@ impl SqlGenerator {
     fn transfer(&mut self) -> [i32; 4] {
         [
             self.account(),
-            self.random.random_range(-MOST..=MOST),
+            self.random.random_range(-MAX_AMOUNT..=MAX_AMOUNT),
             self.up_to(self.size.scale),
             self.up_to(self.size.scale * TELLERS),
         ]

@@ -30,7 +30,7 @@ pub enum SqlWorkload {
     SimpleUpdate,
     /// pgbench's built-in script `select-only`.
     SelectOnly,
-    /// Reads 100 rows through an index that is not in the order of the rows.
+    /// Reads 100 rows through an unclustered index.
     Range,
     /// Joins three tables by their keys, for one row.
     Join,
@@ -82,7 +82,7 @@ impl SqlWorkload {
         }
     }
 
-    /// The statements that each client prepares. A [`Call`] names one by its place.
+    /// The statements that each client prepares. A [`Call`] names one by its index.
     pub fn statements(self) -> &'static [&'static str] {
         match self {
             Self::PointRead => &["SELECT name FROM item WHERE id = $1"],

@@ -12,7 +12,7 @@ pub const NAME: &str = "tpcc";
 pub const TABLES: Script = script!("tpcc.sql");
 /// Prepares the statements of the transactions.
 pub const STATEMENTS: Script = script!("tpcc-statements.sql");
-/// Counts the rows that break each condition of consistency.
+/// Counts the rows that break each consistency condition.
 pub const CHECKS: Script = script!("tpcc-checks.sql");
 /// The districts of each warehouse.
 pub const DISTRICTS: i32 = 10;
@@ -181,8 +181,8 @@ impl Terminal {
         (self.warehouse + ahead) % self.size.warehouses + 1
     }
 
-    /// TPC-C's non-uniform number below `count`. Its mask covers about `1 / part` of the numbers,
-    /// which gives the standard's masks at the standard's sizes.
+    /// TPC-C's non-uniform random number (NURand) below `count`. Its mask covers about `1 / part`
+    /// of the numbers, which gives the standard's masks at the standard's sizes.
     fn skewed(&mut self, count: i32, part: i32) -> i32 {
         let mask = (count / part).cast_unsigned().next_power_of_two().cast_signed();
         (self.random.random_range(0..mask) | self.random.random_range(0..count)) % count

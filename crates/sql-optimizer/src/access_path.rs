@@ -1,4 +1,4 @@
-//! Chooses the cheapest way to read a table: through which index, and which part of it.
+//! Access path selection: chooses the cheapest index for a table, and which part of it to scan.
 
 mod index;
 mod inverted;
@@ -20,7 +20,7 @@ pub(crate) struct Request<'a> {
     /// Whether the operators above use a column.
     is_needed: &'a dyn Fn(ColumnId) -> bool,
     wanted: &'a Wanted,
-    /// For a lookup, the position from which the conditions are those of the join.
+    /// For a lookup, the position from which the conditions are join predicates.
     first_joining: Option<usize>,
 }
 
@@ -45,7 +45,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// A way to read a table.
+/// An access path.
 pub(crate) struct Path {
     /// Its bounds are not lowered yet, and it has no filter.
     pub(crate) scan: TableScan,
@@ -53,13 +53,13 @@ pub(crate) struct Path {
     pub(crate) served: Vec<usize>,
     /// How many keys of the wanted order it provides.
     pub(crate) ordered: usize,
-    /// Whether it has all rows only for the present values of the parameters.
+    /// Whether it is correct only for the current parameter values, as in a custom plan.
     pub(crate) is_custom: bool,
     /// Its cost is that of the rows that are wanted.
     pub(crate) estimate: Estimate,
-    /// Whether a condition of the join is among its bounds.
+    /// Whether a join predicate is among its bounds.
     is_lookup: bool,
-    /// Whether its bounds guarantee all conditions of the join.
+    /// Whether its bounds guarantee all join predicates.
     is_exact_lookup: bool,
     round_trips: f64,
     /// The cost of all its rows, without the round trips.
@@ -123,7 +123,7 @@ pub(crate) fn choose(estimator: &Estimator<'_>, request: &Request<'_>) -> Path {
 }
 
 /// The best path for the rows that match one row of a join's other input. The conditions from
-/// `first_joining` on are those of the join.
+/// `first_joining` on are join predicates.
 pub(crate) fn choose_lookup(
     estimator: &Estimator<'_>,
     request: Request<'_>,

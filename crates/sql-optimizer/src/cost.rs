@@ -15,11 +15,11 @@ pub(crate) const GET: f64 = 2.0;
 pub(crate) const SEEK: f64 = 4.5;
 /// Adding a row to a hash table.
 pub(crate) const BUILD: f64 = 0.1;
-/// Searching a hash table, or testing a pair of rows.
+/// Probing a hash table, or testing a pair of rows.
 pub(crate) const PROBE: f64 = 0.04;
 /// Testing a document, an array or a text for some of its parts.
 pub(crate) const MATCH: f64 = 1.0;
-/// Handing on a row.
+/// Emitting a row.
 pub(crate) const OUTPUT: f64 = 0.05;
 /// How many left rows of a join share the round trips of their lookups.
 pub(crate) const LOOKUP_BATCH: f64 = 256.0;
@@ -37,7 +37,7 @@ pub(crate) fn count(number: usize) -> f64 {
     number as f64
 }
 
-/// What is expected of a physical operator, given the estimates of its inputs. Scans, joins and
+/// The cardinality and cost of a physical operator, given those of its inputs. Scans, joins and
 /// aggregates carry their own, from the statistics.
 pub fn estimate_operator(plan: &Plan, inputs: &[Estimate]) -> Estimate {
     let rows: f64 = inputs.iter().map(|input| input.rows).sum();
@@ -63,7 +63,7 @@ pub fn estimate_operator(plan: &Plan, inputs: &[Estimate]) -> Estimate {
     Estimate { rows, cost }
 }
 
-/// What is expected of a physical plan.
+/// The estimated cardinality and cost of a physical plan.
 pub(crate) fn estimate(plan: &Plan) -> Estimate {
     let mut inputs = Vec::new();
     if !matches!(plan, Plan::Join(_) | Plan::Aggregate(_)) {

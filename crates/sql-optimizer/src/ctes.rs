@@ -1,4 +1,4 @@
-//! Inlines common table expressions (CTEs), so that conditions reach their tables, and drops unused
+//! Inlines common table expressions (CTEs), so that predicates reach their tables, and drops unused
 //! ones.
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Cardinality estimation: how many rows a plan has.
 //!
-//! Conditions count as independent, except for the two bounds of a range and the equalities between
-//! two tables. Statistics are fetched only when an estimate needs them.
+//! Predicates are assumed to be independent, except for the two bounds of a range and the
+//! equalities between two tables. Statistics are fetched only when an estimate needs them.
 
 mod assumptions;
 mod cardinality;
@@ -23,9 +23,9 @@ use self::tables::Tables;
 pub(crate) use self::tables::{IndexInfo, IndexKey, ScanInfo};
 use crate::Metadata;
 
-/// The rows of a table without statistics, or of a function.
+/// The cardinality of a table without statistics, or of a function.
 pub(crate) const DEFAULT_ROWS: f64 = 1_000.0;
-/// The fraction of the rows that pass a condition about which nothing is known.
+/// The selectivity of a predicate about which nothing is known.
 pub(crate) const DEFAULT_SELECTIVITY: f64 = 1.0 / 3.0;
 /// The distinct values of an expression about which nothing is known.
 pub(crate) const DEFAULT_DISTINCT: f64 = 200.0;
@@ -40,7 +40,7 @@ pub(crate) struct Estimator<'a> {
     pub(crate) env: &'a Env,
     /// `meridian.optimizer`. Without it, joins run as written and only primary keys are looked up.
     pub(crate) is_optimizing: bool,
-    /// The rows of the WITH queries.
+    /// The cardinalities of the CTEs.
     ctes: RefCell<BTreeMap<CteId, f64>>,
     assumptions: RefCell<Assumptions>,
 }

@@ -131,7 +131,7 @@ impl Folder<'_> {
         Ok((size::heap(&value) <= bytes + MAX_GROWTH_BYTES).then_some(value))
     }
 
-    /// AND or OR. An operand with the value `deciding` makes the others irrelevant.
+    /// AND or OR. An operand with the value `deciding` short-circuits it.
     fn connective(&self, operands: &mut Vec<Expr>, deciding: bool) -> SqlResult<Option<Expr>> {
         let is = |expr: &Expr, wanted: bool| constant(expr).and_then(Datum::as_bool) == Some(wanted);
         for operand in operands.iter_mut() {

@@ -1,6 +1,6 @@
-//! Chooses the order and the methods of joins by their cost.
+//! Cost-based choice of the join order and the join methods.
 //!
-//! `graph` takes a tree of joins apart into inputs and conditions, and `search` puts them together
+//! `graph` takes a tree of joins apart into inputs and predicates, and `search` puts them together
 //! again: by dynamic programming for few inputs, greedily for many.
 
 mod graph;
@@ -16,7 +16,7 @@ use crate::estimate::Estimator;
 use crate::ordering::Wanted;
 use crate::properties::hash_key;
 
-/// Joins in the order in which they run.
+/// A join tree.
 pub(crate) enum Tree {
     /// An input, with what is wanted of it.
     Input(Plan, Wanted),
@@ -51,7 +51,7 @@ pub(crate) fn choose(
     tree(&graph, &best, first)
 }
 
-/// What is expected of a join, without a search for its best order.
+/// The estimate for a join, without a search for its best order.
 pub(crate) fn estimate(estimator: &Estimator<'_>, join: &Plan) -> Estimate {
     let graph = Graph::new(estimator, join, &|_| true);
     Search::new(estimator, &graph).quick().estimate

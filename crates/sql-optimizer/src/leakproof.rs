@@ -1,4 +1,5 @@
-//! Conditions that may pass a security barrier, so that an index can serve them.
+//! Leakproof predicates, which may be pushed below a security barrier, so that an index can serve
+//! them.
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Descriptor;

@@ -9,9 +9,9 @@
 //! | `join_order` | the order and the methods of joins |
 //! | `system_keys` | lookups in system relations |
 //! | `lower` | asks these for their choices, and assigns positions to columns |
-//! | `storage` | chooses what storage nodes do for the scans |
+//! | `storage` | pushdown to storage nodes |
 //!
-//! A plan can be kept for further executions as long as its [`Assumptions`] hold.
+//! A plan can be cached for further executions as long as its [`Assumptions`] hold.
 #![forbid(unsafe_code)]
 
 mod access_path;

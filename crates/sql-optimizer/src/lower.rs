@@ -49,7 +49,7 @@ struct Lowering<'a> {
     is_in_cte: bool,
     /// The columns of rows to change whose values nothing uses.
     unread: Vec<ColumnId>,
-    /// Of how many trees of joins the current operator is a part.
+    /// How many join trees enclose the current operator.
     join_depth: usize,
 }
 
@@ -152,7 +152,7 @@ impl<'a> Lowering<'a> {
                 .precompute(&mut keys)
                 .wrap(|input| Plan::Distinct(input, keys)),
             Logical::Limit(input, clause) => self.limit(*input, clause, true)?,
-            // No condition moves any more.
+            // Predicate pushdown is done, so the barrier is no longer needed.
             Logical::Barrier(_) => input,
             Logical::Lock(_, locks) => input.wrap(|input| Plan::Lock(input, locks)),
             Logical::Set(set) => {

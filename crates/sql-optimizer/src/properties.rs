@@ -73,7 +73,7 @@ pub(crate) fn comparison(expr: &Expr) -> Option<(Comparison, &Expr, &Expr)> {
     }
 }
 
-/// The operands of `=` as keys of a hash table: first the one for whose columns `is_first` holds,
+/// The operands of `=` as hash keys: first the one for whose columns `is_first` holds,
 /// then the one for whose columns `is_second` does.
 pub(crate) fn hash_keys(
     condition: &Expr,

@@ -16,17 +16,18 @@ use crate::prune::substitute;
 use crate::pullup;
 use crate::rewrite::conditions::{count_nodes, is_repeatable};
 
-/// A condition with more nodes passes only the definitions that make it no larger.
+/// A predicate with more nodes inlines only the definitions that make it no larger.
 const MAX_GROWING_NODES: usize = 256;
-/// A larger definition is not copied into conditions.
+/// A larger definition is not inlined into predicates.
 const MAX_INLINED_NODES: usize = 32;
 
-/// `inlines`: whether conditions also pass computed columns, by taking copies of their definitions.
+/// `inlines`: whether predicates are also pushed below computed columns, by inlining their
+/// definitions.
 pub(crate) fn predicates(plan: &mut Plan, inlines: bool) {
     push(plan, Vec::new(), inlines);
 }
 
-/// Applies conditions, none of which is volatile, to a plan.
+/// Pushes predicates, none of which is volatile, down into a plan.
 fn push(plan: &mut Plan, conditions: Vec<Expr>, inlines: bool) {
     plan.subqueries_mut(&mut |subquery| predicates(&mut subquery.query.plan, inlines));
     let remaining = with_stack(|| push_below(plan, conditions, inlines));
@@ -47,7 +48,7 @@ fn add_filter(plan: &mut Plan, conditions: Vec<Expr>) {
     };
 }
 
-/// Returns the conditions that must stay above the operator.
+/// Returns the predicates that must stay above the operator.
 fn push_below(plan: &mut Plan, mut conditions: Vec<Expr>, inlines: bool) -> Vec<Expr> {
     let passing = match plan {
         Plan::Filter(input, condition) => {
@@ -200,7 +201,7 @@ fn push_set(set: &mut Set, mut conditions: Vec<Expr>, inlines: bool) -> Vec<Expr
 fn push_join(join: &mut Join, conditions: Vec<Expr>, inlines: bool) -> Vec<Expr> {
     use JoinKind::{Anti, Full, Inner, Left, Right};
     let (left, right) = (join.left.columns(), join.right.columns());
-    // An outer join need not add rows with NULLs that a condition above it rejects.
+    // An outer join need not add null-extended rows that a predicate above it rejects.
     let is_rejected = |side: &ColumnSet| conditions.iter().any(|condition| rejects_nulls(condition, side));
     let keeps_left = join.kind == Anti || (matches!(join.kind, Left | Full) && !is_rejected(&right));
     let keeps_right = matches!(join.kind, Right | Full) && !is_rejected(&left);
@@ -245,7 +246,7 @@ fn has_correlated_subquery(condition: &Expr) -> bool {
     condition.any(&mut |node| matches!(&node.kind, Kind::Subquery(subquery) if !subquery.query.plan.free_columns().is_empty()))
 }
 
-/// Whether a condition cannot be true if all of these columns are NULL.
+/// Whether a predicate is null-rejecting: it cannot be true if all of these columns are NULL.
 fn rejects_nulls(condition: &Expr, columns: &ColumnSet) -> bool {
     with_stack(|| match &condition.kind {
         Kind::And(operands) => operands.iter().any(|operand| rejects_nulls(operand, columns)),
@@ -265,7 +266,7 @@ fn rejects_nulls(condition: &Expr, columns: &ColumnSet) -> bool {
     })
 }
 
-/// Whether an expression is NULL if all of these columns are.
+/// Whether an expression is strict: NULL if all of these columns are.
 fn propagates_nulls(expr: &Expr, columns: &ColumnSet) -> bool {
     with_stack(|| match &expr.kind {
         Kind::Var(id) => columns.contains(id),

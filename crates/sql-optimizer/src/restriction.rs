@@ -1,4 +1,4 @@
-//! What conditions say about single keys, in the terms in which an index can serve them.
+//! Index conditions: what predicates say about single keys, in a form that an index can serve.
 
 mod conversions;
 mod enclosing;

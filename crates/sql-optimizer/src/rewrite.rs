@@ -4,18 +4,18 @@
 //! |---|---|
 //! | `ctes` | inlines CTEs, and drops unused ones |
 //! | `aliases` | removes columns that only rename another |
-//! | `prune` | removes columns that nothing uses |
+//! | `prune` | column pruning |
 //! | `fold` | constant folding |
-//! | `normalize` * | moves NOT inward, and takes common conditions out of OR |
-//! | `decorrelate` * | turns subqueries into joins |
+//! | `normalize` * | moves NOT inward, and factors common predicates out of OR |
+//! | `decorrelate` * | decorrelation: turns subqueries into joins |
 //! | `outer_joins` * | turns outer joins into inner and left ones |
-//! | `pullup` | moves projections above joins |
+//! | `pullup` | projection pull-up |
 //! | `pushdown` | predicate pushdown |
-//! | `implied` * | adds the conditions that follow from equalities and from OR |
+//! | `implied` * | infers predicates from equalities and from OR |
 //! | `redundant` * | removes what keys and NOT NULL make unnecessary |
 //! | `extremes` * | reads `min` and `max` from the end of an index |
 //! | `prune` | once more; * also removes left joins and keys of GROUP BY |
-//! | `limits` * | moves ORDER BY with LIMIT below projections, left joins and UNION ALL |
+//! | `limits` * | limit pushdown, below projections, left joins and UNION ALL |
 //!
 //! They ask `conditions`, `indexes`, `nulls` and `unique` about plans. None of them compares costs.
 
@@ -44,7 +44,7 @@ use crate::{Metadata, aliases, ctes, fold, prune, pullup, pushdown};
 
 /// Above the columns of the binder and of `ctes`.
 const FIRST_NEW_COLUMN: u32 = 3 << 30;
-/// How often implied conditions are sought. A round can reach the joins of one more subquery.
+/// The limit on rounds of predicate inference. A round can reach the joins of one more subquery.
 const MAX_IMPLYING_ROUNDS: usize = 3;
 
 /// Rewrites a statement. `env` has no parameters.

@@ -1,4 +1,5 @@
-//! The last pass, over the physical plan: chooses the work that storage nodes do for its scans.
+//! The last pass, over the physical plan: pushes filters, top-N and partial aggregates down to
+//! storage nodes.
 
 mod partial;
 
@@ -13,7 +14,7 @@ use meridian_sql_types::stack::with_stack;
 
 /// For fewer entries, a program costs more than it saves.
 const MIN_ENTRIES: f64 = 256.0;
-/// A scan with a limit reads many entries only if its filter passes at most this part of them.
+/// A scan with a limit reads many entries only if its filter has at most this selectivity.
 const MAX_LIMITED_SELECTIVITY: f64 = 0.1;
 
 /// Pushes work down as the setting `meridian.pushdown` says.
@@ -167,7 +168,7 @@ fn pushed_scan<'a>(plan: &'a mut Plan, exprs: &mut [&mut Expr]) -> Option<&'a mu
     }
 }
 
-/// Lets storage nodes leave out the rows that a sort would put beyond the limit.
+/// Top-N pushdown: storage nodes drop the rows that a sort would put beyond the limit.
 fn push_top(input: &mut Plan, limit: &Limit) {
     let sorted = match input {
         Plan::Project(input, _) => input,

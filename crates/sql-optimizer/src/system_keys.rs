@@ -1,4 +1,4 @@
-//! Finds conditions on the keys of system relations, and passes them on across joins.
+//! Finds predicates on the keys of system relations, and propagates them across joins.
 //!
 //! In `pg_class c JOIN pg_attribute a ON a.attrelid = c.oid WHERE c.relname = 't'`, `a` gets the
 //! condition `attrelid = ANY (ARRAY (SELECT oid FROM pg_class WHERE relname = 't'))`, as in magic
@@ -22,7 +22,7 @@ use crate::properties::{calls_volatile, comparison, conjuncts_of, contains, is_v
 const FIRST_ID: u32 = 7 << 29;
 /// A larger input is not copied.
 const MAX_OPERATORS: usize = 100;
-/// With more inputs, nothing is passed on.
+/// With more inputs, nothing is propagated.
 const MAX_INPUTS: usize = 32;
 
 /// A condition that a lookup can serve.
@@ -135,7 +135,7 @@ fn constant(expr: &Expr) -> Option<&str> {
     }
 }
 
-/// Whether both types are identifiers, or both are texts.
+/// Whether both types are identifiers, or both are strings.
 fn are_alike(a: Oid, b: Oid) -> bool {
     let both = |types: &[Oid]| types.contains(&a) && types.contains(&b);
     both(&[Oid::OID, Oid::REGCLASS]) || both(&[Oid::NAME, Oid::TEXT, Oid::VARCHAR])
@@ -191,7 +191,7 @@ fn within(plan: &mut Plan, next_id: &mut u32) {
     }
 }
 
-/// Collects the inputs of a tree of joins, and the equalities that their rows must pass.
+/// Collects the inputs of a join tree, and the equalities that their rows must pass.
 fn take_apart<'p>(
     plan: &'p mut Plan,
     equalities: &mut Vec<Equality>,

@@ -1,4 +1,4 @@
-//! The paths through a single index.
+//! Access paths through a single index.
 
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::expr::{Expr, Kind, implies};
@@ -42,7 +42,7 @@ impl Planner<'_> {
         Some(path)
     }
 
-    /// The paths through single indexes that a condition or the order speaks for.
+    /// The paths through single indexes that may serve a condition or the order.
     pub(super) fn paths(&self) -> Vec<Path> {
         let mut paths = Vec::new();
         for index in self.estimator.indexes(self.request.scan) {
@@ -212,7 +212,7 @@ impl Planner<'_> {
         partial * estimator.restricted(&used.iter().copied().filter(is_new).collect::<Vec<_>>())
     }
 
-    /// Whether the entries of an index have all columns that are still needed.
+    /// Whether an index covers all columns that are still needed, for an index-only scan.
     fn is_covered(&self, index: &IndexInfo, served: &[usize]) -> bool {
         let request = self.request;
         let remaining = request

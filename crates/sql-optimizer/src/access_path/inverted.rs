@@ -1,4 +1,4 @@
-//! The paths through inverted indexes.
+//! Access paths through inverted indexes.
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::inverted::{ItemKind, ItemQuery};
@@ -14,7 +14,7 @@ use crate::restriction::{Test, uses};
 /// How many items a search is expected to read.
 const ITEMS: f64 = 3.0;
 
-/// The operator that gives the same result with the operands swapped.
+/// The commutator: the operator that gives the same result with the operands swapped.
 fn commuted(operator: &str) -> Option<&str> {
     const PAIRS: [[&str; 2]; 5] = [
         ["@>", "<@"],
@@ -31,7 +31,7 @@ fn commuted(operator: &str) -> Option<&str> {
 }
 
 impl Planner<'_> {
-    /// The paths through single inverted indexes that a condition speaks for.
+    /// The paths through single inverted indexes that may serve a condition.
     pub(super) fn inverted_paths(&self) -> impl Iterator<Item = Path> {
         let indexes = self.estimator.inverted_indexes(self.request.scan);
         indexes.iter().filter_map(|index| self.inverted_path(index))

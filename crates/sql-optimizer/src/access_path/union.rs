@@ -1,4 +1,4 @@
-//! The paths that unite a scan for each arm of an OR.
+//! Index unions: access paths with a scan for each arm of an OR.
 
 use meridian_sql_ir::expr::{Expr, Kind};
 

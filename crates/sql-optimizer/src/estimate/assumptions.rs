@@ -1,4 +1,4 @@
-//! Whether a plan also suits other parameters than those for which it was made.
+//! Whether a cached plan can be reused with other parameter values.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const MIN_ROWS: f64 = 25.0;
 /// What a plan assumes about the values of its parameters, and of stable functions like `now()`.
 #[derive(Default)]
 pub struct Assumptions {
-    /// Whether the plan is right only for the present values.
+    /// Whether the plan is a custom one: correct only for the current values.
     is_custom: bool,
     tables: Option<Arc<Tables>>,
     filters: Vec<Filter>,
@@ -31,7 +31,7 @@ struct Filter {
 }
 
 impl Assumptions {
-    /// Whether the plan can serve another execution. If not, the statement must be planned again.
+    /// Whether the plan can serve another execution. If not, the statement must be replanned.
     pub fn hold(&self, env: &Env) -> bool {
         let Some(tables) = self.tables.as_ref().filter(|_| !self.is_custom) else {
             return !self.is_custom;

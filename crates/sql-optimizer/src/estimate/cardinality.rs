@@ -1,4 +1,4 @@
-//! The rows and the cost of logical plans.
+//! The cardinality and the cost of logical plans.
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{Aggregate, Cte, FunctionCall, Limit, Plan, SetOperation, free_columns};
@@ -13,7 +13,7 @@ use crate::join_order;
 use crate::ordering::Wanted;
 use crate::properties::conjuncts_of;
 
-/// The rows of a set-returning function, a system relation or a working table.
+/// The cardinality of a set-returning function, a system relation or a working table.
 const FEW_ROWS: f64 = 100.0;
 /// The rows that a system relation has for the value of a key.
 const LOOKED_UP_ROWS: f64 = 10.0;
@@ -21,7 +21,7 @@ const LOOKED_UP_ROWS: f64 = 10.0;
 const ITERATIONS: f64 = 10.0;
 
 impl Estimator<'_> {
-    /// What is expected of a plan whose rows are all read.
+    /// The estimate for a plan whose rows are all read.
     pub(crate) fn estimate(&self, plan: &Plan) -> Estimate {
         let estimate = with_stack(|| self.operator(plan));
         Estimate {
@@ -114,7 +114,7 @@ impl Estimator<'_> {
         }
     }
 
-    /// Notes the rows of a WITH query, for those who read it.
+    /// Records the cardinality of a CTE, for its readers.
     pub(crate) fn define(&self, cte: &Cte) {
         if !self.ctes.borrow().contains_key(&cte.id) {
             let rows = self.estimate(&cte.query.plan).rows;
@@ -122,7 +122,7 @@ impl Estimator<'_> {
         }
     }
 
-    /// The fraction of the rows of a plan for which a condition is true.
+    /// The selectivity of a predicate over the rows of a plan.
     pub(crate) fn passing(&self, input: &Plan, condition: &Expr) -> f64 {
         let columns = input.columns();
         self.selectivity(&conjuncts_of(Some(condition)), &|id| columns.contains(&id))
@@ -137,7 +137,7 @@ impl Estimator<'_> {
         Some(rows(limit.count.as_ref()?)? + limit.offset.as_ref().and_then(rows).unwrap_or(0.0))
     }
 
-    /// The rows of an aggregate over so many rows.
+    /// The cardinality of an aggregate over so many rows.
     pub(crate) fn grouped(&self, aggregate: &Aggregate, rows: f64) -> f64 {
         let of_set = |set: &Vec<usize>| {
             let keys = set.iter().filter_map(|key| aggregate.keys.get(*key));
@@ -157,7 +157,7 @@ impl Estimator<'_> {
         keys.map(distinct).product::<f64>().min(rows).max(1.0)
     }
 
-    /// The rows of functions that run in lockstep.
+    /// The cardinality of functions that run in lockstep.
     fn produced(&self, calls: &[FunctionCall]) -> f64 {
         let integer = |arg: &Expr| self.value(arg)?.as_int().map(|number| number as f64);
         let rows = |call: &FunctionCall| match &call.call.kind {

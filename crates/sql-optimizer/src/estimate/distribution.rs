@@ -1,4 +1,4 @@
-//! The fractions of a column's values, from its most common values and its histogram.
+//! Selectivities for a column, from its most common values (MCVs) and its histogram.
 
 use std::cmp::Ordering;
 
@@ -52,7 +52,7 @@ impl<'a> Distribution<'a> {
         (1.0 - self.nulls - common).max(0.0)
     }
 
-    /// The fraction of the rows that equal a value, which may be unknown.
+    /// The selectivity of equality with a value, which may be unknown.
     pub(super) fn equal(&self, value: Option<&Datum>) -> f64 {
         let Some(value) = value else {
             return (1.0 - self.nulls) / self.distinct;
@@ -65,7 +65,7 @@ impl<'a> Distribution<'a> {
         }
     }
 
-    /// The fraction of the rows that equal one of these values.
+    /// The selectivity of equality with one of these values.
     pub(super) fn any(&self, values: &[Datum]) -> f64 {
         // A long list is estimated from some of its elements.
         let tried = values.iter().step_by(values.len() / 32 + 1);
@@ -73,7 +73,7 @@ impl<'a> Distribution<'a> {
         (tried.map(|value| self.equal(Some(value))).sum::<f64>() * scale).min(1.0)
     }
 
-    /// The fraction of the rows that are less than a value, or also equal. `None`: unknown.
+    /// The selectivity of `<` or `<=` with a value. `None`: unknown.
     pub(super) fn below(&self, value: &Datum, is_included: bool) -> Option<f64> {
         let histogram = &self.statistics?.histogram;
         let is_below = |known: &Datum| match order::compare(known, value) {

@@ -1,4 +1,4 @@
-//! The fraction of the rows for which conditions are true.
+//! Selectivity estimation: the fraction of the rows for which predicates are true.
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
@@ -16,7 +16,7 @@ use crate::restriction::{self, IsLocal, Restriction, Test, is_same_key};
 const CLOSED_RANGE: f64 = 0.005;
 /// A pattern, without statistics.
 const PATTERN: f64 = 0.02;
-/// The operators that look for a part of a value, and how many rows have it, without statistics.
+/// The containment operators, and their selectivities without statistics.
 const CONTAINMENTS: [&str; 14] = [
     "@>", "<@", "&&", "?", "?|", "?&", "@?", "@@", "@@@", "%", "<%", "%>", "<<%", "%>>",
 ];
@@ -195,7 +195,7 @@ impl Estimator<'_> {
         })
     }
 
-    /// LIKE and its kin.
+    /// LIKE and the other pattern-matching operators.
     fn sampled_pattern(&self, condition: &Expr) -> Option<f64> {
         let Kind::Call { function, args } = &condition.kind else {
             return None;

@@ -1,4 +1,4 @@
-//! The join graph: the inputs of a tree of joins, and the conditions between them.
+//! The join graph: the inputs of a join tree, and the predicates between them.
 //!
 //! The right side of a left, semi or anti join is one input that keeps its own conditions. It can
 //! be joined to any set that has the inputs which these use, because such joins commute with each
@@ -24,7 +24,7 @@ use crate::restriction::{self, is_same_key};
 /// A set of inputs, with one bit for each.
 pub(super) type Inputs = u128;
 
-/// The fraction of the left rows that an anti join keeps at least.
+/// The minimum selectivity of an anti join.
 const MIN_UNMATCHED: f64 = 0.01;
 
 pub(super) struct Graph<'p> {
@@ -61,7 +61,7 @@ pub(super) struct Condition {
     pub(super) uses: Inputs,
     /// For an equality between different inputs, its operands.
     sides: Option<[Side; 2]>,
-    /// Equalities among the same set of values. One of them is enough between two sets of inputs.
+    /// Its equivalence class. One equality of a class is enough between two sets of inputs.
     class: Option<usize>,
     selectivity: f64,
 }
@@ -79,7 +79,7 @@ pub(super) struct Edge<'g> {
     pub(super) after: Vec<&'g Condition>,
 }
 
-/// The rows of a join, and how many pairs meet its conditions.
+/// The cardinality of a join, and how many pairs meet its conditions.
 pub(super) struct Rows {
     pub(super) result: f64,
     pub(super) pairs: f64,
@@ -218,7 +218,7 @@ impl<'p> Graph<'p> {
         }
     }
 
-    /// The rows of a join whose sides have so many rows.
+    /// The cardinality of a join whose sides have so many rows.
     pub(super) fn rows(&self, edge: &Edge<'_>, right: Inputs, left_rows: f64, right_rows: f64) -> Rows {
         let equalities = || edge.on.iter().filter_map(|condition| condition.sides(right));
         let left_keys = self.combinations(equalities().map(|[left, _]| left));
@@ -268,7 +268,7 @@ impl<'p> Graph<'p> {
 }
 
 impl Edge<'_> {
-    /// Whether a hash table can find the right rows.
+    /// Whether it is an equi-join, whose right rows a hash table can find.
     pub(super) fn has_keys(&self, right: Inputs) -> bool {
         self.on.iter().any(|condition| condition.sides(right).is_some())
     }

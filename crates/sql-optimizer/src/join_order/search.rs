@@ -1,4 +1,4 @@
-//! The search for the cheapest tree over the inputs of a join graph.
+//! Join enumeration: the search for the cheapest tree over the inputs of a join graph.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -37,9 +37,9 @@ pub(super) enum Shape {
 
 #[derive(Clone, Copy)]
 pub(super) enum Method {
-    /// The right side is read into memory, or runs for each left row if it is lateral.
+    /// The right side is the build side, or runs for each left row if it is lateral.
     Hash,
-    /// The left side is read into memory instead.
+    /// The left side is the build side instead.
     Commuted,
     /// The right rows are looked up.
     Lookup,

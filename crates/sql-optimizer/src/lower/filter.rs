@@ -1,4 +1,4 @@
-//! Lowers conditions: into the bounds of a scan, the keys of a hash table, or a filter.
+//! Lowers predicates: into the bounds of a scan, the keys of a hash table, or a filter.
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
@@ -74,7 +74,7 @@ impl Lowering<'_> {
             .collect())
     }
 
-    /// The best scan of a table, and the conditions that remain.
+    /// The best scan of a table, and the residual predicates.
     fn scan(
         &mut self,
         columns: Vec<ColumnId>,

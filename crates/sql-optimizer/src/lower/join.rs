@@ -119,7 +119,7 @@ impl Lowering<'_> {
     }
 }
 
-/// The keys of a hash table, and the other conditions.
+/// The hash keys, and the residual predicates.
 fn split(on: &[Expr], left: &Lowered, right: &Lowered, is_lateral: bool) -> (Vec<(Expr, Expr)>, Vec<Expr>) {
     let uses = |side: &Lowered, used: &ColumnSet| side.columns.iter().any(|id| used.contains(id));
     let is_left = |used: &ColumnSet| uses(left, used) && !uses(right, used);

@@ -12,7 +12,7 @@ use crate::ordering::Wanted;
 use crate::properties::{conjuncts_of, has_effects, hash_keys, is_volatile};
 use crate::{cost, pushdown};
 
-/// A join that expects many left rows holds back at most so many, to see whether they are all.
+/// A join that expects many left rows buffers at most so many, to see whether they are all.
 const MAX_HELD_ROWS: f64 = 1_000.0;
 /// Lowering an input twice doubles the work with each level of nested joins.
 const MAX_JOIN_DEPTH: usize = 3;

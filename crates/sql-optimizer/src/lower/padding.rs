@@ -1,4 +1,4 @@
-//! Keeps the trailing spaces of `character` values out of sorting and duplicate removal. The
+//! Keeps the trailing spaces of `character` values out of sorting and duplicate elimination. The
 //! executor compares values without knowing their types.
 
 use meridian_sql_ir::expr::Expr;

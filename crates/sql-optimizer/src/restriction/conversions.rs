@@ -1,4 +1,4 @@
-//! Comparisons for which the binder has converted the column to the type of the value, as in
+//! Comparisons for which the binder has cast the column to the type of the value, as in
 //! `day < now()`. The value is converted back into a bound that loses no row.
 
 use meridian_sql_ir::expr::{Expr, Kind};
@@ -67,7 +67,7 @@ fn local_times(context: &Context, args: &[Datum]) -> Option<Vec<i64>> {
     (-2..=2).map(local).collect()
 }
 
-/// If `key` is a converted column: the column, and the comparisons that hold for it.
+/// If `key` is a cast column: the column, and the comparisons that hold for it.
 pub(super) fn bounds<'e>(
     operator: Comparison,
     key: &'e Expr,

@@ -1,4 +1,4 @@
-//! The fixed prefixes of patterns. Texts are indexed in byte order, so each is a range.
+//! The fixed prefixes of patterns. Strings are indexed in byte order, so each is a range.
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Comparison, Descriptor};

@@ -1,4 +1,5 @@
-//! Takes conditions apart, and tells which expressions may be copied or evaluated for more rows.
+//! Splits predicates into conjuncts, and tells which expressions may be copied or evaluated for
+//! more rows.
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Comparison, Descriptor, Volatility};
@@ -10,7 +11,7 @@ use meridian_sql_types::stack::with_stack;
 use crate::properties::{comparison, widened};
 use crate::restriction::unwidened;
 
-/// The operands of a normalized conjunction.
+/// The conjuncts of a normalized predicate.
 pub(super) fn parts(condition: &Expr) -> &[Expr] {
     match &condition.kind {
         Kind::And(operands) => operands,

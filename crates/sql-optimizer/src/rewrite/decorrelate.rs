@@ -134,7 +134,7 @@ fn lift_lateral_columns(join: &mut Join, outer: &ColumnSet) -> Option<Plan> {
     )
 }
 
-/// The plan of a subquery without the conditions that refer to the enclosing query.
+/// The plan of a subquery without its correlated predicates.
 struct Uncorrelated {
     plan: Plan,
     conditions: Vec<Expr>,
@@ -168,7 +168,7 @@ fn is_over(expr: &Expr, columns: &ColumnSet) -> bool {
     !used.is_empty() && used.is_subset(columns)
 }
 
-/// Takes out the conditions on outer columns that could as well be applied to the plan's result.
+/// Pulls up the predicates on outer columns that could as well be applied to the plan's result.
 fn pull_up(plan: &mut Plan, outer: &ColumnSet, pulled: &mut Vec<Expr>) {
     let split = |mut conditions: Vec<Expr>, pulled: &mut Vec<Expr>| {
         pulled.extend(conditions.extract_if(.., |condition| !free_columns(condition).is_disjoint(outer)));

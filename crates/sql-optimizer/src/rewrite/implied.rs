@@ -1,7 +1,8 @@
-//! Adds conditions that follow from others, so that more tables can be filtered before their joins.
+//! Predicate inference: adds implied predicates, so that more tables can be filtered before their
+//! joins.
 //!
 //! `a = b AND a < 5` gives `b < 5`, and `(a = 1 AND x = 2) OR (a = 3 AND x = 4)` gives
-//! `a IN (1, 3)` and `x IN (2, 4)`. Pushdown then moves them to their tables.
+//! `a IN (1, 3)` and `x IN (2, 4)`. Predicate pushdown then moves them to their tables.
 
 mod classes;
 

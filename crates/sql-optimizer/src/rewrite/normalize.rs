@@ -1,4 +1,4 @@
-//! Gives conditions the forms that indexes and joins recognize.
+//! Normalizes predicates to the forms that indexes and joins recognize.
 //!
 //! | written | normalized |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Which columns cannot be NULL.
+//! Nullability: which columns cannot be NULL.
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnSet, JoinKind, Plan};
@@ -35,7 +35,7 @@ fn rejected(condition: &Expr) -> ColumnSet {
     columns
 }
 
-/// Adds the columns of which each makes an expression NULL.
+/// Adds the columns in which an expression is strict.
 pub(super) fn add_strict(expr: &Expr, columns: &mut ColumnSet) {
     with_stack(|| match &expr.kind {
         Kind::Var(id) => columns.extend([*id]),

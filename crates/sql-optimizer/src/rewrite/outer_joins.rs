@@ -1,4 +1,4 @@
-//! Outer join simplification: such a join need not add rows with NULLs that a filter or a join
+//! Outer join simplification: such a join need not add null-extended rows that a filter or a join
 //! above it rejects. Right joins become left ones.
 
 use meridian_sql_ir::logical::{ColumnSet, Join, JoinKind, Plan};

@@ -1,4 +1,4 @@
-//! Removes what unique keys and NOT NULL make unnecessary, once conditions are in their places.
+//! Removes what unique keys and NOT NULL make unnecessary, after predicate pushdown.
 //!
 //! - `IS NOT NULL` on a column that cannot be NULL, and repeated conditions.
 //! - DISTINCT, and GROUP BY without aggregates, over rows that are distinct anyway.
@@ -15,7 +15,7 @@ use super::outer_joins::turn_left;
 use super::unique::{is_plain_grouping, is_unique_on, matches_once};
 use crate::properties::has_effects;
 
-/// Repetitions are sought among so many conditions of a filter.
+/// Duplicates are sought among so many conditions of a filter.
 const MAX_COMPARED: usize = 32;
 
 pub(super) fn remove(plan: &mut Plan) {

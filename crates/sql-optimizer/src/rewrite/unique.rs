@@ -1,4 +1,4 @@
-//! Which columns identify the rows of a plan.
+//! Unique keys and functional dependencies: which columns identify the rows of a plan.
 
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::Expr;
@@ -129,7 +129,8 @@ impl Proof {
     }
 }
 
-/// Removes the keys of GROUP BY that nothing uses, and that other keys of their table determine.
+/// Removes the keys of GROUP BY that nothing uses, and that are functionally dependent on other
+/// keys of their table.
 pub(crate) fn drop_dependent_keys(aggregate: &mut Aggregate, used: &ColumnSet) {
     if !is_plain_grouping(aggregate) || !aggregate.groupings.is_empty() {
         return;

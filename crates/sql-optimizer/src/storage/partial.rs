@@ -1,4 +1,4 @@
-//! Splits an aggregate over a scan: storage nodes aggregate each page, and an ordinary aggregate
+//! Partial aggregation of a scan: storage nodes aggregate each page, and an ordinary aggregate
 //! combines their results.
 //!
 //! | aggregate | for each page | combined |
@@ -20,7 +20,7 @@ use super::pushed_scan;
 /// With more groups, a page ends before it has met many rows of each.
 const MAX_GROUPS: f64 = 4_000.0;
 
-/// Replaces an aggregate by its two steps, if that is possible and pays.
+/// Replaces an aggregate by a partial and a combining one, if that is possible and pays.
 pub(super) fn push(plan: &mut Plan, is_forced: bool) {
     let Plan::Aggregate(grouping) = plan else { return };
     if grouping.estimate.rows > MAX_GROUPS && !is_forced {

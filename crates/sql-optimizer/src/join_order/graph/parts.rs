@@ -1,4 +1,4 @@
-//! Takes a tree of joins apart, as far as its joins can be reordered.
+//! Flattens a join tree, as far as its joins can be reordered.
 
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{Join, JoinKind, Plan};
@@ -30,7 +30,7 @@ impl<'p> Part<'p> {
 }
 
 impl<'p> Parts<'p> {
-    /// With more than `max_inputs`, only the topmost join is taken apart.
+    /// With more than `max_inputs`, only the topmost join is flattened.
     pub(super) fn of(plan: &'p Plan, max_inputs: usize) -> Self {
         let mut parts = Self::default();
         parts.add(plan);

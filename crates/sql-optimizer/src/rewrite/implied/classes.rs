@@ -1,6 +1,6 @@
 //! Equivalence classes: columns that are equal, with the comparisons that hold for all of them.
 //!
-//! Only comparisons travel between columns. Anything else might tell `1.0` from `1.00`.
+//! Only comparisons propagate between columns. Anything else might tell `1.0` from `1.00`.
 
 use std::rc::Rc;
 

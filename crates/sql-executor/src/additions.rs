@@ -1,6 +1,6 @@
-//! Finds updates that only add to a number, such as `SET n = n + $1 WHERE id = $2`.
+//! Finds commutative updates, which only add to a number, such as `SET n = n + $1 WHERE id = $2`.
 //!
-//! The owner of the row can repeat them on a newer value instead of refusing the commit (R26). That
+//! The owner of the row can repeat them on a newer value instead of aborting the commit (R26). That
 //! must give what a replay would give. So nothing may depend on the number but its own bounds.
 
 use meridian_sql_ir::catalog::Event;
@@ -20,7 +20,7 @@ use crate::rows::{encode, encode_value};
 use crate::run::lock;
 use crate::write::Writer;
 
-/// A transaction with more of them is no update of a few hot rows.
+/// A transaction with more of them is not an update of a few hot rows.
 const MAX_ADDITIONS: usize = 16;
 
 /// The lowest and the highest result, as digits at the scale of the value.
@@ -168,8 +168,8 @@ fn range_of(ty: Type) -> Option<Bounds> {
         Oid::NUMERIC => match precision_and_scale(ty.modifier) {
             Some((_, ..0)) => return None,
             Some((precision @ ..19, _)) => {
-                let most = 10_i64.pow(precision.unsigned_abs()) - 1;
-                (-most, most)
+                let max = 10_i64.pow(precision.unsigned_abs()) - 1;
+                (-max, max)
             }
             _ => (i64::MIN, i64::MAX),
         },

@@ -27,7 +27,7 @@ use super::locks::{Waiting, lock_timeout, span};
 use super::run::lock;
 use super::waiting::{WaitingFunction, declare, void};
 
-/// How often a waiter looks at a record whose holder has no lock at the owner.
+/// How often a waiter polls a record whose holder has no lock at the owner.
 const WAIT_MS: u64 = 50;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -189,9 +189,9 @@ impl Run {
             ..Waiting::of(&env.context)
         };
         let shown = waits.then(|| env.context.backend.show_wait(WaitEvent::Advisory));
-        let place = locks.queue(named, traces(named.name), waiting).await?;
+        let granted = locks.queue(named, traces(named.name), waiting).await?;
         drop(shown);
-        let Some(place) = place else {
+        let Some(granted) = granted else {
             return Ok(false);
         };
         let mut has_followed = false;
@@ -200,13 +200,13 @@ impl Run {
                 Some(was_expired) => break has_followed |= was_expired,
                 None if waits => self.wait_for_record(began, env).await?,
                 None => {
-                    locks.leave(place).await;
+                    locks.leave(granted).await;
                     return Ok(false);
                 }
             }
             has_followed = true;
         }
-        let mut newest = locks.hold(named, place, self.now(), self.since());
+        let mut newest = locks.hold(named, granted, self.now(), self.since());
         if has_followed {
             // The last holder has not released the lock, so the grant knows nothing of its work.
             newest = newest.max(self.since() + 1);
@@ -263,7 +263,7 @@ impl Run {
         Ok(true)
     }
 
-    /// Waits before the next look, unless `lock_timeout` has passed since `began`.
+    /// Waits before the next poll, unless `lock_timeout` has passed since `began`.
     async fn wait_for_record(&self, began: i64, env: &Env) -> SqlResult<()> {
         let timeout_ms = env.context.settings.integer("lock_timeout");
         if timeout_ms > 0 && (self.now() - began) / 1_000 >= timeout_ms {

@@ -1,4 +1,4 @@
-//! Batches of rows that are limited in bytes too, and counted while they are on their way.
+//! Batches of rows that are limited in bytes too, and whose memory is accounted for in flight.
 
 use std::sync::Arc;
 use std::task::{Poll, ready};
@@ -17,19 +17,19 @@ use meridian_sql_types::{Datum, SqlResult};
 
 /// A batch ends with the row that brings it to this size.
 pub const BATCH_BYTES: usize = 512 << 10;
-/// How many rows are read by their keys at once: at first, at most, and about how many bytes.
+/// How many rows one request reads by key: at first, at most, and about how many bytes.
 const FIRST_KEYS: usize = 32;
 const MAX_KEYS: usize = 512;
 const FETCH_BYTES: usize = 4 << 20;
 
 /// What an operator makes of a stored row.
 pub(super) trait Made {
-    /// The memory that it keeps of the decoded row, and beside it.
-    fn bytes_beside(&self, decoded: &mut Row) -> usize;
+    /// The memory that it keeps of the decoded row, and in addition to it.
+    fn retained_bytes(&self, decoded: &mut Row) -> usize;
 }
 
 impl Made for Row {
-    fn bytes_beside(&self, decoded: &mut Row) -> usize {
+    fn retained_bytes(&self, decoded: &mut Row) -> usize {
         // So that this row is the only owner of the values that it shares with the other.
         decoded.fill(Datum::Null);
         size::owned_row(self)
@@ -37,7 +37,7 @@ impl Made for Row {
 }
 
 impl Made for () {
-    fn bytes_beside(&self, _: &mut Row) -> usize {
+    fn retained_bytes(&self, _: &mut Row) -> usize {
         0
     }
 }
@@ -105,7 +105,7 @@ impl Batch {
 }
 
 impl Output {
-    /// Hands on all rows of a stream.
+    /// Forwards all rows of a stream.
     pub(crate) async fn forward(&mut self, mut rows: Rows<'_>) -> SqlResult<()> {
         while let Some(batch) = rows.try_next().await? {
             self.send(batch).await;
@@ -113,7 +113,7 @@ impl Output {
         Ok(())
     }
 
-    /// Hands on the rows that an operator has kept, and counts them no longer.
+    /// Emits the rows that an operator has buffered, and releases their memory.
     pub async fn send_held(&mut self, rows: impl IntoIterator<Item = Row>, held: &mut Held) {
         let (mut batch, mut bytes, mut sent) = (Vec::new(), 0, 0);
         for row in rows {
@@ -215,7 +215,7 @@ impl Run {
                     continue;
                 }
                 match ready!(input.poll_next_unpin(context)) {
-                    // The input pauses between its batches.
+                    // The input yields between its batches.
                     Some(batch) => (rest, pace) = (batch?.into_iter(), Pace::default()),
                     None => return Poll::Ready(None),
                 }
@@ -232,12 +232,12 @@ impl Run {
         })
     }
 
-    /// All rows of a plan, which count as long as `held` does.
+    /// Materializes a plan. Its rows are charged to `held`.
     pub async fn all_rows(&self, plan: &Plan, env: Arc<Env>, held: &mut Held) -> SqlResult<Vec<Row>> {
         collect(self.rows(plan, env), held).await
     }
 
-    /// All rows of a statement now, to be read later.
+    /// Materializes the rows of a statement, to be read later.
     pub async fn buffered(&self, mut rows: Rows<'_>, env: &Env) -> SqlResult<Rows<'static>> {
         let mut all = Spool::new(self);
         while let Some(batch) = rows.try_next().await? {
@@ -248,7 +248,7 @@ impl Run {
     }
 }
 
-/// All rows of a stream, which count as long as `held` does.
+/// Materializes a stream. Its rows are charged to `held`.
 pub(super) async fn collect(mut rows: Rows<'_>, held: &mut Held) -> SqlResult<Vec<Row>> {
     let mut all = Vec::new();
     while let Some(batch) = rows.try_next().await? {

@@ -1,4 +1,4 @@
-//! Results that a statement computes once: of uncorrelated subqueries, and hash tables.
+//! A statement's cache for the results of uncorrelated subqueries, and hash tables.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ impl ResultCache {
         None
     }
 
-    /// Keeps a result, and `held` with it.
+    /// Caches a result, and `held` with it.
     pub(crate) fn insert<T: Any + Send + Sync>(
         &self,
         key: &CacheKey,

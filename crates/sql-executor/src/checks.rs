@@ -1,4 +1,5 @@
-//! Queues of checks that wait for the end of a statement or transaction, however many they are.
+//! Queues of constraint checks that are deferred to the end of a statement or transaction, however
+//! many they are.
 
 use std::collections::HashSet;
 use std::mem::discriminant;
@@ -139,18 +140,18 @@ impl Checks {
         self.recent.push(check);
     }
 
-    /// Moves checks to the transaction's temporary file if there are many.
+    /// Spills checks to the transaction's temporary file if there are many.
     /// [`Run::flush_spilled`] must follow soon.
     pub(crate) fn limit(&mut self, run: &Run, env: &Env) -> SqlResult<()> {
         if self.recent.len() < 2 || run.session.temp_space.is_none() {
             return Ok(());
         }
-        let most = run.chunk_rows(CHUNK_CHECKS, env);
-        if self.recent.len() < most && self.recent_bytes < BATCH_BYTES {
+        let limit = run.chunk_rows(CHUNK_CHECKS, env);
+        if self.recent.len() < limit && self.recent_bytes < BATCH_BYTES {
             return Ok(());
         }
         let mut segments = Vec::new();
-        for checks in self.recent.chunks(2 * most) {
+        for checks in self.recent.chunks(2 * limit) {
             let mut tape = TapeWriter::new(run.transaction_spill(env));
             let mut firsts: Vec<(usize, PendingCheck)> = Vec::new();
             for (position, check) in checks.iter().enumerate() {
@@ -255,7 +256,7 @@ impl Run {
         kept.limit(self, env).map(|()| Vec::new())
     }
 
-    /// Runs the checks of a statement, or leaves them for the end of COPY or of the transaction.
+    /// Runs the checks of a statement, or defers them to the end of COPY or of the transaction.
     pub(crate) async fn check_or_defer(&self, checks: Checks, env: &Arc<Env>) -> SqlResult<()> {
         let is_long = self.show_checking(&checks, env);
         let mut chunks = checks.into_chunks();

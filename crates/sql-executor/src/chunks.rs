@@ -15,7 +15,7 @@ pub(crate) const CHUNK_BYTES: usize = 2 << 20;
 pub struct Chunks<'a> {
     rows: Cursor<'a>,
     max_rows: usize,
-    /// Counts the last chunk.
+    /// Accounts for the memory of the last chunk.
     held: Held,
 }
 

@@ -1,4 +1,4 @@
-//! Changes of a unique index that is still being built.
+//! Changes of a unique index during its backfill.
 //!
 //! In a complete index, each row holds the entry of its values. Here, older rows may have none yet,
 //! so two rows can have the same values, and only one of them holds the entry. A writer must not

@@ -26,7 +26,7 @@ impl ConstraintModes {
         self.named.insert(constraint, is_deferred);
     }
 
-    /// Whether a check waits for the end of the transaction.
+    /// Whether a check is deferred to the end of the transaction.
     pub fn defers(&self, check: &PendingCheck, catalog: &Catalog) -> bool {
         if matches!(check, PendingCheck::Restrict { .. }) {
             return false;

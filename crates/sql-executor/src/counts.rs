@@ -69,7 +69,7 @@ impl<'a> Reads<'a> {
         self.scan(scan, 0, entries, wanted);
     }
 
-    /// Both at once, by the kind of scan that EXPLAIN shows.
+    /// Both in one call, by the kind of scan that EXPLAIN shows.
     pub(crate) fn scan(self, scan: &TableScan, searches: usize, entries: usize, wanted: usize) {
         let rows = if scan.is_index_only { 0 } else { wanted };
         if !scan.union.is_empty() {
@@ -157,7 +157,7 @@ impl RowChanges {
         *lock(&self.0) = mark.clone();
     }
 
-    /// Takes over the rows that an earlier run has committed ahead under a storage number.
+    /// Takes over the rows that an earlier run has bulk-loaded under a storage id.
     pub fn adopt_load(&self, earlier: &Self, table: Oid, storage: u32) {
         let found = (lock(&earlier.0).0.iter())
             .find_map(|((_, number), changes)| (*number == storage).then_some(*changes));

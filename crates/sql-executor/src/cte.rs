@@ -20,7 +20,7 @@ use crate::set::Seen;
 use crate::spill::{Tape, TapeWriter};
 use crate::{BATCH, Rows, Run, produce};
 
-/// Beyond `work_mem`, the newest rows go to a tape when they have about this size.
+/// Beyond `work_mem`, the newest rows spill to a tape when they have about this size.
 const TAPE_BYTES: usize = 4 << 20;
 
 /// The rows that operators read from elsewhere than their inputs.
@@ -89,7 +89,7 @@ struct With<'a> {
     buffer: Arc<Mutex<Buffer>>,
     query: Rows<'a>,
     body: Rows<'a>,
-    /// Count the first rows of the buffer, and the newest ones.
+    /// Account for the memory of the buffer's first rows, and of its newest ones.
     held: Held,
     newest: Held,
     is_spilling: bool,
@@ -109,7 +109,7 @@ impl With<'_> {
         }
     }
 
-    /// Keeps the next rows of the query. `None`: it has ended.
+    /// Buffers the next rows of the query. `None`: it has ended.
     fn add(&mut self, batch: Option<Vec<Row>>) -> SqlResult<()> {
         let buffer = &mut *lock(&self.buffer);
         (buffer.is_wanted, buffer.is_complete) = (false, batch.is_none());
@@ -225,7 +225,8 @@ impl Run {
         env: Arc<Env>,
     ) -> Rows<'a> {
         produce(move |mut out| async move {
-            // The rows of all iterations count, which also ends a recursion that never would.
+            // The rows of all iterations count as memory, which also ends a recursion that never
+            // would.
             let mut held = self.memory.hold();
             let mut seen = Seen::new(self.memory.hold());
             let working_table = self.publish(

@@ -1,4 +1,4 @@
-//! Errors about values that are not unique.
+//! Errors for unique violations.
 
 use meridian_sql_ir::catalog::{Table, definition_text, is_legacy_definition};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};

@@ -128,7 +128,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// AND or OR. An operand with the value `deciding` makes the others irrelevant.
+    /// AND or OR. An operand with the value `deciding` short-circuits it.
     async fn connective(self, operands: &'a [Expr], deciding: bool) -> SqlResult<Datum> {
         let mut result = Datum::Bool(!deciding);
         for operand in operands {

@@ -3,7 +3,8 @@
 //! Both sides read what the other one writes with a check at the commit: a row that refers to
 //! another one checks the guard key of that row, and a row that is deleted or gets another key
 //! writes its guard key and checks the range in which rows could refer to it. So two transactions
-//! cannot break the rule together, and an update of the other columns conflicts with neither.
+//! cannot violate the constraint by write skew, and an update of the other columns conflicts with
+//! neither.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -26,18 +27,18 @@ use super::write::Writer;
 pub enum PendingCheck {
     /// The row that these values refer to must exist, if the row that has them still does.
     Parent {
-        /// The referring table.
+        /// The referencing table.
         table: Oid,
         /// The foreign key.
         key: Oid,
         /// The values.
         values: Row,
-        /// The primary key of the referring row.
+        /// The primary key of the referencing row.
         row: Row,
     },
     /// No row may refer to these values, unless a row has them again.
     Children {
-        /// The referring table.
+        /// The referencing table.
         table: Oid,
         /// The foreign key.
         key: Oid,
@@ -46,7 +47,7 @@ pub enum PendingCheck {
     },
     /// No row may refer to these values, even if a row has them again. Never deferred.
     Restrict {
-        /// The referring table.
+        /// The referencing table.
         table: Oid,
         /// The foreign key.
         key: Oid,
@@ -126,7 +127,7 @@ pub(super) fn is_same(a: &Row, b: &Row) -> bool {
     HashKey(a.clone()) == HashKey(b.clone())
 }
 
-/// The referring table, the foreign key and the referenced table, unless one was dropped.
+/// The referencing table, the foreign key and the referenced table, unless one was dropped.
 pub(super) fn resolve(catalog: &Catalog, (table, key): (Oid, Oid)) -> Option<(&Table, &ForeignKey, &Table)> {
     let child = catalog.table(table)?;
     let key = child.foreign_keys.iter().find(|known| known.oid == key)?;

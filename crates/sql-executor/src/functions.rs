@@ -120,7 +120,7 @@ impl Run {
         let args = self.eval_all(args, row, env).await?;
         for arg in &args {
             held.add_value(arg)?;
-            // Those for JSON and texts compute all their rows at once.
+            // Those for JSON and strings materialize all their rows.
             held.add(size::rows_of(function.name, arg))?;
         }
         let results: Results = match function.implementation {

@@ -1,8 +1,8 @@
 //! GROUP BY, by hash aggregation.
 //!
-//! When memory is full, the groups in it go on, and the rows of all others are spilled to
-//! partitions by the hashes of their keys. Each partition is then grouped in the same way. So no
-//! state of an aggregate is ever written, and the rows of a group keep their order.
+//! When memory is full, the groups in it keep aggregating, and the rows of all others are spilled
+//! to partitions by the hashes of their keys. Each partition is then grouped in the same way. So no
+//! state of an aggregate is ever spilled, and the rows of a group keep their order.
 
 mod state;
 
@@ -67,7 +67,7 @@ struct Groups<'a> {
     untrimmed: Flat<Datum>,
     /// Keys, each followed by a row.
     spilled: Option<Partitions>,
-    /// How often these rows were spilled before.
+    /// The recursion depth: how often these rows were spilled before.
     depth: u64,
     held: Held,
 }

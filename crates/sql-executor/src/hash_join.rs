@@ -1,4 +1,5 @@
-//! Hash joins of all kinds. Without keys, each left row meets all right ones.
+//! Hash joins of all kinds. The right input is the build side, the left one the probe side. Without
+//! keys, it is a nested loop.
 
 mod spilled;
 mod table;
@@ -18,7 +19,7 @@ use crate::stream::{Cursor, Pace};
 use crate::tables::eval_into;
 use crate::{Output, Rows, Run, pause};
 
-/// Whether left rows without a match are returned.
+/// Whether unmatched left rows are returned.
 fn keeps_lone_left(kind: JoinKind) -> bool {
     matches!(kind, JoinKind::Left | JoinKind::Full | JoinKind::Anti)
 }
@@ -44,7 +45,7 @@ impl Run {
     }
 }
 
-/// Which left rows have met a right one, while the right rows come in several tables.
+/// Which left rows have matched, while the build side comes in several hash tables.
 struct Matches {
     by_position: Vec<bool>,
     is_last_table: bool,
@@ -131,7 +132,7 @@ impl<'a> HashJoin<'a> {
         }
     }
 
-    /// Joins left rows with those of a table.
+    /// Probes a hash table with left rows.
     async fn probe(
         &mut self,
         mut table: Table<'_>,

@@ -14,8 +14,8 @@ use meridian_sql_types::{Datum, SqlResult};
 use crate::sort::HashKey;
 use crate::{Rows, Run, produce};
 
-/// With an index, the table is first tried after so many runs, and again whenever their number has
-/// doubled.
+/// With an index, the hash table is first tried after so many runs, and again whenever their number
+/// has doubled.
 const MIN_INDEXED_RUNS: usize = 256;
 /// About so many rows can be hashed in the time of one prefetched lookup. An attempt ends when it
 /// has cost as much as the runs before it, so a large table does little harm.

@@ -15,7 +15,7 @@ use crate::rows::{Entry, entry, rest_of_key};
 use crate::stream::Pace;
 use crate::write::Writer;
 
-/// The beginning of the entries for the column at this position of an inverted index.
+/// The key prefix of the entries for the column at this position of an inverted index.
 pub(crate) fn column_prefix(table: &Table, index: &Index, column: usize) -> Vec<u8> {
     let mut prefix = keys::index(table.storage, index.id);
     prefix.push(u8::try_from(column).unwrap_or(u8::MAX));

@@ -25,7 +25,7 @@ impl Run {
         })
     }
 
-    /// Runs the right input for each left row.
+    /// A nested loop: runs the right input for each left row.
     async fn lateral(
         &self,
         join: &Join,

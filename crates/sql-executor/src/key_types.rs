@@ -9,7 +9,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlResult, Type};
 
 use super::rows::as_stored;
 
-/// For each column of a foreign key, the referring type and the referenced one.
+/// For each column of a foreign key, the referencing type and the referenced one.
 pub(super) struct KeyTypes(Vec<(Type, Type)>);
 
 impl KeyTypes {
@@ -27,7 +27,7 @@ impl KeyTypes {
             .is_some_and(|(from, to)| are_alike(*from, *to))
     }
 
-    /// The referenced values that equal these referring ones. NULL where none can.
+    /// The referenced values that equal these referencing ones. NULL where none can.
     pub(super) fn referenced(&self, values: &[Datum], context: &Context) -> Row {
         let convert = |(value, (from, to)): (&Datum, &(Type, Type))| match are_alike(*from, *to) {
             true => value.clone(),
@@ -36,7 +36,7 @@ impl KeyTypes {
         values.iter().zip(&self.0).map(convert).collect()
     }
 
-    /// What ON UPDATE CASCADE assigns to the referring columns.
+    /// What ON UPDATE CASCADE assigns to the referencing columns.
     pub(super) fn referring(&self, values: &[Datum], context: &Context) -> SqlResult<Row> {
         let pairs = values.iter().zip(&self.0);
         pairs

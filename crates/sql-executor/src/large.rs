@@ -1,4 +1,4 @@
-//! Large values, which are stored beside their rows in chunks, like those of PostgreSQL's TOAST.
+//! Large values, which are stored out of line in chunks, like those of PostgreSQL's TOAST.
 //!
 //! ```text
 //! write   row with all values ─store_row─> chunks, and a row with references to them
@@ -33,14 +33,14 @@ use crate::limits::check_values;
 use crate::rows::decode;
 use crate::{BATCH_BYTES, Run};
 
-/// A value of this length leaves its row.
+/// A value of this length is stored out of line.
 pub(crate) const LARGE_BYTES: usize = 64 << 10;
-/// So do shorter ones, the longest first, while the row has more.
+/// So are shorter ones, the longest first, while the row has more.
 const MAX_ROW_BYTES: usize = 512 << 10;
 /// Part of the stored format: the number of a value's chunks follows from its length.
 const CHUNK_BYTES: usize = 256 << 10;
 /// How many chunks one request reads.
-const CHUNKS_AT_ONCE: usize = 16;
+const CHUNKS_PER_REQUEST: usize = 16;
 
 fn chunk_keys(table: &Table, large: &Reference) -> impl Iterator<Item = Bytes> + use<> {
     let (storage, id) = (table.storage, large.id);
@@ -64,7 +64,7 @@ pub(crate) fn entries_may_hide_large(table: &Table) -> bool {
 }
 
 /// A stored row as a plain one. `is_needed`: whether the large value of the column at a position is
-/// read. `held` counts the result.
+/// read. The result is charged to `held`.
 pub async fn load_row(
     txn: &dyn Transaction,
     table: &Table,
@@ -102,7 +102,7 @@ async fn read_chunks(
     out: &mut Vec<u8>,
 ) -> SqlResult<()> {
     let (keys, start, mut checksum) = (Vec::from_iter(chunk_keys(table, large)), out.len(), 0);
-    for keys in keys.chunks(CHUNKS_AT_ONCE) {
+    for keys in keys.chunks(CHUNKS_PER_REQUEST) {
         for chunk in txn.get(keys.to_vec(), false).await?.into_iter().flatten() {
             checksum = crc32c::crc32c_append(checksum, &chunk);
             out.extend_from_slice(&chunk);
@@ -121,7 +121,7 @@ async fn read_chunks(
         .hint("Give the column a new value in that row, or restore the table from the archive."))
 }
 
-/// The columns whose values leave a row of this length, in ascending order.
+/// The columns whose values are moved out of line in a row of this length, in ascending order.
 fn leaving(cells: &[Cell<'_>], mut row_bytes: usize) -> Vec<u32> {
     let lengths = cells
         .iter()
@@ -264,7 +264,7 @@ impl Run {
     }
 
     /// Takes a batch of a scan's stored rows from the front, as plain ones. Large values are read
-    /// only for rows that pass its filter. `held` counts the result instead of the last one.
+    /// only for rows that pass its filter. The result is charged to `held` instead of the last one.
     pub(crate) async fn load_batch(
         &self,
         scan: &TableScan,

@@ -1,8 +1,8 @@
 //! Runs physical plans.
 //!
 //! Each operator is a stream of batches of rows, which pulls from the streams of its inputs. So a
-//! query with LIMIT reads no more than it needs, and only operators that need all rows keep them,
-//! in memory or in a temporary file. No batch is empty.
+//! query with LIMIT reads no more than it needs, and only blocking operators materialize rows, in
+//! memory or spilled to a temporary file. No batch is empty.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -11,28 +11,28 @@
 //! | `operators` | starts operators; filters and projections |
 //! | `scan`, `rows` | reads tables; rows as keys and values |
 //! | `items` | the entries of inverted indexes |
-//! | `pushdown` | scans whose rows storage nodes filter, project and aggregate |
+//! | `pushdown` | filters, projections and aggregates in storage nodes |
 //! | `point` | point queries, without a transaction |
 //! | `join`, `group`, `window`, `sort`, `set`, `cte`, `functions` | the other operators |
-//! | `hash_join`, `tables` | joins by hashing; rows and hash tables in flat arrays |
-//! | `spill` | temporary files, for rows beyond `work_mem` |
+//! | `hash_join`, `tables` | hash joins; rows and hash tables in flat arrays |
+//! | `spill` | spills rows beyond `work_mem` |
 //! | `eval`, `subquery`, `hash_lookup`, `cache` | expressions that can wait |
 //! | `waiting`, `sequence`, `advisory` | functions that wait |
-//! | `sample` | draws rows, at a bounded cost |
+//! | `sample` | samples tables, at a bounded cost |
 //! | `signals` | what LISTEN and NOTIFY will do at the commit |
 //! | [`slots`] | replication slots |
 //! | `routines` | calls of the functions and procedures of users |
 //! | `modify`, `chunks`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
 //! | `merge`, `triggers` | MERGE; when triggers fire, and the queues of their events |
 //! | `replica` | the changes that a subscription applies |
-//! | `large`, `limits` | values that are stored beside their rows; how much may be written |
-//! | `foreign_keys`, `referential_actions`, `deferrable` | constraints that are checked later |
+//! | `large`, `limits` | out-of-line values; limits on writes |
+//! | `foreign_keys`, `referential_actions`, `deferrable` | queued constraint checks and actions |
 //! | `exclusion` | exclusion constraints |
 //! | `checks` | the queues of these checks |
 //! | `parents`, `referring` | find the rows on the two sides of a foreign key |
 //! | `locks` | the row and table locks of a transaction |
 //! | `additions` | finds updates that commute |
-//! | `claims` | unique indexes while they are built |
+//! | `claims` | unique indexes during their backfill |
 //! | `measure`, `counts` | EXPLAIN ANALYZE; the scans and rows of each table and index |
 //! | `monitoring` | the statistics that a statement has read; its signals and resets |
 //! | `versions` | features that need a raised cluster version |

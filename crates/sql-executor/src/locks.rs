@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `held` | the locks at the owners of their keys, which make others wait, and may be lost |
 //! | `enforced` | what the commit writes and checks for them, so that their holders conflict anyway |
-//! | `rows` | the operator for FOR UPDATE and its kin |
+//! | `rows` | the operator for FOR UPDATE and the other locking clauses |
 //! | `writes` | the locks that READ COMMITTED takes for what it writes |
 //! | `exports` | exported snapshots, whose proof is a lock |
 //! | `view` | `pg_locks` and `pg_blocking_pids` |
@@ -51,7 +51,7 @@ pub fn lock_on(key: Bytes, mode: LockMode) -> Lock {
     Lock { key: Key(key), mode }
 }
 
-/// A lock on the table that is stored under this number.
+/// A lock on the table with this storage id.
 pub fn table_lock(storage: u32, mode: LockMode) -> Lock {
     lock_on(keys::table_version(storage), mode)
 }
@@ -168,7 +168,7 @@ impl Run {
         Ok(grant)
     }
 
-    /// Locks tables, for LOCK TABLE or a schema change. `tables`: their numbers and names.
+    /// Locks tables, for LOCK TABLE or a schema change. `tables`: their storage ids and names.
     pub async fn lock_tables(
         &self,
         tables: &[(u32, &str)],

@@ -1,4 +1,5 @@
-//! Lookup joins: find the right rows through an index, for many left rows in one request.
+//! Lookup joins (batched index nested loops): find the right rows through an index, for many left
+//! rows in one request.
 
 use std::sync::Arc;
 
@@ -17,11 +18,11 @@ use crate::prefetch::spans_for_each;
 use crate::scan::{Span, merged};
 use crate::{Output, Run, pause};
 
-/// How many left rows share a request at most.
+/// The limit on the left rows that share a request.
 const MAX_CHUNK: usize = 1_024;
 /// If their right rows need more memory, fewer left rows share the next request.
 const MAX_CHUNK_BYTES: usize = 4 << 20;
-/// How many pairs of rows are compared before other tasks may run.
+/// How many pairs of rows are compared before the task yields.
 const PAIRS: usize = 1_000;
 
 /// A running join whose right rows are found for each left row.
@@ -32,7 +33,7 @@ pub(crate) struct NestedLoop<'a> {
     /// The columns of the result. Those of the right input are numbered after the left ones.
     columns: Vec<usize>,
     batch: Batch,
-    /// Whether the condition can wait or has effects, so that no row is computed ahead.
+    /// Whether the condition can wait or has effects, so that no row is computed eagerly.
     is_lazy: bool,
     pairs: usize,
     /// How many left rows share the next request.
@@ -124,7 +125,7 @@ impl<'a> NestedLoop<'a> {
         }
         self.finish(left, is_matched, out).await?;
         self.batch.send(out).await?;
-        // Each of many short runs would end before its first pause.
+        // Each of many short runs would end before its first yield.
         pause().await;
         Ok(())
     }

@@ -38,7 +38,7 @@ struct Merger<'m, 'r> {
     inserted: Vec<Row>,
     updated: Vec<(Row, Row)>,
     deleted: Vec<Row>,
-    /// Counts the new rows among these.
+    /// Accounts for the memory of the new rows among these.
     held: Held,
 }
 

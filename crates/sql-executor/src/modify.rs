@@ -1,7 +1,8 @@
 //! The operator for INSERT, UPDATE, DELETE and MERGE.
 //!
-//! It writes chunk by chunk. The input must not see these writes, so if more of it follows, its
-//! scans read a [frozen](Run::freeze) view of the transaction from the first write on.
+//! It writes chunk by chunk. The input must not see these writes (the Halloween problem), so if
+//! more of it follows, its scans read a [frozen](Run::freeze) view of the transaction from the
+//! first write on.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -127,7 +128,7 @@ fn events(operation: &Operation) -> (Vec<Event>, Vec<usize>) {
     }
 }
 
-/// False only if a plan certainly does not read the table with this number.
+/// False only if a plan certainly does not read the table with this storage id.
 fn may_read(plan: &Plan, storage: u32) -> bool {
     let (mut has_inputs, mut reads) = (false, false);
     plan.for_each_input(&mut |input| {
@@ -151,7 +152,7 @@ fn is_copied(plan: &Plan) -> bool {
     found
 }
 
-/// Whether a plan takes rows of the table with this number from a secondary index alone.
+/// Whether a plan takes rows of the table with this storage id from an index-only scan.
 fn reads_only_entries(plan: &Plan, storage: u32) -> bool {
     let mut found = matches!(plan, Plan::Scan(scan) if scan.is_index_only && scan.table.storage == storage);
     plan.for_each_input(&mut |input| found |= reads_only_entries(input, storage));
@@ -195,7 +196,7 @@ impl Modifier<'_> {
         }
     }
 
-    /// Hands each row to the INSTEAD OF triggers.
+    /// Passes each row to the INSTEAD OF triggers.
     async fn write_view(&mut self) -> SqlResult<()> {
         let (modify, writer) = (self.modify, &self.writer);
         let mut rows = Cursor::new(writer.run.rows(&modify.input, writer.env.clone()));

@@ -158,7 +158,7 @@ impl Run {
         }
         self.mapped(input, move |row| {
             let made = eval_all(exprs, &row, &env)?;
-            // Values that are only handed on still have two owners, and are not counted.
+            // Values that are only passed through still have two owners, and are not counted.
             let bytes = size::owned_row(&made);
             Ok(Some((made, bytes)))
         })

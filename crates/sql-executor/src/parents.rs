@@ -17,7 +17,7 @@ use super::run::lock;
 use super::sort::HashKey;
 use super::write::Writer;
 
-/// How many referenced rows are read at once.
+/// How many referenced rows are read in one batch.
 const CHUNK: usize = 1_000;
 
 /// So many checks of a statement may run early. More are left for its end, and run in batches.
@@ -44,7 +44,7 @@ impl Writer<'_> {
 }
 
 impl Run {
-    /// Drops the checks whose referenced rows exist. All foreign keys read at the same time, and
+    /// Drops the checks whose referenced rows exist. All foreign keys read concurrently, and
     /// each in batches.
     pub(crate) async fn without_present_parents(
         &self,
@@ -76,7 +76,7 @@ impl Run {
         Ok(checks)
     }
 
-    /// For each of these values of the referring columns, whether its row exists.
+    /// For each of these values of the referencing columns, whether its row exists.
     async fn present(&self, id: (Oid, Oid), values: &[&Row], env: &Env) -> SqlResult<Vec<bool>> {
         let Some((child, key, parent)) = resolve(&env.catalog, id) else {
             return Ok(Vec::new());

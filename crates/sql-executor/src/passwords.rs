@@ -1,4 +1,4 @@
-//! `crypt` of pgcrypto. Its cost is up to the caller, so it lets others run, and can be cancelled.
+//! `crypt` of pgcrypto. Its cost is up to the caller, so it yields, and can be cancelled.
 
 use meridian_sql_functions::passwords::Hashing;
 use meridian_sql_ir::store::pause;
@@ -7,7 +7,8 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 use crate::waiting::{WaitingFunction, declare};
 
 pub(crate) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
-    // What is immutable may be computed while a statement is planned, where nothing can wait.
+    // What is immutable may be constant-folded while a statement is planned, where nothing can
+    // wait.
     descriptor: declare("crypt", &[Oid::TEXT, Oid::TEXT], Oid::TEXT),
     call: |_, _, args| Box::pin(crypt(args)),
 }];

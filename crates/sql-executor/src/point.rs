@@ -1,4 +1,4 @@
-//! Queries for single rows by their primary key. One read of the store is all that they need, so
+//! Point queries: single rows by their primary key. One read of the store is all that they need, so
 //! they run without a transaction of their own.
 
 pub mod lookups;

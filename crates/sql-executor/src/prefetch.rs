@@ -116,12 +116,12 @@ pub(crate) fn correlated_plans<'a>(exprs: impl IntoIterator<Item = &'a Expr>) ->
 
 fn is_worthwhile(scan: &TableScan) -> bool {
     let uses_row = |bound: &Expr| bound.any(&mut |node| matches!(node.kind, Kind::Outer(0, _)));
-    let most = if scan.limit.is_empty() {
+    let max_entries = if scan.limit.is_empty() {
         MAX_ENTRIES
     } else {
         MAX_LIMITED_ENTRIES
     };
-    scan.entries <= most
+    scan.entries <= max_entries
         && scan.union.is_empty()
         && scan.offset.is_none()
         && scan.bounds().any(uses_row)
@@ -142,7 +142,7 @@ impl Run {
             }
             // A run may never get to the bound that fails.
             let wanted = spans_for_each(scan, rows, env).filter_map(Result::ok).flatten();
-            let entries = self.read_ahead(scan, wanted.collect(), env).await?;
+            let entries = self.prefetch_spans(scan, wanted.collect(), env).await?;
             lock(&self.prefetched.0).insert(key(scan), entries);
         }
         Ok(())
@@ -161,7 +161,12 @@ impl Run {
         }
     }
 
-    async fn read_ahead(&self, scan: &TableScan, wanted: Vec<Span>, env: &Env) -> SqlResult<Option<Entries>> {
+    async fn prefetch_spans(
+        &self,
+        scan: &TableScan,
+        wanted: Vec<Span>,
+        env: &Env,
+    ) -> SqlResult<Option<Entries>> {
         let (spans, mut held) = (merged(wanted.clone()), self.memory.hold());
         let Some(entries) = collect(self.read_entries(scan, spans.clone(), false), &mut held).await? else {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! Scans whose rows storage nodes filter, project and aggregate.
+//! Pushdown: scans whose rows storage nodes filter, project and aggregate.
 //!
 //! A page has what they have computed, and then entries that they have not seen or have declined:
 //! the transaction's own writes, rows that raise an error, all rows of an older node. For those the
@@ -23,7 +23,7 @@ use crate::rows::add_labels;
 use crate::scan::{Span, first_page, spans};
 use crate::{BATCH, Output, Rows, Run, produce};
 
-/// The executor hands on its own partial groups when their result has about this size.
+/// The executor emits its own partial groups when their result has about this size.
 const GROUP_BYTES: usize = 64 << 10;
 /// They take about so many times that in memory.
 const GROUP_MEMORY: usize = 6;
@@ -68,7 +68,7 @@ impl Pages<'_> {
     }
 }
 
-/// Decodes entries, and hands on what an operator makes of those that fit.
+/// Decodes entries, and emits what an operator makes of those that fit.
 struct Mapper<'a, F> {
     decoder: RowDecoder,
     row: Row,
@@ -112,7 +112,7 @@ impl<R: Made, F: FnMut(&mut Row, &Env) -> SqlResult<R>> Mapper<'_, F> {
                 continue;
             }
             let made = (self.map)(&mut self.row, self.env)?;
-            bytes = bytes.saturating_add(made.bytes_beside(&mut self.row));
+            bytes = bytes.saturating_add(made.retained_bytes(&mut self.row));
             results.push(made);
             if bytes >= BATCH_BYTES {
                 break;
@@ -287,7 +287,7 @@ impl OwnGroups<'_> {
             .add(&self.partial.keys, &self.partial.aggregates, row, self.env)
     }
 
-    /// Hands them on if they have more than so many bytes. Lets other tasks run in any case.
+    /// Emits them if they have more than so many bytes. Yields in any case.
     async fn send_above(&mut self, bytes: usize, out: &mut Output) -> SqlResult<()> {
         self.held.set(self.groups.bytes().saturating_mul(GROUP_MEMORY))?;
         if self.groups.bytes() <= bytes {

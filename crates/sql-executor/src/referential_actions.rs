@@ -1,4 +1,4 @@
-//! ON DELETE and ON UPDATE.
+//! Referential actions: ON DELETE and ON UPDATE.
 //!
 //! Actions are queued, and run breadth-first at the end of the statement. So a long chain of
 //! cascades needs no stack.
@@ -38,7 +38,7 @@ impl Actions {
 
 /// A change of the rows that refer to deleted or updated ones.
 struct PendingAction {
-    /// The referring table and the foreign key.
+    /// The referencing table and the foreign key.
     key: (Oid, Oid),
     is_update: bool,
     /// The referenced values that are gone, and after an update what has replaced them. A value is
@@ -59,7 +59,7 @@ enum Effect {
     Reset(Vec<usize>, Vec<Expr>),
 }
 
-/// A referring table with its rules, which a chain of cascades binds only once.
+/// A referencing table with its rules, which a chain of cascades binds only once.
 type Bound = (Arc<Table>, Arc<TableRules>);
 
 impl Writer<'_> {

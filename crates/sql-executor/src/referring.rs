@@ -1,5 +1,5 @@
-//! Finds the rows that refer to others. The commit checks what was read, so that no further one
-//! appears meanwhile.
+//! Finds the referencing rows of a foreign key. The commit validates what was read, so that no
+//! phantom appears meanwhile.
 
 mod access;
 
@@ -23,14 +23,14 @@ use super::rows::{missing_row, row_keys_of};
 use super::sort::HashKey;
 use super::{BATCH, Output, Rows, Run, produce};
 
-/// The most ranges of one scan. Each costs storage a seek, and a page has a deadline.
+/// The limit on the ranges of one scan. Each costs storage a seek, and a page has a deadline.
 const MAX_RANGES: usize = 1_000;
 
 /// A search for the rows that have certain values in the columns of a foreign key.
 pub(super) struct Search<'a> {
     child: &'a Table,
     key: &'a ForeignKey,
-    /// `None`: `wanted` has the types of the referring columns.
+    /// `None`: `wanted` has the types of the referencing columns.
     types: Option<&'a KeyTypes>,
     wanted: &'a [Row],
 }

@@ -54,8 +54,8 @@ pub struct Replica {
 struct Identity {
     /// The position of a unique index. `None`: a scan compares the columns.
     index: Option<usize>,
-    /// The places of the columns in a tuple.
-    places: Vec<usize>,
+    /// The offsets of the columns in a tuple.
+    offsets: Vec<usize>,
 }
 
 /// Changes that are written together.
@@ -90,12 +90,12 @@ impl Replica {
         let by_index = indexes.find_map(|(at, index)| {
             Some(Identity {
                 index: Some(at),
-                places: key_places(table, index, columns)?,
+                offsets: key_offsets(table, index, columns)?,
             })
         });
         let by_scan = is_full.then(|| Identity {
             index: None,
-            places: (0..columns.len()).collect(),
+            offsets: (0..columns.len()).collect(),
         });
         Ok(Self {
             env: env.clone(),
@@ -162,10 +162,10 @@ impl Replica {
     /// The key of a row in the index, or else its encoded values. `old` has the unchanged ones.
     fn identify(&self, tuple: &Tuple, old: &Tuple) -> SqlResult<Bytes> {
         let (identity, mut values) = (self.identity()?, Row::new());
-        for place in &identity.places {
+        for offset in &identity.offsets {
             let value = [tuple, old]
                 .into_iter()
-                .find_map(|from| from.get(*place)?.clone());
+                .find_map(|from| from.get(*offset)?.clone());
             values.push(value.ok_or_else(|| {
                 let what = "the publisher has not sent a column of the replica identity";
                 SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
@@ -330,17 +330,17 @@ impl Replica {
     }
 }
 
-/// The places of an index's columns in a tuple, if the replica identity finds rows through it.
-fn key_places(table: &Table, index: &Index, columns: &[(usize, bool)]) -> Option<Vec<usize>> {
+/// The offsets of an index's columns in a tuple, if the replica identity finds rows through it.
+fn key_offsets(table: &Table, index: &Index, columns: &[(usize, bool)]) -> Option<Vec<usize>> {
     if !index.is_unique || !index.has_all_rows() {
         return None;
     }
-    let places = index.columns.iter().map(|part| {
+    let offsets = index.columns.iter().map(|part| {
         let is_usable = part.expression.is_none() && table.column(part.column)?.not_null;
         let position = table.position(part.column).filter(|_| is_usable)?;
         columns.iter().position(|column| *column == (position, true))
     });
-    places.collect()
+    offsets.collect()
 }
 
 /// Stricter than equality, which some types lack: of 1.0 and 1.00, the right row is changed.

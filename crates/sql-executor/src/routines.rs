@@ -18,7 +18,7 @@ use crate::run::lock;
 use crate::stream::Pace;
 use crate::{Rows, Run, TriggerCall};
 
-/// How many calls may enclose each other.
+/// The limit on the nesting depth of calls.
 const MAX_DEPTH: usize = 1_000;
 
 /// Runs the bodies of routines within one transaction.
@@ -38,7 +38,7 @@ pub trait Routines: Any + Send + Sync {
     /// The primary key of the row of a table at which a cursor stands. Empty: it is deleted.
     fn current_key(&self, env: &Env, cursor: &str, table: Oid) -> SqlResult<Row>;
 
-    /// Whether a cursor needs [`Self::row_moved`] for the table that is stored under this number.
+    /// Whether a cursor needs [`Self::row_moved`] for the table with this storage id.
     fn follows_rows(&self, env: &Env, storage: u32) -> bool;
 
     /// A row has left its key: for a new primary key, or because it is deleted. `writer` is kept by

@@ -26,7 +26,7 @@ pub struct Entry {
     pub key: Bytes,
     /// The row, or the end of the row's key with the included columns.
     pub value: Bytes,
-    /// Whether another row with this key would break a rule.
+    /// Whether another row with this key would be a unique violation.
     pub is_unique: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The state of a running statement, divided by how long each part lives.
+//! The state of a running statement, divided by lifetime.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -67,9 +67,9 @@ pub struct SessionScope {
 pub struct TransactionScope {
     /// The sequences that it has created, restarted or altered.
     pub pending_sequences: PendingSequences,
-    /// The checks of foreign keys that wait for its end.
+    /// The checks of foreign keys that are deferred to its end.
     pub deferred: Mutex<Checks>,
-    /// What SET CONSTRAINTS has said about which checks wait.
+    /// What SET CONSTRAINTS has said about which checks are deferred.
     pub constraints: Mutex<crate::ConstraintModes>,
     /// The tables that it has written.
     pub written_tables: Mutex<BTreeSet<u32>>,
@@ -84,7 +84,7 @@ pub struct TransactionScope {
     /// The checks of READ COMMITTED that read ranges of keys. Others may write there without harm,
     /// so the commit repeats the checks instead of refusing every such write.
     pub rechecks: Mutex<Checks>,
-    /// Its updates that only add to a number.
+    /// Its commutative updates, which only add to a number.
     pub additions: Mutex<Vec<Addition>>,
     /// Its LISTEN, UNLISTEN and NOTIFY.
     pub signals: Mutex<crate::Signals>,

@@ -1,7 +1,7 @@
 //! Draws a uniform sample of the rows of a table, and counts them, at a bounded cost.
 //!
 //! The first rows are all read. For most tables that is everything. The rest of a larger one is
-//! estimated like the size of a search tree, by Knuth's method with several paths at once:
+//! estimated like the size of a search tree, by Knuth's method with several paths in parallel:
 //!
 //! 1. Halve each range of keys that is left, and read a block of rows from the start of each half.
 //! 2. If too many halves have further rows, keep some at random. Their rows then stand for those of
@@ -21,10 +21,10 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::random::Random;
 
-/// The most rows and, roughly, bytes of a block.
+/// The limits on the rows and, roughly, the bytes of a block.
 const BLOCK_ROWS: u64 = 64;
 const BLOCK_BYTES: usize = 64 << 10;
-/// How many ranges are read at the same time.
+/// How many ranges are read concurrently.
 const CONCURRENCY: usize = 8;
 /// How often ranges are halved at most. What is left then is not counted.
 const MAX_DEPTH: usize = 96;
@@ -51,7 +51,7 @@ pub struct Limits {
     pub ranges: usize,
 }
 
-/// Rows of a table, each of which was as likely to be drawn.
+/// A uniform sample of the rows of a table.
 pub struct Sample {
     /// In no order.
     pub rows: Vec<Drawn>,
@@ -74,7 +74,7 @@ pub struct Drawn {
     pub stored: Bytes,
 }
 
-/// The rows with the least priorities so far.
+/// Reservoir sampling: the rows with the lowest priorities so far.
 struct Reservoir<'a> {
     limits: Limits,
     random: Random,
@@ -166,7 +166,7 @@ impl Reservoir<'_> {
     }
 }
 
-/// Samples a range of rows. The same rows always give the same sample. `held` counts it.
+/// Samples a range of rows. The same rows always give the same sample. It is charged to `held`.
 pub async fn draw(
     txn: &dyn Transaction,
     range: (Bytes, Bytes),

@@ -23,14 +23,14 @@ use meridian_sql_types::{Datum, SqlResult};
 const FIRST_PAGE: u64 = 16;
 
 impl Run {
-    /// The rows of a table that fit. With `for_update`, the commit fails if others change what was
-    /// read.
+    /// The rows of a table that pass the filter. With `for_update`, the commit fails if others
+    /// change what was read.
     pub fn scan<'a>(&'a self, scan: &'a TableScan, env: Arc<Env>, for_update: bool) -> Rows<'a> {
         self.map_scan(scan, env, for_update, |row, _| Ok(std::mem::take(row)))
     }
 
-    /// The same for a schema change that runs beside writers, and must not conflict with them
-    /// because it has read the table.
+    /// The same for an online schema change that runs concurrently with writers, and must not
+    /// conflict with them because it has read the table.
     pub fn scan_online<'a>(&'a self, scan: &'a TableScan, env: Arc<Env>) -> Rows<'a> {
         self.decoded(scan, env, false, |row, _| Ok(std::mem::take(row)))
     }
@@ -44,8 +44,8 @@ impl Run {
         }
     }
 
-    /// What `map` makes of each row that fits. All rows are decoded into the same memory, unless
-    /// `map` takes it.
+    /// What `map` makes of each row that passes the filter. All rows are decoded into the same
+    /// memory, unless `map` takes it.
     pub(super) fn map_scan<'a, R: Made + Send + 'a>(
         &'a self,
         scan: &'a TableScan,
@@ -76,7 +76,7 @@ impl Run {
                 return Ok(None);
             }
             let made = map(&mut row, &env)?;
-            let bytes = made.bytes_beside(&mut row);
+            let bytes = made.retained_bytes(&mut row);
             Ok(Some((made, bytes)))
         })
     }

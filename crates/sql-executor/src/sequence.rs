@@ -1,11 +1,11 @@
 //! Sequences. Their values are taken outside of the transaction, so that writers do not conflict.
 //!
 //! A process hands out values from a block that it has reserved. `setval` and `ALTER SEQUENCE` in
-//! any process make all blocks void, so each statement first reads the version of its sequence.
+//! any process invalidate all blocks, so each statement first reads the version of its sequence.
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `functions` | `nextval` and its relatives, with their privileges |
+//! | `functions` | `nextval` and the other sequence functions, with their privileges |
 //! | `position` | which values follow |
 //! | `record` | the stored state |
 //! | `blocks` | the values that this process has reserved |

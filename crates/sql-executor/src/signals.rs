@@ -39,7 +39,8 @@ impl Signal {
     }
 }
 
-/// The requests of a transaction, in their order. Of equal notifications it has only the first.
+/// The requests of a transaction, in their order. Notifications are deduplicated: the first one
+/// stays.
 #[derive(Default)]
 pub struct Signals {
     all: Vec<Signal>,

@@ -38,7 +38,7 @@ const MAX_NAME_BYTES: usize = 63;
 const ATTEMPTS: usize = 10;
 const PAUSE_MS: u64 = 100;
 
-/// Whether a user has the right REPLICATION.
+/// Whether a user has the attribute REPLICATION.
 pub fn may_replicate(roles: &Roles, user: &str) -> bool {
     roles.is_superuser(user) || roles.get(user).is_some_and(|role| role.can_replicate)
 }
@@ -140,7 +140,7 @@ impl Slots {
             let what = format!("replication slot \"{name}\" already exists");
             SqlError::new(state::DUPLICATE_OBJECT, what)
         };
-        // Slots that are created at the same time may exceed the limit a little.
+        // Slots that are created concurrently may exceed the limit a little.
         let others = listing.slots.iter().filter(|slot| slot.name != name);
         let others = others.filter(|slot| listing.exists(slot)).count();
         if others as i64 >= context.settings.integer("max_replication_slots") {
@@ -246,7 +246,7 @@ impl Slots {
             scope: random::identifier(),
         };
         let locker = self.store.locker(id).ok_or_else(too_early)?;
-        let at_once = LockWait::Never {
+        let no_wait = LockWait::Never {
             wanted: 1,
             unchanged_since: None,
         };
@@ -256,7 +256,7 @@ impl Slots {
                 mode: LockMode::AccessExclusive,
             }],
             watched: Vec::new(),
-            wait: if waits { LockWait::Patiently } else { at_once },
+            wait: if waits { LockWait::Patiently } else { no_wait },
             is_firm: true,
         };
         for _ in 0..ATTEMPTS {

@@ -1,9 +1,9 @@
-//! Hides the writes of a statement from its own scans.
+//! Hides the writes of a statement from its own scans (Halloween protection).
 //!
-//! All parts of a statement see the tables as they were before it, but a transaction shows its
-//! writes at once. So the scans of a statement that reads after writing use a frozen view of the
-//! transaction. One with a data-modifying WITH query or a subquery in RETURNING also remembers the
-//! rows that it has written, because only one of its parts may change each.
+//! All parts of a statement see the tables as they were before it, but a transaction sees its own
+//! writes immediately. So the scans of a statement that reads after writing use a frozen view of
+//! the transaction. One with a data-modifying WITH query or a subquery in RETURNING also remembers
+//! the rows that it has written, because only one of its parts may change each.
 
 use std::sync::{Arc, Mutex};
 

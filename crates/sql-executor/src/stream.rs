@@ -12,19 +12,19 @@ use meridian_sql_types::SqlResult;
 
 use crate::run::lock;
 
-/// How many rows operators hand on at once.
+/// The batch size of operators, in rows.
 pub const BATCH: usize = 256;
-/// An operator pauses after so many rows, which take well under a millisecond.
+/// An operator yields after so many rows, which take well under a millisecond.
 const PAUSE_ROWS: usize = 1_024;
-/// A smaller batch counts as so many rows towards the next pause.
+/// A smaller batch counts as so many rows towards the next yield.
 const MIN_WEIGHT: usize = PAUSE_ROWS / 8;
 
-/// Counts the work of an operator between its pauses.
+/// Counts the work of an operator between its yields.
 #[derive(Default)]
 pub(crate) struct Pace(usize);
 
 impl Pace {
-    /// Counts rows. Returns whether it is time to pause.
+    /// Counts rows. Returns whether it is time to yield.
     #[inline]
     pub(crate) fn is_due(&mut self, rows: usize) -> bool {
         self.0 += rows;
@@ -35,7 +35,7 @@ impl Pace {
         is_due
     }
 
-    /// Counts rows, and pauses if it is time.
+    /// Counts rows, and yields if it is time.
     #[inline]
     pub(crate) async fn step(&mut self, rows: usize) {
         if self.is_due(rows) {
@@ -96,7 +96,7 @@ pub struct Output<R = Row> {
 }
 
 impl<R> Output<R> {
-    /// Hands on rows, and waits until the reader wants more.
+    /// Emits rows, and waits until the reader pulls more.
     pub async fn send(&mut self, rows: Vec<R>) {
         let weight = rows.len().max(MIN_WEIGHT);
         let mut is_taken = rows.is_empty();
@@ -110,7 +110,7 @@ impl<R> Output<R> {
         self.pace.step(weight).await;
     }
 
-    /// Hands on many rows in batches.
+    /// Emits many rows in batches.
     pub async fn send_all(&mut self, rows: impl IntoIterator<Item = R>) {
         let mut rows = rows.into_iter();
         loop {

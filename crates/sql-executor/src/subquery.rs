@@ -59,7 +59,7 @@ impl<'a> Evaluator<'a> {
     }
 
     async fn start(self, subplan: &'a SubPlan) -> Rows<'a> {
-        // Each of many short runs would end before its first pause.
+        // Each of many short runs would end before its first yield.
         if self.run.subquery_runs.fetch_add(1, Relaxed) % RUNS_PER_PAUSE == RUNS_PER_PAUSE - 1 {
             pause().await;
         }
@@ -77,7 +77,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// What a subquery yields whose rows become one value.
+    /// The result of a subquery whose rows become one value.
     async fn single_value(self, subplan: &'a SubPlan, ty: Type) -> SqlResult<Datum> {
         if let Some(value) = self.cached::<Datum>(subplan) {
             return Ok((*value).clone());
@@ -98,7 +98,7 @@ impl<'a> Evaluator<'a> {
         Ok(Arc::unwrap_or_clone(self.keep(subplan, value, held)))
     }
 
-    /// ANY or ALL. A row whose test has the value `deciding` makes the others irrelevant.
+    /// ANY or ALL. A row whose test has the value `deciding` short-circuits it.
     async fn quantified(self, subplan: &'a SubPlan, test: &'a Expr, deciding: bool) -> SqlResult<Datum> {
         let mut result = Some(!deciding);
         if subplan.cache.is_none() {

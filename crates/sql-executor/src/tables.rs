@@ -1,5 +1,5 @@
 //! Rows and hash tables in memory, without an allocation for each row. They grow and shrink in
-//! small steps, so that no step keeps other tasks waiting.
+//! small steps, so that no step blocks other tasks.
 
 use std::hash::{BuildHasher, Hasher};
 
@@ -115,7 +115,7 @@ impl<T> Flat<T> {
             .unwrap_or_default()
     }
 
-    /// Drops the rows, with pauses.
+    /// Drops the rows, yielding in between.
     pub(crate) async fn discard(self) {
         let mut pace = Pace::default();
         for chunk in self.chunks {

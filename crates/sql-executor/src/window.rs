@@ -120,7 +120,7 @@ async fn sorted(
     Ok(members)
 }
 
-/// The rows that sort like a row: where they begin and end, and the number of their group.
+/// The peers of a row: where they begin and end, and the number of their group.
 type Peers = (usize, usize, usize);
 
 /// One partition.

@@ -348,7 +348,7 @@ impl<'r> Writer<'r> {
 }
 
 impl Run {
-    /// Lets the commit fail if the table's definition has changed meanwhile. Its rows may then be
+    /// Makes the commit fail if the table's definition has changed meanwhile. Its rows may then be
     /// elsewhere, where nothing that this transaction has read for update is checked.
     pub async fn keep_definition(&self, table: &Table) -> SqlResult<()> {
         let is_new = lock(&self.transaction.kept_tables).insert(table.storage);

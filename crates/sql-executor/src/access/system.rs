@@ -140,7 +140,7 @@ impl Run {
         Ok(inquiry.answer(&env.context, found.map(Protected::database)))
     }
 
-    /// Of the objects that databases share, only they themselves can have comments.
+    /// Of the shared objects, only they themselves can have comments.
     async fn shared_comment(&self, args: &[Datum], env: &Env) -> SqlResult<Datum> {
         if let [Datum::Oid(oid), class] = args
             && class.as_text() == Some("pg_authid")

@@ -1,15 +1,15 @@
 //! The advisory locks of a session.
 //!
 //! They often protect work outside of the database, so they must outlast the loss of an owner. A
-//! session therefore also records each in the store. Its process prolongs the record every few
-//! seconds, so the lock of a process that has died ends soon after.
+//! session therefore also records each in the store. Its process renews the record's lease every
+//! few seconds, so the lock of a process that has died ends soon after.
 //!
 //! ```text
 //! take      holder = session, until = now + LEASE     one transaction, which conflicts with others
 //! prolong   until = now + LEASE                       if the holder is still the session
 //! release   neither
 //! ```
-//! A process may stand still for so long that another session gets the lock. Therefore each
+//! A process may stall for so long that another session gets the lock. Therefore each
 //! transaction of a session that changes data also checks at its commit that no other session has
 //! taken the session's locks.
 
@@ -30,13 +30,13 @@ use crate::locks::{HeldLocks, Waiting, lock_on};
 use crate::run::lock;
 use crate::slots::Slots;
 
-/// How long a lock is held after it was taken or prolonged.
+/// The duration of a lock's lease.
 const LEASE_MICROS: i64 = 7_000_000;
-/// It is prolonged when less than this is left.
+/// It is renewed when less than this is left.
 const PROLONG_MICROS: i64 = 5_500_000;
-/// The clocks of processes may differ by so much.
+/// The allowance for clock skew between processes.
 const MARGIN_MICROS: i64 = 2_000_000;
-/// How many records one transaction prolongs or deletes.
+/// How many records one transaction renews or deletes.
 const CHUNK: usize = 1_000;
 /// How many warnings wait for the client.
 const MAX_WARNINGS: usize = 100;
@@ -106,7 +106,7 @@ struct Held {
 }
 
 /// A lock at the owner that has no record yet. Dropping it releases the lock.
-pub(super) struct Place {
+pub(super) struct UnrecordedLock {
     at_owner: HeldLocks,
     /// The newest write of an earlier holder.
     newest: u64,
@@ -118,7 +118,7 @@ pub struct LeftLock {
     lock: SessionLock,
 }
 
-/// Whether a lease that ends at this time is certainly over.
+/// Whether a lease that ends at this time has certainly expired.
 fn has_expired(until: Option<&Bytes>, now: i64) -> bool {
     let until = until.and_then(|until| until.as_ref().try_into().ok());
     until.map_or(0, i64::from_be_bytes).saturating_add(MARGIN_MICROS) < now
@@ -223,33 +223,33 @@ impl SessionLocks {
         named: SessionLock,
         watched: Vec<KeyRange>,
         waiting: Waiting,
-    ) -> SqlResult<Option<Place>> {
+    ) -> SqlResult<Option<UnrecordedLock>> {
         let at_owner = self.new_holder();
         let grant = at_owner.take(vec![named.at_owner()], watched, waiting).await?;
         let is_busy = waiting.wait == TRY && grant.as_ref().is_some_and(|grant| grant.taken.is_empty());
         let newest = grant.map_or(0, |grant| grant.newest.0);
-        Ok((!is_busy).then_some(Place { at_owner, newest }))
+        Ok((!is_busy).then_some(UnrecordedLock { at_owner, newest }))
     }
 
-    pub(super) async fn leave(&self, place: Place) {
-        place.at_owner.release_all().await;
+    pub(super) async fn leave(&self, granted: UnrecordedLock) {
+        granted.at_owner.release_all().await;
     }
 
     /// Keeps a lock that has its record. Returns the newest write of an earlier holder.
-    pub(super) fn hold(&self, named: SessionLock, place: Place, now: i64, snapshot: u64) -> u64 {
+    pub(super) fn hold(&self, named: SessionLock, granted: UnrecordedLock, now: i64, snapshot: u64) -> u64 {
         let held = Held {
             count: 1,
             // The record is a little older.
             until: now.saturating_add(LEASE_MICROS - 500_000),
             snapshot,
-            at_owner: place.at_owner,
+            at_owner: granted.at_owner,
         };
         lock(&self.held).insert(named, held);
         let (_, released) = &*lock(&self.released);
-        if released.get(&named.name) == Some(&place.newest) {
+        if released.get(&named.name) == Some(&granted.newest) {
             0
         } else {
-            place.newest
+            granted.newest
         }
     }
 
@@ -318,7 +318,7 @@ impl SessionLocks {
         }
     }
 
-    /// Gives a lock back once. Returns whether the session had it.
+    /// Releases a lock once. Returns whether the session had it.
     pub(super) async fn release(&self, named: SessionLock, snapshot: u64) -> SqlResult<bool> {
         let released = {
             let mut held = lock(&self.held);
@@ -356,7 +356,7 @@ impl SessionLocks {
         Ok(true)
     }
 
-    /// Gives all locks back.
+    /// Releases all locks.
     pub async fn release_all(&self) -> SqlResult<()> {
         let locks = std::mem::take(&mut *lock(&self.held));
         let records: Vec<_> = locks.keys().map(|named| (self.owner, *named)).collect();
@@ -365,7 +365,7 @@ impl SessionLocks {
         Ok(())
     }
 
-    /// Prolongs the locks that would end soon.
+    /// Renews the leases that would expire soon.
     pub async fn prolong(&self, now: i64) -> SqlResult<()> {
         let due: Vec<_> = {
             let held = lock(&self.held);
@@ -424,7 +424,7 @@ async fn change_records(
     Ok(())
 }
 
-/// Releases the locks of sessions that have ended. After an error, they end with their leases.
+/// Releases the locks of sessions that have ended. After an error, they expire with their leases.
 pub async fn release_left(store: &dyn Store, left: &Mutex<Vec<LeftLock>>) -> SqlResult<()> {
     let left = std::mem::take(&mut *lock(left));
     let records: Vec<_> = left.into_iter().map(|left| (left.owner, left.lock)).collect();

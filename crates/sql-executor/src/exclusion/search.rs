@@ -1,4 +1,4 @@
-//! Finds the rows that conflict with some others, for many of these at once.
+//! Finds the rows that conflict with some others, in batches.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ struct Probe<'r> {
     values: Row,
 }
 
-/// Tells which probes want each of some ascending keys.
+/// A sweep line that tells which probes want each of some ascending keys.
 struct Sweep {
     /// The ranges that have not begun, the next one last. Each has the position of its probe.
     ahead: Vec<(Bytes, Bytes, usize)>,

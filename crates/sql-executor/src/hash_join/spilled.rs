@@ -1,8 +1,8 @@
-//! The Grace hash join, for right rows that do not fit into memory.
+//! The Grace hash join, for a build side that does not fit into memory.
 //!
-//! Both inputs are divided by the hashes of their keys, and each pair of partitions is joined, or
-//! divided again. If that does not help, because most rows have one key, the right rows are taken
-//! table by table, and the left ones are read once for each.
+//! Both inputs are partitioned by the hashes of their keys, and each pair of partitions is joined,
+//! or repartitioned. If skew defeats that, because most rows have one key, the build side is loaded
+//! one hash table at a time, and the probe side is read once for each.
 
 use std::sync::Arc;
 
@@ -20,13 +20,13 @@ use crate::tables::{eval_into, hash_key};
 struct Partition {
     left: Arc<Tape>,
     right: Arc<Tape>,
-    /// How often its rows were divided.
+    /// How often its rows were partitioned.
     depth: u64,
     /// Whether it has nearly all right rows of the partition that it came from.
     is_skewed: bool,
 }
 
-/// One input while it is divided.
+/// One input while it is partitioned.
 struct Side<'a> {
     partitions: Partitions,
     keys: Vec<&'a Expr>,

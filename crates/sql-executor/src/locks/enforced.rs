@@ -64,7 +64,7 @@ pub struct LockedRow {
 /// A lock on a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LockedTable {
-    /// The number under which it is stored.
+    /// Its storage id.
     pub storage: u32,
     /// The mode.
     pub mode: LockMode,
@@ -90,12 +90,12 @@ impl Locks {
         lock(&self.0)
     }
 
-    /// Locks the table that is stored under this number.
+    /// Locks the table with this storage id.
     pub fn lock_table(&self, storage: u32, mode: LockMode, since: u64) {
         self.state().lock_table(storage, mode, since);
     }
 
-    /// Locks a row. Returns `false` if there are too many, and its table is locked instead.
+    /// Locks a row. Returns `false` if there are too many, and the lock escalates to its table.
     pub(crate) fn lock_row(&self, key: Bytes, mode: LockMode, since: u64) -> bool {
         let mut state = self.state();
         let row = match state.row(&key).cloned() {

@@ -67,7 +67,7 @@ struct State {
 }
 
 impl State {
-    /// Whether it holds a lock that is asked for.
+    /// Whether it holds a lock that is requested.
     fn claim(&mut self, wanted: &Lock) -> bool {
         let Some(number) = self.held.get_mut(wanted) else {
             return false;

@@ -1,4 +1,4 @@
-//! The operator for FOR UPDATE and its kin, with NOWAIT and SKIP LOCKED.
+//! The operator for FOR UPDATE and the other locking clauses, with NOWAIT and SKIP LOCKED.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -152,8 +152,8 @@ impl Run {
         Err(self.not_available("row in relation", &table.name, &key))
     }
 
-    /// The rows that can be locked at once. `wanted`: how many of them will be read, if that is
-    /// known. Otherwise it locks few at first, in case the reader stops.
+    /// The rows that can be locked without waiting. `wanted`: how many of them will be read, if
+    /// that is known. Otherwise it locks few at first, in case the reader stops.
     fn skip_locked<'a>(
         &'a self,
         input: &'a Plan,

@@ -99,7 +99,7 @@ impl Run {
     }
 }
 
-/// For each key and session that waits for it, the first holder that is in its way.
+/// For each key and session that waits for it, the first holder that blocks it.
 fn first_blockers(entries: &[LockEntry]) -> BTreeMap<&Key, BTreeMap<u64, u64>> {
     let held = entries.iter().filter(|entry| entry.waiting.is_none());
     let held: BTreeSet<_> = held

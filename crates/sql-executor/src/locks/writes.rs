@@ -4,13 +4,14 @@
 //! their keys has changed since its snapshot, it runs again while it holds them.
 //!
 //! Their number is limited. Keys beyond that are not locked, and of two transactions that write
-//! one, the later commit has a conflict. To spare a large change that, it locks its table instead:
+//! one, the later commit has a conflict. To spare a large change that, it escalates to a table
+//! lock:
 //!
 //! | the transaction | the lock on the table |
 //! |---|---|
 //! | holds no lock yet | is waited for |
 //! | holds locks, so waiting could deadlock over different rows | is taken only if it is free |
-//! | only adds rows | is not asked for, so that loads run side by side |
+//! | only adds rows | is not asked for, so that loads run concurrently |
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
@@ -52,7 +53,7 @@ struct Changed {
 }
 
 impl Run {
-    /// Whether the transaction may have a lock beside so many that the statement wants.
+    /// Whether the transaction may have a lock in addition to so many that the statement wants.
     fn has_room(&self, wanted: usize, limit: usize, new: &Lock) -> bool {
         // The locks of an earlier attempt must be asked for, or they end.
         let held = &self.transaction.held;
@@ -156,7 +157,7 @@ impl Run {
     }
 
     /// Waits for the locks that were noted. `is_shared`: whether other sessions can write the table
-    /// with this number.
+    /// with this storage id.
     pub async fn lock_writes(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
         let WriteLocks {
             mut locks,

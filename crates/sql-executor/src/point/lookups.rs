@@ -1,4 +1,5 @@
-//! Queries whose single rows depend on each other: through a unique index, or joined by their keys.
+//! Point queries whose lookups depend on each other: through a unique index, or joined by their
+//! keys.
 //!
 //! A plan is evaluated on the values of one snapshot. If it needs further keys, all are read again
 //! in a new snapshot, and the evaluation starts over. So no result mixes two snapshots.
@@ -30,7 +31,7 @@ pub enum Evaluated {
     Needs(Vec<Bytes>),
 }
 
-/// How many reads in a row a plan needs at most, if it is such a query.
+/// How many sequential reads a plan needs at most, if it is such a query.
 pub fn reads(plan: &Plan) -> Option<usize> {
     let count = match plan {
         Plan::Scan(scan) => {

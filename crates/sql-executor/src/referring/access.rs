@@ -1,4 +1,4 @@
-//! Chooses the index in which referring rows are looked for, and its ranges.
+//! Chooses the index in which referencing rows are looked for, and its ranges.
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Index, Table, keys};
@@ -26,10 +26,10 @@ pub(super) struct Access {
 
 impl Access {
     /// The index that begins with the most columns of the foreign key; among equals the first,
-    /// which may hold the rows. `bind` is called if a partial index comes into question.
+    /// which may hold the rows. `bind` is called if a partial index is a candidate.
     pub(super) fn choose(search: &Search<'_>, bind: impl Fn() -> SqlResult<TableRules>) -> SqlResult<Self> {
         let (searchable, mut rules) = (search.searchable(), None);
-        let (mut best, mut most) = (
+        let (mut best, mut best_matched) = (
             Self {
                 index: 0,
                 prefix: 0,
@@ -41,7 +41,7 @@ impl Access {
             let mut ids = index.column_ids();
             ids.truncate(ids.iter().take_while(|id| searchable.contains(id)).count());
             let found = search.key.columns.iter().filter(|id| ids.contains(id)).count();
-            if found <= most || index.is_building || index.is_inverted() {
+            if found <= best_matched || index.is_building || index.is_inverted() {
                 continue;
             }
             if index.predicate.is_some() {
@@ -56,7 +56,7 @@ impl Access {
                     continue;
                 }
             }
-            most = found;
+            best_matched = found;
             best = Self {
                 index: position,
                 prefix: ids.len(),

@@ -29,7 +29,7 @@ pub(super) struct Reader<'a> {
     scan: &'a TableScan,
     /// For the large values of rows. `None`: rows are sent as they are stored.
     pub(super) env: Option<&'a Env>,
-    /// Entries that are read ahead are counted by the scan that uses them.
+    /// Prefetched entries are counted by the scan that uses them.
     pub(super) reads: Reads<'a>,
     for_update: bool,
     fetches_rows: bool,
@@ -212,7 +212,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Hands on these entries, with their rows if the scan needs them.
+    /// Emits these entries, with their rows if the scan needs them.
     pub(super) async fn emit(&mut self, mut entries: Vec<KeyValue>) -> SqlResult<()> {
         let skipped = entries
             .len()

@@ -1,8 +1,8 @@
 //! Finds rows through inverted indexes, in rounds, so that memory is bounded.
 //!
 //! The entries of one item are in the order of their rows. Each round reads the next ones of all
-//! items at once, and `merge` tells how far they decide which rows can match. The next round seeks
-//! past that, so a rare item spares most entries of a common one.
+//! items concurrently, and `merge` tells how far they decide which rows can match. The next round
+//! seeks past that, so a rare item spares most entries of a common one.
 //!
 //! The entries of a range of items have no such order, and are gathered first. Beyond `work_mem`
 //! they count as all rows. If the search then needs them, it reads the table instead.
@@ -32,7 +32,7 @@ const FIRST_PAGE: usize = 128;
 const MAX_PAGE: usize = 4_096;
 /// A round reads at most about so many entries.
 const ROUND_ENTRIES: usize = 16_384;
-/// So many items of one condition are read side by side. Further ones are left to the filter, or
+/// So many items of one condition are read concurrently. Further ones are left to the filter, or
 /// gathered.
 const MAX_WIDTH: usize = 64;
 /// What is beyond so many lists, or nested deeper, is left to the filter.
@@ -144,9 +144,9 @@ impl List {
     }
 
     /// Its first rows.
-    fn window(&self, most: usize) -> Window<'_> {
-        let most = if self.reach == Reach::Nothing { 0 } else { most };
-        let rows: Vec<&Bytes> = self.rows.iter().take(most).collect();
+    fn window(&self, limit: usize) -> Window<'_> {
+        let limit = if self.reach == Reach::Nothing { 0 } else { limit };
+        let rows: Vec<&Bytes> = self.rows.iter().take(limit).collect();
         Window {
             reach: match rows.last().filter(|_| rows.len() < self.rows.len()) {
                 Some(last) => Reach::Through((*last).clone()),

@@ -206,7 +206,7 @@ impl Encoder<'_> {
     /// The entries whose key at `position` begins with a text.
     fn starting_with(&self, prefix: &[u8], position: usize, text: &Datum) -> (Bytes, Bytes) {
         let mut common = self.appended(prefix, position, text);
-        // Without its terminator, the encoding of a text begins those of all longer ones.
+        // Without its terminator, the encoding of a string is a prefix of those of all longer ones.
         common.pop();
         under(common)
     }

@@ -95,15 +95,15 @@ impl Record {
         Ok((is_reversed || self.position.is_called && !is_ahead).then_some(next))
     }
 
-    /// Reserves a block, and hands out its first value. `most`: the most values that it may hold.
-    fn reserve(&mut self, altered: Option<&Sequence>, most: usize) -> SqlResult<Block> {
+    /// Reserves a block, and hands out its first value. `limit`: how many values it may hold.
+    fn reserve(&mut self, altered: Option<&Sequence>, limit: usize) -> SqlResult<Block> {
         let sequence = altered.unwrap_or(&self.sequence);
         let first = self.position.next(sequence)?;
         let block = Block {
             version: self.version(),
             last: first,
             // After the commit or rollback of ALTER SEQUENCE, the next reservation releases it.
-            end: end_of_block(sequence, first, most),
+            end: end_of_block(sequence, first, limit),
             increment: sequence.increment,
             altered: altered.map(options),
             ordered_calls: 0,
@@ -159,13 +159,13 @@ impl Sequences {
             {
                 return Ok((Next::Private(value), None));
             }
-            let most = match is_ordered {
+            let limit = match is_ordered {
                 true => Arc::strong_count(&shared.waiting) - 1,
                 false => usize::MAX,
             };
             let block = Block {
                 ordered_calls: shared.ordered_calls.load(Ordering::SeqCst),
-                ..record.reserve(altered, most)?
+                ..record.reserve(altered, limit)?
             };
             Ok((Next::Shared(block.last), Some(block)))
         };

@@ -70,13 +70,13 @@ pub(super) fn damaged(error: impl std::fmt::Display) -> SqlError {
 }
 
 /// The last value of a block that begins with `first`. Blocks shrink towards the end of the range,
-/// or one process would exhaust a short sequence, or make it cycle, for the others. `most`: the
-/// most values that it may hold.
-pub(super) fn end_of_block(sequence: &Sequence, first: i64, most: usize) -> i64 {
+/// or one process would exhaust a short sequence, or make it cycle, for the others. `limit`: how
+/// many values it may hold.
+pub(super) fn end_of_block(sequence: &Sequence, first: i64, limit: usize) -> i64 {
     let step = i128::from(sequence.increment);
     let bound = if step > 0 { sequence.max } else { sequence.min };
     let left = (i128::from(bound) - i128::from(first)) / step;
     let further = (left / i128::from(BLOCK)).clamp(0, i128::from(BLOCK.max(sequence.cache) - 1));
-    let further = further.min(most.saturating_sub(1) as i128);
+    let further = further.min(limit.saturating_sub(1) as i128);
     i64::try_from(i128::from(first) + further * step).unwrap_or(first)
 }

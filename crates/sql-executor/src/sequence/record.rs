@@ -92,7 +92,7 @@ impl Record {
     }
 
     /// Changes the latest state in a transaction of its own. After a conflict it queues for a lock
-    /// and tries again, or a process near the owner of the keys would always come first.
+    /// and retries, or a process near the owner of the keys would starve the others.
     pub(super) async fn change<T: Send>(
         store: &dyn Store,
         sequence: &Sequence,

@@ -1,6 +1,6 @@
-//! `txid_current` and its relatives. A transaction has no number until one of them asks for it.
+//! `txid_current` and related functions. A transaction has no id until one of them asks for it.
 //!
-//! The numbers come from a sequence that each database has without a descriptor.
+//! The ids come from a sequence that each database has without a descriptor.
 
 use meridian_sql_ir::catalog::{PG_CATALOG, Sequence};
 use meridian_sql_ir::expr::Env;
@@ -62,7 +62,7 @@ pub(super) fn counter() -> Sequence {
 }
 
 impl Run {
-    /// `assigns`: a transaction that has written nothing gets a number too.
+    /// `assigns`: a transaction that has written nothing gets an id too.
     async fn transaction_id(&self, env: &Env, assigns: bool, value: fn(i64) -> Datum) -> SqlResult<Datum> {
         let known = &self.transaction.held.transaction_id;
         if let Some(number) = known.get() {

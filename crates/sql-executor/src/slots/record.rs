@@ -1,7 +1,7 @@
 //! The stored record of a replication slot.
 //!
 //! It has the format (1), the database (4 bytes), the confirmed position, the generation and the
-//! owner (8 each), and whether the slot is lost (1). Numbers begin with the most significant byte.
+//! owner (8 each), and whether the slot is lost (1). Numbers are big-endian.
 
 use bytes::{Buf, BufMut, Bytes};
 use meridian_sql_types::error::state;

@@ -11,7 +11,7 @@ use meridian_types::{ClusterVersion, LockEntry};
 
 use super::Slot;
 
-/// How often a change is tried while others change the same key.
+/// How often a change is tried under conflicts on the same key.
 const ATTEMPTS: usize = 100;
 
 /// A read-only transaction that sees all acknowledged commits, and its snapshot.

@@ -40,7 +40,7 @@ impl SortColumn {
     }
 }
 
-/// A row with an abbreviation of its first key, which decides most comparisons.
+/// A row with an abbreviated first key, which decides most comparisons.
 pub(super) struct Entry {
     /// 0 if there is none. Otherwise, different abbreviations are in the order of their rows.
     abbreviation: u64,

@@ -1,8 +1,8 @@
 //! A stable external merge sort.
 //!
-//! Rows are sorted in short runs as they arrive. When memory is full, these are merged into one run
-//! on a tape. If only the top rows are needed, the runs are cut to those whenever they have twice
-//! as many, and the last of them turns most later rows away.
+//! Rows are sorted in short runs as they arrive. When memory is full, these are merged and spilled
+//! as one run on a tape. In a top-N sort, the runs are cut to the top rows whenever they have twice
+//! as many, and the last of them is a cutoff that rejects most later rows.
 
 use std::sync::Arc;
 
@@ -16,11 +16,11 @@ use crate::spill::{Spill, Tape, TapeWriter};
 use crate::stream::Cursor;
 use crate::{Rows, pause, produce};
 
-/// So many rows are sorted without a pause.
+/// So many rows are sorted without yielding.
 const RUN_ROWS: usize = 2_048;
-/// So many tapes of one generation are merged into one of the next.
+/// The fan-in: so many tapes of one generation are merged into one of the next.
 const MAX_FAN_IN: usize = 16;
-/// Tapes with large rows are merged in smaller numbers, so that their readers fit into this.
+/// Tapes with large rows are merged with a smaller fan-in, so that their readers fit into this.
 const MERGE_BYTES: usize = 16 << 20;
 /// Fewer rows are not cut to the top ones.
 const MIN_CUT_ROWS: usize = 64;
@@ -141,7 +141,7 @@ impl Sorter {
         (MERGE_BYTES / reader_bytes.unwrap_or(1)).clamp(2, MAX_FAN_IN)
     }
 
-    /// Merges the last tapes, which are the shortest, until all can be read at once.
+    /// Merges the last tapes, which are the shortest, until all can be merged in one pass.
     async fn reduce_tapes(&mut self) -> SqlResult<()> {
         let fan_in = self.fan_in();
         while self.tapes.len() > fan_in {

@@ -15,7 +15,7 @@ use meridian_sql_types::memory::{Held, size};
 use super::{BLOCK_BYTES, Spill, codec};
 use crate::Run;
 
-/// With these, a filter passes about one absent key in 1,700.
+/// With these, a filter has a false positive rate of about 1 in 1,700.
 const BITS_PER_KEY: usize = 16;
 const PROBES: u64 = 8;
 
@@ -25,7 +25,7 @@ pub struct KeySet {
     recent: BTreeSet<Box<[u8]>>,
     held: Held,
     runs: Vec<SortedKeys>,
-    /// Counts the filters and the bounds of blocks.
+    /// Accounts for the memory of the filters and the bounds of blocks.
     summaries: Held,
 }
 
@@ -39,7 +39,7 @@ struct SortedKeys {
 struct Block {
     first: Box<[u8]>,
     last: Box<[u8]>,
-    place: (u64, usize),
+    extent: (u64, usize),
 }
 
 /// Where a key may be. It is searched without a borrow of the set.
@@ -50,11 +50,11 @@ pub(crate) enum Probe {
 
 impl Probe {
     pub(crate) async fn finds(self, key: &[u8]) -> SqlResult<bool> {
-        let (spill, places) = match self {
+        let (spill, extents) = match self {
             Self::Known(is_found) => return Ok(is_found),
-            Self::Blocks(spill, places) => (spill, places),
+            Self::Blocks(spill, extents) => (spill, extents),
         };
-        for (offset, len) in places {
+        for (offset, len) in extents {
             let block = spill.load(offset, len).await?;
             let mut rest = &block[..];
             while let Some((length, after)) = rest.split_first_chunk() {
@@ -83,7 +83,7 @@ fn bits(hash: u64, words: usize) -> impl Iterator<Item = (usize, u64)> {
 }
 
 impl SortedKeys {
-    fn place_of(&self, key: &[u8], hash: u64) -> Option<(u64, usize)> {
+    fn extent_of(&self, key: &[u8], hash: u64) -> Option<(u64, usize)> {
         let is_set = |(word, bit): (usize, u64)| self.filter.get(word).is_none_or(|word| word & bit != 0);
         if !bits(hash, self.filter.len()).all(is_set) {
             return None;
@@ -91,7 +91,7 @@ impl SortedKeys {
         let block = self
             .blocks
             .get(self.blocks.partition_point(|block| *block.last < *key))?;
-        (*block.first <= *key).then_some(block.place)
+        (*block.first <= *key).then_some(block.extent)
     }
 }
 
@@ -114,8 +114,8 @@ impl KeySet {
             return Probe::Known(is_recent);
         }
         let hash = hash(key);
-        let places = self.runs.iter().filter_map(|run| run.place_of(key, hash));
-        Probe::Blocks(self.spill.clone(), places.collect())
+        let extents = self.runs.iter().filter_map(|run| run.extent_of(key, hash));
+        Probe::Blocks(self.spill.clone(), extents.collect())
     }
 
     /// Adds a key, and returns whether it is new.
@@ -169,7 +169,7 @@ impl KeySet {
             run.blocks.push(Block {
                 first: first.clone(),
                 last: last.clone(),
-                place: (self.spill.store(bytes.into())?, len),
+                extent: (self.spill.store(bytes.into())?, len),
             });
         }
         self.held.clear();
@@ -181,7 +181,7 @@ impl Drop for KeySet {
     fn drop(&mut self) {
         if !self.runs.is_empty() {
             let blocks = self.runs.iter().flat_map(|run| &run.blocks);
-            self.spill.free(blocks.map(|block| block.place.0));
+            self.spill.free(blocks.map(|block| block.extent.0));
         }
     }
 }

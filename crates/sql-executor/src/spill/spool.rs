@@ -1,4 +1,4 @@
-//! Rows that are kept for later in the order of their arrival, however many they are.
+//! Rows that are buffered in the order of their arrival, however many they are.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use meridian_sql_types::memory::{Held, size};
 use super::{Tape, TapeWriter};
 use crate::{Output, Rows, Run, produce};
 
-/// The first rows in memory, and the others on a tape.
+/// The first rows in memory, and the others spilled to a tape.
 pub(crate) struct Spool {
     first: Vec<Row>,
     held: Held,
@@ -43,7 +43,7 @@ impl Spool {
         }
     }
 
-    /// Hands on all rows.
+    /// Emits all rows.
     pub(crate) async fn send(mut self, out: &mut Output) -> SqlResult<()> {
         out.send_held(self.first, &mut self.held).await;
         match self.rest {

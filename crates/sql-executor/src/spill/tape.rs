@@ -11,7 +11,7 @@ use meridian_sql_types::{Datum, SqlResult};
 use super::{BLOCK_BYTES, Spill, codec};
 use crate::{Rows, produce};
 
-/// Into how many parts rows are divided at once.
+/// The fan-out of one partitioning pass.
 const PARTITIONS: usize = 16;
 
 /// Spilled rows. Their blocks are free again when it is dropped.
@@ -126,14 +126,15 @@ impl TapeWriter {
     }
 }
 
-/// Divides rows by the hashes of their keys.
+/// Hash-partitions rows by their keys.
 pub(crate) struct Partitions {
     writers: Vec<TapeWriter>,
     hasher: FixedState,
 }
 
 impl Partitions {
-    /// `depth`: how often these rows were divided before. Each time divides them in another way.
+    /// `depth`: how often these rows were partitioned before. Each level partitions them
+    /// differently.
     pub(crate) fn new(spill: &Arc<Spill>, depth: u64) -> Self {
         Self {
             writers: (0..PARTITIONS).map(|_| TapeWriter::new(spill)).collect(),

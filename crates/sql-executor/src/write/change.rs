@@ -2,7 +2,7 @@
 //!
 //! A unique key must be free, or become free with the statement. While further chunks follow, a
 //! key that is taken may belong to a row that changes later. A row that needs such a key gives up
-//! its old keys at once, and *waits* for its new ones until the statement has changed all rows.
+//! its old keys immediately, and *waits* for its new ones until the statement has changed all rows.
 //!
 //! Invariant: the old entries of a row stay untouched until that row changes. So the input, which
 //! shows the rows as they were before the statement, tells what to remove.

@@ -52,7 +52,7 @@ impl Run {
     /// Appends whole records to the events of the transaction. Returns the number after theirs.
     pub async fn append_events(&self, records: &[u8]) -> SqlResult<u64> {
         let count = records.len().div_ceil(PIECE_BYTES) as u64;
-        // All at once, because a WITH query may write while this one waits.
+        // The numbers are taken atomically, because a WITH query may write while this one waits.
         let mut number = self.transaction.next_event.fetch_add(count, Relaxed);
         for piece in records.chunks(PIECE_BYTES) {
             let value = Bytes::copy_from_slice(piece);

@@ -190,7 +190,7 @@ impl Writer<'_> {
         self.upserted.get_or_insert_with(new).add(key)
     }
 
-    /// Reads the rows that DO UPDATE finds through secondary indexes, many at once.
+    /// Reads the rows that DO UPDATE finds through secondary indexes, in batches.
     async fn read_conflicting(
         &self,
         rows: &[Row],

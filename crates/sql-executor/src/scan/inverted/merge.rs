@@ -1,7 +1,7 @@
-//! Decides from the beginnings of some lists of rows which rows can match.
+//! Decides from the prefixes of some posting lists which rows can match.
 //!
 //! A row beyond what is known of a list may be in it. So a conjunction can be decided as far as its
-//! best known list reaches, at the price of rows that the filter then refuses.
+//! best known list reaches, at the price of false positives, which the filter rejects.
 
 use bytes::Bytes;
 

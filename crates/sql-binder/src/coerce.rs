@@ -1,4 +1,4 @@
-//! Casts, written or not, and the common type of several values.
+//! Type coercion: explicit and implicit casts, and the common type of several values.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::records::field;
 const MAX_PRINTED_RECORDS: usize = 20_000;
 
 impl Binder<'_> {
-    /// Converts an expression to a type. Fails with 42846 if the context allows no such cast.
+    /// Coerces an expression to a type. Fails with 42846 if the context allows no such cast.
     /// For a domain, the result has its base type.
     pub fn coerce(&mut self, expr: Expr, to: Type, context: CastContext) -> SqlResult<Expr> {
         match to.oid.0 >= FIRST_OID && self.catalog.has_domains() {
@@ -111,7 +111,7 @@ impl Binder<'_> {
         )
     }
 
-    /// Converts an expression by an implicit cast.
+    /// Coerces an expression by an implicit cast.
     pub(crate) fn implicitly(&mut self, expr: Expr, to: Oid) -> SqlResult<Expr> {
         self.coerce(expr, to.into(), CastContext::Implicit)
     }
@@ -211,7 +211,7 @@ impl Binder<'_> {
         }))
     }
 
-    /// Converts expressions to their common type.
+    /// Coerces expressions to their common type.
     pub(crate) fn unify(
         &mut self,
         exprs: Vec<(Expr, Location)>,
@@ -239,12 +239,12 @@ impl Binder<'_> {
         Ok((converted.collect::<SqlResult<_>>()?, ty))
     }
 
-    /// Converts the argument of a construct such as WHERE to boolean.
+    /// Coerces the argument of a construct such as WHERE to boolean.
     pub fn condition(&mut self, expr: Expr, construct: &str) -> SqlResult<Expr> {
         self.argument_of(expr, Oid::BOOL, construct)
     }
 
-    /// Converts the argument of a construct that needs one particular type.
+    /// Coerces the argument of a construct that needs one particular type.
     pub(crate) fn argument_of(&mut self, expr: Expr, ty: Oid, construct: &str) -> SqlResult<Expr> {
         if !self.is_assignable(expr.ty.oid, ty) {
             let (wanted, given) = (self.type_name(ty), self.type_name(expr.ty.oid));
@@ -273,7 +273,7 @@ impl Binder<'_> {
         Ok(expr)
     }
 
-    /// What clients see of a value: the names of objects instead of their identifiers.
+    /// What clients see of a value: the names of objects instead of their OIDs.
     pub fn shown(&mut self, expr: Expr) -> SqlResult<Expr> {
         let ty = expr.ty;
         match names_objects(ty.oid) {

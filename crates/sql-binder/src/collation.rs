@@ -21,16 +21,16 @@ use keys::RECORDS;
 
 static SORT_KEY: Descriptor = Descriptor::of_function(&functions::SORT_KEY);
 
-/// The collation of an expression, and how firmly it has it. Later variants prevail.
+/// The collation of an expression, with its derivation. Later variants prevail.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Derivation {
     #[default]
     Default,
-    /// From a column.
+    /// Implicit: from a column.
     Implicit(Collation),
     /// From columns that disagree, which is an error only where a collation is needed.
     Indeterminate(Collation, Collation),
-    /// From COLLATE.
+    /// Explicit: from COLLATE.
     Explicit(Collation),
     /// From COLLATE clauses that disagree.
     Mismatch(Collation, Collation),

@@ -53,14 +53,14 @@ static BOUNDS: Descriptor = Descriptor::pure("bounds", &[Oid::ANY, Oid::OID], Oi
 pub enum Constraints {
     /// All.
     All,
-    /// NOT NULL of the domain with this number.
+    /// NOT NULL of the domain with this OID.
     NotNull(Oid),
-    /// The CHECK constraint with this number.
+    /// The CHECK constraint with this OID.
     Check(Oid),
 }
 
 impl Binder<'_> {
-    /// Converts an expression to a type of a user that may be a domain, or contain some.
+    /// Coerces an expression to a user-defined type that may be a domain, or contain some.
     pub(crate) fn coerce_checked(&mut self, expr: Expr, to: Type, context: CastContext) -> SqlResult<Expr> {
         let (from, base) = (expr.ty.oid, self.catalog.base_type(to));
         if from == to.oid && base == to {

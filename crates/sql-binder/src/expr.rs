@@ -232,7 +232,7 @@ impl Binder<'_> {
             ExprKind::Array(_) if base == ty && value.ty == ty => value,
             _ => self.coerce(value, ty, CastContext::Explicit)?,
         };
-        // A cast to the same type without a modifier drops that of the value, and its domain.
+        // A cast to the same type without a typmod drops that of the value, and its domain.
         Ok(match value.kind {
             _ if value.ty.oid != ty.oid => value,
             _ if base == ty && self.domain_of(&value).is_some() => cast_node(value, ty, true),

@@ -31,7 +31,7 @@ pub(crate) struct Level {
     pub(crate) clause: Clause,
     /// Whether a LATERAL item of its FROM is being bound.
     pub(crate) is_lateral: bool,
-    /// Whether the enclosing levels are out of sight, as they are for a view.
+    /// Whether the enclosing levels are invisible, as they are for a view.
     is_isolated: bool,
     pub(crate) ctes: Vec<CommonTable>,
     /// Whether its FROM names the recursive query that it is a part of.

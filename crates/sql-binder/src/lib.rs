@@ -1,8 +1,8 @@
 //! The binder: from a syntax tree to a logical plan.
 //!
-//! It resolves names, chooses types, functions and casts, expands views and checks privileges. It
-//! is synchronous and reads only the catalog. Every column gets an id that is unique in its
-//! statement, so an expression means the same wherever it ends up in the plan.
+//! It resolves names, infers types, chooses overloads and casts, expands views and checks
+//! privileges. It is synchronous and reads only the catalog. Every column gets an id that is unique
+//! in its statement, so an expression means the same wherever it ends up in the plan.
 //!
 //! | module | purpose |
 //! |---|---|

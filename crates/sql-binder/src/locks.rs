@@ -1,4 +1,4 @@
-//! Which rows FOR UPDATE and its kin lock.
+//! Which rows FOR UPDATE and the other locking clauses lock.
 //!
 //! A locking clause reaches through the views and subqueries in FROM to their tables. These hand
 //! their locks up, so that only the rows are locked that the whole query returns.

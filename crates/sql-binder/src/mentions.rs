@@ -48,7 +48,7 @@ pub(crate) struct Mentions {
     pub(crate) join_columns: BTreeSet<RangeColumn>,
     /// The ranges whose whole rows are used as values.
     pub(crate) whole_rows: BTreeSet<usize>,
-    /// The operators of users, by their last operands.
+    /// User-defined operators, by their last operands.
     pub(crate) operators: HashMap<ExprKey, Arc<Routine>>,
     /// What it needs without naming it: the primary keys that GROUP BY relies on, and casts.
     pub(crate) keys: BTreeSet<Oid>,
@@ -145,7 +145,7 @@ impl Mentions {
         self.calls.get(&expr_key(expr)).or_else(|| self.bound(expr))
     }
 
-    /// The operator of a user that has this as its last operand.
+    /// The user-defined operator that has this as its last operand.
     pub(crate) fn operator(&self, last: &ast::Expr) -> Option<&Routine> {
         Some(self.operators.get(&expr_key(last))?)
     }

@@ -57,7 +57,7 @@ impl Binder<'_> {
         Ok(path.find(|schema| has_it(schema) && self.is_usable(*schema)))
     }
 
-    /// The identifier of the relation with this name, if the user can find one.
+    /// The OID of the relation with this name, if the user can find one.
     pub(crate) fn relation_oid(&self, schema: Option<&str>, name: &str) -> Option<Oid> {
         Some(match self.find_relation(schema, name).ok()?? {
             Found::Object(object) => object.oid(),

@@ -76,7 +76,7 @@ impl Binder<'_> {
         right: &ast::Expr,
     ) -> SqlResult<Expr> {
         let symbol = self.symbol(operator)?;
-        if let Some(other) = beside_null(left, right)
+        if let Some(other) = other_than_null(left, right)
             && *operator == ast::Operator::new("=")
             && !self.is_stored()
             && self.context.settings.is_on("transform_null_equals")
@@ -116,7 +116,7 @@ impl Binder<'_> {
         self.built_in_operator(symbol, left, right)
     }
 
-    /// Applies the operator that a construct such as CASE implies, which may be a user's.
+    /// Applies the operator that a construct such as CASE implies, which may be user-defined.
     pub(crate) fn implied(&mut self, symbol: &str, left: Expr, right: Expr) -> SqlResult<Expr> {
         match self.implied_operator(symbol, &[&left, &right])? {
             Some(found) => self.apply_operator(&found, vec![left, right]),
@@ -307,7 +307,7 @@ impl Binder<'_> {
     pub(crate) fn is_distinct(&mut self, left: &ast::Expr, right: &ast::Expr) -> SqlResult<Expr> {
         let distinct = |a, b| Expr::new(Kind::IsDistinct(Box::new(a), Box::new(b)), BOOL);
         // This works for types without equality, too.
-        if let Some(other) = beside_null(left, right) {
+        if let Some(other) = other_than_null(left, right) {
             let value = self.expr(other)?;
             let null = Expr::null(value.ty);
             return Ok(distinct(value, null));
@@ -338,7 +338,7 @@ impl Binder<'_> {
 }
 
 /// If one operand is the literal NULL, the other one.
-fn beside_null<'e>(left: &'e ast::Expr, right: &'e ast::Expr) -> Option<&'e ast::Expr> {
+fn other_than_null<'e>(left: &'e ast::Expr, right: &'e ast::Expr) -> Option<&'e ast::Expr> {
     match (&left.kind, &right.kind) {
         (_, ExprKind::Literal(Literal::Null)) => Some(left),
         (ExprKind::Literal(Literal::Null), _) => Some(right),

@@ -1,4 +1,4 @@
-//! Looks up the names of columns and ranges, from the innermost query level outwards.
+//! Name resolution for columns and range variables, from the innermost query level outwards.
 
 use std::sync::Arc;
 

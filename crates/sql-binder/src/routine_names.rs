@@ -11,7 +11,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use crate::names::undefined_column;
 use crate::{Binder, Found};
 
-/// Whether each call decides what a type stands for.
+/// Whether a type is polymorphic: each call decides what it stands for.
 pub fn is_polymorphic(ty: Oid) -> bool {
     ty != Oid::ANY && ty.built_in().is_some_and(|found| found.name.starts_with("any"))
 }
@@ -35,7 +35,7 @@ impl Binder<'_> {
         Ok(implied.into_iter().chain(usable).collect())
     }
 
-    /// The routines that a name can mean, without those that an earlier schema hides.
+    /// The routines that a name can mean, without those that an earlier schema shadows.
     pub fn visible_routines(&self, name: &QualifiedName) -> SqlResult<Vec<Arc<Routine>>> {
         let mut visible: Vec<Arc<Routine>> = Vec::new();
         for schema in self.routine_schemas(name)? {
@@ -135,7 +135,7 @@ impl Binder<'_> {
         SqlError::new(state::UNDEFINED_FUNCTION, what)
     }
 
-    /// The type of a parameter or a result. Routines ignore its modifier.
+    /// The type of a parameter or a result. Routines ignore its typmod.
     pub fn signature_type(&self, written: &ParameterType) -> SqlResult<Oid> {
         // The caller decides whether SETOF is allowed.
         let (relation, name) = match written {

@@ -24,7 +24,7 @@ pub(crate) struct ScopeColumn {
     pub(crate) name: String,
     /// Mostly a reference by id. USING and updatable views also put other expressions here.
     pub(crate) value: Expr,
-    /// The relation that it comes from, and its number there.
+    /// The relation that it comes from, and its attnum there.
     pub(crate) source: (Oid, i16),
     /// Whether `*` leaves it out.
     pub(crate) is_hidden: bool,

@@ -94,7 +94,7 @@ impl Binder<'_> {
         Ok(types)
     }
 
-    /// The type of a column with values of these types. It has a modifier only if all have it.
+    /// The type of a column with values of these types. It has a typmod only if all have it.
     pub(crate) fn column_type(&self, types: &[Type], construct: &str) -> SqlResult<Type> {
         match types.first() {
             Some(first) if first.oid != Oid::UNKNOWN && types.iter().all(|ty| ty == first) => Ok(*first),

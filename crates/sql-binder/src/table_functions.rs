@@ -13,7 +13,7 @@ use crate::output::output_name;
 use crate::scope::{Range, ScopeColumn, TypedResult};
 use crate::{Binder, Clause};
 
-/// Functions side by side.
+/// Functions that run in lockstep.
 #[derive(Default)]
 struct Functions {
     calls: Vec<FunctionCall>,

@@ -1,4 +1,4 @@
-//! Types: their names, their modifiers, and what the catalog says about them.
+//! Types: their names, their type modifiers (typmods), and what the catalog says about them.
 
 use meridian_sql_ir::catalog::{FIRST_OID, INFORMATION_SCHEMA, PG_CATALOG};
 use meridian_sql_parser::ast::{self, ExprKind, IntervalField, Literal};
@@ -9,17 +9,17 @@ use meridian_sql_types::{Oid, SqlError, SqlResult, Type, missing};
 
 use crate::Binder;
 
-/// PostgreSQL adds the size of its length word to the modifiers of strings and numbers.
+/// PostgreSQL adds the size of its length word to the typmods of strings and numbers.
 const HEADER: i32 = 4;
 const MAX_LENGTH: i32 = 10_485_760;
 const MAX_NUMERIC_DIGITS: i32 = 1_000;
 /// Times count microseconds.
 pub(crate) const MAX_TIME_PRECISION: i32 = 6;
-/// The modifier of an interval that is not restricted to some fields, without its precision.
+/// The typmod of an interval that is not restricted to some fields, without its precision.
 const ALL_FIELDS: i32 = 0x7fff << 16;
 
 impl Binder<'_> {
-    /// The type that a name means, with its modifier.
+    /// The type that a name means, with its typmod.
     pub fn data_type(&self, written: &ast::TypeName) -> SqlResult<Type> {
         // A cast ignores SETOF, and the definition of a column refuses it.
         let ast::TypeName {

@@ -1,8 +1,8 @@
 //! The catalog: descriptors of schemas, tables, indexes, sequences, views and types.
 //!
 //! Each object is one record in the store. A [`Catalog`] is the state of all of them in one
-//! snapshot; it never changes, so statements share it without locks. Objects refer to each other by
-//! number.
+//! snapshot; it is immutable, so statements share it without locks. Objects refer to each other by
+//! OID.
 
 mod column;
 mod constraint;
@@ -72,9 +72,9 @@ pub const PUBLIC: Oid = Oid(2200);
 pub const PG_CATALOG: Oid = Oid(11);
 /// The schema of the standard views.
 pub const INFORMATION_SCHEMA: Oid = Oid(13_000);
-/// The first number for objects of users.
+/// The first OID for user objects.
 pub const FIRST_OID: u32 = 16_384;
-/// The first number for rows that are committed before their table, above those of objects.
+/// The first storage id for rows that are committed before their table, above the OIDs of objects.
 pub const FIRST_AHEAD: u32 = 1 << 31;
 
 /// All objects in one snapshot.
@@ -99,7 +99,7 @@ pub struct Catalog {
     /// The groups of objects of which the open transaction has changed all.
     pub surveys: BTreeSet<Survey>,
     objects: BTreeMap<Oid, Arc<Object>>,
-    /// Tables, indexes, views and sequences share their names; so do types, separately.
+    /// Tables, indexes, views and sequences share a namespace; types have another.
     relations: BTreeMap<(Oid, String), Oid>,
     types: BTreeMap<(Oid, String), Oid>,
     schemas: BTreeMap<String, Oid>,
@@ -201,7 +201,7 @@ impl Catalog {
         self.is_temporary_schema(schema) && context.temporary_schema != Some(schema)
     }
 
-    /// Adds an object, or replaces the one with its number.
+    /// Adds an object, or replaces the one with its OID.
     pub fn insert(&mut self, mut object: Object) {
         if let Object::Schema(schema) = &mut object {
             schema.database_owner = self.database.owner_of(schema.oid);
@@ -280,22 +280,22 @@ impl Catalog {
         Some(removed)
     }
 
-    /// The object with this number.
+    /// The object with this OID.
     pub fn object(&self, oid: Oid) -> Option<&Arc<Object>> {
         self.objects.get(&oid)
     }
 
-    /// All objects, in the order of their numbers.
+    /// All objects, in the order of their OIDs.
     pub fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
         self.objects.values()
     }
 
-    /// The highest number of an object.
+    /// The highest OID of an object.
     pub fn last_oid(&self) -> Oid {
         self.objects.last_key_value().map_or(Oid(0), |(oid, _)| *oid)
     }
 
-    /// A number above all that its objects have taken from the counter.
+    /// An OID above all that its objects have taken from the counter.
     pub fn unused_number(&self) -> u32 {
         let numbers = self.objects().flat_map(|object| object.numbers());
         numbers
@@ -316,12 +316,12 @@ impl Catalog {
         secondary.any(|known| known.id == index && !known.is_unique)
     }
 
-    /// The table with this number.
+    /// The table with this OID.
     pub fn table(&self, oid: Oid) -> Option<&Table> {
         self.objects.get(&oid)?.as_table()
     }
 
-    /// The enum type with this number.
+    /// The enum type with this OID.
     pub fn enum_type(&self, oid: Oid) -> Option<&EnumType> {
         match &**self.objects.get(&oid)? {
             Object::Enum(found) => Some(found),
@@ -371,7 +371,7 @@ impl Catalog {
         })
     }
 
-    /// The object that has the index, constraint or extension with this number.
+    /// The object that has the index, constraint or extension with this OID.
     pub fn holders(&self, part: Oid) -> impl Iterator<Item = &Object> {
         paired(&self.parts, part).filter_map(|oid| self.objects.get(&oid).map(|object| &**object))
     }

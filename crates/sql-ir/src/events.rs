@@ -23,7 +23,7 @@
 //! | `T` | a byte with CASCADE (1) and RESTART IDENTITY (2), and an `R` record for each table |
 //!
 //! For each column, a row has `n` for NULL, `u` for an unchanged large value, or `t`, a length and
-//! the text. So decoding needs no catalog. Numbers have four bytes, the most significant first, and
+//! the text. So decoding needs no catalog. Numbers have four bytes, big-endian, and
 //! names end with the byte 0.
 
 mod decode;

@@ -75,7 +75,7 @@ pub enum Kind {
         /// The arguments.
         args: Vec<Expr>,
     },
-    /// A call of a user's function or procedure.
+    /// A call of a user-defined function or procedure.
     Routine {
         /// The routine.
         callee: Arc<Callee>,
@@ -108,7 +108,7 @@ pub enum Kind {
     /// COLLATE. The value is that of its input: the binder has already chosen the operations that
     /// honor the collation.
     Collate(Box<Expr>, Collation),
-    /// A string converted to a type of a user, such as an enum, or to an array of one.
+    /// A string converted to a user-defined type, such as an enum, or to an array of one.
     ToEnum(Box<Expr>),
     /// A cast to the type of the expression.
     Cast {

@@ -89,7 +89,7 @@ impl Comparison {
         })
     }
 
-    /// The comparison that gives the same result with the operands swapped.
+    /// The commutator: the comparison that gives the same result with the operands swapped.
     #[must_use]
     pub fn commuted(self) -> Self {
         match self {
@@ -122,13 +122,13 @@ pub struct Descriptor {
     pub arg_names: &'static [&'static str],
     /// The defaults of its last arguments, in their text form.
     pub defaults: &'static [&'static str],
-    /// Whether the last argument may be repeated.
+    /// Whether the last argument is variadic.
     pub is_variadic: bool,
     /// The type of its result.
     pub result: Oid,
     /// The columns of a set-returning function, or the fields of a record that is returned.
     pub columns: &'static [(&'static str, Oid)],
-    /// Whether it is not called if an argument is NULL.
+    /// Whether it is strict: not called if an argument is NULL.
     pub is_strict: bool,
     /// Its volatility.
     pub volatility: Volatility,
@@ -261,7 +261,7 @@ impl Descriptor {
         }
     }
 
-    /// The same, but called with NULLs, too.
+    /// The same, but not strict.
     #[must_use]
     pub const fn with_nulls(mut self) -> Self {
         self.is_strict = false;
@@ -282,7 +282,7 @@ impl Descriptor {
         self
     }
 
-    /// The same, but the last argument may be repeated.
+    /// The same, but variadic.
     #[must_use]
     pub const fn variadic(mut self) -> Self {
         self.is_variadic = true;

@@ -1,7 +1,7 @@
 //! Inverted indexes: the items of a value, and those that a condition asks for.
 //!
 //! Such an index has one entry for each item of each row, so writers of different rows never
-//! conflict. It finds at least the rows for which a condition is true, and they are tested again.
+//! conflict. It finds at least the rows for which a condition is true, and they are rechecked.
 //!
 //! ```text
 //! the prefix of the index, the position of the column in one byte, the item, 00, the primary key
@@ -205,7 +205,7 @@ impl ItemKind {
     }
 }
 
-/// The beginning of the keys of all entries for an item. `prefix`: that of its column.
+/// The key prefix of all entries for an item. `prefix`: that of its column.
 pub fn entry_prefix(prefix: &[u8], item: &[u8]) -> Vec<u8> {
     let mut key = beginning(prefix, item);
     if item.len() > MAX_ITEM_BYTES {
@@ -235,7 +235,7 @@ fn append_escaped(bytes: &[u8], out: &mut Vec<u8>) {
 
 const HASH_SEED: u64 = 0xcbf2_9ce4_8422_2325;
 
-/// FNV-1a. It is stored, and a collision only lets a search test more rows.
+/// FNV-1a. It is stored, and a collision only adds false positives to a search.
 fn hash(seed: u64, bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     bytes.iter().fold(seed, step)

@@ -114,7 +114,7 @@ pub enum Plan {
     Distinct(Box<Plan>, Vec<Expr>),
     /// LIMIT, OFFSET and FETCH.
     Limit(Box<Plan>, Box<Limit>),
-    /// The rows of a view with `security_barrier`. Only leakproof conditions are moved into it.
+    /// The rows of a view with `security_barrier`. Only leakproof predicates are pushed into it.
     Barrier(Box<Plan>),
     /// UNION, INTERSECT or EXCEPT. Passes on no column of its inputs.
     Set(Box<Set>),
@@ -122,7 +122,8 @@ pub enum Plan {
     With(Box<Cte>, Box<Plan>),
     /// The UNION of a recursive WITH query. Passes on no column of its inputs.
     Recursive(Box<Recursive>),
-    /// FOR UPDATE and its kin: locks the rows that pass. It belongs above the [`Plan::Limit`].
+    /// FOR UPDATE or another locking clause: locks the rows that pass. It belongs above the
+    /// [`Plan::Limit`].
     Lock(Box<Plan>, Vec<RowLock>),
     /// Writes a table.
     Modify(Box<Modify>),
@@ -151,13 +152,14 @@ pub enum JoinKind {
     Right,
     /// FULL
     Full,
-    /// The left rows that have a match, once each. Only the optimizer makes this and the following.
+    /// Semi join: the left rows that have a match, once each. Only the optimizer makes this and the
+    /// following.
     Semi,
-    /// The left rows that have no match.
+    /// Anti join: the left rows that have no match.
     Anti,
-    /// The right rows that have a match, once each.
+    /// Right semi join: the right rows that have a match, once each.
     RightSemi,
-    /// The right rows that have no match.
+    /// Right anti join: the right rows that have no match.
     RightAnti,
 }
 

@@ -32,7 +32,7 @@ pub fn has_uneven_padding(ty: Type) -> bool {
     ty.oid == Oid::BPCHAR && ty.modifier < 0
 }
 
-/// What the optimizer expects of one run of an operator, with its inputs.
+/// The estimated cardinality and cost of one run of an operator, with its inputs.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Estimate {
     /// How many rows it returns.
@@ -126,7 +126,7 @@ pub enum Plan {
         /// The columns whose trailing spaces do not count.
         padded: Vec<usize>,
     },
-    /// FOR UPDATE and its kin.
+    /// FOR UPDATE or another locking clause.
     Lock(Box<Plan>, Vec<RowLock>),
     /// Writes a table.
     Modify(Box<Modify>),
@@ -150,7 +150,7 @@ pub struct TableScan {
     /// order of the primary key.
     pub union: Vec<TableScan>,
     /// For one of these scans, instead of bounds: what it searches an inverted index for. The union
-    /// then finds further rows, which a filter must refuse.
+    /// then finds further rows, which a filter must reject.
     pub searches: Vec<ItemSearch>,
     /// Whether to read backwards.
     pub is_reverse: bool,
@@ -167,13 +167,13 @@ pub struct TableScan {
     /// The positions of decoded columns of which only matters whether they are NULL. Their large
     /// values are not read.
     pub unread: Vec<usize>,
-    /// Whether the entries of a secondary index have all decoded columns, so that no row is read.
+    /// Index-only scan: a secondary index covers all decoded columns, so that no row is read.
     pub is_index_only: bool,
-    /// What storage nodes do for it.
+    /// What is pushed down to storage nodes.
     pub pushdown: Option<Box<Pushdown>>,
     /// How many entries the optimizer expects it to read, before the filter and without a limit.
     pub entries: f64,
-    /// What the optimizer expects after the filter.
+    /// The estimate after the filter.
     pub estimate: Estimate,
 }
 
@@ -279,8 +279,8 @@ impl FunctionScan {
     }
 }
 
-/// A join. Its row has the columns of the inputs that its kind returns. A hash table is built from
-/// the right input.
+/// A join. Its row has the columns of the inputs that its kind returns. The right input is the
+/// build side, the left one the probe side.
 #[derive(Clone, Debug)]
 pub struct Join {
     /// The left input.
@@ -293,9 +293,9 @@ pub struct Join {
     pub right_width: usize,
     /// The kind.
     pub kind: JoinKind,
-    /// Pairs of expressions over the left and the right row that must be equal.
+    /// The equi-join keys: pairs of expressions over the left and the right row that must be equal.
     pub keys: Vec<(Expr, Expr)>,
-    /// A further condition, over the columns of both inputs.
+    /// The residual predicate, over the columns of both inputs.
     pub condition: Option<Expr>,
     /// Whether the right input runs for each left row, which is its nearest enclosing one.
     pub is_lateral: bool,
@@ -307,8 +307,8 @@ pub struct Join {
     pub estimate: Estimate,
 }
 
-/// Finds the right rows of a join through an index. The number of left rows decides while the
-/// statement runs whether it is used, so that a wrong estimate does little harm.
+/// Finds the right rows of a join through an index. It is adaptive: the number of left rows decides
+/// at run time whether it is used, so that a wrong estimate does little harm.
 #[derive(Clone, Debug)]
 pub struct Lookup {
     /// At least the right rows for one left row, which is its nearest enclosing one.
@@ -318,7 +318,7 @@ pub struct Lookup {
     pub is_batched: bool,
     /// For further left rows the right input is read.
     pub max_rows: usize,
-    /// Whether lookups begin at once. Otherwise only if the left input ends within `max_rows`.
+    /// Whether lookups begin immediately. Otherwise only if the left input ends within `max_rows`.
     pub is_expected: bool,
 }
 

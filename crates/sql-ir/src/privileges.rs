@@ -27,7 +27,7 @@ pub fn may(roles: &Roles, user: &str, object: &Object, privilege: Privilege) -> 
     roles.is_superuser(user) || held(roles, user, object).0.has(privilege)
 }
 
-/// Whether the current user may do this with the object of this number.
+/// Whether the current user may do this with the object with this OID.
 pub fn context_may(context: &Context, catalog: &Catalog, oid: Oid, privilege: Privilege) -> bool {
     let object = catalog.object(oid);
     context.roles.is_superuser(&context.user)

@@ -1,11 +1,11 @@
-//! Programs: what the executor sends with a scan, so that storage nodes filter, project and
-//! aggregate its entries.
+//! Pushdown programs: what the executor sends with a scan, so that storage nodes filter, project
+//! and aggregate its entries.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `node` | the expressions of a program, and which ones are allowed |
 //! | `evaluation` | runs a program for one page |
-//! | `groups`, `top` | partial aggregates; the first rows in an order |
+//! | `groups`, `top` | partial aggregates; top-N |
 //! | `output` | the format of what a program returns |
 //!
 //! A program is JSON. It names functions by their signatures, and a storage node declines it if it

@@ -29,8 +29,9 @@ pub struct ColumnStatistics {
     pub distinct: f64,
     /// The most common values, each with its fraction of all rows, the most common first.
     pub common: Vec<(Datum, f64)>,
-    /// Ascending bounds that divide the other values into buckets of equal size. The first is the
-    /// least value, and the last the greatest. Empty if there are too few, or they have no order.
+    /// An equi-depth histogram: ascending bounds that divide the other values into buckets of equal
+    /// size. The first is the least value, and the last the greatest. Empty if there are too few,
+    /// or they have no order.
     pub histogram: Vec<Datum>,
 }
 

@@ -19,7 +19,7 @@ pub use self::observer::{LockWatch, Observer, Wait, likeliest_key};
 /// How a transaction is isolated, and what it reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Begin {
-    /// Check all reads at the commit.
+    /// Validate all reads at the commit.
     pub serializable: bool,
     /// Refuse writes.
     pub read_only: bool,
@@ -50,7 +50,7 @@ pub struct Scan {
     pub start: Bytes,
     /// The end, which is not included.
     pub end: Bytes,
-    /// Most rows; 0: all.
+    /// The limit on rows; 0: unlimited.
     pub limit: u64,
     /// Begin at the end.
     pub reverse: bool,
@@ -149,7 +149,7 @@ impl Pages for ReadPages {
     }
 }
 
-/// A transaction. Writes take effect for its own reads at once. An error of a write may be reported
+/// A transaction. It reads its own writes immediately. An error of a write may be reported
 /// by a later call.
 ///
 /// The default methods are for simple stores. A wrapper must forward every method, which
@@ -220,9 +220,9 @@ pub trait Transaction: Send + Sync {
     fn frozen(&self) -> Option<Arc<dyn Transaction>> {
         None
     }
-    /// Begins a bulk load: takes a number for the rows of a table that no other transaction sees.
-    /// Writes under it are not limited: they are committed early, and count if the transaction
-    /// commits. `None`: not possible.
+    /// Begins a bulk load: takes a storage id for the rows of a table that no other transaction
+    /// sees. Writes under it are not limited: they are committed early, and count if the
+    /// transaction commits. `None`: not possible.
     fn begin_bulk_load(&self) -> BoxFuture<'_, SqlResult<Option<u32>>> {
         Box::pin(async { Ok(None) })
     }
@@ -285,11 +285,12 @@ pub trait Validation: Send + Sync {
 /// How a commit treats locks and concurrent additions.
 #[derive(Clone, Default)]
 pub struct CommitOptions {
-    /// Its locks do not hold the commit up.
+    /// Its locks do not block the commit.
     pub locker: Option<Arc<dyn Locker>>,
-    /// If others have locked one of its keys, it fails at once, with a conflict at the timestamp 0.
+    /// If others have locked one of its keys, it fails immediately, with a conflict at the
+    /// timestamp 0.
     pub fails_if_locked: bool,
-    /// No lock holds it up. For writes that change no row, such as those of a fold.
+    /// No lock blocks it. For writes that change no row, such as those of a fold.
     pub ignores_locks: bool,
     /// Writes that may be repeated on a newer value instead of conflicting (R26).
     pub additions: Vec<Addition>,
@@ -351,12 +352,12 @@ pub trait Store: Send + Sync {
         let error = SqlError::unsupported("a change feed of this store");
         Box::pin(futures::stream::iter([Err(error)]))
     }
-    /// Starts work that goes on while its caller does something else, and returns its result. A
+    /// Starts work that runs concurrently with its caller, and returns its result. A
     /// simple store does it when the result is awaited.
     fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
         work
     }
-    /// Lets about a second pass, before the engine looks again for what others do.
+    /// Lets about a second pass, before the engine polls again for what others do.
     fn wait(&self) -> BoxFuture<'_, ()> {
         Box::pin(pause())
     }
@@ -372,8 +373,8 @@ pub trait Store: Send + Sync {
     }
 }
 
-/// Lets other tasks of the process run. Operators that compute for long call it between batches,
-/// so that one client's query does not stop the others.
+/// Yields to the other tasks of the process. Operators that compute for long call it between
+/// batches, so that one client's query does not starve the others.
 pub async fn pause() {
     // A task that merely woke itself would run dozens of times before the runtime polls sockets
     // and timers. This needs no runtime.

@@ -32,7 +32,7 @@ pub type WaitingRows =
 
 /// A relation whose rows are computed from the catalog.
 pub struct Relation {
-    /// Its object identifier.
+    /// Its OID.
     pub oid: u32,
     /// `pg_catalog`, `information_schema`, [`SYS`] or [`MERIDIAN`].
     pub schema: Oid,
@@ -63,7 +63,7 @@ pub enum Needs {
     Jobs,
     /// `Catalog::databases` is filled in.
     Databases,
-    /// The last column holds the identifier of a sequence, which its last value replaces.
+    /// The last column holds the OID of a sequence, which its last value replaces.
     LastValues,
     /// The rows are the locks of the cluster.
     Locks,
@@ -120,7 +120,7 @@ impl Relation {
         }
     }
 
-    /// Whether PostgreSQL has it as a view. Its tables have identifiers that never change.
+    /// Whether PostgreSQL has it as a view. Its tables have OIDs that never change.
     pub fn is_view(&self) -> bool {
         self.oid >= 10_000
     }
@@ -211,7 +211,7 @@ impl Builtins {
         }
     }
 
-    /// The system relation with this identifier.
+    /// The system relation with this OID.
     pub fn relation_by_oid(&self, oid: Oid) -> Option<&'static Relation> {
         self.relations().find(|relation| relation.oid == oid.0)
     }

@@ -91,13 +91,13 @@ impl TempSpace {
     }
 
     fn check_total(&self, owner: &str, advice: &str, total: u64) -> SqlResult<()> {
-        let most = self.quota_bytes / 4 * 3;
-        if total <= most {
+        let limit = self.quota_bytes / 4 * 3;
+        if total <= limit {
             return Ok(());
         }
         let what = format!(
             "the {owner} needs more than {} MiB of temporary files",
-            most >> 20
+            limit >> 20
         );
         Err(exceeded(what, advice, QUOTA_SETTING))
     }

@@ -1,4 +1,4 @@
-//! Hypothetical-set aggregates: `rank(…) WITHIN GROUP (ORDER BY …)` and its kin.
+//! Hypothetical-set aggregates: `rank(…) WITHIN GROUP (ORDER BY …)` and the like.
 //!
 //! `array_agg` collects the sort keys of a group, and a scalar function finds the position of the
 //! hypothetical row among them. So the direct arguments are evaluated once per group.

@@ -1,4 +1,4 @@
-//! The constructors of users' range and multirange types, which have the names of the types.
+//! The constructors of user-defined range and multirange types, which have the names of the types.
 
 use meridian_sql_functions::ranges::{construct, construct_multirange};
 use meridian_sql_ir::expr::Expr;

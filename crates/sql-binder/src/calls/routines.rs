@@ -1,4 +1,4 @@
-//! Calls of the functions and procedures of users, which compete with the built-in functions.
+//! Calls of user-defined functions and procedures, which compete with the built-in functions.
 
 use std::sync::Arc;
 
@@ -76,7 +76,7 @@ impl Match {
 }
 
 impl Binder<'_> {
-    /// The call of a user's function. `None`: the name means none with these arguments.
+    /// The call of a user-defined function. `None`: the name means none with these arguments.
     pub(super) fn routine_call(
         &mut self,
         name: &QualifiedName,
@@ -227,7 +227,7 @@ impl Binder<'_> {
         format!("{}({})", name.dotted(), shown.join(", "))
     }
 
-    /// The best of all that a name can mean. `None`: a built-in function.
+    /// Overload resolution among all that a name can mean. `None`: a built-in function.
     fn choose_routine(
         &self,
         name: &QualifiedName,
@@ -236,14 +236,16 @@ impl Binder<'_> {
         with_outputs: bool,
     ) -> SqlResult<Result<Option<Match>, NoMatch>> {
         let schemas = self.routine_schemas(name)?;
-        let place = |schema: Oid| schemas.iter().position(|known| *known == schema);
+        let path_position = |schema: Oid| schemas.iter().position(|known| *known == schema);
         // Of those with the same types, the one with the lowest rank hides the others.
         let mut ranked = Vec::new();
         let is_everywhere = is_relocatable(&name.name) && name.name != "gen_random_uuid";
-        let built_in_place = place(PG_CATALOG).filter(|_| !is_everywhere).unwrap_or(usize::MAX);
+        let built_in_rank = path_position(PG_CATALOG)
+            .filter(|_| !is_everywhere)
+            .unwrap_or(usize::MAX);
         for found in self.candidates(built_in, args) {
             ranked.push((
-                (built_in_place, false),
+                (built_in_rank, false),
                 Candidate {
                     function: Meaning::BuiltIn,
                     args: found.args,
@@ -255,8 +257,10 @@ impl Binder<'_> {
             .routines_named(&name.name)
             .chain(built_in_routines::named(&name.name))
         {
-            let (Some(place), Some(found)) = (place(routine.schema), Match::of(routine, args, with_outputs))
-            else {
+            let (Some(rank), Some(found)) = (
+                path_position(routine.schema),
+                Match::of(routine, args, with_outputs),
+            ) else {
                 continue;
             };
             let types = found
@@ -265,7 +269,7 @@ impl Binder<'_> {
                 .map(|position| self.argument_type(&found, *position));
             let types: Vec<Oid> = types.collect();
             ranked.push((
-                (place, found.is_expanded),
+                (rank, found.is_expanded),
                 Candidate {
                     function: Meaning::Routine(found),
                     args: types.into(),

@@ -1,6 +1,6 @@
-//! The aggregates of users.
+//! User-defined aggregates.
 //!
-//! Their functions may wait, which those of the operator for groups cannot. So `array_agg`
+//! Their functions may wait, which those of the aggregation operator cannot. So `array_agg`
 //! collects the arguments, with all clauses of the call, and the aggregate reduces that array.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The casts of users.
+//! User-defined casts.
 
 use meridian_sql_ir::catalog::notation::Cast;
 use meridian_sql_ir::catalog::routine::Support;
@@ -43,7 +43,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Records that a definition needs the cast of a user, unless it has the same result without.
+    /// Records that a definition needs a user-defined cast, unless it has the same result without.
     pub(crate) fn mention_cast(&self, from: Oid, to: Oid, context: CastContext) {
         if let Some((routine, cast)) = self.catalog.cast(from, to)
             && (cast.function.is_some() || cast::context(from, to).is_none_or(|needed| needed > context))
@@ -52,7 +52,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Whether only the cast of a user lets a value be passed as another type.
+    /// Whether only a user-defined cast lets a value be passed as another type.
     pub(crate) fn needs_user_cast(&self, from: Oid, to: Oid) -> bool {
         self.catalog.cast(self.base_of(from), self.base_of(to)).is_some()
     }

@@ -1,4 +1,4 @@
-//! `json_populate_record` and its relatives, whose first argument tells the type of the result.
+//! `json_populate_record` and related functions, whose first argument tells the type of the result.
 
 use meridian_sql_functions::json;
 use meridian_sql_ir::expr::{Env, Expr, check_dimensions};
@@ -21,7 +21,7 @@ pub(crate) const NAMES: [&str; 4] = [
 
 /// Takes the value whose fields remain, the JSON, the type of the result, and for errors the name
 /// of the function. That is empty for a field of `json_to_record`. For an anonymous record, the
-/// name, the type and the modifier of each field follow.
+/// name, the type and the typmod of each field follow.
 static POPULATE: Descriptor = Descriptor::catalog(
     "populate",
     &[Oid::ANY, Oid::ANY, Oid::OID, Oid::TEXT],

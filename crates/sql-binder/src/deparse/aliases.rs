@@ -1,4 +1,5 @@
-//! Chooses the names of ranges and their columns, so that every reference keeps its meaning.
+//! Chooses the names of range variables and their columns, so that every reference keeps its
+//! meaning.
 //!
 //! A range gets a name that no other one in its scope has. A column of a relation gets the name
 //! that it has in the catalog, unless an alias or USING needs the old one. A column that was added

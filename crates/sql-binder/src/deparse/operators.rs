@@ -1,4 +1,4 @@
-//! The operators of users.
+//! User-defined operators.
 
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_parser::ast::{self, ExprKind, Literal, Quantifier};
@@ -30,7 +30,7 @@ impl Names<'_> {
 }
 
 impl Deparser<'_> {
-    /// The expression, if it applies the operator of a user.
+    /// The expression, if it applies a user-defined operator.
     pub(super) fn user_operation(&mut self, expr: &ast::Expr) -> Option<Fragment> {
         let (left, last, quantifier): (Option<&ast::Expr>, &ast::Expr, _) = match &expr.kind {
             ExprKind::Unary { operator: _, operand } => (None, &**operand, None),

@@ -2,7 +2,7 @@
 
 use super::{Style, concat, separated};
 
-/// How tightly an expression holds together.
+/// The precedence of an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
     Column,

@@ -43,7 +43,7 @@ impl Binder<'_> {
 
     /// Gives a string literal its type.
     pub(crate) fn typed_literal(&self, text: &Arc<str>, to: Type, is_explicit: bool) -> SqlResult<Expr> {
-        // The fields of an interval decide how it is read. Other modifiers apply afterwards.
+        // The fields of an interval decide how it is read. Other typmods apply afterwards.
         let read_as = if to.oid == Oid::INTERVAL {
             to
         } else {

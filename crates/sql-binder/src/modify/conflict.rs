@@ -131,7 +131,8 @@ impl Binder<'_> {
         })
     }
 
-    /// The unique indexes with just these keys, in any order, that have all rows of the predicate.
+    /// Arbiter inference: the unique indexes with just these keys, in any order, that have all rows
+    /// of the predicate.
     fn inferred(
         &mut self,
         elements: &[ast::IndexElement],

@@ -64,7 +64,7 @@ impl Binder<'_> {
             }
         }
         let mut array = match (&value, items.first()) {
-            // Beside a domain, a list of literals has its base type.
+            // Compared with a domain, a list of literals has its base type.
             (Operand::Value(value), Some(Operand::Value(first)))
                 if (first.ty.oid != Oid::UNKNOWN || self.declared_type(value) == value.ty.oid)
                     && self.implied_operator(symbol, &[value, first])?.is_some() =>

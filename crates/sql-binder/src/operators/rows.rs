@@ -70,7 +70,7 @@ impl Binder<'_> {
             }
             tests.push(test);
         }
-        // `~<~` and its kin order strings by their bytes.
+        // `~<~` and the other pattern operators order strings by their bytes.
         let comparison = Comparison::of_symbol(symbol.trim_matches('~'));
         match (tests.len(), comparison) {
             (0, _) if !self.is_lenient() => Err(SqlError::new(

@@ -1,4 +1,4 @@
-//! The operators of users, which compete with the built-in ones.
+//! User-defined operators, which compete with the built-in ones.
 //!
 //! Stored definitions qualify them. Constructs such as IN have no place for that, so a definition
 //! cannot use them there.
@@ -21,14 +21,14 @@ impl Binder<'_> {
         self.routine_schemas(&QualifiedName::new(operator.schema.as_deref(), &operator.name))
     }
 
-    /// The operator of a user with exactly these types of operands.
+    /// The user-defined operator with exactly these types of operands.
     pub fn exact_operator(&self, operator: &ast::Operator, types: &[Oid]) -> SqlResult<Option<Arc<Routine>>> {
         let mut schemas = self.operator_schemas(operator)?.into_iter();
         let found = schemas.find_map(|schema| self.catalog.operator_in(schema, &operator.name, types));
         Ok(found.cloned())
     }
 
-    /// The best operator for these operands, if that is a user's.
+    /// The best operator for these operands, if that is user-defined.
     fn user_operator(&self, operator: &ast::Operator, operands: &[&Expr]) -> SqlResult<Option<Arc<Routine>>> {
         let symbol = operator.name.as_str();
         if self.is_stored() && operator.schema.is_none()

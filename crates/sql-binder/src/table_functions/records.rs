@@ -40,7 +40,8 @@ fn is_null_record(expr: &ast::Expr) -> bool {
 }
 
 impl Binder<'_> {
-    /// Adds the call if it is to `json_to_record` or one of its kin, which turn objects into rows.
+    /// Adds the call if it is to `json_to_record` or a related function, which turns objects into
+    /// rows.
     pub(super) fn add_json_records(
         &mut self,
         written: &ast::Expr,

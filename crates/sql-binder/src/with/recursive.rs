@@ -20,7 +20,7 @@ struct Terms<'q> {
 }
 
 impl Binder<'_> {
-    /// The positions of WITH queries, each after those that it names, and whether it names itself.
+    /// The positions of WITH queries in topological order, each with whether it names itself.
     pub(super) fn dependency_order(&self, ctes: &[ast::Cte]) -> SqlResult<Vec<(usize, bool)>> {
         let mut pending = Vec::new();
         for (position, cte) in ctes.iter().enumerate() {

@@ -283,7 +283,7 @@ impl Acl {
     }
 
     /// Whether the grantor of a new entry has its grant options only through the grantee. No REVOKE
-    /// of the owner could reach such a circle.
+    /// of the owner could reach such a cycle.
     pub fn is_circular(&self, owner: &str, new: &Granted) -> bool {
         if new.by == owner || new.grantable.is_empty() {
             return false;

@@ -30,7 +30,7 @@ pub struct Column {
     /// GENERATED ALWAYS AS (…) STORED, as SQL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generated: Option<String>,
-    /// The value of rows that are older than the column, in the encoding of rows.
+    /// `attmissingval`: the value for rows that are older than the column, in the encoding of rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<Vec<u8>>,
     /// Whether users see it. A table without a primary key has a hidden column for one.

@@ -8,7 +8,7 @@ use super::stored::is_false;
 /// A CHECK constraint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Check {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its name.
     pub name: String,
@@ -25,27 +25,27 @@ pub struct Check {
 /// A foreign key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ForeignKey {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its name.
     pub name: String,
-    /// The ids of the referring columns.
+    /// The ids of the referencing columns.
     pub columns: Vec<u32>,
-    /// The table that it refers to.
+    /// The referenced table.
     pub to: Oid,
     /// The ids of the columns there.
     pub to_columns: Vec<u32>,
-    /// MATCH FULL: the referring columns are all NULL, or none is.
+    /// MATCH FULL: the referencing columns are all NULL, or none is.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_match_full: bool,
-    /// What happens to rows whose target is deleted.
+    /// The action for ON DELETE.
     pub on_delete: Action,
-    /// What happens to rows whose target gets other values.
+    /// The action for ON UPDATE.
     pub on_update: Action,
-    /// Whether it may be checked at the end of the transaction.
+    /// DEFERRABLE: whether it may be checked at the end of the transaction.
     #[serde(default)]
     pub is_deferrable: bool,
-    /// Whether it is checked at the end of the transaction unless SET CONSTRAINTS says otherwise.
+    /// INITIALLY DEFERRED: checked at the commit unless SET CONSTRAINTS says otherwise.
     #[serde(default)]
     pub is_deferred: bool,
     /// NOT VALID: whether older rows may break it.
@@ -66,7 +66,7 @@ impl ForeignKey {
     }
 }
 
-/// What a foreign key does.
+/// A referential action.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(clippy::enum_variant_names)] // NO ACTION
@@ -74,7 +74,7 @@ pub enum Action {
     /// Refuse, at the end of the statement or transaction.
     #[default]
     NoAction,
-    /// Refuse at once.
+    /// Refuse immediately.
     Restrict,
     /// Delete the row, or give it the new values.
     Cascade,

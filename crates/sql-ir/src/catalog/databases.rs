@@ -103,7 +103,7 @@ impl Database {
         }
     }
 
-    /// Its identifier in `pg_database`.
+    /// Its OID in `pg_database`.
     pub fn oid(&self) -> Oid {
         Self::oid_of(self.number)
     }

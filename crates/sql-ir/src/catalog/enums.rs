@@ -10,7 +10,7 @@ use meridian_sql_types::value::EnumValue;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 impl Catalog {
-    /// The type of a user, such as an enum, of which this is the type of arrays.
+    /// The user-defined type, such as an enum, of which this is the type of arrays.
     pub fn enum_array(&self, oid: Oid) -> Option<Oid> {
         self.element_type(oid).filter(|element| element.0 >= FIRST_OID)
     }
@@ -82,8 +82,8 @@ impl Catalog {
         }
     }
 
-    /// The value of a parameter. The protocol server cannot read those of users' types, so they
-    /// come as they were sent: texts or bytes.
+    /// The value of a parameter. The protocol server cannot read those of user-defined types, so
+    /// they come as they were sent: texts or bytes.
     pub fn parameter(&self, value: Datum, ty: Oid, context: &Context) -> SqlResult<Datum> {
         match value {
             Datum::Text(text) if ty.0 >= FIRST_OID => self.read_text(&text, ty.into(), context),

@@ -11,11 +11,11 @@ use crate::inverted::ItemKind;
 /// An index.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Index {
-    /// Its number as a relation.
+    /// Its OID as a relation.
     pub oid: Oid,
     /// Its name.
     pub name: String,
-    /// Its number in keys.
+    /// Its id in keys.
     pub id: u32,
     /// Its columns.
     pub columns: Vec<IndexColumn>,
@@ -27,17 +27,16 @@ pub struct Index {
     /// Whether NULLs count as equal.
     #[serde(default)]
     pub nulls_not_distinct: bool,
-    /// Only rows for which this is true are in the index, as SQL.
+    /// The predicate of a partial index, as SQL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub predicate: Option<String>,
     /// Whether it belongs to the PRIMARY KEY without holding the rows: USING INDEX.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_primary: bool,
-    /// Whether entries of older rows are still missing. Writers keep the index, and nobody reads
-    /// it.
+    /// Whether its backfill is incomplete. Writers maintain the index, and nobody reads it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_building: bool,
-    /// The number in keys of an index that gets its entries when it is complete: REINDEX.
+    /// The id in keys of an index that gets its entries when it is complete: REINDEX.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u32>,
     /// INCLUDE: columns that are no part of its key.

@@ -1,4 +1,4 @@
-//! Jobs: changes of the catalog that take longer than one transaction. They build indexes.
+//! Jobs: changes of the catalog that take longer than one transaction. They backfill indexes.
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
@@ -19,12 +19,12 @@ const ROW_ERRORS: [&str; 7] = [
     state::DATETIME_FIELD_OVERFLOW,
 ];
 
-/// The building of an index. Stored as JSON: new fields need a default.
+/// The backfill of an index. Stored as JSON: new fields need a default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    /// The number of the index.
+    /// The OID of the index.
     pub index: Oid,
-    /// The number of its table.
+    /// The OID of its table.
     pub table: Oid,
     /// The name of the index.
     pub name: String,
@@ -48,7 +48,7 @@ pub struct Job {
     /// Whether it has validated a constraint instead. Then `index` is only the number of the job.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_validation: bool,
-    /// When it began. Only for people: the clocks of processes differ.
+    /// When it began. Only for display, because of clock skew between processes.
     pub began: i64,
     /// When it last changed.
     pub changed: i64,
@@ -103,7 +103,7 @@ impl Job {
                 .is_some_and(|table| Protected::object(table).is_owned_by(roles, user))
     }
 
-    /// Ends it because of an error that will not go away.
+    /// Ends it because of a permanent error.
     pub fn fail(&mut self, error: &SqlError) {
         self.state = JobState::Failed {
             code: error.code.to_owned(),

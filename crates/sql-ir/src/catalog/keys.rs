@@ -33,7 +33,7 @@
 //! PREFIX 'l' kind number 'q'              never written: sessions queue for this key
 //! PREFIX 'l' kind number 's' session      a session that holds the shared lock
 //! PREFIX 'l' kind number 't' session      until when that one holds it
-//! PREFIX 'l' kind number 'u'              until when 'h' holds it, unless that is prolonged
+//! PREFIX 'l' kind number 'u'              until when 'h' holds it, unless that is renewed
 //! PREFIX 'l' kind number 'x'              deleted by transactions with this lock, so that they conflict
 //! PREFIX 'l' 2 process                    how many sessions a process has, under a connection limit
 //! PREFIX 'l' 3 process                    the progress of its long statements
@@ -54,7 +54,7 @@
 //! PREFIX 't' storage 0xffffffff 'd'       statistics: the distributions of values in a sample
 //! PREFIX 't' storage 0xffffffff 's'       statistics: the size of the table then, and the changes since
 //! ```
-//! Numbers are four bytes, most significant first. The store knows the keys of tables too, as
+//! Numbers are four bytes, big-endian. The store knows the keys of tables too, as
 //! [`TableKey`](meridian_types::TableKey): ranges mirror their control keys (R36).
 
 mod replication;
@@ -138,7 +138,7 @@ pub fn databases() -> (Bytes, Bytes) {
     (key(b'b', &[0]).into(), key(b'c', &[]).into())
 }
 
-/// The beginning of the keys of a database.
+/// The prefix of the keys of a database.
 pub fn within_database(number: u32) -> Vec<u8> {
     key(b'd', &[number])
 }
@@ -148,7 +148,7 @@ pub fn role_settings(role: &str) -> Bytes {
     [&within_database(u32::MAX), role.as_bytes()].concat().into()
 }
 
-/// The beginning of the keys under which processes count the sessions of a role.
+/// The prefix of the keys under which processes count the sessions of a role.
 pub fn role_sessions(role: &str) -> Vec<u8> {
     [&within_database(u32::MAX - 1), role.as_bytes(), b"\0"].concat()
 }
@@ -228,12 +228,12 @@ pub fn descriptors() -> (Bytes, Bytes) {
     (key(b'c', &[0]).into(), key(b'd', &[]).into())
 }
 
-/// The next number for an object.
+/// The next OID.
 pub fn next_oid() -> Bytes {
     key(b'n', &[]).into()
 }
 
-/// The next number for rows that are committed before their table.
+/// The next storage id for rows that are committed before their table.
 pub fn next_ahead() -> Bytes {
     key(b'n', &[1]).into()
 }
@@ -244,17 +244,17 @@ fn number(key: &[u8], kind: u8) -> Option<u32> {
     Some(u32::from_be_bytes(rest.get(..4)?.try_into().ok()?))
 }
 
-/// The number under which the table stores its rows to which this key belongs.
+/// The storage id of the table to which this key belongs.
 pub fn storage(key: &[u8]) -> Option<u32> {
     number(key, b't')
 }
 
-/// The number whose rows this mark deletes.
+/// The storage id whose rows this mark deletes.
 pub fn garbage_storage(key: &[u8]) -> Option<u32> {
     number(key, b'g')
 }
 
-/// The number whose rows this key keeps.
+/// The storage id whose rows this key keeps.
 pub fn kept_storage(key: &[u8]) -> Option<u32> {
     number(key, b'k')
 }
@@ -293,17 +293,17 @@ pub fn advisory_lock(key: &[u8]) -> Option<AdvisoryLock> {
     })
 }
 
-/// The beginning of the keys under which processes count their sessions.
+/// The prefix of the keys under which processes count their sessions.
 pub fn sessions() -> Vec<u8> {
     [PREFIX, b"l\x02"].concat()
 }
 
-/// The beginning of the keys under which processes show their progress.
+/// The prefix of the keys under which processes show their progress.
 pub fn progress() -> Vec<u8> {
     [PREFIX, b"l\x03"].concat()
 }
 
-/// The beginning of the heartbeats of sessions with temporary tables.
+/// The prefix of the heartbeats of sessions with temporary tables.
 pub fn heartbeats() -> Vec<u8> {
     [PREFIX, b"l\x04"].concat()
 }
@@ -313,7 +313,7 @@ pub fn heartbeat(schema: Oid) -> Bytes {
     [&heartbeats()[..], &schema.0.to_be_bytes()].concat().into()
 }
 
-/// The beginning of the key that the exporter of a snapshot locks.
+/// The prefix of the key that the exporter of a snapshot locks.
 pub fn exported_snapshot(identifier: &str) -> Vec<u8> {
     [PREFIX, b"l\x05", identifier.as_bytes()].concat()
 }
@@ -324,7 +324,7 @@ pub fn notifications() -> Bytes {
     Bytes::from_static(KEY)
 }
 
-/// The beginning of the keys that carry [row events](crate::events) into the journal.
+/// The prefix of the keys that carry [row events](crate::events) into the journal.
 pub fn outbox() -> Bytes {
     const KEY: &[u8] = &[PREFIX[0], PREFIX[1], b'l', 7];
     Bytes::from_static(KEY)
@@ -338,14 +338,14 @@ pub fn is_outbox(key: &[u8]) -> bool {
 /// For how long commits write to one generation of the outbox.
 pub const GENERATION_MICROS: i64 = 120_000_000;
 
-/// The beginning of the keys that commits write at this time. Eight generations take turns, so one
+/// The prefix of the keys that commits write at this time. Eight generations rotate, so one
 /// can be deleted without a conflict, and a split of the outbox stays useful.
 pub fn outbox_generation(micros: i64) -> Vec<u8> {
     let generation = micros.div_euclid(GENERATION_MICROS).rem_euclid(8) as u8;
     [&outbox()[..], &[generation]].concat()
 }
 
-/// The beginning of the row events in a write buffer.
+/// The prefix of the row events in a write buffer.
 pub const EVENTS: &[u8] = &[PREFIX[0], PREFIX[1], b'l', 8];
 
 /// A piece of them.
@@ -363,7 +363,7 @@ pub fn staged_events(storage: u32, part: u32) -> Bytes {
     key(b't', &[storage, 1, part]).into()
 }
 
-/// The beginning of the marks that keep such parts.
+/// The prefix of the marks that keep such parts.
 pub const RETAINED_EVENTS: &[u8] = &[PREFIX[0], PREFIX[1], b'l', 9];
 
 /// The mark of those under a number.
@@ -383,7 +383,7 @@ pub fn is_advisory(key: &[u8]) -> bool {
         .is_some_and(|rest| rest.starts_with(b"l"))
 }
 
-/// Marks the rows of a dropped or truncated table for deletion.
+/// Marks the rows of a dropped or truncated table for garbage collection.
 pub fn garbage(storage: u32) -> Bytes {
     key(b'g', &[storage]).into()
 }
@@ -398,7 +398,7 @@ pub fn all_garbage() -> (Bytes, Bytes) {
     (key(b'g', &[]).into(), key(b'h', &[]).into())
 }
 
-/// Marks the entries of a dropped index for deletion.
+/// Marks the entries of a dropped index for garbage collection.
 pub fn dropped_index(storage: u32, index: u32) -> Bytes {
     key(b'i', &[storage, index]).into()
 }
@@ -408,7 +408,7 @@ pub fn all_dropped_indexes() -> (Bytes, Bytes) {
     (key(b'i', &[]).into(), key(b'j', &[]).into())
 }
 
-/// The beginning of the entries that such a mark deletes.
+/// The prefix of the entries that such a mark deletes.
 pub fn entries_of_dropped(mark: &[u8]) -> Option<Vec<u8>> {
     let numbers = mark.strip_prefix(PREFIX)?.strip_prefix(b"i")?;
     // A shorter one would mean a whole table, or all of them.
@@ -431,14 +431,14 @@ pub fn table_version(storage: u32) -> Bytes {
 }
 
 /// The fence of a table. It does not follow the version directly: the store would merge the checks
-/// of both into a range, which no lock holds up.
+/// of both into a range, which no lock blocks.
 pub fn fence(storage: u32) -> Bytes {
     let mut key = key(b't', &[storage]);
     key.put_u16(0);
     key.into()
 }
 
-/// The beginning of all entries of an index.
+/// The prefix of all entries of an index.
 pub fn index(storage: u32, index: u32) -> Vec<u8> {
     key(b't', &[storage, index])
 }
@@ -461,7 +461,7 @@ pub fn entries(storage: u32, index: u32) -> (Bytes, Bytes) {
     (start.into(), end)
 }
 
-/// The place of large values among the indexes of a table. No index gets this number.
+/// The index id under which a table stores its large values. No index gets it.
 pub const LARGE_VALUES: u32 = u32::MAX - 1;
 
 /// A chunk of a large value.
@@ -484,7 +484,7 @@ pub fn lock_markers(storage: u32) -> (Bytes, Bytes) {
     entries(storage, 0)
 }
 
-/// A key beside a row. Rows with very long keys may share one, which only adds conflicts.
+/// A key that accompanies a row. Rows with very long keys may share one, which only adds conflicts.
 fn beside_row(row: &[u8], kind: u8) -> Vec<u8> {
     const MAX_ROW_BYTES: usize = 512;
     let mut key = index(storage(row).unwrap_or_default(), 0);

@@ -8,7 +8,7 @@
 //!
 //! They commute unless
 //! - both change one object, or the record of the database;
-//! - both take one name or number;
+//! - both take one name or OID;
 //! - an object that one of them stores needs another, which the other has dropped or altered in a
 //!   way that matters to it;
 //! - ours has changed all objects of a group, to which theirs adds one;

@@ -1,4 +1,4 @@
-//! The operators and casts of users. Each is a routine without a body, which stands for a function.
+//! User-defined operators and casts. Each is a routine without a body, which stands for a function.
 //!
 //! An operator has its symbol as its name, and its operands as parameters. A cast has no name and
 //! is in `pg_catalog`; its parameter is the source, and its result the target.
@@ -99,7 +99,7 @@ impl Catalog {
             .find(|found| found.schema == schema && found.input_types() == operands)
     }
 
-    /// The casts of users, each with its source.
+    /// The user-defined casts, each with its source.
     pub fn casts(&self) -> impl Iterator<Item = (Oid, &Arc<Routine>, &Cast)> {
         self.all_named("")
             .filter_map(|found| Some((found.parameters.first()?.ty, found, found.as_cast()?)))

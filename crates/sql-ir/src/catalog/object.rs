@@ -32,7 +32,7 @@ pub enum Object {
 /// A schema.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Schema {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its name.
     pub name: String,
@@ -83,7 +83,7 @@ impl Schema {
 /// An extension.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Extension {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its name.
     pub name: String,
@@ -99,9 +99,9 @@ pub struct Extension {
 /// An enum type.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct EnumType {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
-    /// The number of the type of its arrays.
+    /// The OID of its array type.
     pub array: Oid,
     /// Its schema.
     pub schema: Oid,
@@ -225,7 +225,7 @@ impl Object {
         }
     }
 
-    /// Its number.
+    /// Its OID.
     pub fn oid(&self) -> Oid {
         match self {
             Self::Schema(found) => found.oid,
@@ -238,7 +238,7 @@ impl Object {
         }
     }
 
-    /// The numbers that it and its parts have taken from the counter of objects.
+    /// The OIDs that it and its parts have taken from the counter.
     pub(super) fn numbers(&self) -> Vec<u32> {
         let mut all = vec![self.oid().0];
         all.extend(self.triggers().iter().map(|trigger| trigger.oid.0));

@@ -1,4 +1,4 @@
-//! The operator classes of the built-in types, with PostgreSQL's numbers.
+//! The operator classes of the built-in types, with PostgreSQL's OIDs.
 
 mod inverted;
 
@@ -11,7 +11,7 @@ use crate::inverted::ItemKind;
 /// How an index compares the values of a type.
 #[derive(Debug, PartialEq, Eq)]
 pub struct OperatorClass {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its name.
     pub name: &'static str,
@@ -21,7 +21,7 @@ pub struct OperatorClass {
     pub input: Oid,
     /// Types whose classes have the same family can be compared with each other.
     pub family: Oid,
-    /// Whether an index gets it without naming it.
+    /// Whether it is the default class of its type.
     pub is_default: bool,
     /// For an inverted index, what the items of a value are.
     pub items: Option<ItemKind>,
@@ -145,7 +145,7 @@ pub fn all() -> impl Iterator<Item = &'static OperatorClass> {
 }
 
 impl OperatorClass {
-    /// Its schema, and the number of its extension. `None`: that is not installed.
+    /// Its schema, and the OID of its extension. `None`: that is not installed.
     pub fn home(&self, catalog: &Catalog) -> Option<(Oid, Option<Oid>)> {
         let Some(name) = self.extension else {
             return Some((PG_CATALOG, None));

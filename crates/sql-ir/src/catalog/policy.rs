@@ -25,13 +25,13 @@ pub struct RowSecurity {
 /// A policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its name.
     pub name: String,
     /// The command that it is for; `None`: all.
     pub command: Option<PolicyCommand>,
-    /// Whether rows must pass it as well as one of the permissive ones.
+    /// AS RESTRICTIVE: whether rows must pass it as well as one of the permissive ones.
     pub is_restrictive: bool,
     /// The roles that it is for. [`PUBLIC`] stands alone.
     pub roles: Vec<String>,

@@ -12,7 +12,7 @@ use super::{Catalog, Event, Index, PG_CATALOG, Table};
 /// A publication.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Publication {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its name.
     pub name: String,
@@ -26,8 +26,8 @@ pub struct Publication {
     /// The parameter `publish_via_partition_root`. No table is a partition.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_via_root: bool,
-    /// Its tables and schemas, ascending, each with the number of its membership. A dropped one
-    /// stays until the publication is altered; no other object gets its number.
+    /// Its tables and schemas, ascending, each with the OID of its membership. A dropped one
+    /// stays until the publication is altered; no other object gets its OID.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<(Oid, Oid)>,
     /// The text of COMMENT ON.

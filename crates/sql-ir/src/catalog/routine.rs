@@ -15,11 +15,11 @@ use crate::function::Volatility;
 /// A function or a procedure.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Routine {
-    /// Its number; 0 for the block of DO.
+    /// Its OID; 0 for the block of DO.
     pub oid: Oid,
     /// Its schema.
     pub schema: Oid,
-    /// Its name. Routines with other types of inputs may share it.
+    /// Its name. Overloads share it.
     pub name: String,
     /// The user who owns it.
     pub owner: String,
@@ -38,7 +38,7 @@ pub struct Routine {
     pub parameters: Vec<Parameter>,
     /// The type of its result, or of each of its results.
     pub result: Oid,
-    /// Whether it has any number of results.
+    /// Whether it is set-returning.
     #[serde(default, skip_serializing_if = "is_false")]
     pub returns_set: bool,
     /// The text after AS. Empty if it has a standard body.
@@ -52,16 +52,16 @@ pub struct Routine {
     /// The same if it is an operator or a cast.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notation: Option<Notation>,
-    /// What it declares about its results.
+    /// Its declared volatility.
     #[serde(with = "StoredVolatility")]
     pub volatility: Volatility,
-    /// Whether it is not called if an argument is NULL.
+    /// STRICT: whether it is not called if an argument is NULL.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_strict: bool,
-    /// Whether it runs as its owner.
+    /// SECURITY DEFINER: whether it runs as its owner.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_security_definer: bool,
-    /// Whether a superuser has declared that it reveals nothing about its arguments.
+    /// LEAKPROOF: whether a superuser has declared that it reveals nothing about its arguments.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_leakproof: bool,
     /// What PARALLEL says.
@@ -99,15 +99,15 @@ pub struct StandardBody {
 pub struct Aggregate {
     /// The type of its state.
     pub state_type: Oid,
-    /// The text of the first state.
+    /// The text of the initial state.
     pub initial: Option<String>,
-    /// Computes the next state from the last one and the arguments.
+    /// The transition function: computes the next state from the last one and the arguments.
     pub transition: Support,
-    /// Computes the result from the last state.
+    /// The final function: computes the result from the last state.
     pub finish: Option<Support>,
     /// Whether that also takes a NULL for each argument.
     pub finish_takes_arguments: bool,
-    /// Merges two states. No plan needs it.
+    /// The combine function: merges two states. No plan needs it.
     pub combine: Option<Support>,
 }
 
@@ -115,9 +115,9 @@ pub struct Aggregate {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Support {
-    /// The name of a built-in one, whose number may change.
+    /// The name of a built-in one, whose OID may change.
     BuiltIn(String),
-    /// One of a user.
+    /// A user-defined one.
     Routine(Oid),
 }
 
@@ -264,7 +264,7 @@ impl Routine {
             .chain(state)
     }
 
-    /// The functions of users that it needs as an aggregate, an operator or a cast.
+    /// The user-defined functions that it needs as an aggregate, an operator or a cast.
     pub fn supports(&self) -> impl Iterator<Item = Oid> {
         let all = self
             .aggregate
@@ -296,7 +296,7 @@ impl Object {
 }
 
 impl Catalog {
-    /// The function or procedure with this number.
+    /// The function or procedure with this OID.
     pub fn routine(&self, oid: Oid) -> Option<&Arc<Routine>> {
         self.objects.get(&oid)?.as_routine()
     }

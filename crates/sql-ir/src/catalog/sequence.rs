@@ -9,7 +9,7 @@ use crate::acl::Acl;
 /// A sequence. Its current value is a record of its own.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sequence {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its schema.
     pub schema: Oid,
@@ -22,15 +22,15 @@ pub struct Sequence {
     pub ty: Type,
     /// The first value.
     pub start: i64,
-    /// The step.
+    /// The increment.
     pub increment: i64,
     /// The smallest value.
     pub min: i64,
     /// The largest value.
     pub max: i64,
-    /// Whether it begins again after the last value.
+    /// CYCLE: whether it wraps around after the last value.
     pub cycles: bool,
-    /// How many values a session takes at once.
+    /// CACHE: how many values are preallocated.
     pub cache: i64,
     /// Grows with every restart and every change of the options above.
     #[serde(default, skip_serializing_if = "is_first_generation")]

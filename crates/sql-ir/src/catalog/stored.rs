@@ -5,7 +5,7 @@ pub(super) fn is_false(value: &bool) -> bool {
     !value
 }
 
-/// Stores a type as `[oid, modifier]`.
+/// Stores a type as `[oid, typmod]`.
 pub(super) mod type_as_numbers {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -22,7 +22,7 @@ use crate::store::{Transaction, read_range};
 /// The definition of a subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscription {
-    /// Its number, which is unique among the subscriptions of all databases.
+    /// Its OID, which is unique among the subscriptions of all databases.
     pub oid: Oid,
     /// The number of its database.
     pub database: u32,

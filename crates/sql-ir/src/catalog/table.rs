@@ -13,7 +13,7 @@ pub type StorageParameters = Vec<(String, String)>;
 /// A table.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Table {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its schema.
     pub schema: Oid,
@@ -21,7 +21,7 @@ pub struct Table {
     pub name: String,
     /// The user who owns it.
     pub owner: String,
-    /// The number under which its rows are stored. TRUNCATE gives it a new one.
+    /// The storage id under which its rows are stored. TRUNCATE gives it a new one.
     pub storage: u32,
     /// Its columns, in their order.
     pub columns: Vec<Column>,
@@ -30,7 +30,7 @@ pub struct Table {
     /// Its indexes. The first one is the primary key, under which the rows are stored. If none was
     /// declared, its only column is a hidden one.
     pub indexes: Vec<Index>,
-    /// The number of the next index.
+    /// The id of the next index.
     pub next_index: u32,
     /// Its CHECK constraints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -79,9 +79,9 @@ pub struct Table {
 /// A comment on an index or a constraint of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartComment {
-    /// The number of the index or constraint.
+    /// The OID of the index or constraint.
     pub oid: Oid,
-    /// Whether it is on the constraint. An index may have the same number.
+    /// Whether it is on the constraint. An index may have the same OID.
     pub is_constraint: bool,
     /// The text.
     pub text: String,
@@ -117,7 +117,7 @@ impl Table {
         }
     }
 
-    /// The names and numbers of its constraints. PRIMARY KEY and UNIQUE have those of their index.
+    /// The names and OIDs of its constraints. PRIMARY KEY and UNIQUE have those of their index.
     pub fn constraints(&self) -> impl Iterator<Item = (&str, Oid)> {
         let indexes = self.indexes.iter().filter(|index| index.is_constraint);
         let indexes = indexes.map(|index| (index.name.as_str(), index.oid));
@@ -129,7 +129,7 @@ impl Table {
         indexes.chain(checks).chain(keys).chain(triggers)
     }
 
-    /// The number of the constraint with this name.
+    /// The OID of the constraint with this name.
     pub fn constraint_named(&self, name: &str) -> Option<Oid> {
         self.constraints()
             .find_map(|(known, oid)| (known == name).then_some(oid))
@@ -202,7 +202,7 @@ impl Table {
     }
 
     /// Says that an index is complete. One that was built for another one gives it its entries, and
-    /// is gone. Returns the number in keys whose entries nothing needs any more.
+    /// is gone. Returns the index id whose entries nothing needs any more.
     pub fn complete(&mut self, index: Oid) -> Option<u32> {
         let position = self.indexes.iter().position(|known| known.oid == index)?;
         let found = self.indexes.get_mut(position)?;

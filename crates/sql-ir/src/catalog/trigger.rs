@@ -9,7 +9,7 @@ use super::{Object, Table, View};
 /// A trigger.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Trigger {
-    /// Its number, and that of its constraint.
+    /// Its OID, and that of its constraint.
     pub oid: Oid,
     /// Its name.
     pub name: String,
@@ -79,7 +79,7 @@ pub enum Event {
 pub enum TriggerFunction {
     /// One that a user has created.
     Routine(Oid),
-    /// A built-in one, by its name, because its number may change between versions.
+    /// A built-in one, by its name, because its OID may change between versions.
     BuiltIn(String),
 }
 
@@ -192,7 +192,7 @@ impl Table {
         self.indexes.is_empty() && !self.triggers.is_empty()
     }
 
-    /// The numbers of its constraint triggers, with their constraints.
+    /// The OIDs of its constraint triggers, with their constraints.
     pub fn trigger_constraints(&self) -> impl Iterator<Item = (Oid, &TriggerConstraint)> {
         let triggers = self.triggers.iter();
         triggers.filter_map(|trigger| Some((trigger.oid, trigger.constraint.as_ref()?)))
@@ -215,7 +215,7 @@ impl Object {
             .or_else(|| self.as_view().map(View::as_table))
     }
 
-    /// The trigger with this number.
+    /// The trigger with this OID.
     pub fn trigger(&self, oid: Oid) -> Option<&Trigger> {
         self.triggers().iter().find(|trigger| trigger.oid == oid)
     }

@@ -161,7 +161,7 @@ impl Catalog {
         !self.domains.is_empty()
     }
 
-    /// The domain with this number.
+    /// The domain with this OID.
     pub fn domain(&self, ty: Oid) -> Option<&Domain> {
         self.object(*self.domains.get(&ty)?)?.as_type()?.as_domain()
     }
@@ -202,7 +202,7 @@ impl Catalog {
         }
     }
 
-    /// The types of users of which the values of a type directly consist.
+    /// The user-defined types of which the values of a type directly consist.
     pub fn type_parts(&self, ty: Oid) -> Vec<Oid> {
         let mut parts = match self.element_type(ty) {
             Some(element) => vec![element],
@@ -212,7 +212,7 @@ impl Catalog {
         parts
     }
 
-    /// Those of these types that are users', and all of which their values consist.
+    /// Those of these types that are user-defined, and all of which their values consist.
     pub fn nested_types(&self, types: impl IntoIterator<Item = Oid>) -> BTreeSet<Oid> {
         let mut pending: Vec<Oid> = types.into_iter().filter(|ty| ty.0 >= FIRST_OID).collect();
         let mut found = BTreeSet::new();

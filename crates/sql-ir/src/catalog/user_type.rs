@@ -8,10 +8,10 @@ use super::stored::{is_false, type_as_numbers};
 use super::{Column, Table};
 use crate::acl::Acl;
 
-/// A type of a user other than an enum.
+/// A user-defined type other than an enum.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UserType {
-    /// Its number as an object. That of the type is [`Self::ty`].
+    /// Its OID as an object. That of the type is [`Self::ty`].
     pub oid: Oid,
     /// Its schema.
     pub schema: Oid,
@@ -53,7 +53,7 @@ pub struct Composite {
 /// A domain.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Domain {
-    /// The number of the type of its arrays.
+    /// The OID of its array type.
     pub array: Oid,
     /// The type over which it was declared, which may be a domain.
     #[serde(with = "type_as_numbers")]
@@ -75,7 +75,7 @@ pub struct Domain {
 /// A CHECK constraint of a domain.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DomainCheck {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its name.
     pub name: String,
@@ -105,7 +105,7 @@ pub struct RangeType {
 }
 
 impl UserType {
-    /// The number of the type.
+    /// The OID of the type.
     pub fn ty(&self) -> Oid {
         match self.definition {
             TypeDefinition::Composite(_) => self.oid.row_type(),
@@ -114,7 +114,7 @@ impl UserType {
         }
     }
 
-    /// The schemas, names and numbers of the types that it defines, without those of arrays.
+    /// The schemas, names and OIDs of the types that it defines, without those of arrays.
     pub fn names(&self) -> impl Iterator<Item = ((Oid, &str), Oid)> {
         let own = ((self.schema, self.name.as_str()), self.ty());
         std::iter::once(own).chain(self.multirange().zip(self.ty().multirange()))
@@ -162,7 +162,7 @@ impl UserType {
 }
 
 impl Domain {
-    /// The number of the table that [`Catalog::value_table`](super::Catalog::value_table) makes.
+    /// The OID of the table that [`Catalog::value_table`](super::Catalog::value_table) makes.
     pub const VALUE_TABLE: Oid = Oid(0);
 
     /// A table whose one column is `VALUE`, so that conditions are bound like those of tables.

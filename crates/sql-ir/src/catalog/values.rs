@@ -1,5 +1,5 @@
-//! Values of composite types, domains and users' range types, which only the catalog can read.
-//! The constraints of domains are left to the expressions that take the values.
+//! Values of composite types, domains and user-defined range types, which only the catalog can
+//! read. The constraints of domains are left to the expressions that take the values.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl Catalog {
         found.ok_or_else(|| undefined(ty))
     }
 
-    /// Reads the text form of a user's type.
+    /// Reads the text form of a user-defined type.
     pub(super) fn read_own_text(&self, text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
         let read = |text: &str, ty: Type| with_stack(|| self.read_text(text, ty, context));
         if let Some(base) = Some(self.base_type(ty)).filter(|base| base.oid != ty.oid) {
@@ -51,7 +51,7 @@ impl Catalog {
         }
     }
 
-    /// Reads the binary form of a user's type.
+    /// Reads the binary form of a user-defined type.
     pub(super) fn read_own_binary(&self, bytes: &[u8], ty: Type) -> SqlResult<Datum> {
         let read = |bytes: &[u8], ty: Type| with_stack(|| self.read_binary(bytes, ty));
         if let Some(element) = self.element_type(ty.oid) {
@@ -72,7 +72,7 @@ impl Catalog {
                 .zip(attributes)
             {
                 let ty = column.declared();
-                // The types of users have other numbers in the database from which a dump comes.
+                // User-defined types have other OIDs in the database from which a dump comes.
                 if sent != ty.oid.0 && sent.max(ty.oid.0) < FIRST_OID && ty.oid.extension().is_none() {
                     let what = format!(
                         "binary data has type {sent} instead of expected {} in record column {}",

@@ -9,7 +9,7 @@ use crate::privileges::Acl;
 /// A view.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct View {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its schema.
     pub schema: Oid,

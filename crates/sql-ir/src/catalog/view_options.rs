@@ -43,7 +43,7 @@ impl View {
         found.map(|(_, value)| value.as_str())
     }
 
-    /// Whether conditions of queries must not see the rows that it leaves out.
+    /// Whether predicates of queries must not see the rows that it leaves out.
     pub fn is_security_barrier(&self) -> bool {
         self.option(BARRIER).and_then(boolean) == Some(true)
     }

@@ -14,7 +14,7 @@ use crate::catalog::{Event, keys};
 /// A table as it was when its rows were changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Relation {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// The name of its schema.
     pub schema: String,
@@ -33,11 +33,11 @@ pub struct Attribute {
     pub name: String,
     /// The type that it was declared with.
     pub ty: Oid,
-    /// The modifier of that type.
+    /// The typmod of that type.
     pub modifier: i32,
     /// Whether it belongs to the replica identity.
     pub is_key: bool,
-    /// The schema and the name of its type, unless that has a fixed number.
+    /// The schema and the name of its type, unless that has a fixed OID.
     pub user_type: Option<(String, String)>,
 }
 

@@ -32,7 +32,7 @@ pub struct PublishedColumn {
     pub ty: Type,
     /// Whether it belongs to the replica identity.
     pub is_key: bool,
-    /// What is recorded instead of its value. The numbers of objects differ on a subscriber.
+    /// What is recorded instead of its value. OIDs differ on a subscriber.
     pub shown: Option<Expr>,
 }
 
@@ -53,7 +53,7 @@ pub enum RowEvent<'a> {
     /// With the old row.
     Delete(&'a [Datum]),
     /// The first half of an update whose row takes a unique key that another row gives up only
-    /// later in the statement. A subscriber checks each row at once, so it gets a delete.
+    /// later in the statement. A subscriber checks each row immediately, so it gets a delete.
     Vacate(&'a [Datum]),
     /// The second half, when the key is free.
     Reinsert(&'a [Datum]),
@@ -84,7 +84,7 @@ fn end_record(start: usize, out: &mut [u8]) -> SqlResult<()> {
     Ok(())
 }
 
-/// The schema and the name of a type whose number is not fixed.
+/// The schema and the name of a type whose OID is not fixed.
 fn user_type(catalog: &Catalog, column: &Column) -> Option<(String, String)> {
     let ty = column.ty.oid;
     if column.declared().oid.0 < FIRST_OID && ty.extension().is_none() {

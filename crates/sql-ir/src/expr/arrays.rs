@@ -103,7 +103,7 @@ fn slice(array: &Array, indexes: &[Subscript], bounds: &[i64]) -> Option<Array> 
         let last = first + i64::try_from(*length).ok()? - 1;
         let (from, to) = match indexes.get(dimension) {
             None => (first, last),
-            // Beside slices, a single index means the slice from 1 to it.
+            // Together with slices, a single index means the slice from 1 to it.
             Some(Subscript::Index(_)) => (1, bounds.next()?),
             Some(Subscript::Slice(from, to)) => (
                 if from.is_some() { bounds.next()? } else { first },

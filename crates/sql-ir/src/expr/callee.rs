@@ -1,4 +1,4 @@
-//! The target of a call of a user's function or procedure.
+//! The target of a call of a user-defined function or procedure.
 
 use std::sync::Arc;
 
@@ -31,9 +31,9 @@ pub struct Callee {
 /// How an aggregate reduces rows. The expressions see the state, and then the arguments.
 #[derive(Clone, Debug)]
 pub struct Fold {
-    /// The first state.
+    /// The initial state.
     pub initial: Datum,
-    /// The next one.
+    /// The transition: the next state.
     pub transition: Expr,
     /// Whether that leaves out rows with NULLs, and begins with the first value if need be.
     pub is_strict: bool,

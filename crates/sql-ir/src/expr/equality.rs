@@ -35,7 +35,7 @@ fn same_kind(this: &Expr, other: &Expr) -> bool {
         | (Kind::Each { array: a, body: x }, Kind::Each { array: b, body: y })
         | (Kind::IsDistinct(a, x), Kind::IsDistinct(b, y)) => a == b && x == y,
         (Kind::Collate(a, x), Kind::Collate(b, y)) => x == y && a == b,
-        // Without a modifier, an explicit cast does the same as an implicit one.
+        // Without a typmod, an explicit cast does the same as an implicit one.
         (
             Kind::Cast {
                 input: a,

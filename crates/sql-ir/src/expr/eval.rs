@@ -333,7 +333,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// AND or OR. An operand with the value `deciding` makes the others irrelevant.
+    /// AND or OR. An operand with the value `deciding` short-circuits it.
     fn connective(&self, operands: &[Expr], deciding: bool) -> SqlResult<Option<bool>> {
         let mut result = Some(!deciding);
         for operand in operands {

@@ -1,4 +1,4 @@
-//! Proves that one condition implies another, for partial indexes.
+//! Proves that one predicate implies another, for partial indexes.
 
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::cast::cast;

@@ -11,7 +11,7 @@ use super::eval::Evaluator;
 use super::{Expr, Kind};
 use crate::function::{Comparison, Descriptor};
 
-/// How many levels of arithmetic are tried at once. The work of an attempt that fails is repeated
+/// How many levels of arithmetic one attempt covers. The work of an attempt that fails is repeated
 /// for the operands.
 const MAX_DEPTH: u32 = 4;
 

@@ -9,7 +9,7 @@ use meridian_sql_types::Oid;
 
 use super::{Descriptor, FunctionId, operator_functions, window};
 
-/// Above the OIDs that PostgreSQL assigns by hand, and far below those of users' objects.
+/// Above the OIDs that PostgreSQL assigns by hand, and far below those of user objects.
 const FIRST_ID: u32 = 7_000;
 
 /// The operand types of each built-in operator, as descriptors refer to them.

@@ -1,8 +1,8 @@
-//! The items of values that cover a stretch of a line: ranges, networks and shapes.
+//! The items of values that cover an interval of a line: ranges, networks and shapes.
 //!
 //! Their bounds become numbers of 64 bits, in the same order. A value has one item: the number of
-//! hexadecimal digits of its length, and its start. Those of one such *level* that overlap a
-//! stretch begin within it, or less than the level's greatest length before it. So a search reads
+//! hexadecimal digits of its length, and its start. Those of one such *level* that overlap an
+//! interval begin within it, or less than the level's greatest length before it. So a search reads
 //! one range for each of the 17 levels.
 
 use std::ops::Bound;
@@ -69,7 +69,7 @@ pub(super) fn of_range(value: &Datum) -> Extent {
     ))
 }
 
-/// A number that never falls as the value grows.
+/// A number that is monotonically non-decreasing in the value.
 fn point(value: &Datum) -> u64 {
     let integer = |number: i64| number.cast_unsigned() ^ SIGN;
     match value {

@@ -11,7 +11,7 @@ use super::{HASH_SEED, ItemQuery};
 const MAX_DEPTH: usize = 16;
 
 /// The hash of the keys that lead to some values, if these are known.
-type Place = Option<u64>;
+type PathHash = Option<u64>;
 
 /// For `@?` and `@@`.
 pub(super) fn query(operator: &str, value: &Datum) -> ItemQuery {
@@ -25,8 +25,8 @@ pub(super) fn query(operator: &str, value: &Datum) -> ItemQuery {
     }
 }
 
-/// What a document has if a predicate is true. `current`: the place of `@`.
-fn if_true(predicate: &Node, current: Place, depth: usize) -> ItemQuery {
+/// What a document has if a predicate is true. `current`: the path of `@`.
+fn if_true(predicate: &Node, current: PathHash, depth: usize) -> ItemQuery {
     let part = |part| if_true(part, current, depth + 1);
     match predicate {
         _ if depth > MAX_DEPTH => ItemQuery::Anything,
@@ -35,8 +35,8 @@ fn if_true(predicate: &Node, current: Place, depth: usize) -> ItemQuery {
         Node::Exists(path) => if_found(path, current, depth + 1).1,
         Node::Compare("==", left, right) => match (&**left, &**right) {
             (path, Node::Literal(scalar)) | (Node::Literal(scalar), path) => {
-                let (place, filters) = if_found(path, current, depth + 1);
-                let item = place.map(|place| ItemQuery::Item(scalar_item(place, scalar)));
+                let (hash, filters) = if_found(path, current, depth + 1);
+                let item = hash.map(|hash| ItemQuery::Item(scalar_item(hash, scalar)));
                 ItemQuery::all(item.into_iter().chain([filters]))
             }
             _ => ItemQuery::Anything,
@@ -46,22 +46,22 @@ fn if_true(predicate: &Node, current: Place, depth: usize) -> ItemQuery {
 }
 
 /// Where a path leads, and what a document has if it leads to a value.
-fn if_found(path: &Node, current: Place, depth: usize) -> (Place, ItemQuery) {
+fn if_found(path: &Node, current: PathHash, depth: usize) -> (PathHash, ItemQuery) {
     match path {
         Node::Root => (Some(HASH_SEED), ItemQuery::Anything),
         Node::Current => (current, ItemQuery::Anything),
         Node::Steps(start, steps) if depth <= MAX_DEPTH => {
-            let (mut place, first) = if_found(start, current, depth + 1);
+            let (mut hash, first) = if_found(start, current, depth + 1);
             let mut filters = vec![first];
             for step in steps {
                 match step {
-                    Step::Key(key) => place = place.map(|place| below(place, key)),
+                    Step::Key(key) => hash = hash.map(|hash| below(hash, key)),
                     Step::AnyElement | Step::Elements(_) => {}
-                    Step::Filter(predicate) => filters.push(if_true(predicate, place, depth + 1)),
-                    _ => place = None,
+                    Step::Filter(predicate) => filters.push(if_true(predicate, hash, depth + 1)),
+                    _ => hash = None,
                 }
             }
-            (place, ItemQuery::all(filters))
+            (hash, ItemQuery::all(filters))
         }
         _ => (None, ItemQuery::Anything),
     }

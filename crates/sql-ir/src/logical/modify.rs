@@ -176,9 +176,9 @@ pub struct TableRules {
     /// The names of CHECK constraints with their conditions. Those for the domains of a column have
     /// no name, and raise their own errors.
     pub checks: Vec<(String, Expr)>,
-    /// The numbers of triggers with their WHEN conditions, over the old row and then the new.
+    /// The OIDs of triggers with their WHEN conditions, over the old row and then the new.
     pub trigger_conditions: Vec<(Oid, Expr)>,
-    /// For each index its columns, and the condition of the rows that are in it.
+    /// For each index its columns, and its predicate if it is partial.
     pub indexes: Vec<(Vec<Expr>, Option<Expr>)>,
     /// The positions of the indexes of exclusion constraints. Each condition is over the index's
     /// columns for one row and then for another, and is true if these conflict.

@@ -1,4 +1,4 @@
-//! The parts of a plan that storage nodes run.
+//! The parts of a plan that are pushed down to storage nodes.
 
 use super::{AggregateCall, Estimate, SortKey, TableScan};
 use crate::expr::Expr;
@@ -9,13 +9,13 @@ use crate::expr::Expr;
 pub struct Pushdown {
     /// The part of the scan's filter that they evaluate.
     pub filter: Option<Expr>,
-    /// The other part.
+    /// The residual predicate.
     pub residual: Option<Expr>,
     /// Set if a sort with a limit follows.
     pub top: Option<TopRows>,
 }
 
-/// Of each page, only the first rows in an order are needed.
+/// Top-N: of each page, only the first rows in an order are needed.
 #[derive(Clone, Debug)]
 pub struct TopRows {
     /// The order.
@@ -24,8 +24,8 @@ pub struct TopRows {
     pub counts: Vec<Expr>,
 }
 
-/// Groups the rows of a scan page by page. Its row has the keys and the aggregates. A group can
-/// occur many times, so an aggregate above combines the results.
+/// Partial aggregation of a scan, page by page. Its row has the keys and the aggregates. A group
+/// can occur many times, so an aggregate above combines the results.
 #[derive(Clone, Debug)]
 pub struct PartialAggregate {
     /// The scan. Storage nodes can evaluate all of its filter.

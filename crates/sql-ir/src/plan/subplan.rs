@@ -1,4 +1,4 @@
-//! Plans that run for the rows of an enclosing query, and what they keep between runs.
+//! Plans that run for the rows of an enclosing query, and what they cache between runs.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ pub struct SubPlan {
     pub plan: Arc<Plan>,
     /// What its value is.
     pub kind: SubPlanKind,
-    /// Where its result is kept. `None`: it is correlated, and runs for each row.
+    /// Where its result is cached. `None`: it is correlated, and runs for each row.
     pub cache: Option<CacheKey>,
     /// Whether it calls a volatile function.
     pub is_volatile: bool,
@@ -39,7 +39,7 @@ pub enum SubPlanKind {
     Hashed(Vec<Expr>),
 }
 
-/// Names a result that is computed once and then kept.
+/// Names a result that is computed once and then cached.
 #[derive(Clone, Debug)]
 pub struct CacheKey {
     /// Its address is the name, so that plans that were optimized apart can share an execution.
@@ -61,7 +61,7 @@ pub struct HashLookup {
     pub values: Vec<Expr>,
     /// Finds the same rows through an index, as long as there is no hash table.
     pub indexed: Option<Plan>,
-    /// Where the hash table is kept.
+    /// Where the hash table is cached.
     pub cache: CacheKey,
 }
 

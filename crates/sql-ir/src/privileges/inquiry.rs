@@ -1,4 +1,4 @@
-//! The identifiers of roles, and the arguments of functions like `has_table_privilege`.
+//! The OIDs of roles, and the arguments of functions like `has_table_privilege`.
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::PREDEFINED;
@@ -34,7 +34,7 @@ pub fn bootstrap_user(context: &Context) -> &str {
         .unwrap_or("pg_bootstrap")
 }
 
-/// The identifier of a role. The cluster knows roles by their names, so it is a hash of the name.
+/// The OID of a role. The cluster knows roles by their names, so it is a hash of the name.
 pub fn role_oid(context: &Context, name: &str) -> Oid {
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     if let Some((_, oid)) = PREDEFINED.iter().find(|(known, _)| *known == name) {
@@ -48,7 +48,7 @@ pub fn role_oid(context: &Context, name: &str) -> Oid {
     }
 }
 
-/// The name of the role with this identifier.
+/// The name of the role with this OID.
 pub fn role_name<'a>(context: &'a Context, catalog: &'a Catalog, oid: Oid) -> Option<&'a str> {
     let roles = context.roles.all().map(|role| role.name.as_str());
     let lists = catalog.objects().filter_map(|object| object.acl());
@@ -62,7 +62,7 @@ pub fn role_name<'a>(context: &'a Context, catalog: &'a Catalog, oid: Oid) -> Op
     all.find(|name| *name != PUBLIC && role_oid(context, name) == oid)
 }
 
-/// The role that an argument names. An unknown identifier has the privileges of everyone.
+/// The role that an argument names. An unknown OID has the privileges of PUBLIC.
 pub fn role<'a>(context: &'a Context, catalog: &'a Catalog, named: &'a Datum) -> SqlResult<&'a str> {
     if let Datum::Oid(oid) = named {
         return Ok(role_name(context, catalog, *oid).unwrap_or(PUBLIC));
@@ -81,7 +81,7 @@ pub fn role<'a>(context: &'a Context, catalog: &'a Catalog, named: &'a Datum) ->
 pub struct Inquiry<'a> {
     /// The user.
     pub user: &'a str,
-    /// The name or the identifier of the object.
+    /// The name or the OID of the object.
     pub object: &'a Datum,
     plain: Privileges,
     with_grant_option: Privileges,

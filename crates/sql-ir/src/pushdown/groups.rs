@@ -1,4 +1,4 @@
-//! Aggregates some of the rows of a scan, in storage or in the executor.
+//! Partial aggregation of a scan, in storage or in the executor.
 
 use std::collections::HashMap;
 

@@ -62,7 +62,7 @@ const LINEAR: &[&str] = &[
 /// These take as long as the product of their arguments' sizes, so the second one must be a short
 /// constant.
 const QUADRATIC: &[&str] = &["~~", "!~~", "~~*", "!~~*", "@>", "<@", "&&"];
-/// The aggregates whose results for parts of the rows can be combined.
+/// The aggregates whose partial results can be combined.
 const COMBINABLE: &[&str] = &[
     "count", "sum", "min", "max", "bool_and", "bool_or", "every", "bit_and", "bit_or", "bit_xor",
 ];
@@ -84,7 +84,7 @@ pub fn is_pushable<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> bool {
     exprs.into_iter().all(|expr| writer.node(expr).is_some())
 }
 
-/// Whether storage nodes can compute an aggregate for parts of the rows. Not a sum of
+/// Whether storage nodes can compute a partial aggregate. Not a sum of
 /// floating-point numbers, whose rounding would depend on the pages.
 pub fn is_combinable(function: &Descriptor) -> bool {
     let is_inexact = function.name == "sum" && matches!(function.result, Oid::FLOAT4 | Oid::FLOAT8);
@@ -116,7 +116,7 @@ impl Signature {
     }
 }
 
-/// An operation, the type and the modifier of its value, and its operands.
+/// An operation, the type and the typmod of its value, and its operands.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Node(Operation, u32, i32, Vec<Node>);
 
@@ -210,7 +210,7 @@ fn is_cheap_cast(from: Oid, to: Type) -> bool {
         || is_local_time(from) && is_local_time(to.oid)
 }
 
-/// Turns expressions into nodes. What is the same for all rows becomes a constant.
+/// Turns expressions into nodes. What is the same for all rows is folded to a constant.
 pub(super) struct Writer<'a> {
     evaluate: &'a dyn Fn(&Expr) -> Option<Datum>,
     nodes: usize,

@@ -1,5 +1,5 @@
 //! The output of a program: entries, each with the lengths of its key and its value before them, in
-//! four bytes each with the lowest first.
+//! four bytes each, little-endian.
 
 use meridian_sql_types::encoding::row;
 use meridian_sql_types::{Datum, SqlError, SqlResult};

@@ -1,4 +1,4 @@
-//! How a session learns what holds up its locks and commits, for statistics.
+//! How a session learns what blocks its locks and commits, for statistics.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,9 +23,9 @@ pub trait Observer: Send + Sync {
     fn found_outdated(&self, key: &Bytes);
     /// The owner has repeated an addition to this key on a newer value (R26).
     fn repeated(&self, key: &Bytes);
-    /// Whether commits are to be measured.
+    /// Whether commits are to be traced.
     fn is_tracing(&self) -> bool;
-    /// A measured commit has just succeeded.
+    /// A traced commit has just succeeded.
     fn traced(&self, hops: Vec<Hop>);
 }
 
@@ -38,7 +38,7 @@ pub struct Wait {
     pub began: i64,
     /// How long it lasted.
     pub micros: i64,
-    /// It has ended because it closed a cycle.
+    /// It has ended in a deadlock.
     pub is_deadlock: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Finds the rows of a system relation that have certain values, without computing all of them.
 //!
-//! Each row is computed from one object of the catalog. A key tells which objects come into
-//! question for the values of a column.
+//! Each row is computed from one object of the catalog. A key tells which objects are candidates
+//! for the values of a column.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use meridian_sql_types::{Datum, Oid};
 
 use crate::catalog::{Catalog, Object, Table};
 
-/// A column that holds identifiers or names.
+/// A column that holds OIDs or names.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
     /// Its name.
@@ -25,7 +25,7 @@ pub struct Key {
 /// The values that a key must have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// One of these identifiers or names.
+    /// One of these OIDs or names.
     Values(BTreeSet<Oid>, BTreeSet<String>),
     /// A name that begins like this.
     Prefix(String),
@@ -58,7 +58,7 @@ impl Wanted {
         }
     }
 
-    /// The wanted identifiers.
+    /// The wanted OIDs.
     pub fn oids(&self) -> impl Iterator<Item = Oid> {
         let oids = match self {
             Self::Values(oids, _) => Some(oids),
@@ -89,7 +89,7 @@ impl Scope {
         self.0.as_ref().is_none_or(|oids| oids.contains(&oid))
     }
 
-    /// Its objects, in the order of their numbers.
+    /// Its objects, in the order of their OIDs.
     pub fn objects<'c>(&self, catalog: &'c Catalog) -> std::vec::IntoIter<&'c Arc<Object>> {
         let objects: Vec<_> = match &self.0 {
             Some(oids) => oids.iter().filter_map(|oid| catalog.object(*oid)).collect(),
@@ -98,7 +98,7 @@ impl Scope {
         objects.into_iter()
     }
 
-    /// Its tables, in the order of their numbers.
+    /// Its tables, in the order of their OIDs.
     pub fn tables<'c>(&self, catalog: &'c Catalog) -> impl Iterator<Item = &'c Table> + use<'c> {
         self.objects(catalog).filter_map(|object| object.as_table())
     }

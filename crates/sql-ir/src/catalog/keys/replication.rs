@@ -13,7 +13,7 @@ fn replication(kind: u8, name: &str) -> Bytes {
     key.into()
 }
 
-/// The record of a replication slot. Without a name: the beginning of all.
+/// The record of a replication slot. Without a name: the prefix of all.
 pub fn slot(name: &str) -> Bytes {
     replication(0, name)
 }

@@ -1,4 +1,4 @@
-//! Which other objects a descriptor relies on, and which changes of those it bears.
+//! The dependencies of a descriptor, and which changes of those it tolerates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

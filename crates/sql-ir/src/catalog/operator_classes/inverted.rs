@@ -5,7 +5,7 @@ use meridian_sql_types::Oid;
 use super::{OperatorClass, btree};
 use crate::inverted::ItemKind::{self, *};
 
-/// All of them. Those of extensions have no fixed numbers in PostgreSQL.
+/// All of them. Those of extensions have no fixed OIDs in PostgreSQL.
 pub(super) static ALL: &[OperatorClass] = &[
     class("gin", 10064, "array_ops", Oid::ANYARRAY, 2745, Elements),
     class("gin", 10090, "jsonb_ops", Oid::JSONB, 4036, Json),

@@ -18,8 +18,8 @@ use crate::objects::{Objects, RealObjects};
 
 /// The file that makes a place an archive. It is written once, and is not encrypted.
 pub(crate) const IDENTITY: &str = "ARCHIVE";
-/// How many requests to the store one operation makes at once.
-pub(crate) const AT_ONCE: usize = 8;
+/// How many requests to the store one operation makes concurrently.
+pub(crate) const CONCURRENCY: usize = 8;
 /// How often a reader lists the files before it believes that one is missing.
 pub(crate) const LISTINGS: usize = 3;
 
@@ -171,7 +171,7 @@ impl Archive {
     }
 
     pub(crate) async fn delete(&self, paths: Vec<String>) -> Result<()> {
-        for paths in paths.chunks(AT_ONCE) {
+        for paths in paths.chunks(CONCURRENCY) {
             try_join_all(paths.iter().map(|path| self.objects.delete(path))).await?;
         }
         Ok(())

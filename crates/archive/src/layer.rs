@@ -1,6 +1,6 @@
 //! Checkpoints and deltas: rows sorted by key, in parts that are read on demand.
 //!
-//! The index names the keys of each part. It is written last, so a layer is whole or absent.
+//! The index names the keys of each part. It is written last, so a layer appears atomically.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,7 +13,7 @@ use meridian_rpc::internal::DeletedRange;
 use meridian_types::{Key, KeyRange, Timestamp};
 use prost::Message;
 
-use crate::archive::{AT_ONCE, Archive};
+use crate::archive::{Archive, CONCURRENCY};
 use crate::error::{Error, Result};
 use crate::name::{FileName, Kind, Span, part_path};
 use crate::view::Order;
@@ -27,7 +27,7 @@ pub struct Row {
     /// The commit timestamp of the transaction that wrote it.
     #[prost(fixed64, tag = "2")]
     pub commit: u64,
-    /// `None`: the key was deleted. A view leaves such rows out.
+    /// `None`: a tombstone. A view leaves such rows out.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub value: Option<Bytes>,
 }
@@ -62,7 +62,7 @@ pub(crate) struct Bounds {
     last: Bytes,
 }
 
-/// Hides the older rows of these keys, in all layers.
+/// A range tombstone: hides the older rows of these keys, in all layers.
 #[derive(Message)]
 struct Cleared {
     #[prost(message, required, tag = "1")]
@@ -91,7 +91,7 @@ pub(crate) fn keep_newest(rows: &mut Vec<Row>) {
 pub(crate) struct Layer {
     pub index: Index,
     tag: String,
-    /// The parts that were read last, by number.
+    /// A cache of the parts that were read last, by number.
     cached: Mutex<VecDeque<(usize, Arc<Part>)>>,
 }
 
@@ -163,8 +163,8 @@ impl Layer {
         let numbers = parts.partition_point(|part| part.last < range.start.0)
             ..parts.partition_point(|part| is_before_end(range, &part.first));
         let ahead: Vec<usize> = match reading.order {
-            Order::Ascending => numbers.take(AT_ONCE).collect(),
-            Order::Descending => numbers.rev().take(AT_ONCE).collect(),
+            Order::Ascending => numbers.take(CONCURRENCY).collect(),
+            Order::Descending => numbers.rev().take(CONCURRENCY).collect(),
         };
         let Some(part) = self.read(&ahead, reading).await? else {
             return Ok(None);
@@ -191,8 +191,8 @@ impl Layer {
         Ok(Some((part, complete)))
     }
 
-    /// The first of these parts. If a scan has come from the neighbouring part, reads the others
-    /// with it.
+    /// The first of these parts. If a scan has come from the neighbouring part, prefetches the
+    /// others.
     async fn read(&self, numbers: &[usize], reading: Reading<'_>) -> Result<Option<Arc<Part>>> {
         let Some(wanted) = numbers.first() else {
             return Ok(None);
@@ -232,7 +232,7 @@ impl Part {
     }
 }
 
-/// Writes a layer. After an error nothing is lost, and the call can be repeated.
+/// Writes a layer. After an error nothing is lost, and the call can be retried.
 pub(crate) struct LayerWriter<'a> {
     archive: &'a Archive,
     tag: String,
@@ -266,7 +266,7 @@ impl<'a> LayerWriter<'a> {
         }
     }
 
-    /// Adds rows whose keys rise.
+    /// Adds rows in ascending key order.
     pub fn extend(&mut self, rows: impl IntoIterator<Item = Row>) -> Result<()> {
         for row in rows {
             self.bytes += row.bytes() as u64;
@@ -292,12 +292,12 @@ impl<'a> LayerWriter<'a> {
 
     /// Writes the sealed parts once there are enough to keep the store busy.
     pub async fn write_if_due(&mut self) -> Result<()> {
-        self.write_while(AT_ONCE).await
+        self.write_while(CONCURRENCY).await
     }
 
     async fn write_while(&mut self, least: usize) -> Result<()> {
         while self.sealed.len() >= least {
-            let next = self.sealed.iter().take(AT_ONCE);
+            let next = self.sealed.iter().take(CONCURRENCY);
             let written =
                 try_join_all(next.map(|(path, file)| self.archive.objects.put(path, file.clone()))).await?;
             self.sealed.drain(..written.len());

@@ -10,7 +10,8 @@
 //! recent                                          [][][][]  the same, a second each
 //! ```
 //! Invariant: the span of time in a file's name determines its content. So files may overlap, and
-//! two archivers that write at once waste work but do no harm. Nothing relies on locks or leases.
+//! two archivers that write concurrently waste work but do no harm. Nothing relies on locks or
+//! leases.
 //!
 //! | directory | each file holds |
 //! |---|---|
@@ -24,7 +25,7 @@
 //! | `waived/` | nothing: its name marks moments that are no gap |
 //! | `diverged/` | nothing: its name is the commit timestamp of a transaction that the cluster lacks |
 //!
-//! Files are compressed, checksummed with their names, and never changed. Any moment is one
+//! Files are compressed, checksummed with their names, and immutable. Any moment is one
 //! checkpoint, up to about 15 deltas of each level, and the beginning of one log. So opening it
 //! takes no replay of a day's transactions.
 //!

@@ -12,7 +12,7 @@ use crate::archive::{Archive, LISTINGS};
 use crate::error::{Error, Result};
 use crate::name::{FileName, Kind, Span};
 
-/// Small files are read many at a time, up to this size and number.
+/// Small files are prefetched, up to this size and number.
 const READ_AHEAD: (u64, usize) = (8 << 20, 32);
 
 #[derive(Message)]

@@ -24,8 +24,8 @@ pub struct Listed {
     pub bytes: u64,
 }
 
-/// Files that are written whole. A write that has returned is durable, and visible to every later
-/// read and listing. One that failed may have happened, or may still happen.
+/// Files that are written atomically. A write that has returned is durable, and visible to every
+/// later read and listing. One that failed may have happened, or may still happen.
 #[tonic::async_trait]
 pub trait Objects: Send + Sync + 'static {
     /// Writes a file.

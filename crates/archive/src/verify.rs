@@ -3,7 +3,7 @@
 use futures::future::{BoxFuture, join_all};
 use meridian_types::Timestamp;
 
-use crate::archive::{AT_ONCE, Archive};
+use crate::archive::{Archive, CONCURRENCY};
 use crate::contents::Contents;
 use crate::error::{Error, Result};
 use crate::layer::{Index, Part};
@@ -75,7 +75,7 @@ impl Archive {
             Err(error) => return vec![error],
         };
         let mut errors = Vec::new();
-        for paths in parts.chunks(AT_ONCE) {
+        for paths in parts.chunks(CONCURRENCY) {
             let read = join_all(paths.iter().map(|path| self.read::<Part>(path))).await;
             errors.extend(read.into_iter().filter_map(Result::err));
         }

@@ -26,13 +26,15 @@ pub struct Cut {
 
 impl Cut {
     /// Combines closed timestamps whose ranges cover all keys (R13).
-    fn of(closures: &[Closure]) -> Self {
+    fn of(closed_timestamps: &[Closure]) -> Self {
         let mut ends = BTreeMap::new();
-        for after in closures.iter().flat_map(|closure| &closure.after) {
+        for after in closed_timestamps.iter().flat_map(|closed_ts| &closed_ts.after) {
             let end = ends.entry(StreamId(after.stream)).or_default();
             *end = Lsn(after.lsn).max(*end);
         }
-        let closed = closures.iter().map(|closure| Timestamp(closure.closed));
+        let closed = closed_timestamps
+            .iter()
+            .map(|closed_ts| Timestamp(closed_ts.closed));
         let through = match is_broken(Rule::CommitCut) {
             true => closed.max(),
             false => closed.min(),
@@ -47,11 +49,11 @@ impl Cut {
     /// timestamp.
     pub async fn take(env: &Env, owners: &Owners) -> Result<Self, String> {
         let map = owners.map();
-        let closures = map.entries.iter().map(|range| async move {
+        let closed_timestamps = map.entries.iter().map(|range| async move {
             let closed = close(env, owners, range.stream).await;
             closed.map_err(|why| format!("range {} cannot be closed: {why}", range.id))
         });
-        Ok(Self::of(&try_join_all(closures).await?))
+        Ok(Self::of(&try_join_all(closed_timestamps).await?))
     }
 }
 
@@ -87,8 +89,8 @@ pub(crate) async fn ask_owner<F: Future<Output = Result<CloseThroughResponse, St
     let owner = owners.owner(stream).await.map_err(|error| error.to_string())?;
     let why = match timeout(CLOSE_TIMEOUT, call(owner.node.clone())).await {
         Ok(Ok(answer)) => {
-            if let Some(closure) = answer.closure {
-                return Ok(closure);
+            if let Some(closed_ts) = answer.closure {
+                return Ok(closed_ts);
             }
             owners.learn(stream, &answer.owner, Epoch(answer.epoch));
             "it does not own the range any more".to_owned()

@@ -9,8 +9,8 @@
 //! All recovery is left to [`CommitReader`], with which it shares the merge.
 //!
 //! With one range, an entry is released when it arrives. With several, the others must be closed
-//! through its timestamp. Their owners are asked at once if the caller waits for that transaction;
-//! otherwise the periodic closed timestamps do.
+//! through its timestamp. Their owners are asked immediately if the caller waits for that
+//! transaction; otherwise the periodic closed timestamps do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,11 +44,12 @@ const HEARTBEAT: Duration = Duration::from_millis(500);
 const MAX_STALL: Duration = Duration::from_millis(1_500);
 /// It also ends when the transactions that wait for another stream have this many bytes.
 const MAX_WAITING_BYTES: usize = 64 << 20;
-/// Owners are asked once in this time on average, however many ranges and commits there are.
+/// A rate limit: owners are asked once in this time on average, however many ranges and commits
+/// there are.
 const REQUEST_INTERVAL: Duration = Duration::from_micros(500);
-/// So much of that time can be saved up.
+/// The burst of that limit: this much time can be saved up.
 const REQUEST_BURST: Duration = Duration::from_millis(10);
-/// The pause after a failure that may repeat at once.
+/// The pause after a failure that may repeat immediately.
 const PAUSE: Duration = Duration::from_millis(20);
 /// How often an avoided journal node is asked whether it has recovered.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -113,7 +114,7 @@ struct Following {
     /// The newest transaction that the caller waits for.
     wanted: Timestamp,
     waiting_bytes: usize,
-    closures: Arc<ClosureStreams>,
+    owner_streams: Arc<ClosureStreams>,
     /// The streams whose owners have not answered yet.
     asked: BTreeSet<StreamId>,
     answers: FuturesUnordered<BoxFuture<'static, Answer>>,
@@ -163,7 +164,7 @@ impl Following {
             marks,
             wanted: position,
             waiting_bytes: 0,
-            closures: Arc::new(ClosureStreams::new(reader.env.network.clone())),
+            owner_streams: Arc::new(ClosureStreams::new(reader.env.network.clone())),
             asked: BTreeSet::new(),
             answers: FuturesUnordered::new(),
             paid_until: now,
@@ -246,7 +247,7 @@ impl Following {
                     reader.merge.add(stream, Lsn(0), [entry])?;
                     self.marks.on_entry(stream, lsn, commit);
                 }
-                Some(Event::Closure(closure)) => self.on_closure(&closure),
+                Some(Event::Closure(closed_ts)) => self.on_closed_ts(&closed_ts),
                 Some(Event::Trimmed(trimmed)) => {
                     let (stream, base) = (StreamId(trimmed.stream), trimmed.base.unwrap_or_default());
                     // No cut leads past the trimmed leases of a range that was never written.
@@ -273,20 +274,20 @@ impl Following {
     }
 
     /// Ignores the ranges of other versions of the map: a range has one stream for ever.
-    fn on_closure(&mut self, closure: &Closure) {
-        if let Some(stream) = self.streams.get(&RangeId(closure.range)) {
-            let own = closure.after.iter().find(|after| after.stream == stream.0);
+    fn on_closed_ts(&mut self, closed_ts: &Closure) {
+        if let Some(stream) = self.streams.get(&RangeId(closed_ts.range)) {
+            let own = closed_ts.after.iter().find(|after| after.stream == stream.0);
             let lsn = Lsn(own.map_or(0, |own| own.lsn));
-            self.marks.on_closed(*stream, lsn, Timestamp(closure.closed));
+            self.marks.on_closed(*stream, lsn, Timestamp(closed_ts.closed));
         }
     }
 
     fn on_answer(&mut self, reader: &mut CommitReader, answer: Answer) -> Result<(), String> {
         match answer {
-            Answer::Closed(stream, closure) => {
+            Answer::Closed(stream, closed_ts) => {
                 self.asked.remove(&stream);
-                if let Some(closure) = closure {
-                    self.on_closure(&closure);
+                if let Some(closed_ts) = closed_ts {
+                    self.on_closed_ts(&closed_ts);
                 }
             }
             Answer::Probed(Some(journal)) => {
@@ -332,14 +333,14 @@ impl Following {
                 follower: self.sources.get(&stream).cloned().unwrap_or_default().0,
                 ..cut::request(stream, through)
             };
-            let (owners, closures) = (reader.owners.clone(), self.closures.clone());
+            let (owners, owner_streams) = (reader.owners.clone(), self.owner_streams.clone());
             let answer = async move {
-                let call = move |owner: NodeName| async move { closures.ask(&owner, request).await };
-                let closure = cut::ask_owner(&owners, stream, call).await.ok();
-                if closure.is_none() {
+                let call = move |owner: NodeName| async move { owner_streams.ask(&owner, request).await };
+                let closed_ts = cut::ask_owner(&owners, stream, call).await.ok();
+                if closed_ts.is_none() {
                     sleep(PAUSE).await;
                 }
-                Answer::Closed(stream, closure)
+                Answer::Closed(stream, closed_ts)
             };
             self.answers.push(answer.boxed());
         }

@@ -1,8 +1,8 @@
-//! How far each stream is complete while its entries arrive one by one. No I/O.
+//! Watermarks: how far each stream is complete while its entries arrive one by one. No I/O.
 //!
 //! A stream is complete through its last commit that has arrived (I3), and through a closed
 //! timestamp once the stream's own entry that it names has arrived (R13). The entries that it names
-//! in other streams do not matter here, because every stream has a mark of its own.
+//! in other streams do not matter here, because every stream has a watermark of its own.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use meridian_types::{Lsn, StreamId, Timestamp};
 /// newest, so that the older ones are still reached.
 const MAX_PROMISES: usize = 8;
 
-/// The marks of all streams that can still hold a transaction.
+/// The watermarks of all streams that can still hold a transaction.
 #[derive(Default)]
 pub(crate) struct Marks(BTreeMap<StreamId, Mark>);
 
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_stream_needs_no_closure() {
+    fn a_single_stream_needs_no_closed_timestamp() {
         let mut marks = marks(&[A]);
         marks.on_entry(A, Lsn(4), Timestamp(20));
         assert_eq!(marks.complete(), Timestamp(20));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closure_counts_once_its_entry_has_arrived() {
+    fn a_closed_timestamp_counts_once_its_entry_has_arrived() {
         let mut marks = marks(&[A, B]);
         marks.on_entry(A, Lsn(4), Timestamp(20));
         assert_eq!((marks.complete(), lacking(&marks, 20)), (Timestamp(10), vec![B]));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn closures_that_run_ahead_of_the_entries_do_not_starve_a_stream() {
+    fn closed_timestamps_that_run_ahead_of_the_entries_do_not_starve_a_stream() {
         let mut marks = marks(&[A]);
         for lsn in 4..100 {
             marks.on_closed(A, Lsn(lsn), Timestamp(lsn * 10));

@@ -281,7 +281,7 @@ impl Applier {
         }
         // Events before a fault are valid.
         self.apply_gathered().await?;
-        // Applying may take milliseconds: let other tasks run during a long backlog.
+        // Applying may take milliseconds: yield to other tasks during a long backlog.
         if began.elapsed() >= LONG_BATCH {
             tokio::task::yield_now().await;
         }
@@ -331,10 +331,10 @@ impl Applier {
             figures.times.apply.record(began.elapsed());
             self.env.reached("storage: applied").await;
         }
-        if !gathered.closures.is_empty() || !gathered.closed_except.is_empty() {
+        if !gathered.closed_timestamps.is_empty() || !gathered.closed_except.is_empty() {
             self.shared.closed.send_if_modified(|closed| {
                 let mut rose = false;
-                for (range, x) in gathered.closures {
+                for (range, x) in gathered.closed_timestamps {
                     rose |= closed.close(range, x);
                 }
                 for except in gathered.closed_except {

@@ -22,19 +22,19 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::intake::{InFlight, OwnerAnswer};
 use crate::shared::{Figures, Shared};
-use crate::wanted_closures::WantedClosure;
+use crate::wanted_closures::WantedClosedTs;
 
 /// The most streams that one closed timestamp may depend on. It can depend on every stream that has
 /// ever ended, and a node holds at most this many (`max_streams`).
 const MAX_DEPENDENCIES: usize = 100_000;
 /// The most keys in flight that one answer may name.
 const MAX_IN_FLIGHT: usize = 10_000;
-/// The first and the longest pause after a failed request.
+/// The initial and the maximum backoff after a failed request.
 const FAILURE_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
 /// The shortest and the longest pause after an owner could not close the range far enough yet.
 const SHORT_PAUSE: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 
-pub(crate) struct ClosureRequester {
+pub(crate) struct ClosedTsRequester {
     shared: Arc<Shared>,
     streams: Arc<ClosureStreams>,
     rng: StdRng,
@@ -51,7 +51,7 @@ struct RangeRequests {
     answered: Timestamp,
     /// The earliest time of the next request, except for timestamps above `answered`.
     again_at: Option<Instant>,
-    /// Failed requests in a row.
+    /// Consecutive failed requests.
     failures: u32,
 }
 
@@ -67,7 +67,7 @@ enum CloseAnswer {
 
 type Requests = Running<(RangeId, Timestamp, CloseAnswer)>;
 
-impl ClosureRequester {
+impl ClosedTsRequester {
     pub fn new(shared: Arc<Shared>, env: Env, answers: mpsc::Sender<OwnerAnswer>) -> Self {
         let rng = env.rng();
         Self {
@@ -106,7 +106,7 @@ impl ClosureRequester {
             // Any other request for the range has the same effect.
             if !asked.under_way && !pauses && !open.contains_key(&range) {
                 asked.under_way = true;
-                requests.push(self.request(range, WantedClosure { at, until: now }));
+                requests.push(self.request(range, WantedClosedTs { at, until: now }));
             }
         }
         let mut again: Option<Instant> = None;
@@ -132,7 +132,7 @@ impl ClosureRequester {
     fn request(
         &self,
         range: RangeId,
-        want: WantedClosure,
+        want: WantedClosedTs,
     ) -> BoxFuture<'static, (RangeId, Timestamp, CloseAnswer)> {
         Figures::add(&self.shared.figures.closes_asked, 1);
         let (shared, streams) = (self.shared.clone(), self.streams.clone());
@@ -164,7 +164,7 @@ impl ClosureRequester {
                         owner: node,
                         epoch,
                         not_owner,
-                        closure,
+                        closure: closed_ts,
                         in_flight,
                     } = response;
                     if not_owner {
@@ -174,17 +174,17 @@ impl ClosureRequester {
                             is_known: !node.is_empty(),
                         }
                     } else {
-                        let fits = |closure: &Closure| {
-                            closure.range == range.0 && closure.after.len() <= MAX_DEPENDENCIES
+                        let fits = |closed_ts: &Closure| {
+                            closed_ts.range == range.0 && closed_ts.after.len() <= MAX_DEPENDENCIES
                         };
                         let in_flight = in_flight.filter(|in_flight| in_flight.keys.len() <= MAX_IN_FLIGHT);
                         let in_flight = in_flight.map(|in_flight| InFlight {
                             applied,
                             keys: Arc::new(in_flight.keys.into_iter().map(Key).collect()),
                         });
-                        let answered = closure.filter(fits).map(|closure| OwnerAnswer {
+                        let answered = closed_ts.filter(fits).map(|closed_ts| OwnerAnswer {
                             stream,
-                            closure,
+                            closed_ts,
                             in_flight,
                         });
                         CloseAnswer::Closed(Timestamp(closed), answered)

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::store::{Base, Engine};
 
 /// With less, a peer could give up waiting for the next part of a checkpoint.
-const LEAST_COPY_BYTES_PER_S: u64 = 1 << 20;
+const MIN_COPY_BYTES_PER_S: u64 = 1 << 20;
 
 /// The configuration of a storage node. Nodes of one cluster may differ.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -52,8 +52,8 @@ pub struct Config {
     /// Memory for the engine's cached pages or blocks, in bytes. With fjall, Bloom filters take up
     /// to half as much again.
     pub cache_bytes: u64,
-    /// Memory for the newest versions of keys that are read, in bytes, about, in front of either
-    /// engine: half for single keys, half for scans. 0 for none.
+    /// Approximate size in bytes of the cache of newest versions, in front of either engine: half
+    /// for single keys, half for scans. 0 for none.
     pub newest_cache_bytes: u64,
     /// The retention in milliseconds: older versions are removed, except the newest of each key.
     /// Not below the longest age of a transaction, or long transactions end with SNAPSHOT_TOO_OLD.
@@ -75,24 +75,26 @@ pub struct Config {
     pub sweep_pause_ms: u64,
     /// The versions in one chunk of garbage collection.
     pub sweep_chunk: usize,
-    /// The default size of one page of a scan in bytes, about.
+    /// The approximate default size of one page of a scan, in bytes.
     pub page_bytes: usize,
     /// The largest page size that a reader may request, in bytes.
     pub max_page_bytes: usize,
     /// The most keys that one page of a scan looks at. Bounds the work for a page whose predicate
     /// rejects everything.
     pub page_keys: usize,
-    /// The most reads that run or wait at once, over all connections. More are refused as overload.
+    /// The most reads that run or wait concurrently, over all connections. More are refused as
+    /// overload.
     pub max_reads: usize,
-    /// The most bytes of requests that run or wait at once, over all connections.
+    /// The most bytes of requests that run or wait concurrently, over all connections.
     pub max_read_bytes: usize,
-    /// The most lookups that wait for the disk at once, each on a thread, for each query processor.
-    /// Used only while lookups are slow. With 0, reads wait for the disk one after another.
+    /// The most lookups that wait for the disk concurrently, each on a thread, for each query
+    /// processor. Used only while lookups are slow. With 0, reads wait for the disk one after
+    /// another.
     pub prefetch_threads: u8,
-    /// The first pause before a broken feed is reopened, in milliseconds. It doubles up to
+    /// The initial backoff before a broken feed is reopened, in milliseconds. It doubles up to
     /// `feed_backoff_max_ms`.
     pub feed_backoff_ms: u64,
-    /// The longest pause before a broken feed is reopened, in milliseconds.
+    /// The maximum backoff before a broken feed is reopened, in milliseconds.
     pub feed_backoff_max_ms: u64,
     /// After this many milliseconds without a message, the node leaves a feed if an owner has said
     /// that there is more, and follows another journal node.
@@ -100,7 +102,7 @@ pub struct Config {
     /// How often a node that does not follow the nearest journal node checks whether it can return
     /// to a nearer one, in milliseconds.
     pub feed_return_ms: u64,
-    /// The size of one applied batch in bytes, about.
+    /// The approximate size of one applied batch, in bytes.
     pub apply_batch_bytes: usize,
     /// The timeout of one request to close a range, in milliseconds.
     pub close_timeout_ms: u64,
@@ -236,9 +238,9 @@ impl Config {
         if let Some((name, _)) = positive.iter().find(|(_, value)| *value == 0) {
             return Err(format!("storage.{name} must be greater than zero"));
         }
-        if self.checkpoint_copy_bytes_per_s < LEAST_COPY_BYTES_PER_S {
+        if self.checkpoint_copy_bytes_per_s < MIN_COPY_BYTES_PER_S {
             return Err(format!(
-                "storage.checkpoint_copy_bytes_per_s must be at least {LEAST_COPY_BYTES_PER_S}"
+                "storage.checkpoint_copy_bytes_per_s must be at least {MIN_COPY_BYTES_PER_S}"
             ));
         }
         if self.pin_min_free_percent > 100 {

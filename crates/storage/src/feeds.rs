@@ -42,7 +42,7 @@ pub(crate) use subscription::{URGENT_FOR, UrgentStreams};
 pub(crate) enum FeedEnd {
     /// Try the next one.
     Broken(String),
-    /// Another one is a better choice. Its place in the group's list.
+    /// Another one is a better choice. Its index in the group's list.
     SwitchTo(usize),
     Restore(Restore),
 }
@@ -71,7 +71,7 @@ pub(crate) struct Feeds {
     parts: Parts,
     nodes: JournalNodes,
     feeds: Vec<Feed>,
-    /// The feed that is asked first, so that a busy one does not delay the others.
+    /// The feed that is polled first (round robin), so that a busy one does not starve the others.
     turn: usize,
     /// How many feeds follow a node.
     following: usize,

@@ -34,8 +34,8 @@ use crate::store::Progress;
 
 /// The timeout of one answer of a journal node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The most streams that are read from one journal node at once.
-const AT_ONCE: usize = 16;
+/// The most streams that are read from one journal node concurrently.
+const CONCURRENCY: usize = 16;
 
 /// The last entry of each stream in a store or a checkpoint.
 type Applied = BTreeMap<StreamId, Progress>;
@@ -181,7 +181,7 @@ impl JournalHistory {
         if !to_look_up.is_empty() {
             held.extend(
                 stream::iter(to_look_up)
-                    .buffer_unordered(AT_ONCE)
+                    .buffer_unordered(CONCURRENCY)
                     .collect::<Vec<_>>()
                     .await,
             );

@@ -44,7 +44,7 @@ pub(crate) struct Intake {
 pub(crate) struct OwnerAnswer {
     /// The stream of the range.
     pub stream: StreamId,
-    pub closure: Closure,
+    pub closed_ts: Closure,
     /// Keys that entries in flight may write.
     pub in_flight: Option<InFlight>,
 }
@@ -70,7 +70,7 @@ pub(crate) struct ClosedExcept {
 #[derive(Debug, Default)]
 pub(crate) struct Gathered {
     pub batch: AppliedBatch,
-    pub closures: Vec<(RangeId, Timestamp)>,
+    pub closed_timestamps: Vec<(RangeId, Timestamp)>,
     pub closed_except: Vec<ClosedExcept>,
     pub entries: u64,
     pub bytes: usize,
@@ -126,7 +126,7 @@ impl Intake {
                 self.take_entry(StreamId(fed.stream), entry, map)
             }
             Some(Event::Skipped(run)) => self.take_skipped(run),
-            Some(Event::Closure(closure)) => self.take_closure(closure),
+            Some(Event::Closure(closed_ts)) => self.take_closed_ts(closed_ts),
             Some(Event::Trimmed(trimmed)) => Err(self.take_trimmed(&trimmed)),
             None => Err(FeedFault::Broken("an event without content".into())),
         }
@@ -136,13 +136,15 @@ impl Intake {
     /// the entries that it depends on, so it waits here for them (R14). Meanwhile the range is
     /// closed except for the keys that these entries may write.
     pub fn offer(&mut self, answered: OwnerAnswer) {
-        let closure = from_wire(answered.closure);
-        if let Some(closure) = self.gate.offer(closure.clone()) {
-            self.accept_closure(&closure);
+        let closed_ts = from_wire(answered.closed_ts);
+        if let Some(closed_ts) = self.gate.offer(closed_ts.clone()) {
+            self.accept_closed_ts(&closed_ts);
         } else if let Some(in_flight) = answered.in_flight
-            && self.gate.lacks_only(&closure, answered.stream, in_flight.applied)
+            && self
+                .gate
+                .lacks_only(&closed_ts, answered.stream, in_flight.applied)
         {
-            self.accept_closure_except(&closure, in_flight.keys);
+            self.accept_closed_ts_except(&closed_ts, in_flight.keys);
         }
     }
 
@@ -248,8 +250,8 @@ impl Intake {
         self.progress.insert(stream, after);
         self.gathered.batch.progress.insert(stream, after);
         self.gathered.entries += after.position.lsn.0 - before.position.lsn.0;
-        for closure in self.gate.on_sent(stream, after.position.lsn) {
-            self.accept_closure(&closure);
+        for closed_ts in self.gate.on_sent(stream, after.position.lsn) {
+            self.accept_closed_ts(&closed_ts);
         }
     }
 
@@ -342,53 +344,53 @@ impl Intake {
         }
     }
 
-    fn take_closure(&mut self, closure: Closure) -> Result<(), FeedFault> {
+    fn take_closed_ts(&mut self, closed_ts: Closure) -> Result<(), FeedFault> {
         if self.has_partial_feeds {
             // R14: a journal node knows nothing of the entries that other groups have sent.
-            let closure = from_wire(closure);
+            let closed_ts = from_wire(closed_ts);
             let passed = match is_broken(Rule::GroupDependency) {
-                true => Some(closure),
-                false => self.gate.offer(closure),
+                true => Some(closed_ts),
+                false => self.gate.offer(closed_ts),
             };
-            if let Some(closure) = passed {
-                self.accept_closure(&closure);
+            if let Some(closed_ts) = passed {
+                self.accept_closed_ts(&closed_ts);
             }
             return Ok(());
         }
         // The journal node must ensure R14. Check it, because with a premature closed timestamp
         // reads would miss writes.
-        for after in &closure.after {
+        for after in &closed_ts.after {
             if self.lsn(StreamId(after.stream)) < Lsn(after.lsn) && !is_broken(Rule::ClosureOrder) {
                 return Err(FeedFault::Broken(format!(
                     "range {} was closed through {} before entry {} of stream {} arrived (R14)",
-                    RangeId(closure.range),
-                    closure.closed,
+                    RangeId(closed_ts.range),
+                    closed_ts.closed,
                     after.lsn,
                     StreamId(after.stream)
                 )));
             }
         }
-        self.accept_closure(&from_wire(closure));
+        self.accept_closed_ts(&from_wire(closed_ts));
         Ok(())
     }
 
-    fn accept_closure(&mut self, closure: &closing::Closure) {
-        let (range, x) = (closure.range, closure.x);
+    fn accept_closed_ts(&mut self, closed_ts: &closing::Closure) {
+        let (range, x) = (closed_ts.range, closed_ts.x);
         tracing::trace!(
-            target: events::TARGET, event = "complete", range = range.0, epoch = closure.epoch.0, x = x.0,
-            after = ?closure.after
+            target: events::TARGET, event = "complete", range = range.0, epoch = closed_ts.epoch.0, x = x.0,
+            after = ?closed_ts.after
         );
         self.closed.close(range, x);
         self.has_closed = true;
-        self.gathered.closures.push((range, x));
+        self.gathered.closed_timestamps.push((range, x));
     }
 
-    fn accept_closure_except(&mut self, closure: &closing::Closure, in_flight: Arc<BTreeSet<Key>>) {
-        let (range, x) = (closure.range, closure.x);
+    fn accept_closed_ts_except(&mut self, closed_ts: &closing::Closure, in_flight: Arc<BTreeSet<Key>>) {
+        let (range, x) = (closed_ts.range, closed_ts.x);
         if self.closed.close_except(range, x, in_flight.clone()) {
             tracing::trace!(
-                target: events::TARGET, event = "nearly_complete", range = range.0, epoch = closure.epoch.0, x = x.0,
-                after = ?closure.after, in_flight = ?in_flight
+                target: events::TARGET, event = "nearly_complete", range = range.0, epoch = closed_ts.epoch.0, x = x.0,
+                after = ?closed_ts.after, in_flight = ?in_flight
             );
             self.has_closed = true;
             self.gathered.closed_except.push(ClosedExcept {
@@ -400,12 +402,12 @@ impl Intake {
     }
 }
 
-fn from_wire(closure: Closure) -> closing::Closure {
-    let after = closure.after.into_iter();
+fn from_wire(closed_ts: Closure) -> closing::Closure {
+    let after = closed_ts.after.into_iter();
     closing::Closure {
-        range: RangeId(closure.range),
-        epoch: Epoch(closure.epoch),
-        x: Timestamp(closure.closed),
+        range: RangeId(closed_ts.range),
+        epoch: Epoch(closed_ts.epoch),
+        x: Timestamp(closed_ts.closed),
         after: after
             .map(|after| (StreamId(after.stream), Lsn(after.lsn)))
             .collect(),

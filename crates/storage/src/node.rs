@@ -36,7 +36,7 @@ pub(crate) struct Common {
     /// The size of all stores.
     pub disk_bytes: AtomicU64,
     /// Held during the pauses of garbage collection.
-    pub sweeping: tokio::sync::Mutex<()>,
+    pub gc_pause_lock: tokio::sync::Mutex<()>,
     /// Held while a replica walks through its store to measure it.
     pub measuring: tokio::sync::Mutex<()>,
 }
@@ -51,7 +51,7 @@ impl Common {
             read_bytes_open: AtomicUsize::new(0),
             other_requests: AtomicU64::new(0),
             disk_bytes: AtomicU64::new(0),
-            sweeping: tokio::sync::Mutex::default(),
+            gc_pause_lock: tokio::sync::Mutex::default(),
             measuring: tokio::sync::Mutex::default(),
         }
     }
@@ -82,7 +82,7 @@ pub(crate) struct Table {
     pub slots: BTreeMap<ReplicaId, Slot>,
     /// Whether the node's files show that its list of members is out of date.
     pub awaits_map: bool,
-    /// The counters of the replicas that have stopped, so that those of the node never fall.
+    /// The counters of the replicas that have stopped, so that those of the node stay monotonic.
     pub past: BTreeMap<&'static str, u64>,
 }
 

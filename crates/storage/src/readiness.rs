@@ -1,5 +1,5 @@
 //! Decides when the node is ready: when it can answer reads of its keys as of its start. Otherwise
-//! an emptied node would count as ready at once, and operators might stop the node that has the
+//! an emptied node would count as ready immediately, and operators might stop the node that has the
 //! data.
 //!
 //! The node is ready when it has applied the last commit of each stream that a majority of the

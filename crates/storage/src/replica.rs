@@ -14,7 +14,7 @@ use tracing::{Instrument, Span};
 
 use crate::applier::Applier;
 use crate::checkpoint::{self, Checkpoints};
-use crate::closure_requests::ClosureRequester;
+use crate::closure_requests::ClosedTsRequester;
 use crate::config::Config;
 use crate::disks::{OpenError, ReplicaDisk};
 use crate::node::Node;
@@ -27,7 +27,7 @@ use crate::{ended_streams, readiness, usage};
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The most answers of owners that wait for the applier.
-const CLOSURES: usize = 256;
+const MAX_OWNER_ANSWERS: usize = 256;
 
 /// A replica with its tasks.
 pub(crate) struct Running {
@@ -133,7 +133,7 @@ fn spawn_tasks(
     journals: &[NodeName],
     span: &Span,
 ) -> Result<JoinSet<()>, OpenError> {
-    let (to_applier, answers) = mpsc::channel(CLOSURES);
+    let (to_applier, answers) = mpsc::channel(MAX_OWNER_ANSWERS);
     let applier = Applier::new(shared.clone(), env.clone(), journals.to_vec(), answers)?;
     let mut workers = JoinSet::new();
     let writer = checkpoint::CheckpointScheduler::new(shared.clone(), env.clone(), journals.to_vec());
@@ -143,7 +143,7 @@ fn spawn_tasks(
         readiness::run(shared.clone(), env.network.clone(), journals.to_vec()).instrument(span.clone()),
     );
     workers.spawn(applier.run().instrument(span.clone()));
-    let requester = ClosureRequester::new(shared.clone(), env.clone(), to_applier);
+    let requester = ClosedTsRequester::new(shared.clone(), env.clone(), to_applier);
     workers.spawn(carry::carried(requester.run().instrument(span.clone())));
     workers.spawn(ended_streams::run(shared.clone()).instrument(span.clone()));
     workers.spawn(Retention::new(shared.clone()).run().instrument(span.clone()));

@@ -25,7 +25,7 @@ use crate::config::Origin;
 use crate::error::StoreError;
 use crate::shared::{Figures, Shared};
 use crate::store::Swept;
-use effort::{Effort, Merges};
+use effort::{Compaction, Effort};
 
 pub(crate) struct Retention {
     shared: Arc<Shared>,
@@ -37,7 +37,7 @@ pub(crate) struct Retention {
     told: Option<u64>,
     effort: Effort,
     /// When the current pass over all ranges began.
-    sweep_began: Instant,
+    pass_began: Instant,
     /// For each range that the last pass left clean, the number of applied versions when that pass
     /// began. A clean range has no versions that a later horizon would release.
     clean: BTreeMap<RangeId, u64>,
@@ -51,7 +51,7 @@ impl Retention {
             next_horizon: Instant::now(),
             removable: Timestamp::ZERO,
             told: None,
-            sweep_began: Instant::now(),
+            pass_began: Instant::now(),
             clean: BTreeMap::new(),
         }
     }
@@ -67,7 +67,7 @@ impl Retention {
             }
             loop {
                 sleep(pause).await;
-                if let Err(error) = self.sweep_all().await {
+                if let Err(error) = self.collect_garbage().await {
                     return error;
                 }
             }
@@ -115,16 +115,16 @@ impl Retention {
         if self.told != applied {
             self.told = applied;
             let dropped = shared.store.expire(horizon)?;
-            self.effort.merges = dropped.map_or(Merges::None, |_| Merges::Running);
+            self.effort.compaction = dropped.map_or(Compaction::None, |_| Compaction::Running);
             Figures::add(&shared.figures.versions_dropped, dropped.unwrap_or_default());
-        } else if self.effort.merges == Merges::Running {
-            self.effort.merges = Merges::Idle;
+        } else if self.effort.compaction == Compaction::Running {
+            self.effort.compaction = Compaction::Idle;
         }
         self.release()
     }
 
-    async fn sweep_all(&mut self) -> Result<(), StoreError> {
-        self.sweep_began = Instant::now();
+    async fn collect_garbage(&mut self) -> Result<(), StoreError> {
+        self.pass_began = Instant::now();
         self.move_horizon()?;
         if matches!(self.shared.config.origin, Origin::Fork(_)) {
             // Without its tombstones and deletions, a fork would show the keys of its past again.
@@ -132,7 +132,7 @@ impl Retention {
         }
         let (horizon, removable) = (self.shared.horizon(), self.removable);
         let map = self.shared.owners.map();
-        let mut swept_below = horizon;
+        let mut collected_below = horizon;
         // The configured replica may still have keys of an earlier configuration.
         let stored = match self.shared.is_placed() {
             true => self.shared.config.keys.clone(),
@@ -143,12 +143,12 @@ impl Retention {
             // Versions of one key can arrive out of order, from several streams. So a tombstone may
             // only go when no older version that it hides can still arrive.
             let below = removable.min(self.complete_through(range));
-            swept_below = swept_below.min(below);
+            collected_below = collected_below.min(below);
             let applied = self.applied();
             if below == Timestamp::ZERO || self.clean.get(&range.id) == Some(&applied) {
                 continue;
             }
-            let swept = self.sweep_range(range.keys.clone(), below, horizon).await?;
+            let swept = self.collect_range(range.keys.clone(), below, horizon).await?;
             if swept.aging == 0 && below == horizon {
                 self.clean.insert(range.id, applied);
             } else {
@@ -156,7 +156,7 @@ impl Retention {
             }
         }
         self.purge_deleted(&map).await?;
-        self.effort.on_swept(swept_below);
+        self.effort.on_collected(collected_below);
         Ok(())
     }
 
@@ -208,7 +208,7 @@ impl Retention {
     /// Waits until no checkpoint copies the store. That can take minutes, so the horizon moves on:
     /// otherwise compaction would keep rewriting versions that no read needs.
     async fn turn<'a>(&mut self, shared: &'a Shared) -> Result<MutexGuard<'a, ()>, StoreError> {
-        let mut lock = pin!(shared.checkpoints.sweep_lock.lock());
+        let mut lock = pin!(shared.checkpoints.gc_lock.lock());
         loop {
             match timeout_at(self.next_horizon, &mut lock).await {
                 Ok(turn) => return Ok(turn),
@@ -217,21 +217,21 @@ impl Retention {
         }
     }
 
-    /// Leaves time for other work between two chunks.
+    /// Throttles garbage collection between two chunks.
     async fn pause_after(&mut self, work: Duration) -> Result<(), StoreError> {
         let shortest = Duration::from_millis(self.shared.config.sweep_pause_ms);
         let newest_deletion = Timestamp(self.shared.figures.newest_deletion.load(Ordering::Relaxed));
         let pause = self
             .effort
-            .pause_after(work, self.sweep_began.elapsed(), newest_deletion);
+            .pause_after(work, self.pass_began.elapsed(), newest_deletion);
         // One replica pauses after another, so that all together take no more than one would.
-        let turn = self.shared.common.sweeping.lock().await;
+        let turn = self.shared.common.gc_pause_lock.lock().await;
         sleep(shortest.max(pause)).await;
         drop(turn);
         self.move_horizon()
     }
 
-    async fn sweep_range(
+    async fn collect_range(
         &mut self,
         mut keys: KeyRange,
         below: Timestamp,

@@ -30,7 +30,7 @@ use crate::pins::Pins;
 use crate::store::cached::{CachedStore, Lookups};
 use crate::store::{HidingStore, Progress, VersionStore};
 use crate::usage::Usage;
-use crate::wanted_closures::WantedClosures;
+use crate::wanted_closures::WantedClosedTimestamps;
 
 /// Older reads do not need the range to be closed up to the present.
 const STRONG_READ: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ pub(crate) struct Shared {
     /// The closed timestamps (R5). Only the applier raises them, after it has applied everything
     /// that they depend on.
     pub closed: watch::Sender<ClosedMap>,
-    pub wanted: WantedClosures,
+    pub wanted: WantedClosedTimestamps,
     /// What it shares with the other replicas of its node.
     pub common: Arc<Common>,
     /// The cache of newest versions within `store`.
@@ -198,7 +198,7 @@ impl Shared {
             owners,
             store: Arc::new(store),
             closed: watch::Sender::new(ClosedMap::new()),
-            wanted: WantedClosures::default(),
+            wanted: WantedClosedTimestamps::default(),
             common,
             cache,
             usage: Usage::default(),
@@ -438,7 +438,7 @@ impl Shared {
         KvError::unavailable(format!("storage node {} has failed", self.node))
     }
 
-    /// Admits a read of `bytes`, or refuses it as overload.
+    /// Admission control: admits a read of `bytes`, or refuses it as overload.
     pub fn permit_read(&self, bytes: usize) -> Result<ReadPermit, KvError> {
         let permit = ReadPermit {
             common: self.common.clone(),

@@ -16,7 +16,7 @@ const READY: &str = "ready";
 
 type Totals = BTreeMap<&'static str, u64>;
 
-/// Adds the figures of a replica that only rise.
+/// Adds the monotonic counters of a replica.
 pub(crate) fn add_counters(figures: &Figures, totals: &mut Totals) {
     let counters = [
         ("entries_applied", &figures.entries_applied),

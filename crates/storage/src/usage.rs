@@ -23,11 +23,11 @@ use size::SizeSample;
 
 /// The pause between two updates of the report.
 const TICK: Duration = Duration::from_secs(1);
-/// Each update contributes one part in this many to the rates.
+/// The rates are moving averages, in which each update has the weight 1/`SMOOTHING`.
 const SMOOTHING: f64 = 4.0;
 /// The keys of about so many requests are sampled in a second, but at most of every fourth.
 const SAMPLES_PER_S: u64 = 32;
-/// The parts between the reported borders.
+/// The parts between the reported split points.
 const PARTS: u64 = 16;
 /// The pause after a chunk of the walk is this many times as long as its work.
 const PAUSES: u32 = 19;

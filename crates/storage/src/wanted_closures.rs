@@ -16,8 +16,8 @@ const READ_NOTICE: Duration = Duration::from_secs(1);
 /// What reads wait for. All reads of a range share one entry, so that one request to the owner
 /// serves all.
 #[derive(Default)]
-pub(crate) struct WantedClosures {
-    wanted: Mutex<BTreeMap<RangeId, WantedClosure>>,
+pub(crate) struct WantedClosedTimestamps {
+    wanted: Mutex<BTreeMap<RangeId, WantedClosedTs>>,
     /// When the owner of each recently read range was last notified.
     notified: Mutex<BTreeMap<RangeId, Instant>>,
     /// Ranges whose owners must be notified, with the timestamp of the read.
@@ -29,18 +29,18 @@ pub(crate) struct WantedClosures {
 
 /// A timestamp through which a range should be closed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct WantedClosure {
+pub(crate) struct WantedClosedTs {
     /// The highest timestamp that a read waits for.
     pub at: Timestamp,
     /// The latest deadline of the waiting reads.
     pub until: Instant,
 }
 
-impl WantedClosures {
+impl WantedClosedTimestamps {
     /// A read waits until `until` for the range to be closed through `at`.
     pub fn add(&self, range: RangeId, at: Timestamp, until: Instant) {
         let mut wants = lock(&self.wanted);
-        let want = wants.entry(range).or_insert(WantedClosure { at, until });
+        let want = wants.entry(range).or_insert(WantedClosedTs { at, until });
         let is_news = want.at <= at;
         want.at = want.at.max(at);
         want.until = want.until.max(until);
@@ -91,7 +91,7 @@ impl WantedClosures {
     }
 
     /// The closed timestamps that reads still wait for. Drops those that have arrived or expired.
-    pub fn open(&self, closed: &ClosedMap) -> BTreeMap<RangeId, WantedClosure> {
+    pub fn open(&self, closed: &ClosedMap) -> BTreeMap<RangeId, WantedClosedTs> {
         let now = Instant::now();
         let mut wants = lock(&self.wanted);
         wants.retain(|range, want| want.at > closed.closed(*range) && want.until > now);

@@ -1,4 +1,4 @@
-//! Copies all keys of the cluster into a checkpoint, with many short reads.
+//! Copies all keys of the cluster into a fuzzy checkpoint, with many short reads.
 //!
 //! Each read has a snapshot of its own, so a copy may take longer than storage nodes keep old
 //! versions. Invariant: all these snapshots lie within the span of the checkpoint.

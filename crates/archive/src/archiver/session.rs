@@ -1,4 +1,4 @@
-//! Runs the jobs for one archive side by side, and keeps their progress for the status.
+//! Runs the jobs for one archive concurrently, and keeps their progress for the status.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

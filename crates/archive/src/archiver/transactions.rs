@@ -1,7 +1,7 @@
 //! Copies new transactions from the journal to the archive.
 //!
-//! Each round continues from the end that a listing shows. So an archiver needs no memory of its
-//! own, and a write with an unknown result needs no care.
+//! Each round continues from the end that a listing shows. So an archiver is stateless, and a write
+//! with an unknown result needs no care.
 
 use meridian_changes::{CommitReader, ReadError};
 use meridian_types::Timestamp;

@@ -16,7 +16,7 @@ use super::{Listed, Objects};
 use crate::envelope::MAX_FILE_BYTES;
 use crate::error::{Error, Result};
 
-/// A request is repeated only briefly, so that the archiver's status names the cause soon.
+/// A request is retried only briefly, so that the archiver's status names the cause soon.
 const RETRIES: usize = 4;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a request may make no progress.

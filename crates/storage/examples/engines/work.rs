@@ -23,7 +23,7 @@ const SMALL_BATCHES: u64 = 20_000;
 const READS: u64 = 100_000;
 const SCANS: u64 = 5_000;
 const SCANNED_KEYS: usize = 100;
-const SWEEP_CHUNK: usize = 1_000;
+const GC_CHUNK: usize = 1_000;
 
 /// Runs one phase and ends the process.
 pub fn child(options: &Options, phase: &str, engine: &str) -> Result<(), Failure> {
@@ -38,7 +38,7 @@ pub fn child(options: &Options, phase: &str, engine: &str) -> Result<(), Failure
     };
     match phase {
         "apply" => apply_and_read(&*store, options)?,
-        _ => restart_and_sweep(&*store, options, began)?,
+        _ => restart_and_collect_garbage(&*store, options, began)?,
     }
     report(
         if phase == "apply" { "disk" } else { "disk_swept" },
@@ -84,7 +84,11 @@ fn apply_and_read(store: &dyn VersionStore, options: &Options) -> Result<(), Fai
     Ok(())
 }
 
-fn restart_and_sweep(store: &dyn VersionStore, options: &Options, began: Instant) -> Result<(), Failure> {
+fn restart_and_collect_garbage(
+    store: &dyn VersionStore,
+    options: &Options,
+    began: Instant,
+) -> Result<(), Failure> {
     let found = store.newest(key(mixed(0), options).as_ref(), Timestamp::MAX)?;
     report("restart", us(began.elapsed()) / 1_000.0);
     let applied = options.versions + SMALL_BATCHES * SMALL_BATCH;
@@ -100,7 +104,7 @@ fn restart_and_sweep(store: &dyn VersionStore, options: &Options, began: Instant
     let began = Instant::now();
     loop {
         let below = Timestamp(applied);
-        let (swept, resume) = store.sweep(&range, below, below, SWEEP_CHUNK)?;
+        let (swept, resume) = store.sweep(&range, below, below, GC_CHUNK)?;
         dropped += swept.dropped;
         match resume {
             Some(key) => range.start = key,

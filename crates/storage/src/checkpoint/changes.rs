@@ -29,7 +29,7 @@ use crate::store::{AppliedBatch, Progress, VersionRef};
 /// `checkpoint_chunk`: 8 MB by default.
 const BYTES_PER_CHUNK_VERSION: usize = 8 << 10;
 /// The changes are forgotten when they would fill this many increments.
-const MOST_INCREMENTS: usize = 8;
+const MAX_INCREMENTS: usize = 8;
 
 /// The last entry of each stream.
 pub(super) type Positions = BTreeMap<StreamId, Progress>;
@@ -88,12 +88,12 @@ impl Increment {
         self.starts.is_empty() && self.deletions.is_empty()
     }
 
-    /// The memory that it takes, about.
+    /// Its approximate size in memory.
     pub fn bytes(&self) -> usize {
         self.versions.bytes() + size_of_val(self.starts.as_slice()) + self.deletion_bytes
     }
 
-    /// Its versions in the order of a file. Of two writes of one version the later one counts, as
+    /// Its versions in the order of a file. Of two writes of one version the later one wins, as
     /// in the store.
     pub fn sorted(&self) -> Vec<VersionRef<'_>> {
         let latest_first = self.starts.iter().rev();
@@ -156,8 +156,8 @@ impl Recording {
 }
 
 impl Changes {
-    /// Called after the store has applied the batch, and before closed timestamps count that depend
-    /// on it.
+    /// Called after the store has applied the batch, and before the closed timestamps that depend
+    /// on it take effect.
     pub fn record(&self, batch: &AppliedBatch) {
         let bytes = batch
             .versions
@@ -169,7 +169,7 @@ impl Changes {
         let was_filled = recording.increment.bytes() >= recording.increment_bytes;
         recording.increment.add(batch);
         let bytes = recording.increment.bytes();
-        if was_filled && bytes > recording.increment_bytes.saturating_mul(MOST_INCREMENTS) {
+        if was_filled && bytes > recording.increment_bytes.saturating_mul(MAX_INCREMENTS) {
             recording.cut();
         } else if !was_filled && bytes >= recording.increment_bytes {
             self.filled.notify_one();

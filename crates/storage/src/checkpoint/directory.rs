@@ -27,7 +27,7 @@ pub(super) const CHECKPOINT: &str = "checkpoint";
 pub(super) const NEXT: &str = "next";
 /// The name of a peer's checkpoint while it is copied.
 pub(crate) const COPY: &str = "copy";
-/// The names of the files that merges write. So many run at once.
+/// The names of the files that merges write. Their number limits the concurrent merges.
 pub(super) const MERGES: [&str; 3] = ["merge-1", "merge-2", "merge-3"];
 /// The name of the next manifest.
 pub(super) const MANIFEST: &str = "manifest";

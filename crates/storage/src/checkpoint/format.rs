@@ -204,11 +204,11 @@ pub(crate) fn header(header: &Header) -> Vec<u8> {
 }
 
 /// Encodes the first of these deletions that fit into a frame. Returns their number too.
-pub(crate) fn deletions(deletions: &[RangeDeletion], most_bytes: usize) -> (Vec<u8>, usize) {
+pub(crate) fn deletions(deletions: &[RangeDeletion], max_bytes: usize) -> (Vec<u8>, usize) {
     let mut body = vec![DELETIONS];
     let mut count = 0;
     for deletion in deletions {
-        if count > 0 && body.len() >= most_bytes {
+        if count > 0 && body.len() >= max_bytes {
             break;
         }
         body.put_u64(deletion.timestamp.0);
@@ -219,10 +219,10 @@ pub(crate) fn deletions(deletions: &[RangeDeletion], most_bytes: usize) -> (Vec<
 }
 
 /// The header and the deletions: the bodies with which a file of versions begins.
-pub(crate) fn beginning(first: &Header, mut rest: &[RangeDeletion], most_bytes: usize) -> Vec<Vec<u8>> {
+pub(crate) fn beginning(first: &Header, mut rest: &[RangeDeletion], max_bytes: usize) -> Vec<Vec<u8>> {
     let mut bodies = vec![header(first)];
     while !rest.is_empty() {
-        let (body, count) = deletions(rest, most_bytes);
+        let (body, count) = deletions(rest, max_bytes);
         bodies.push(body);
         rest = rest.get(count..).unwrap_or_default();
     }
@@ -451,9 +451,9 @@ impl<'a> Rest<'a> {
         self.array().map(u64::from_be_bytes)
     }
 
-    fn bytes(&mut self, most: usize) -> Option<&'a [u8]> {
+    fn bytes(&mut self, limit: usize) -> Option<&'a [u8]> {
         let length = usize::try_from(self.u32()?).ok()?;
-        (length <= most).then(|| self.0.split_off(..length))?
+        (length <= limit).then(|| self.0.split_off(..length))?
     }
 
     fn version(&mut self) -> Option<VersionRef<'a>> {

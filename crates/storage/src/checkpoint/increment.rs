@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::changes::{self, Increment, Taken};
 use super::directory::{NEXT, Revision};
-use super::merge_policy::MOST_PARTS;
+use super::merge_policy::MAX_PARTS;
 use super::output::Output;
 use super::replay::{Logs, Replay};
 use super::thinning::Thinning;
@@ -51,7 +51,7 @@ pub(super) async fn write(
     let Some(current) = checkpoints.verified().filter(|_| has_feed(shared)) else {
         return Ok(Outcome::Postponed);
     };
-    if current.parts.len() >= MOST_PARTS {
+    if current.parts.len() >= MAX_PARTS {
         return Err(WriteError::TooManyParts(current.parts.len()));
     }
     let (began, held) = (Instant::now(), &current.header.progress);
@@ -169,8 +169,8 @@ async fn write_part(
     increment: &Increment,
 ) -> Result<Part, WriteError> {
     let checkpoints = &shared.checkpoints;
-    let (most_versions, _) = step_limits(&shared.config);
-    let mut out = Output::create(checkpoints, NEXT, header, &increment.deletions, most_versions)?;
+    let (max_versions, _) = step_limits(&shared.config);
+    let mut out = Output::create(checkpoints, NEXT, header, &increment.deletions, max_versions)?;
     let mut thinning = Thinning::new(shared.horizon());
     // The work follows that of the applier, and what waits for it takes memory.
     let mut throttle = Throttle::awaited();

@@ -1,6 +1,6 @@
-//! Merges the parts of the checkpoint in the background, and looks for damage in them.
+//! Merges the parts of the checkpoint in the background, and scrubs them.
 //!
-//! Several merges run at once, so that small increments do not pile up during a long one. They
+//! Several merges run concurrently, so that small increments do not pile up during a long one. They
 //! change no positions, and hold `write_lock` only to publish their result.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
 use super::directory::{MERGES, Revision};
-use super::merge_policy::{Expiry, MOST_PARTS, Sieve, is_wasteful, of_one_size};
+use super::merge_policy::{Expiry, MAX_PARTS, Sieve, is_wasteful, of_one_size};
 use super::merged::{Damage, Merged};
 use super::output::Output;
 use super::schedule::{note_failure, retry_pause};
@@ -22,14 +22,15 @@ use super::{Checkpoint, Header, PART_BYTES, Part, Throttle, WriteError, is_incre
 use crate::config::Origin;
 use crate::shared::{Shared, lock};
 
-/// A merge takes one part in so many of a processor, unless parts pile up.
+/// A merge takes at most 1/`SHARE` of a processor, unless parts pile up.
 const SHARE: u32 = 5;
-/// The same for the search for damage.
+/// The same for scrubbing.
 const SCRUB_SHARE: u32 = 20;
-/// The parts are read again after so many intervals: a day by default.
+/// The parts are scrubbed after this many intervals: a day by default.
 const SCRUB_INTERVALS: u32 = 144;
-/// The least waste that a complete merge is for, as bytes for each version of `checkpoint_chunk`.
-const LEAST_WASTE_PER_CHUNK_VERSION: u64 = 1 << 10;
+/// The minimum waste that justifies a complete merge, as bytes for each version of
+/// `checkpoint_chunk`.
+const MIN_WASTE_PER_CHUNK_VERSION: u64 = 1 << 10;
 
 /// One merge.
 struct Job {
@@ -104,10 +105,10 @@ impl Merger {
             // Without its tombstones and deletions, a fork would show the keys of its past again.
             expiry = expiry.without_deletions();
         }
-        let least = LEAST_WASTE_PER_CHUNK_VERSION.saturating_mul(config.checkpoint_chunk as u64);
+        let min_waste = MIN_WASTE_PER_CHUNK_VERSION.saturating_mul(config.checkpoint_chunk as u64);
         let mut running = lock(&self.running);
         let inputs = if !running.values().any(|job| job.is_complete)
-            && is_wasteful(&checkpoint.parts, &config.keys, expiry, least)
+            && is_wasteful(&checkpoint.parts, &config.keys, expiry, min_waste)
         {
             running.clear();
             checkpoint.parts.clone()
@@ -191,15 +192,15 @@ impl Merger {
     async fn write(&self, name: &'static str, job: &Job, header: &Header) -> Result<Part, Stopped> {
         let (checkpoints, config) = (&self.shared.checkpoints, &self.shared.config);
         let failed = |error: std::io::Error| Stopped::Write(error.into());
-        let (most_versions, _) = step_limits(config);
+        let (max_versions, _) = step_limits(config);
         let mut deletions = Merged::deletions(&job.inputs, &config.keys);
         let mut sieve = Sieve::new(config.keys.clone(), job.expiry, &mut deletions);
         let mut merged = Merged::open(&job.inputs).map_err(Stopped::Damage)?;
-        let mut out = Output::create(checkpoints, name, header, &deletions, most_versions).map_err(failed)?;
+        let mut out = Output::create(checkpoints, name, header, &deletions, max_versions).map_err(failed)?;
         while !merged.is_done() {
             let began = Instant::now();
             let mut throttle = throttle(&*self.current(name, job)?);
-            for version in merged.step(most_versions, PART_BYTES).map_err(Stopped::Damage)? {
+            for version in merged.step(max_versions, PART_BYTES).map_err(Stopped::Damage)? {
                 if sieve.keeps(version.borrowed()) {
                     out.push(version.borrowed()).map_err(failed)?;
                 }
@@ -232,7 +233,7 @@ impl Merger {
 }
 
 fn throttle(checkpoint: &Checkpoint) -> Throttle {
-    match checkpoint.parts.len() > MOST_PARTS / 4 {
+    match checkpoint.parts.len() > MAX_PARTS / 4 {
         true => Throttle::awaited(),
         false => Throttle::one_in(SHARE),
     }

@@ -1,4 +1,5 @@
-//! Decides which parts are merged, and what a merge leaves out. No I/O.
+//! Size-tiered compaction of a checkpoint: decides which parts are merged, and what a merge drops.
+//! No I/O.
 //!
 //! | merge | when | bounds |
 //! |---|---|---|
@@ -20,8 +21,8 @@ use super::thinning::Thinning;
 use crate::store::VersionRef;
 
 /// A checkpoint with so many parts gets no increment. Bounds open files, and a restore's memory.
-pub(super) const MOST_PARTS: usize = 128;
-/// So many parts of one size are merged.
+pub(super) const MAX_PARTS: usize = 128;
+/// The number of parts of one size that are merged.
 const FAN_IN: u64 = 4;
 /// An expired deletion of a range counts as so many bytes of waste, because it takes memory.
 const DELETION_BYTES: u64 = 16 << 10;
@@ -59,8 +60,8 @@ impl Expiry {
     }
 }
 
-/// Whether to merge all parts. Less waste than `least_bytes` is not worth it.
-pub(super) fn is_wasteful(parts: &[Arc<Part>], keys: &KeyRange, expiry: Expiry, least_bytes: u64) -> bool {
+/// Whether to merge all parts. Less waste than `min_bytes` is not worth it.
+pub(super) fn is_wasteful(parts: &[Arc<Part>], keys: &KeyRange, expiry: Expiry, min_bytes: u64) -> bool {
     let Some(base) = parts.iter().max_by_key(|part| part.size) else {
         return false;
     };
@@ -86,7 +87,7 @@ pub(super) fn is_wasteful(parts: &[Arc<Part>], keys: &KeyRange, expiry: Expiry, 
         let gone = base.frames.iter().filter(|frame| is_gone(&frame.first.0));
         waste += gone.map(|frame| frame.bytes as u64).sum::<u64>();
     }
-    waste >= least_bytes.max(total / 3).max(1)
+    waste >= min_bytes.max(total / 3).max(1)
 }
 
 /// The smallest parts of which enough have about the same size.

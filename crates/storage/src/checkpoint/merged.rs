@@ -101,10 +101,10 @@ impl Merged {
     }
 
     /// The next versions, until one of the limits is reached.
-    pub fn step(&mut self, most_versions: usize, most_bytes: usize) -> Result<Vec<VersionWrite>, Damage> {
+    pub fn step(&mut self, max_versions: usize, max_bytes: usize) -> Result<Vec<VersionWrite>, Damage> {
         let (mut versions, mut bytes) = (Vec::new(), 0);
-        while versions.len() < most_versions
-            && bytes < most_bytes as u64
+        while versions.len() < max_versions
+            && bytes < max_bytes as u64
             && let Some(version) = self.next()?
         {
             bytes += format::version_bytes(version.borrowed());

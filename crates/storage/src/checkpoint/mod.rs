@@ -13,7 +13,7 @@
 //!
 //! The journal is trimmed up to the checkpoint, so that must survive a power loss. The engines'
 //! flush is not trusted to, which is why checkpoints have their own format. If a file turns out to
-//! be damaged, a whole checkpoint follows at once.
+//! be damaged, a whole checkpoint follows immediately.
 
 pub(crate) mod changes;
 mod directory;
@@ -150,7 +150,7 @@ pub(crate) struct Checkpoints {
     /// Held by each chunk of garbage collection, and while the store is copied. Otherwise the
     /// collector could remove a tombstone that is not copied yet, and the journal could bring back
     /// the version that it hid.
-    pub sweep_lock: Mutex<()>,
+    pub gc_lock: Mutex<()>,
     /// Notified when a task or a peer waits for a checkpoint, or for `write_lock`.
     requested: Notify,
     /// Set by [`Self::request`] until the next attempt begins.
@@ -179,7 +179,7 @@ impl Checkpoints {
             known: watch::Sender::new(CheckpointState::None),
             changes: Changes::default(),
             write_lock: Mutex::default(),
-            sweep_lock: Mutex::default(),
+            gc_lock: Mutex::default(),
             requested: Notify::new(),
             is_wanted: AtomicBool::new(false),
             sending: Sending::default(),
@@ -200,7 +200,7 @@ impl Checkpoints {
         Ok(checkpoints)
     }
 
-    /// Has the next checkpoint written now, if anything was applied. It counts at once.
+    /// Has the next checkpoint written now, if anything was applied. It counts immediately.
     pub fn request(&self) {
         self.is_wanted.store(true, Ordering::Relaxed);
         self.requested.notify_one();
@@ -248,7 +248,7 @@ impl Checkpoints {
     }
 
     /// Called when a verified part cannot be read any more. The store is then the only copy, so a
-    /// whole checkpoint follows at once.
+    /// whole checkpoint follows immediately.
     fn on_damage(&self, part: &Arc<Part>, error: &CheckpointFault) {
         if self.verified().is_some_and(|checkpoint| checkpoint.has(part)) {
             self.give_up(error);

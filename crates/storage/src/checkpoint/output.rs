@@ -71,7 +71,7 @@ pub(super) struct Output<'a> {
     out: FrameWriter,
     frame: Versions,
     /// The most versions in a frame.
-    most_versions: u64,
+    max_versions: u64,
     versions: u64,
 }
 
@@ -81,14 +81,14 @@ impl<'a> Output<'a> {
         name: &'a str,
         header: &Header,
         deletions: &[RangeDeletion],
-        most_versions: usize,
+        max_versions: usize,
     ) -> io::Result<Self> {
         Ok(Self {
             checkpoints,
             name,
             out: FrameWriter::begin(checkpoints.create(name)?, header, deletions)?,
             frame: Versions::with_capacity(0),
-            most_versions: most_versions as u64,
+            max_versions: max_versions as u64,
             versions: 0,
         })
     }
@@ -97,7 +97,7 @@ impl<'a> Output<'a> {
     pub fn push(&mut self, version: VersionRef<'_>) -> io::Result<bool> {
         self.frame.push(version);
         self.versions += 1;
-        if self.frame.count < self.most_versions && self.frame.bytes() < PART_BYTES {
+        if self.frame.count < self.max_versions && self.frame.bytes() < PART_BYTES {
             return Ok(false);
         }
         let next = Versions::with_capacity(self.frame.bytes() + self.frame.bytes() / 8);

@@ -25,7 +25,7 @@ use crate::store::{AppliedBatch, Progress, VersionWrite};
 /// The timeout of one answer of a journal node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Entries have other keys too. An increment ends after this many times its size was read.
-const MOST_READ: usize = 8;
+const MAX_READ_FACTOR: usize = 8;
 
 /// The answers to one read.
 pub(super) type Answers = BoxStream<'static, Result<ReadResponse, Status>>;
@@ -124,9 +124,9 @@ impl<'a> Replay<'a> {
 
     /// A node without a feed may be waiting to restore its store.
     fn is_over(&self) -> bool {
-        let most = increment_bytes(&self.shared.config);
-        self.increment.bytes() >= most
-            || self.read_bytes >= most.saturating_mul(MOST_READ)
+        let limit = increment_bytes(&self.shared.config);
+        self.increment.bytes() >= limit
+            || self.read_bytes >= limit.saturating_mul(MAX_READ_FACTOR)
             || !self.shared.figures.feed_connected.load(Ordering::Relaxed)
     }
 

@@ -147,7 +147,8 @@ impl Reporter {
         has_news
     }
 
-    /// Whether one of these journal nodes holds each committed range map (I7).
+    /// Whether these journal nodes are a quorum of the meta stream, so that one of them holds each
+    /// committed range map (I7).
     fn is_quorum_of_meta(&self, nodes: &BTreeSet<&NodeName>, map: &RangeMap) -> bool {
         let is_majority = |voters: Vec<NodeName>| {
             voters.iter().filter(|voter| nodes.contains(voter)).count() > voters.len() / 2
@@ -165,7 +166,7 @@ impl Reporter {
             ..CheckpointedRequest::default()
         };
         let turns = self.replicas.len().div_ceil(REPEATED);
-        for (place, (id, replica)) in self.replicas.iter().enumerate() {
+        for (index, (id, replica)) in self.replicas.iter().enumerate() {
             let positions = replica
                 .standing
                 .reported()
@@ -180,7 +181,7 @@ impl Reporter {
                 };
                 (request.start, request.end) = range_to_bytes(shared.config.keys.clone());
                 request.positions = positions.collect();
-            } else if replica.standing.awaits(journal) || place % turns == self.rounds % turns {
+            } else if replica.standing.awaits(journal) || index % turns == self.rounds % turns {
                 request.replicas.push(ReplicaCheckpoint {
                     replica: id.0,
                     positions: positions.collect(),

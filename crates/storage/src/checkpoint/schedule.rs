@@ -21,14 +21,14 @@ use super::{Throttle, changes, is_incremental};
 use crate::config::{Config, Writer};
 use crate::shared::{Figures, Shared};
 
-/// Copies of the whole store take at most one part in this many of the time.
+/// Copies of the whole store take at most 1/`SHARE` of the time.
 const SHARE: u32 = 20;
 /// The pause after an attempt that published nothing.
 const RETRY: Duration = Duration::from_secs(60);
 /// The same if an increment waits for the journal.
 const JOURNAL_RETRY: Duration = Duration::from_secs(5);
 /// After so many attempts in which the journal delivered nothing, the store is copied instead.
-const MOST_UNREADABLE: u32 = 6;
+const MAX_UNREADABLE: u32 = 6;
 
 /// Writes a node's checkpoints.
 pub(crate) struct CheckpointScheduler {
@@ -204,7 +204,7 @@ impl CheckpointScheduler {
             return Ok(());
         }
         let has_base = is_incremental(&shared) && shared.checkpoints.verified().is_some();
-        let pause = match has_base && extent == Extent::Full && self.unreadable < MOST_UNREADABLE {
+        let pause = match has_base && extent == Extent::Full && self.unreadable < MAX_UNREADABLE {
             true => self.write_increments().await?,
             false => self.write_whole(cause, extent).await?,
         };
@@ -278,9 +278,9 @@ impl CheckpointScheduler {
         }
     }
 
-    /// After a start or a failed attempt the checkpoint is full, so that it counts at once. A node
-    /// that restarts often would never publish a thin one. A thin one lacks pinned versions. It
-    /// must not be larger than the increments in whose place it is written.
+    /// After a start or a failed attempt the checkpoint is full, so that it counts immediately. A
+    /// node that restarts often would never publish a thin one. A thin one lacks pinned versions.
+    /// It must not be larger than the increments in whose place it is written.
     fn extent(&self, applied: Amount) -> Extent {
         let shared = &self.shared;
         let Some(last) = self.last.filter(|_| shared.checkpoints.verified().is_some()) else {

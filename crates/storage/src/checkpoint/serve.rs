@@ -30,7 +30,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The most peers that a checkpoint is sent to at the same time.
 const MAX_SENDING: usize = 4;
 
-/// Limits the number of copies, and their speed together.
+/// Limits the number of concurrent copies, and their total rate.
 pub(super) struct Sending {
     permits: Arc<Semaphore>,
     /// Nothing is sent before this time.

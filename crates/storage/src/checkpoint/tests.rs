@@ -298,8 +298,8 @@ async fn unfinished_files_are_deleted_and_a_checkpoint_counts_only_when_verified
     assert!(checkpoints.wait_for_verified().await.is_some());
 
     let mut bad = good.clone();
-    let place = bad.len() / 2;
-    bad[place] ^= 1;
+    let offset = bad.len() / 2;
+    bad[offset] ^= 1;
     let checkpoints = open(&directory(&bad), 7, ours()).unwrap();
     checkpoints.verify_existing(&Figures::default()).await;
     assert!(checkpoints.header().is_none() && checkpoints.wait_for_verified().await.is_none());

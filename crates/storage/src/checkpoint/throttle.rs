@@ -53,7 +53,7 @@ impl Throttle {
         Self::new(Urgency::Background { spread_until })
     }
 
-    /// Takes at most one part in `share` of a processor.
+    /// Takes at most 1/`share` of a processor.
     pub fn one_in(share: u32) -> Self {
         Self::new(Urgency::Paced(share.saturating_sub(1)))
     }

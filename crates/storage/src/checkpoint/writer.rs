@@ -6,9 +6,9 @@
 //! counts only when what it lacks has expired, and is not pinned. A checkpoint is replaced only by
 //! one that the journal is known to continue.
 //!
-//! The result is no snapshot of one moment: it may have writes after its positions, which the
-//! journal delivers again. If garbage collection removed a tombstone together with the version that
-//! it hides meanwhile, the journal could bring back only the version.
+//! The result is a fuzzy checkpoint, not a snapshot: it may have writes after its positions, which
+//! the journal delivers again. If garbage collection removed a tombstone together with the version
+//! that it hides meanwhile, the journal could bring back only the version.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -212,7 +212,7 @@ async fn copy_and_sync(
     throttle: &mut Throttle,
     horizon: Timestamp,
 ) -> Result<(), WriteError> {
-    let sweeping = shared.checkpoints.sweep_lock.lock().await;
+    let gc_guard = shared.checkpoints.gc_lock.lock().await;
     // An earlier change must not come again: garbage collection may have removed the tombstone that
     // hid it.
     match horizon == Timestamp::ZERO {
@@ -248,7 +248,7 @@ async fn copy_and_sync(
         throttle.pause_after(began.elapsed(), &shared.checkpoints).await;
     }
     let horizon = horizon.max(shared.store.horizon()?);
-    drop(sweeping);
+    drop(gc_guard);
     Ok(out.finish(versions, horizon)?)
 }
 
@@ -260,19 +260,19 @@ fn chunk(
     after: Option<&(Key, Timestamp)>,
     thinning: &mut Thinning,
 ) -> Result<Chunk, StoreError> {
-    let (most_versions, most_bytes) = step_limits(&shared.config);
+    let (max_versions, max_bytes) = step_limits(&shared.config);
     // The last version goes beyond the limit.
-    let mut chunk = Versions::with_capacity(most_bytes + most_bytes / 8);
+    let mut chunk = Versions::with_capacity(max_bytes + max_bytes / 8);
     let (mut last_key, mut last_timestamp) = (Vec::new(), None);
     let (store, keys) = (&shared.store, &shared.config.keys);
-    let is_end = store.versions_for(thinning.horizon, after, most_versions, &mut |version| {
+    let is_end = store.versions_for(thinning.horizon, after, max_versions, &mut |version| {
         // Skip keys that the node held under an earlier configuration.
         if keys.contains(version.key) && thinning.keeps(version) {
             chunk.push(version);
         }
         version.key.clone_into(&mut last_key);
         last_timestamp = Some(version.timestamp);
-        match chunk.bytes() < most_bytes {
+        match chunk.bytes() < max_bytes {
             true => ControlFlow::Continue(()),
             false => ControlFlow::Break(()),
         }

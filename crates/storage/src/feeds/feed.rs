@@ -53,7 +53,7 @@ enum State {
 
 struct Open {
     messages: Messages<FeedBatch>,
-    /// Ends with the place of a better node in the subscription's list.
+    /// Ends with the index of a better node in the subscription's list.
     better: Dormant<'static, usize>,
     silence: Pin<Box<Sleep>>,
     /// The last message, or the last look at a silence.
@@ -97,14 +97,14 @@ impl Feed {
         self.journal().filter(|_| !self.must_check && !is_checking)
     }
 
-    fn place(&self) -> usize {
+    fn index(&self) -> usize {
         let mut journals = self.subscription.journals.iter();
-        let place = journals.position(|node| Some(node) == self.journal.as_ref());
-        place.unwrap_or_default()
+        let index = journals.position(|node| Some(node) == self.journal.as_ref());
+        index.unwrap_or_default()
     }
 
     fn journal(&self) -> Option<&NodeName> {
-        self.subscription.journals.get(self.place())
+        self.subscription.journals.get(self.index())
     }
 
     /// The next message, or `None` after a change of the state. Without `may_read`, the feed only
@@ -136,11 +136,12 @@ impl Feed {
                     return Poll::Ready(Ok(None));
                 }
                 // The stream may belong to another group now.
-                (Err(FeedEnd::Restore(_)), true) => FeedEnd::SwitchTo(self.place()),
+                (Err(FeedEnd::Restore(_)), true) => FeedEnd::SwitchTo(self.index()),
                 (Err(end), _) => end,
             },
             State::Open(_) if !may_read => {
-                // Unread messages would fill the window of the connection, which other calls share.
+                // Unread messages would fill the flow-control window of the connection, which other
+                // calls share.
                 self.state = State::Due;
                 return Poll::Pending;
             }
@@ -169,13 +170,13 @@ impl Feed {
     pub fn leave(&mut self, end: FeedEnd, parts: &mut Parts) -> Result<(), Restore> {
         (self.state, self.must_check) = (State::Due, true);
         let count = self.subscription.journals.len().max(1);
-        let place = match end {
+        let index = match end {
             FeedEnd::Restore(restore) => return Err(restore),
-            FeedEnd::SwitchTo(place) => place,
+            FeedEnd::SwitchTo(index) => index,
             FeedEnd::Broken(why) => {
                 let journal = self.journal().cloned().unwrap_or_default();
                 tracing::warn!(node = %parts.shared.node, %journal, why, "leaving the feed for another one");
-                // Doubles after every round in which all nodes failed.
+                // Exponential backoff: doubles after every round in which all nodes failed.
                 let config = &parts.shared.config;
                 let rounds = self.failures / u32::try_from(count).unwrap_or(u32::MAX);
                 let ceiling = config.feed_backoff_ms.saturating_mul(1 << rounds.min(16));
@@ -183,10 +184,10 @@ impl Feed {
                 let pause = ceiling.mul_f64(parts.rng.random_range(0.5..=1.0));
                 self.state = State::Pausing(Box::pin(sleep(pause)));
                 self.failures = self.failures.saturating_add(1);
-                (self.place() + 1) % count
+                (self.index() + 1) % count
             }
         };
-        self.journal = self.subscription.journals.get(place).cloned();
+        self.journal = self.subscription.journals.get(index).cloned();
         Ok(())
     }
 
@@ -236,12 +237,12 @@ impl Feed {
         let pause = Duration::from_millis(shared.config.feed_return_ms);
         let quiet = Duration::from_millis(shared.config.feed_quiet_ms);
         let pause = pause.mul_f64(parts.rng.random_range(0.5..=1.0));
-        let (selector, place) = (self.selector(parts), self.place());
+        let (selector, index) = (self.selector(parts), self.index());
         let better = async move {
             tokio::select! {
                 biased;
-                nearer = selector.clone().wait_for_nearer(place, pause) => nearer,
-                other = selector.clone().wait_for_one_ahead(place) => {
+                nearer = selector.clone().wait_for_nearer(index, pause) => nearer,
+                other = selector.clone().wait_for_one_ahead(index) => {
                     let node = &selector.shared.node;
                     tracing::warn!(%node, %journal, "another journal node has more entries: switching to its feed");
                     other
@@ -295,6 +296,6 @@ impl Open {
         }
         self.better
             .poll_unpin(cx)
-            .map(|place| Err(FeedEnd::SwitchTo(place)))
+            .map(|index| Err(FeedEnd::SwitchTo(index)))
     }
 }

@@ -34,15 +34,15 @@ pub(super) struct FeedSelector {
 type Committed = BTreeMap<StreamId, Lsn>;
 
 impl FeedSelector {
-    /// Waits until a nearer journal node than the one at `place` has everything that is applied
+    /// Waits until a nearer journal node than the one at `index` has everything that is applied
     /// here, and returns its index. Checks every `pause`.
-    pub async fn wait_for_nearer(self, place: usize, pause: Duration) -> usize {
-        if place == 0 {
+    pub async fn wait_for_nearer(self, index: usize, pause: Duration) -> usize {
+        if index == 0 {
             return std::future::pending().await;
         }
         loop {
             sleep(pause).await;
-            for (nearer, journal) in self.subscription.journals.iter().enumerate().take(place) {
+            for (nearer, journal) in self.subscription.journals.iter().enumerate().take(index) {
                 let mut applied = self.shared.applied();
                 applied.retain(|stream, _| self.subscription.has(*stream));
                 if let Some(committed) = self.committed(journal).await
@@ -55,8 +55,8 @@ impl FeedSelector {
     }
 
     /// Waits until another journal node has had entries that reads here wait for, for longer than a
-    /// normal delay, while the one at `place` lacks them. Returns the index of the other node.
-    pub async fn wait_for_one_ahead(self, place: usize) -> usize {
+    /// normal delay, while the one at `index` lacks them. Returns the index of the other node.
+    pub async fn wait_for_one_ahead(self, index: usize) -> usize {
         let quiet = Duration::from_millis(self.shared.config.feed_quiet_ms);
         loop {
             let before = self.waiting();
@@ -65,7 +65,7 @@ impl FeedSelector {
                 continue;
             }
             let others: Vec<_> = (0..self.subscription.journals.len())
-                .filter(|other| *other != place)
+                .filter(|other| *other != index)
                 .collect();
             let asked = others
                 .iter()
@@ -85,7 +85,7 @@ impl FeedSelector {
                 continue;
             }
             // Stay with a journal node that has the entries and only sends them slowly.
-            let present = match self.subscription.journals.get(place) {
+            let present = match self.subscription.journals.get(index) {
                 Some(journal) => self.committed(journal).await,
                 None => None,
             };

@@ -83,7 +83,7 @@ impl UrgentStreams {
     pub fn note(&mut self, answer: &OwnerAnswer, taken: impl Fn(StreamId) -> Lsn, now: Instant) -> bool {
         let count = self.used.len();
         self.used.insert(answer.stream, now);
-        for after in &answer.closure.after {
+        for after in &answer.closed_ts.after {
             let (stream, lsn) = (StreamId(after.stream), Lsn(after.lsn));
             let named = self.named.entry(stream).or_default();
             if lsn <= *named {
@@ -124,7 +124,7 @@ mod tests {
         let after = after.iter().map(|&(stream, lsn)| StreamLsn { stream, lsn });
         OwnerAnswer {
             stream: StreamId(stream),
-            closure: Closure {
+            closed_ts: Closure {
                 after: after.collect(),
                 ..Closure::default()
             },
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn each_group_is_asked_for_its_streams_and_the_closures_of_the_keys() {
+    fn each_group_is_asked_for_its_streams_and_the_closed_timestamps_of_the_keys() {
         let mut map = RangeMap::divided(["g", "p"].map(Key::from), |_| Vec::new());
         let nodes = JournalNodes::seen_from("s".into(), String::new(), vec!["j0".into()]);
         let mut urgent = UrgentStreams::default();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_urgent_from_the_first_wait_while_closures_name_new_entries() {
+    fn a_stream_is_urgent_from_the_first_wait_while_closed_timestamps_name_new_entries() {
         let (mut urgent, began) = (UrgentStreams::default(), Instant::now());
         let taken = |_| Lsn(5);
         assert!(urgent.note(&answer(1, &[(2, 6), (3, 6), (4, 5)]), taken, began));

@@ -42,7 +42,7 @@ fn deleting(
     }
 }
 
-fn closure(closed: u64, after: u64) -> FeedEvent {
+fn closed_ts(closed: u64, after: u64) -> FeedEvent {
     let after = vec![StreamLsn {
         stream: 1,
         lsn: after,
@@ -130,7 +130,7 @@ fn gaps_falling_commits_and_unknown_kinds_break_the_feed() {
 #[test]
 fn a_write_at_or_below_a_closed_timestamp_is_a_violation() {
     let (mut intake, map) = intake();
-    intake.take(closure(10, 0), &map).unwrap();
+    intake.take(closed_ts(10, 0), &map).unwrap();
     let late = intake.take(entry(1, 1, Kind::Commit, 10, &["a"]), &map);
     assert!(matches!(late, Err(FeedFault::Violation(_))), "{late:?}");
     intake.take(entry(1, 1, Kind::Commit, 11, &["a"]), &map).unwrap();
@@ -151,7 +151,7 @@ fn writes_of_other_keys_are_dropped_but_their_entries_count() {
 }
 
 #[test]
-fn deletions_are_cut_to_the_keys_of_the_node_and_stay_above_closures() {
+fn deletions_are_cut_to_the_keys_of_the_node_and_stay_above_closed_timestamps() {
     let mut intake = Intake::new(KeyRange::new("b".into(), "d".into()), BTreeMap::new());
     let map = RangeMap::single(vec![]);
     let delete = |lsn, at, start, end| deleting(1, lsn, Kind::Commit, at, &["c"], Some((start, end)));
@@ -170,10 +170,10 @@ fn deletions_are_cut_to_the_keys_of_the_node_and_stay_above_closures() {
 }
 
 fn answered(closed: u64, after: u64) -> OwnerAnswer {
-    match closure(closed, after).event {
-        Some(Event::Closure(closure)) => OwnerAnswer {
+    match closed_ts(closed, after).event {
+        Some(Event::Closure(closed_ts)) => OwnerAnswer {
             stream: StreamId(1),
-            closure,
+            closed_ts,
             in_flight: None,
         },
         _ => unreachable!("made as one"),
@@ -199,7 +199,7 @@ fn a_range_is_closed_except_for_the_keys_of_entries_in_flight() {
     // The answer is still valid although the node has applied another entry since it asked.
     intake.offer(answered_but_for(30, 3, 0, &["b", "c"]));
     let gathered = intake.drain();
-    assert!(gathered.closures.is_empty());
+    assert!(gathered.closed_timestamps.is_empty());
     let [closed] = &gathered.closed_except[..] else {
         panic!("{gathered:?}")
     };
@@ -212,7 +212,7 @@ fn a_range_is_closed_except_for_the_keys_of_entries_in_flight() {
     let late = intake.take(entry(1, 3, Kind::Commit, 12, &["d"]), &map);
     assert!(matches!(late, Err(FeedFault::Violation(_))), "{late:?}");
     intake.take(entry(1, 3, Kind::Commit, 12, &["c"]), &map).unwrap();
-    assert_eq!(intake.drain().closures, [(RangeId(1), Timestamp(30))]);
+    assert_eq!(intake.drain().closed_timestamps, [(RangeId(1), Timestamp(30))]);
 }
 
 #[test]
@@ -221,43 +221,47 @@ fn keys_in_flight_are_ignored_if_the_node_lacks_other_entries() {
     // The owner's answer assumes an entry that this node lacks, because it restarted since.
     intake.offer(answered_but_for(30, 3, 2, &["b"]));
     let mut elsewhere = answered_but_for(40, 3, 0, &["b"]);
-    elsewhere.closure.after.push(StreamLsn { stream: 2, lsn: 1 });
+    elsewhere.closed_ts.after.push(StreamLsn { stream: 2, lsn: 1 });
     intake.offer(elsewhere);
     assert!(intake.drain().closed_except.is_empty());
 }
 
 #[test]
-fn a_closure_from_an_owner_waits_for_the_entries_that_it_depends_on() {
+fn a_closed_timestamp_from_an_owner_waits_for_the_entries_that_it_depends_on() {
     let (mut intake, map) = intake();
     // Several answers, each slightly ahead of the feed: none is lost.
     for lsn in 1..=3 {
         intake.offer(answered(lsn * 10, lsn));
     }
-    assert!(intake.drain().closures.is_empty());
+    assert!(intake.drain().closed_timestamps.is_empty());
     intake.take(entry(1, 1, Kind::Commit, 9, &["a"]), &map).unwrap();
-    assert_eq!(intake.drain().closures, [(RangeId(1), Timestamp(10))]);
+    assert_eq!(intake.drain().closed_timestamps, [(RangeId(1), Timestamp(10))]);
     intake.take(entry(1, 2, Kind::Commit, 11, &["a"]), &map).unwrap();
     intake.take(entry(1, 3, Kind::Commit, 21, &["a"]), &map).unwrap();
-    let closures = intake.drain().closures;
+    let closed_timestamps = intake.drain().closed_timestamps;
     assert_eq!(
-        closures,
+        closed_timestamps,
         [(RangeId(1), Timestamp(20)), (RangeId(1), Timestamp(30))]
     );
     intake.offer(answered(40, 3));
-    assert_eq!(intake.drain().closures, [(RangeId(1), Timestamp(40))], "at once");
+    assert_eq!(
+        intake.drain().closed_timestamps,
+        [(RangeId(1), Timestamp(40))],
+        "at once"
+    );
     // From now on, a write at or below it violates I6.
     let late = intake.take(entry(1, 4, Kind::Commit, 40, &["a"]), &map);
     assert!(matches!(late, Err(FeedFault::Violation(_))), "{late:?}");
 }
 
 #[test]
-fn a_closure_before_its_entries_breaks_the_feed() {
+fn a_closed_timestamp_before_its_entries_breaks_the_feed() {
     let (mut intake, map) = intake();
-    assert!(is_broken(intake.take(closure(10, 1), &map)));
-    assert!(intake.drain().closures.is_empty());
+    assert!(is_broken(intake.take(closed_ts(10, 1), &map)));
+    assert!(intake.drain().closed_timestamps.is_empty());
     intake.take(entry(1, 1, Kind::Commit, 9, &["a"]), &map).unwrap();
-    intake.take(closure(10, 1), &map).unwrap();
-    assert_eq!(intake.drain().closures, [(RangeId(1), Timestamp(10))]);
+    intake.take(closed_ts(10, 1), &map).unwrap();
+    assert_eq!(intake.drain().closed_timestamps, [(RangeId(1), Timestamp(10))]);
 }
 
 fn skipped(stream: u64, after_lsn: u64, (epoch, lsn): (u64, u64), last_commit: u64) -> FeedEvent {
@@ -296,16 +300,16 @@ fn a_run_of_skipped_entries_is_checked_and_counts_like_its_entries() {
     };
     assert_eq!(gathered.batch.progress, [(StreamId(1), expected)].into());
     assert_eq!(
-        (gathered.entries, gathered.closures),
+        (gathered.entries, gathered.closed_timestamps),
         (5, vec![(RangeId(1), Timestamp(60))])
     );
 }
 
 #[test]
-fn a_closure_of_one_feed_waits_for_the_entries_of_the_others() {
+fn a_closed_timestamp_of_one_feed_waits_for_the_entries_of_the_others() {
     let (mut intake, map) = intake();
     intake.has_partial_feeds = true;
-    let mut early = answered(10, 0).closure;
+    let mut early = answered(10, 0).closed_ts;
     early
         .after
         .extend([2, 3].map(|stream| StreamLsn { stream, lsn: 2 }));
@@ -313,9 +317,9 @@ fn a_closure_of_one_feed_waits_for_the_entries_of_the_others() {
     intake.take(FeedEvent { event }, &map).unwrap();
     for (stream, lsn) in [(2, 1), (2, 2), (3, 1), (3, 2)] {
         assert!(intake.awaits(|awaited| awaited == StreamId(stream)));
-        assert!(intake.drain().closures.is_empty());
+        assert!(intake.drain().closed_timestamps.is_empty());
         intake.take(skipped(stream, lsn - 1, (1, lsn), 0), &map).unwrap();
     }
-    assert_eq!(intake.drain().closures, [(RangeId(1), Timestamp(10))]);
+    assert_eq!(intake.drain().closed_timestamps, [(RangeId(1), Timestamp(10))]);
     assert!(!intake.awaits(|_| true));
 }

@@ -46,7 +46,7 @@ struct Outlook {
     busy: usize,
     has_running: bool,
     has_waiting: bool,
-    /// Too many answers wait for the clock.
+    /// Too many answers are in the uncertainty wait (R4).
     is_full: bool,
     wake: Option<Instant>,
 }
@@ -224,8 +224,8 @@ impl Connection {
             .iter()
             .enumerate()
             .filter(|(_, lane)| lane.access == Access::Open);
-        let chosen = dispatch::choose(open.map(|(place, lane)| (&*lane.shared, place)), &read);
-        let Some(lane) = chosen.and_then(|place| self.lanes.get_mut(place)) else {
+        let chosen = dispatch::choose(open.map(|(index, lane)| (&*lane.shared, index)), &read);
+        let Some(lane) = chosen.and_then(|index| self.lanes.get_mut(index)) else {
             return self.answer(id, Err(dispatch::refusal(&self.node.name, &read)));
         };
         dispatch::count(&lane.shared, &read);

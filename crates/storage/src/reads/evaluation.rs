@@ -1,4 +1,4 @@
-//! Runs the program of a scan for one page, and keeps its failures from the node.
+//! Pushdown: runs the program of a scan for one page, and isolates the node from its failures.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

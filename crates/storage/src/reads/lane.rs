@@ -30,11 +30,11 @@ pub(super) struct Lane {
     pub reads: OpenReads,
     prefetcher: Prefetcher<Reading>,
     /// Ends when a closed timestamp has risen.
-    closure: ReusableBoxFuture<'static, Closed>,
+    closed_ts: ReusableBoxFuture<'static, Closed>,
     _reader: TaskTrackerToken,
 }
 
-async fn next_closure(mut closed: Closed) -> Closed {
+async fn next_closed_ts(mut closed: Closed) -> Closed {
     // The lane keeps the sender alive.
     let _ = closed.changed().await;
     closed
@@ -46,7 +46,7 @@ impl Lane {
             access: Access::Open,
             reads: OpenReads::new(shared.clone()),
             prefetcher,
-            closure: ReusableBoxFuture::new(next_closure(shared.closed.subscribe())),
+            closed_ts: ReusableBoxFuture::new(next_closed_ts(shared.closed.subscribe())),
             _reader: shared.readers.token(),
             shared,
         }
@@ -62,9 +62,9 @@ impl Lane {
     pub fn has_news(&mut self, cx: &mut Context<'_>) -> bool {
         let mut has_news = false;
         if self.reads.has_waiting()
-            && let Poll::Ready(closed) = self.closure.poll(cx)
+            && let Poll::Ready(closed) = self.closed_ts.poll(cx)
         {
-            self.closure.set(next_closure(closed));
+            self.closed_ts.set(next_closed_ts(closed));
             has_news = true;
         }
         while !self.prefetcher.is_empty()
@@ -76,7 +76,7 @@ impl Lane {
         has_news
     }
 
-    /// Works on the running reads, and has the data fetched that they need from the disk.
+    /// Works on the running reads, and prefetches the data that they need from the disk.
     /// `is_alone`: no other lane has a read that this would delay.
     pub fn run_slice(&mut self, is_alone: bool) {
         self.reads.run_slice();

@@ -30,7 +30,7 @@ use connection::Connection;
 pub(crate) use prefetch::Pace;
 
 /// The most batches of answers that wait for a slow reader. Beyond it, the node stops working on
-/// its reads.
+/// its reads (backpressure).
 const OUT_BATCHES: usize = 4;
 
 /// The RPC service.

@@ -30,10 +30,10 @@ use super::prefetch::{Lookup, SLOW_CHUNK, SLOW_KEY};
 use super::waiting::{DelayedAnswer, Wait, WaitingReads};
 use crate::shared::{Figures, ReadPermit, Shared};
 
-/// The size at which a batch of answers is sent, in bytes, about.
+/// The approximate size at which a batch of answers is sent, in bytes.
 pub(super) const OUT_BATCH_BYTES: usize = 1 << 20;
-/// The most bytes of answers that wait for the clock (R4), about. Beyond it, the node accepts no
-/// more requests.
+/// The approximate limit on the bytes of answers in the uncertainty wait (R4). Beyond it, the node
+/// accepts no more requests.
 const MAX_HELD_BYTES: usize = 16 << 20;
 /// The versions that one slice of work looks at before the task reads its input again.
 const SLICE_STEPS: usize = 512;
@@ -46,7 +46,7 @@ pub(super) struct Reading {
     pub deadline: Instant,
     ranges: BTreeSet<RangeId>,
     job: Job,
-    /// Whether the data of the next step was fetched from the disk.
+    /// Whether the data of the next step was prefetched.
     is_prefetched: bool,
     /// Set if the read is traced.
     measured: Option<TraceTimes>,
@@ -131,7 +131,7 @@ impl OpenReads {
         std::mem::take(&mut self.on_disk)
     }
 
-    /// Continues a read whose data was fetched from the disk.
+    /// Continues a read whose data was prefetched.
     pub fn on_fetched(&mut self, fetched: Option<Reading>) {
         self.running.extend(fetched);
     }
@@ -240,7 +240,7 @@ impl OpenReads {
         };
         self.shared.wanted.add(range, reading.at, reading.deadline);
         self.waiting
-            .add(reading.deadline, Wait::ForClosure(range, reading));
+            .add(reading.deadline, Wait::ForClosedTs(range, reading));
         false
     }
 
@@ -294,7 +294,7 @@ impl OpenReads {
         let now = Instant::now();
         while let Some(wait) = self.waiting.take_expired(now) {
             let (reading, waiting_for) = match wait {
-                Wait::ForClosure(range, reading) => {
+                Wait::ForClosedTs(range, reading) => {
                     let why = self.shared.wanted.failure(range);
                     let waiting_for = format!(
                         "waiting for range {range} to be closed through {}{why}",
@@ -327,7 +327,7 @@ impl OpenReads {
         self.reply(reading.id, Answer::Error(error.to_proto()));
     }
 
-    /// Works on the running reads in turn, for one slice or until a batch is full.
+    /// Works on the running reads round robin, for one slice or until a batch is full.
     pub fn run_slice(&mut self) {
         if self.running.is_empty() {
             return;

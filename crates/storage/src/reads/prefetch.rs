@@ -87,8 +87,8 @@ enum Took {
     Unknown,
 }
 
-/// Concludes from the time of a node's recent lookups whether they wait for the disk. Of notes at
-/// the same moment one may be lost, which changes no answer.
+/// Concludes from the time of a node's recent lookups whether they wait for the disk. One of two
+/// concurrent updates may be lost, which changes no answer.
 #[derive(Default)]
 pub(crate) struct Pace {
     score: AtomicU32,
@@ -153,7 +153,7 @@ impl Pace {
     }
 }
 
-/// Holds the reads `R` of one connection while their data is fetched.
+/// Holds the reads `R` of one connection while their data is prefetched.
 pub(super) struct Prefetcher<R> {
     shared: Arc<Shared>,
     /// The node closes the store only after these.
@@ -219,7 +219,7 @@ impl<R: Send + 'static> Prefetcher<R> {
             .push(all.collect().map(|times| (read, times)).boxed());
     }
 
-    /// A read whose data was fetched; `None` if none is under way.
+    /// A read whose data was prefetched; `None` if none is in flight.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<R>> {
         let Some((read, times)) = ready!(self.under_way.poll_next_unpin(cx)) else {
             return Poll::Ready(None);

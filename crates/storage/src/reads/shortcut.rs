@@ -1,4 +1,5 @@
-//! Answers small reads in the task of a query processor of this process, if nothing has to wait.
+//! Fast path: answers small reads in the task of a query processor of this process, if nothing has
+//! to wait.
 //!
 //! The read passes the same [`OpenReads`] as on a stream, so the same rules hold. If it is not
 //! answered in the first slice, it is dropped, and the query processor sends it on its stream.

@@ -1,4 +1,4 @@
-//! Reads that wait until their range is closed (R5) or until the clock allows the answer (R4).
+//! Reads that wait until their range is closed (R5) or for the clock (the uncertainty wait, R4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ struct Entry {
 /// A waiting read and its condition.
 pub(super) enum Wait {
     /// R5: the range is closed through the read's timestamp.
-    ForClosure(RangeId, Reading),
+    ForClosedTs(RangeId, Reading),
     /// R4: the read is evaluated, and `now.earliest` reaches this timestamp.
     ForTime(Timestamp, DelayedAnswer),
 }
@@ -59,7 +59,7 @@ impl WaitingReads {
         let number = self.next;
         self.next += 1;
         match &wait {
-            Wait::ForClosure(range, reading) => {
+            Wait::ForClosedTs(range, reading) => {
                 self.on_range.insert((*range, reading.at, number));
             }
             Wait::ForTime(timestamp, held) => {
@@ -90,14 +90,14 @@ impl WaitingReads {
             .on_range
             .range((range, Timestamp::ZERO, 0)..=(range, closed, u64::MAX));
         let is_complete = |number: &u64| match self.reads.get(number).map(|entry| &entry.wait) {
-            Some(Wait::ForClosure(_, reading)) => is_complete(reading),
+            Some(Wait::ForClosedTs(_, reading)) => is_complete(reading),
             _ => false,
         };
         let numbers: Vec<u64> = due.map(|(_, _, number)| *number).filter(is_complete).collect();
         let readings = numbers
             .into_iter()
             .filter_map(|number| match self.remove(number) {
-                Some(Wait::ForClosure(_, reading)) => Some(reading),
+                Some(Wait::ForClosedTs(_, reading)) => Some(reading),
                 _ => None,
             });
         readings.collect()
@@ -111,7 +111,7 @@ impl WaitingReads {
         }
         match self.remove(number)? {
             Wait::ForTime(_, held) => Some(held),
-            Wait::ForClosure(..) => None,
+            Wait::ForClosedTs(..) => None,
         }
     }
 
@@ -127,7 +127,7 @@ impl WaitingReads {
     /// All reads, whatever they wait for.
     pub fn into_readings(self) -> impl Iterator<Item = Reading> {
         self.reads.into_values().map(|entry| match entry.wait {
-            Wait::ForClosure(_, reading) => reading,
+            Wait::ForClosedTs(_, reading) => reading,
             Wait::ForTime(_, held) => held.reading,
         })
     }
@@ -146,7 +146,7 @@ impl WaitingReads {
         let entry = self.reads.remove(&number)?;
         self.deadlines.remove(&(entry.deadline, number));
         match &entry.wait {
-            Wait::ForClosure(range, reading) => {
+            Wait::ForClosedTs(range, reading) => {
                 self.on_range.remove(&(*range, reading.at, number));
             }
             Wait::ForTime(timestamp, held) => {

@@ -24,7 +24,7 @@ use crate::store::describe_keys;
 
 /// The timeout for one part.
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a copy has filled the disk doubles up to this.
+/// The limit of the exponential backoff after a copy has filled the disk.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// Why an attempt failed.
@@ -78,7 +78,7 @@ pub(super) async fn from_peers(
             sleep(PAUSE).await;
             continue;
         }
-        let peer = turn.checked_rem(peers.len()).and_then(|place| peers.get(place));
+        let peer = turn.checked_rem(peers.len()).and_then(|index| peers.get(index));
         let peer = peer.ok_or_else(|| RestoreError::NoPeer(no_peer(shared, trimmed)))?;
         let before = copy.bytes().0;
         let copied = match fetch(shared, env, history, peer, trimmed, &mut copy).await {

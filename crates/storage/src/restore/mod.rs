@@ -35,7 +35,7 @@ use crate::store::AppliedBatch;
 
 /// The pause after a failed attempt.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How much of a checkpoint the engine gets at once, as bytes for each version of
+/// How much of a checkpoint the engine gets in one bulk load, as bytes for each version of
 /// `checkpoint_chunk`: 8 MB by default. fjall makes a file of each run.
 const RUN_BYTES_PER_CHUNK_VERSION: u64 = 8 << 10;
 
@@ -118,7 +118,7 @@ impl StoreRestorer {
                     node = %shared.node,
                     "the store was being restored, but the checkpoint is gone: starting over"
                 );
-                self.start_anew().await?;
+                self.start_over().await?;
                 true
             }
             None => false,
@@ -161,7 +161,7 @@ impl StoreRestorer {
         self.keep_all().await?;
         match self.find_kept(None).await? {
             Some(checkpoint) => self.load(&checkpoint).await?,
-            None => self.start_anew().await?,
+            None => self.start_over().await?,
         }
         shared.set_restore_status(None);
         Ok(())
@@ -245,7 +245,7 @@ impl StoreRestorer {
 
     /// Empties the store, so that it follows the journal from the beginning. In a restored cluster,
     /// loads the checkpoint of another node instead.
-    async fn start_anew(&self) -> Result<(), RestoreError> {
+    async fn start_over(&self) -> Result<(), RestoreError> {
         if self.is_of_restored_cluster() {
             let copied = copy::from_peers(&self.shared, &self.env, &self.history, TrimmedStream::NOTHING);
             return self.load(&*copied.await?).await;

@@ -22,7 +22,7 @@ use crate::error::StoreError;
 const DAMAGED: &str = "damaged";
 const ASIDE: &str = "aside-";
 /// The most directories of damaged stores, so that a recurring fault does not fill the disk.
-const MOST: usize = 4;
+const MAX_ASIDE: usize = 4;
 /// The size of a test file. If it cannot be written, the disk is at fault and not the store.
 const PROBE_BYTES: usize = 1 << 20;
 
@@ -57,7 +57,7 @@ pub(super) fn move_aside(dir: &Path, why: &str) -> Result<(), StoreError> {
         return Err(StoreError::AsideAgain {
             dir: dir.to_owned(),
             why: why.to_owned(),
-            count: MOST,
+            count: MAX_ASIDE,
         });
     };
     // If this start is interrupted, the next one moves the rest.
@@ -73,7 +73,7 @@ pub(super) fn move_aside(dir: &Path, why: &str) -> Result<(), StoreError> {
 }
 
 fn places(dir: &Path) -> impl Iterator<Item = PathBuf> {
-    (1..=MOST).map(|number| dir.join(format!("{ASIDE}{number}")))
+    (1..=MAX_ASIDE).map(|number| dir.join(format!("{ASIDE}{number}")))
 }
 
 fn write(path: &Path, what: &[u8]) -> io::Result<()> {

@@ -101,10 +101,10 @@ fn set_prefix(key: &[u8], encoded: &mut Vec<u8>) {
     encoded.reserve(1 + escaped + TERMINATOR.len() + TIMESTAMP_BYTES);
     encoded.resize(1 + escaped, ESCAPED_ZERO);
     encoded[0] = VERSIONS;
-    let mut place = 1;
+    let mut offset = 1;
     for byte in key {
-        encoded[place] = *byte;
-        place += 1 + usize::from(*byte == 0);
+        encoded[offset] = *byte;
+        offset += 1 + usize::from(*byte == 0);
     }
     encoded.extend_from_slice(&TERMINATOR);
 }
@@ -137,7 +137,7 @@ pub(super) fn split(encoded: &[u8]) -> Option<(&[u8], Timestamp)> {
 }
 
 /// Like [`split`], but returns `None` for the keys of metadata.
-pub(super) fn version_place(encoded: &[u8]) -> Option<(&[u8], Timestamp)> {
+pub(super) fn split_version(encoded: &[u8]) -> Option<(&[u8], Timestamp)> {
     match encoded.first() {
         Some(&VERSIONS) => split(encoded),
         _ => None,

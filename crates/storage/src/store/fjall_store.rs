@@ -47,12 +47,12 @@ const KEYSPACE: &str = "versions";
 /// ones do not help.
 const TABLE_BYTES: u64 = 32 << 20;
 /// The stores of a node divide `TABLE_BYTES`, but each gets this much.
-const LEAST_TABLE_BYTES: u64 = 2 << 20;
+const MIN_TABLE_BYTES: u64 = 2 << 20;
 /// The files that a store keeps open, as fjall does by default. The stores of a node divide them.
 const OPEN_FILES: u64 = 900;
-const LEAST_OPEN_FILES: u64 = 64;
-/// Every this many keys, a block on disk stores a complete key; the others store only the
-/// difference to their predecessor. Few, because nearly every read looks for one key.
+const MIN_OPEN_FILES: u64 = 64;
+/// The restart interval of a block's prefix compression: every this many keys, it stores a complete
+/// key. Small, because nearly every read looks for one key.
 const KEYS_TO_A_RESTART: u8 = 4;
 /// The threads that flush and compact. The first thread never compacts; while all others do, it
 /// keeps a processor busy by requeueing compactions. So there must be more threads than concurrent
@@ -60,7 +60,7 @@ const KEYS_TO_A_RESTART: u8 = 4;
 const WORKERS: usize = 4;
 /// fjall blocks a commit while 4 memtables wait to be flushed or 30 runs of files wait to be
 /// compacted. If its threads have ended, as after a full disk, the commit would block for ever. So
-/// no commit starts when that is close.
+/// no commit starts when such a write stall is close.
 const WAITING_TABLES: usize = 3;
 const WAITING_RUNS: usize = 26;
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
@@ -133,7 +133,7 @@ impl FjallStore {
     }
 
     /// Opens a store whose compactions move even a single superseded version, and that builds
-    /// filters at once.
+    /// filters immediately.
     #[cfg(test)]
     pub(super) fn open_eager(dir: &Path) -> Result<Self> {
         let path = dir.join(DIRECTORY);
@@ -152,7 +152,7 @@ impl FjallStore {
 
     /// Flushes all memtables and compacts all files, as fjall does in the background.
     #[cfg(test)]
-    pub(super) fn merge(&self) {
+    pub(super) fn compact_all(&self) {
         let versions = &self.tree.drained().unwrap().versions;
         versions.rotate_memtable_and_wait().unwrap();
         versions.major_compact().unwrap();
@@ -252,7 +252,7 @@ impl FjallTree {
     ) -> fjall::Result<Self> {
         let merges = MergeHorizon::default();
         let filter = Filter(merges.clone(), superseded.clone());
-        let open_files = budget.sharers.part_of(OPEN_FILES).max(LEAST_OPEN_FILES);
+        let open_files = budget.sharers.part_of(OPEN_FILES).max(MIN_OPEN_FILES);
         let mut config = Database::builder(path)
             .max_cached_files(usize::try_from(open_files).ok())
             .worker_threads_unchecked(workers)
@@ -281,7 +281,7 @@ impl FjallTree {
 
     /// Has the memtable flushed early, if it exceeds this store's part of the memory.
     fn keep_to_share(&self) -> fjall::Result<()> {
-        let share = self.sharers.part_of(TABLE_BYTES).max(LEAST_TABLE_BYTES);
+        let share = self.sharers.part_of(TABLE_BYTES).max(MIN_TABLE_BYTES);
         if share < TABLE_BYTES && self.versions.tree.active_memtable().size() > share {
             self.versions.rotate_memtable()?;
         }
@@ -415,7 +415,7 @@ impl Tree for FjallTree {
     }
 }
 
-/// Tells fjall's compactions which versions to leave out, and which to move.
+/// The compaction filter: tells fjall's compactions which versions to drop, and which to move.
 #[derive(Clone)]
 struct Filter(MergeHorizon, Arc<Superseded>);
 
@@ -425,13 +425,13 @@ impl Factory for Filter {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        Box::new(FilteredMerge(self.0.begin(), Mover::new(self.1.clone())))
+        Box::new(FilteredCompaction(self.0.begin(), Mover::new(self.1.clone())))
     }
 }
 
-struct FilteredMerge(Merge, Mover);
+struct FilteredCompaction(Merge, Mover);
 
-impl CompactionFilter for FilteredMerge {
+impl CompactionFilter for FilteredCompaction {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> CompactionFilterResult {
         let Self(merge, mover) = self;
         let goes = merge.drops(item.key()) || mover.takes(item.key(), &item.value()?)?;

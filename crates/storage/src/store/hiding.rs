@@ -1,4 +1,5 @@
-//! Hides the keys of deleted ranges from reads, in front of an engine and its cache.
+//! Range tombstones: hides the keys of deleted ranges from reads, in front of an engine and its
+//! cache.
 //!
 //! ```text
 //! apply(deletion) ── the engine stores it ── then it is live

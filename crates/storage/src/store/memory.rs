@@ -48,7 +48,7 @@ struct Content {
 enum Change {
     Applied(AppliedBatch),
     Dropped {
-        places: Vec<VersionKey>,
+        version_keys: Vec<VersionKey>,
         horizon: Timestamp,
     },
     Forgotten(Vec<RangeDeletion>),
@@ -64,16 +64,19 @@ impl Content {
         match change {
             Change::Applied(batch) => {
                 for write in &batch.versions {
-                    let place = (write.key.clone(), Reverse(write.timestamp));
-                    self.versions.insert(place, write.value.clone());
+                    let version_key = (write.key.clone(), Reverse(write.timestamp));
+                    self.versions.insert(version_key, write.value.clone());
                 }
                 self.deletions.extend(batch.deletions.iter().cloned());
                 self.progress.extend(batch.progress.iter().map(|(s, p)| (*s, *p)));
             }
-            Change::Dropped { places, horizon } => {
+            Change::Dropped {
+                version_keys,
+                horizon,
+            } => {
                 self.horizon = self.horizon.max(*horizon);
-                for place in places {
-                    self.versions.remove(place);
+                for version_key in version_keys {
+                    self.versions.remove(version_key);
                 }
             }
             Change::Forgotten(deletions) => {
@@ -124,10 +127,10 @@ impl Content {
             None => Bound::Unbounded,
             Some(end) => Bound::Excluded((end.clone(), Reverse(Timestamp::MAX))),
         };
-        let mut places = self.versions.range((start, end));
+        let mut version_keys = self.versions.range((start, end));
         let found = match direction {
-            Direction::Forward => places.next(),
-            Direction::Reverse => places.next_back(),
+            Direction::Forward => version_keys.next(),
+            Direction::Reverse => version_keys.next_back(),
         };
         found.map(|((key, _), _)| key.clone())
     }
@@ -243,7 +246,7 @@ impl VersionStore for MemoryStore {
         let mut inner = self.lock();
         let mut remaining = Some(range.clone());
         let mut swept = Swept::default();
-        let mut places = Vec::new();
+        let mut version_keys = Vec::new();
         for _ in 0..max_steps.max(1) {
             let Some(range) = remaining.take() else { break };
             let Some(key) = inner.now.next_key(&range, Direction::Forward) else {
@@ -251,14 +254,14 @@ impl VersionStore for MemoryStore {
             };
             let all = (key.clone(), Reverse(Timestamp::MAX))..=(key.clone(), Reverse(Timestamp::ZERO));
             let (mut newer, mut done) = (0_u64, false);
-            for (place, value) in inner.now.versions.range(all) {
-                let Reverse(timestamp) = place.1;
+            for (version_key, value) in inner.now.versions.range(all) {
+                let Reverse(timestamp) = version_key.1;
                 if timestamp > below {
                     swept.aging += u64::from(value.is_none() || newer > 0);
                     newer += 1;
                 } else if done || newest_below_may_go(timestamp, value.is_none(), below) {
                     done = true;
-                    places.push(place.clone());
+                    version_keys.push(version_key.clone());
                 } else {
                     done = true;
                     swept.aging += u64::from(newer > 0);
@@ -266,9 +269,12 @@ impl VersionStore for MemoryStore {
             }
             remaining = rest(&range, &key, Direction::Forward);
         }
-        swept.dropped = places.len() as u64;
-        if !places.is_empty() {
-            inner.change(Change::Dropped { places, horizon });
+        swept.dropped = version_keys.len() as u64;
+        if !version_keys.is_empty() {
+            inner.change(Change::Dropped {
+                version_keys,
+                horizon,
+            });
         }
         Ok((swept, remaining.map(|range| range.start)))
     }
@@ -314,7 +320,7 @@ impl VersionStore for MemoryStore {
     fn purge(&self, keys: &KeyRange, before: Timestamp, max_steps: usize) -> Result<(u64, Option<Key>)> {
         let mut inner = self.lock();
         let mut remaining = (!keys.is_empty()).then(|| keys.clone());
-        let mut places = Vec::new();
+        let mut version_keys = Vec::new();
         for _ in 0..max_steps.max(1) {
             let Some(range) = remaining.take() else { break };
             let Some(key) = inner.now.next_key(&range, Direction::Forward) else {
@@ -323,13 +329,16 @@ impl VersionStore for MemoryStore {
             let all = (key.clone(), Reverse(Timestamp::MAX))..=(key.clone(), Reverse(Timestamp::ZERO));
             let versions = inner.now.versions.range(all);
             let older = versions.filter(|((_, Reverse(timestamp)), _)| *timestamp < before);
-            places.extend(older.map(|(place, _)| place.clone()));
+            version_keys.extend(older.map(|(version_key, _)| version_key.clone()));
             remaining = rest(&range, &key, Direction::Forward);
         }
-        let purged = places.len() as u64;
+        let purged = version_keys.len() as u64;
         let horizon = inner.now.horizon.max(before);
         if purged > 0 {
-            inner.change(Change::Dropped { places, horizon });
+            inner.change(Change::Dropped {
+                version_keys,
+                horizon,
+            });
         }
         Ok((purged, remaining.map(|range| range.start)))
     }
@@ -347,9 +356,12 @@ impl VersionStore for MemoryStore {
     fn clear(&self, max_steps: usize) -> Result<bool> {
         let mut inner = self.lock();
         let first = inner.now.versions.keys().take(max_steps.max(1));
-        let places: Vec<VersionKey> = first.cloned().collect();
+        let version_keys: Vec<VersionKey> = first.cloned().collect();
         let horizon = inner.now.horizon;
-        inner.change(Change::Dropped { places, horizon });
+        inner.change(Change::Dropped {
+            version_keys,
+            horizon,
+        });
         Ok(inner.now.versions.is_empty())
     }
 

@@ -141,9 +141,9 @@ impl AppliedBatch {
 /// The direction of a walk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// Rising keys.
+    /// Ascending keys.
     Forward,
-    /// Falling keys.
+    /// Descending keys.
     Reverse,
 }
 
@@ -207,9 +207,9 @@ pub trait VersionStore: Send + Sync + 'static {
         })
     }
 
-    /// Removes versions that no read at or after `below` can see, examining about `max_steps`.
-    /// Stores `horizon` (`>= below`) in the same batch, so that reads below it are refused after a
-    /// restart too. Returns where to continue, like [`Self::walk`].
+    /// Garbage collection: removes versions that no read at or after `below` can see, examining
+    /// about `max_steps`. Stores `horizon` (`>= below`) in the same batch, so that reads below it
+    /// are refused after a restart too. Returns where to continue, like [`Self::walk`].
     fn sweep(
         &self,
         range: &KeyRange,
@@ -278,7 +278,7 @@ pub trait VersionStore: Send + Sync + 'static {
     /// Deletes about `max_steps` versions of any kind. Returns whether none is left.
     fn clear(&self, max_steps: usize) -> Result<bool, StoreError>;
 
-    /// Adds versions while the store is being restored. They are in the order of
+    /// Bulk-loads versions while the store is being restored. They are in the order of
     /// [`Self::versions`], so an engine can write them straight into its files.
     fn load(&self, sorted: &[VersionWrite]) -> Result<(), StoreError> {
         self.apply(&AppliedBatch {

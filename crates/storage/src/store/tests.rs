@@ -115,7 +115,7 @@ fn walk_all(
     }
 }
 
-fn sweep_all(store: &dyn VersionStore, below: u64, max_steps: usize) -> Swept {
+fn collect_garbage(store: &dyn VersionStore, below: u64, max_steps: usize) -> Swept {
     let mut total = Swept::default();
     let mut range = KeyRange::all();
     loop {
@@ -279,7 +279,7 @@ fn garbage_collection_keeps_the_versions_that_later_reads_need() {
                 ("kept", 60, Some("3")),
             ]))
             .unwrap();
-        let swept = sweep_all(store, 50, 100);
+        let swept = collect_garbage(store, 50, 100);
         assert_eq!(swept.dropped, 3, "{name}: both of dead, the first of kept");
         assert!(swept.aging > 0, "dying and kept have more to lose");
         let rows = |at| walk_all(store, KeyRange::all(), at, Direction::Forward, 100, 100);
@@ -287,16 +287,16 @@ fn garbage_collection_keeps_the_versions_that_later_reads_need() {
         assert_eq!(keys(50), [("dying".into(), 20), ("kept".into(), 20)]);
         assert_eq!(keys(60), [("dying".into(), 60), ("kept".into(), 60)]);
         assert_eq!(store.horizon().unwrap(), Timestamp(50));
-        let swept = sweep_all(store, 70, 100);
+        let swept = collect_garbage(store, 70, 100);
         assert_eq!((swept.dropped, swept.aging), (3, 0), "{name}");
         assert_eq!(keys(70), [("kept".into(), 60)]);
-        assert_eq!(sweep_all(store, 40, 100).dropped, 0);
+        assert_eq!(collect_garbage(store, 40, 100).dropped, 0);
         assert_eq!(store.horizon().unwrap(), Timestamp(70), "never moves backwards");
     });
 }
 
 #[test]
-fn merges_of_fjall_leave_out_hidden_versions_but_no_tombstones() {
+fn compactions_of_fjall_leave_out_hidden_versions_but_no_tombstones() {
     let dir = tempfile::tempdir().unwrap();
     let store = FjallStore::open(dir.path(), CACHE_BYTES).unwrap();
     for (timestamp, value) in [(10, Some("1")), (20, Some("2")), (30, Some("3")), (40, Some("4"))] {
@@ -313,10 +313,10 @@ fn merges_of_fjall_leave_out_hidden_versions_but_no_tombstones() {
         assert!(store.versions(None, 100, &mut visit).unwrap());
         left
     };
-    store.merge();
+    store.compact_all();
     assert_eq!(left().len(), 8, "nothing was said of a horizon");
     assert_eq!(store.expire(Timestamp(35)).unwrap(), Some(0));
-    store.merge();
+    store.compact_all();
     assert_eq!(
         left(),
         [
@@ -331,7 +331,7 @@ fn merges_of_fjall_leave_out_hidden_versions_but_no_tombstones() {
     let store = FjallStore::open(dir.path(), CACHE_BYTES).unwrap();
     assert_eq!(store.horizon().unwrap(), Timestamp(35), "also after a restart");
     assert_eq!(
-        sweep_all(&store, 45, 100).dropped,
+        collect_garbage(&store, 45, 100).dropped,
         3,
         "what only garbage collection can drop"
     );
@@ -363,7 +363,7 @@ fn a_lookup_reads_only_a_part_of_an_index_of_fjall() {
     };
     store.load(&versions).unwrap();
     check("restored");
-    store.merge();
+    store.compact_all();
     check("merged");
 }
 
@@ -376,8 +376,8 @@ fn versions_that_fjall_left_out_do_not_return_from_its_log() {
     // A batch of which compactions leave nothing, and which is the last one in the files. fjall
     // replays its log after the last batch in the files.
     store.apply(&batch(&[("a", 20, Some("x"))])).unwrap();
-    store.merge();
-    assert_eq!(sweep_all(&store, 45, 100).dropped, 1, "the tombstone");
+    store.compact_all();
+    assert_eq!(collect_garbage(&store, 45, 100).dropped, 1, "the tombstone");
     store.close();
     let store = FjallStore::open(dir.path(), CACHE_BYTES).unwrap();
     assert_eq!(store.newest(b"a", Timestamp(50)).unwrap(), None);
@@ -392,7 +392,7 @@ fn many_old_versions_of_one_key_are_collected_in_small_chunks() {
                 .unwrap();
         }
         assert_eq!(
-            sweep_all(store, 150, 7).dropped,
+            collect_garbage(store, 150, 7).dropped,
             150,
             "{name}: the tombstone at 150 and all that it hid"
         );
@@ -479,7 +479,7 @@ fn without_old_tombstones(rows: Vec<Row>, horizon: u64) -> Vec<Row> {
 #[derive(Clone, Debug)]
 enum Step {
     Apply(Vec<(Vec<u8>, Option<u8>)>),
-    Sweep {
+    CollectGarbage {
         back: u64,
         max_steps: usize,
     },
@@ -505,7 +505,7 @@ fn any_step() -> impl Strategy<Value = Step> {
     let writes = prop::collection::vec((any_key(), prop::option::of(any::<u8>())), 1..8);
     prop_oneof![
         4 => writes.prop_map(Step::Apply),
-        1 => (0..20_u64, 1..20_usize).prop_map(|(back, max_steps)| Step::Sweep { back, max_steps }),
+        1 => (0..20_u64, 1..20_usize).prop_map(|(back, max_steps)| Step::CollectGarbage { back, max_steps }),
         2 => (any_key(), any_key(), 0..20_u64, any::<bool>(), 1..20_usize, 1..5_usize).prop_map(
             |(from, to, back, reverse, max_steps, rows)| Step::Walk { from, to, back, reverse, max_steps, rows }
         ),
@@ -533,9 +533,9 @@ fn run_step(store: &dyn VersionStore, model: &mut Model, now: &mut u64, step: &S
             }
             store.apply(&applied).unwrap();
         }
-        Step::Sweep { back, max_steps } => {
+        Step::CollectGarbage { back, max_steps } => {
             model.horizon = model.horizon.max(now.saturating_sub(back));
-            sweep_all(store, model.horizon, max_steps);
+            collect_garbage(store, model.horizon, max_steps);
         }
         Step::Get { key, back } => {
             let at = now.saturating_sub(back).max(model.horizon);

@@ -24,10 +24,10 @@ use crate::node::{Node, Slot};
 use crate::replica::Running;
 use crate::status;
 
-/// The pause before a replica starts again. It doubles while the replica keeps failing.
+/// The initial backoff before a replica restarts. It doubles while the replica keeps failing.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// For so long a removed replica finishes its reads. The others are sent elsewhere.
+/// For this long a removed replica drains its reads. The others are sent elsewhere.
 const DRAIN: Duration = Duration::from_secs(5);
 const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -7,7 +7,7 @@ use meridian_types::Key;
 /// The most keys that are kept.
 const MAX_KEYS: usize = 256;
 /// With fewer, no key is proposed.
-const LEAST_KEYS: usize = 32;
+const MIN_KEYS: usize = 32;
 
 /// The keys of some recent requests, the oldest first.
 #[derive(Default)]
@@ -22,9 +22,9 @@ impl LoadSample {
     }
 
     /// The median of the older half, if it also divides the newer half. A split helps neither one
-    /// hot key nor a load that moves on, as that of rising keys does.
+    /// hot key nor a load that moves on, as that of ascending keys does.
     pub fn border(&self) -> Option<Key> {
-        if self.0.len() < LEAST_KEYS {
+        if self.0.len() < MIN_KEYS {
             return None;
         }
         let mut keys: Vec<&[u8]> = self.0.iter().map(Vec::as_slice).collect();

@@ -1,7 +1,7 @@
 //! Estimates the bytes of a replica, and their distribution, from a sample of its keys. No I/O.
 //!
 //! A key is in the sample with a probability in proportion to its size. Its hash decides, not
-//! chance, so a write tells at once whether it adds, changes or removes a sampled key.
+//! chance, so a write tells immediately whether it adds, changes or removes a sampled key.
 
 use std::collections::BTreeMap;
 

@@ -49,7 +49,7 @@ async fn a_restart_continues_from_its_position_and_an_empty_directory_is_rebuilt
 }
 
 #[tokio::test]
-async fn closures_do_not_outlive_a_restart() {
+async fn closed_timestamps_do_not_outlive_a_restart() {
     let world = World::new();
     let store = Arc::new(MemoryStore::new());
     world.commit(AGO, &[("k", Some("1"))]);

@@ -185,9 +185,9 @@ fn pass(gate: &mut FeedGate, fact: Fact, after: u64, mood: Mood) -> Vec<FeedEven
                 stream: 1,
                 entry: Some(entry),
             });
-            let closures = gate.on_sent(StreamId(1), lsn).into_iter().map(closure_event);
+            let closed_timestamps = gate.on_sent(StreamId(1), lsn).into_iter().map(closed_ts_event);
             return std::iter::once(FeedEvent { event: Some(event) })
-                .chain(closures)
+                .chain(closed_timestamps)
                 .collect();
         }
         Fact::Closed { range, x, after } => gate.offer(Closure {
@@ -197,22 +197,22 @@ fn pass(gate: &mut FeedGate, fact: Fact, after: u64, mood: Mood) -> Vec<FeedEven
             after: vec![(StreamId(1), Lsn(after))],
         }),
     };
-    passed.into_iter().map(closure_event).collect()
+    passed.into_iter().map(closed_ts_event).collect()
 }
 
-fn closure_event(closure: Closure) -> FeedEvent {
-    let after = closure.after.iter().map(|(stream, lsn)| StreamLsn {
+fn closed_ts_event(closed_ts: Closure) -> FeedEvent {
+    let after = closed_ts.after.iter().map(|(stream, lsn)| StreamLsn {
         stream: stream.0,
         lsn: lsn.0,
     });
-    let closure = ClosureMessage {
-        range: closure.range.0,
-        epoch: closure.epoch.0,
-        closed: closure.x.0,
+    let closed_ts = ClosureMessage {
+        range: closed_ts.range.0,
+        epoch: closed_ts.epoch.0,
+        closed: closed_ts.x.0,
         after: after.collect(),
     };
     FeedEvent {
-        event: Some(Event::Closure(closure)),
+        event: Some(Event::Closure(closed_ts)),
     }
 }
 

@@ -47,7 +47,7 @@ pub struct FakeOwner {
     /// The journal node that the last request named.
     pub read_through: Arc<Mutex<String>>,
     under_way: Arc<AtomicU64>,
-    pub most_under_way: Arc<AtomicU64>,
+    pub max_in_flight: Arc<AtomicU64>,
     /// How many streams of requests were opened, and how many requests came on them.
     pub streamed: Arc<Mutex<(u64, u64)>>,
 }
@@ -61,7 +61,7 @@ impl FakeOwner {
             asked: Arc::default(),
             read_through: Arc::default(),
             under_way: Arc::default(),
-            most_under_way: Arc::default(),
+            max_in_flight: Arc::default(),
             streamed: Arc::default(),
         }
     }
@@ -118,7 +118,7 @@ impl Adjudicator for FakeOwner {
         self.asked.lock().unwrap().push(asked);
         *self.read_through.lock().unwrap() = journal;
         let under_way = self.under_way.fetch_add(1, Ordering::SeqCst) + 1;
-        self.most_under_way.fetch_max(under_way, Ordering::SeqCst);
+        self.max_in_flight.fetch_max(under_way, Ordering::SeqCst);
         let mut changes = self.manner.subscribe();
         let manner = changes
             .wait_for(|manner| *manner != Manner::Waits)

@@ -80,7 +80,7 @@ async fn a_pin_keeps_a_snapshot_and_its_changes_until_it_ends() {
 }
 
 #[tokio::test]
-async fn a_search_for_changes_waits_for_the_closure_and_the_clock() {
+async fn a_search_for_changes_waits_for_the_closed_timestamp_and_the_clock() {
     let world = world();
     let node = world.start(world.config());
     let mut reader = node.reader().await;

@@ -21,7 +21,7 @@ use crate::world::{BOUND, NOW, World, eventually, get, got, latest};
 const A_WHILE: Duration = Duration::from_millis(60);
 
 #[tokio::test]
-async fn a_read_waits_for_the_closure_and_then_misses_nothing() {
+async fn a_read_waits_for_the_closed_timestamp_and_then_misses_nothing() {
     let world = World::new();
     let node = world.start(world.config());
     world.owners[0].manner.send_replace(Manner::Waits);
@@ -153,7 +153,7 @@ async fn one_request_to_close_serves_all_waiting_reads() {
         [NOW - 50, NOW],
         "the second for the highest of all that came meanwhile"
     );
-    assert_eq!(owner.most_under_way.load(Ordering::SeqCst), 1);
+    assert_eq!(owner.max_in_flight.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
@@ -209,7 +209,7 @@ async fn requests_to_close_share_a_stream_and_are_single_calls_after_it_has_fail
 }
 
 #[tokio::test]
-async fn a_lost_closure_is_requested_again() {
+async fn a_lost_closed_timestamp_is_requested_again() {
     let world = World::new();
     let node = world.start(world.config());
     let owner = &world.owners[0];

@@ -132,7 +132,7 @@ async fn reads_before_a_purged_deletion_are_refused_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_horizon_moves_while_sweeps_wait_for_a_checkpoint() {
+async fn the_horizon_moves_while_gc_waits_for_a_checkpoint() {
     let (world, files) = (World::new(), MemoryFiles::new());
     let keys: Vec<String> = (0..3_000).map(|number| number.to_string()).collect();
     let writes: Vec<_> = keys.iter().map(|key| (key.as_str(), Some("v"))).collect();
@@ -156,7 +156,7 @@ async fn the_horizon_moves_while_sweeps_wait_for_a_checkpoint() {
 }
 
 #[tokio::test]
-async fn keys_that_a_node_has_given_up_are_swept_without_closures() {
+async fn keys_that_a_node_has_given_up_are_collected_without_closed_timestamps() {
     let (world, store) = (World::new(), Arc::new(MemoryStore::new()));
     let map = RangeMap::divided(["m".into()], |_| vec!["a1".into()]);
     world.map.send_replace(Arc::new(map));

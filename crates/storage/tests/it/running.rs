@@ -108,7 +108,7 @@ fn expected(n: u64, at: u64) -> Option<Bytes> {
 /// Scans at closed timestamps while one thread applies and another removes old versions. A scan
 /// must see exactly its snapshot, or be refused.
 #[test]
-fn scans_see_their_snapshot_during_writes_and_sweeps() {
+fn scans_see_their_snapshot_during_writes_and_gc() {
     let dir = tempfile::tempdir().unwrap();
     scans_see_their_snapshot(&SledStore::open(dir.path(), 1 << 20, 1_000).unwrap());
     let dir = tempfile::tempdir().unwrap();

@@ -177,7 +177,7 @@ async fn compare(
     let files = MemoryFiles::new();
     let [first, second] = stores;
     let life = Life::new(first, &files, chunk);
-    let sweeps = tokio::spawn(Retention::new(life.shared.clone()).run());
+    let collector = tokio::spawn(Retention::new(life.shared.clone()).run());
     let write = async {
         sleep(Duration::from_millis(begin)).await;
         life.write_as(extent).await.unwrap()
@@ -185,7 +185,7 @@ async fn compare(
     let (_, written) = tokio::join!(apply_all(&life, history, lags.0), write);
     sleep(Duration::from_millis(20)).await;
     life.shared.shutdown.cancel();
-    sweeps.await.unwrap();
+    collector.await.unwrap();
     if !written {
         return;
     }

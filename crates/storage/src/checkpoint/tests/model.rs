@@ -75,12 +75,12 @@ impl Journal {
     }
 
     /// The entries after a position.
-    fn after(&self, stream: StreamId, lsn: u64, most: usize) -> Vec<AppliedBatch> {
+    fn after(&self, stream: StreamId, lsn: u64, limit: usize) -> Vec<AppliedBatch> {
         let streams = self.0.lock().unwrap();
         let entries = streams.entries.get(&stream).into_iter().flatten();
         entries
             .skip(usize::try_from(lsn).unwrap())
-            .take(most)
+            .take(limit)
             .cloned()
             .collect()
     }
@@ -219,7 +219,7 @@ struct World {
     node: TestNode,
     tasks: JoinSet<()>,
     /// The most parts that a checked checkpoint had.
-    most_parts: usize,
+    max_parts: usize,
 }
 
 impl World {
@@ -242,7 +242,7 @@ impl World {
             store,
             files,
             tasks: JoinSet::new(),
-            most_parts: 0,
+            max_parts: 0,
         };
         world.start().await;
         world
@@ -353,7 +353,7 @@ impl World {
             .checkpoints
             .verified()
             .map(|found| found.parts.len());
-        self.most_parts = self.most_parts.max(parts.unwrap_or_default());
+        self.max_parts = self.max_parts.max(parts.unwrap_or_default());
         let mut all = Vec::new();
         for stream in STREAMS {
             let held = restored.shared.applied_of(stream);
@@ -433,7 +433,7 @@ fn run(seed: u64) -> (usize, usize) {
             sleep(TICK).await;
         }
         world.check(seed).await;
-        (world.most_parts, world.journal.reads())
+        (world.max_parts, world.journal.reads())
     })
 }
 

@@ -1,4 +1,5 @@
-//! Collects changes in memory, and gives them to an engine in large, sorted batches.
+//! A write buffer: collects changes in memory, and gives them to an engine in large, sorted
+//! batches.
 //!
 //! ```text
 //! commit ──> active table ──full, or the interval has passed──> frozen table ──a thread──> engine
@@ -31,7 +32,7 @@ use table::{Change, Table};
 /// When the changes go to the engine.
 #[derive(Clone, Copy, Debug)]
 pub struct BufferLimits {
-    /// The memory of one table in bytes, about. A commit waits while two are full.
+    /// The approximate memory of one table in bytes. A commit waits while two are full.
     pub table_bytes: usize,
     /// How long a change stays in memory at most, while the engine keeps up.
     pub interval: Duration,

@@ -15,7 +15,7 @@ const OVERHEAD_BYTES: usize = 128;
 /// The most changes that a reader takes under one lock.
 const MAX_CHUNK: usize = 128;
 
-/// A short key lies in the tree's node, so that a search follows no pointer to compare it.
+/// A short key is inlined in the tree's node, so that a search follows no pointer to compare it.
 pub(super) type TableKey = SmallVec<[u8; 64]>;
 /// A key with its new value; `None` removes it.
 pub(super) type Change<S> = (TableKey, Option<S>);
@@ -75,7 +75,7 @@ impl<S> Table<S> {
 }
 
 impl<S: AsRef<[u8]> + Clone> Table<S> {
-    /// Adds a batch. Readers see all of it or nothing.
+    /// Adds a batch atomically.
     pub fn extend(&self, batch: Vec<Change<S>>) {
         let size = |(key, value): &Change<S>| {
             OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, |value| value.as_ref().len())

@@ -44,10 +44,10 @@ use walk::{Visitor, Walk};
 
 type Result<T> = std::result::Result<T, StoreError>;
 
-/// The number of shards, so that readers rarely wait for one another.
+/// The number of shards, so that readers rarely contend for a lock.
 const SHARDS: u64 = 16;
 /// Smaller caches have a single shard, because the parts would hold almost nothing.
-const LEAST_DIVIDED: u64 = 1 << 20;
+const MIN_SHARDED_BYTES: u64 = 1 << 20;
 
 /// Counts the lookups of keys.
 #[derive(Debug, Default)]
@@ -82,7 +82,7 @@ pub(crate) fn with_cache(
 
 impl CachedStore {
     pub fn new(engine: Arc<dyn VersionStore>, capacity: u64, lookups: Arc<Lookups>) -> Self {
-        let count = if capacity < LEAST_DIVIDED { 1 } else { SHARDS };
+        let count = if capacity < MIN_SHARDED_BYTES { 1 } else { SHARDS };
         let shards = (0..count).map(|_| Mutex::new(Shard::new(capacity / 2 / count)));
         Self {
             engine,
@@ -92,7 +92,7 @@ impl CachedStore {
         }
     }
 
-    /// Changes the capacity, and drops what exceeds it.
+    /// Changes the capacity, and evicts what exceeds it.
     pub fn resize(&self, capacity: u64) {
         for shard in &self.shards {
             lock(shard).resize(capacity / 2 / self.shards.len() as u64);

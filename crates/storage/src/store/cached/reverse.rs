@@ -41,9 +41,9 @@ impl ReverseWalk<'_, '_> {
     }
 
     fn pass_span(&mut self, span: &Span) -> Result<Passed> {
-        let place = |bound: &Key| span.rows.partition_point(|(key, _)| key < bound);
-        let end = self.rest.end.as_ref().map_or(span.rows.len(), place);
-        for (key, newest) in span.rows[place(&self.rest.start)..end].iter().rev() {
+        let index_of = |bound: &Key| span.rows.partition_point(|(key, _)| key < bound);
+        let end = self.rest.end.as_ref().map_or(span.rows.len(), index_of);
+        for (key, newest) in span.rows[index_of(&self.rest.start)..end].iter().rev() {
             if self.steps_left == 0 {
                 return Ok(Passed::Break(key.successor()));
             }

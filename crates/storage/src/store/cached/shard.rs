@@ -13,7 +13,7 @@ use quick_cache::unsync::{Cache, DefaultLifecycle};
 use crate::store::VersionWrite;
 
 /// The same hash in every process, so that simulations are reproducible. Clients that choose keys
-/// with equal hashes can slow down one shard.
+/// with colliding hashes can slow down one shard.
 type Hashing = BuildHasherDefault<DefaultHasher>;
 
 /// The newest version of a key; `None` if it has no version.

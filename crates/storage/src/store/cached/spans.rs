@@ -76,12 +76,12 @@ impl Span {
         };
         match self.rows.binary_search_by(|(key, _)| key.cmp(&write.key)) {
             // Streams progress independently: a newer version may have arrived first.
-            Ok(place) if self.rows[place].1.timestamp > write.timestamp => {}
-            Ok(place) => self.rows[place].1 = version,
+            Ok(index) if self.rows[index].1.timestamp > write.timestamp => {}
+            Ok(index) => self.rows[index].1 = version,
             Err(_) if is_broken(Rule::CacheSpans) => {}
-            Err(place) => {
+            Err(index) => {
                 self.rows.reserve_exact(1);
-                self.rows.insert(place, (write.key.as_ref().into(), version));
+                self.rows.insert(index, (write.key.as_ref().into(), version));
             }
         }
     }
@@ -97,7 +97,7 @@ pub(super) enum SpanLookup {
 
 struct Slot {
     span: Arc<Span>,
-    /// A scan has used it since the search for room last came by.
+    /// A scan has used it since the CLOCK hand last passed it.
     is_used: bool,
 }
 
@@ -108,7 +108,7 @@ pub(super) struct Spans {
     changes: u64,
     bytes: usize,
     capacity: usize,
-    /// Where the search for room continues (CLOCK).
+    /// Where eviction continues: the hand of the CLOCK algorithm.
     hand: Key,
 }
 
@@ -216,12 +216,12 @@ impl Spans {
             .slot_of(&keys.start)
             .map_or(&keys.start, |slot| &slot.span.keys.start)
             .clone();
-        let is_swept = |(_, version): &Row| version.value.is_none() && version.timestamp <= below;
+        let is_collected = |(_, version): &Row| version.value.is_none() && version.timestamp <= below;
         let outdated: Vec<Key> = self
             .slots
             .range(first..)
             .take_while(|(start, _)| keys.end.as_ref().is_none_or(|end| *start < end))
-            .filter(|(_, slot)| slot.span.rows.is_empty() || slot.span.rows.iter().any(is_swept))
+            .filter(|(_, slot)| slot.span.rows.is_empty() || slot.span.rows.iter().any(is_collected))
             .map(|(start, _)| start.clone())
             .collect();
         outdated.iter().for_each(|start| self.remove(start));

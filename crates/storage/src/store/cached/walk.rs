@@ -23,7 +23,7 @@ pub(super) struct Walk<'a, 'v> {
     pub visitor: Visitor<'a, 'v>,
 }
 
-/// Who gets the versions. Counting the owners of a cached row takes longer than reading it.
+/// Who gets the versions. Reference counting of a cached row takes longer than reading it.
 pub(super) enum Visitor<'a, 'v> {
     Owned(&'a mut Visit<'v>),
     Borrowed(&'a mut VisitVersion<'v>),
@@ -60,18 +60,18 @@ impl Walk<'_, '_> {
     }
 
     fn pass_span(&mut self, span: &Span) -> Result<Passed> {
-        let place = |bound: &Key| span.rows.partition_point(|(key, _)| key < bound);
+        let index_of = |bound: &Key| span.rows.partition_point(|(key, _)| key < bound);
         // A long scan passes whole spans, and a search would only wait for the memory.
         let first = match self.rest.start <= span.keys.start {
             true => 0,
-            false => place(&self.rest.start),
+            false => index_of(&self.rest.start),
         };
         let end = self
             .rest
             .end
             .as_ref()
             .filter(|end| span.keys.contains(end.as_ref()));
-        for (key, newest) in &span.rows[first..end.map_or(span.rows.len(), place)] {
+        for (key, newest) in &span.rows[first..end.map_or(span.rows.len(), index_of)] {
             if self.steps_left == 0 {
                 return Ok(Passed::Break(Some(key.clone())));
             }

@@ -1,4 +1,4 @@
-//! Builds a Bloom filter for each file that is often searched in vain.
+//! Builds a Bloom filter for each file in which lookups often miss.
 //!
 //! A filter costs a reading of its file. So a store that is only written builds none, and the
 //! oldest files, in which most searches succeed, get theirs only if missing keys are looked up.
@@ -17,13 +17,13 @@ use lsm_tree::{Table, TableId};
 use super::{FilterLimits, KeyHash};
 use crate::store::budget::Sharers;
 
-/// A filter then admits about one in a hundred of the keys that its file does not hold.
+/// Gives a false positive rate of about 1 %.
 const BITS_PER_RECORD: u64 = 10;
 const HASHES: u32 = 5;
 
 #[derive(Default)]
 struct FileState {
-    /// Searches in vain since the last attempt to build the filter.
+    /// Lookups that missed since the last attempt to build the filter.
     misses: AtomicU64,
     filter: OnceLock<BloomFilter>,
 }
@@ -130,7 +130,7 @@ fn bits_for(file: &Table) -> u64 {
     file.metadata.item_count.max(1) * BITS_PER_RECORD
 }
 
-/// Reads the file past fjall's cache.
+/// Reads the file, bypassing fjall's block cache.
 fn build(file: &Table) -> lsm_tree::Result<BloomFilter> {
     let bits = usize::try_from(bits_for(file)).map_err(io::Error::other)?;
     let mut filter = BloomFilter::with_num_bits(bits).hashes(HASHES);

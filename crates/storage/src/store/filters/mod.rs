@@ -1,4 +1,4 @@
-//! Looks for the versions of one key only in those files of fjall that may hold it.
+//! Bloom filters: looks for the versions of one key only in those files of fjall that may hold it.
 //!
 //! The versions of a key are a range. For a range fjall consults no Bloom filter, and reads a block
 //! of every level. So these filters hold keys without their timestamps. They are only in memory.
@@ -30,18 +30,18 @@ use unflushed::UnflushedKeys;
 pub(super) struct FilterLimits {
     /// The memory of all filters of files, in bytes.
     pub file_bytes: u64,
-    /// A file gets its filter after one search in vain for every this many of its records.
+    /// A file gets its filter after one missed lookup for every this many of its records.
     pub records_per_miss: u64,
     /// A filter of unflushed keys is full after this many records.
     pub unflushed_records: usize,
 }
 
 impl FilterLimits {
-    /// The limits beside a cache of blocks of this size.
+    /// The limits for a block cache of this size.
     pub fn beside(cache_bytes: u64) -> Self {
         Self {
             file_bytes: cache_bytes / 2,
-            // Searches in vain on a disk have then cost about as much as reading the whole file.
+            // Missed lookups on a disk have then cost about as much as reading the whole file.
             records_per_miss: 256,
             // Fewer than a memtable usually holds.
             unflushed_records: 100_000,
@@ -66,7 +66,7 @@ pub(super) struct KeyHash(u64);
 impl KeyHash {
     /// From the encoded key of a record. `None` for metadata.
     pub fn of(encoded: &[u8]) -> Option<Self> {
-        encoding::version_place(encoded).map(|(prefix, _)| Self::of_prefix(prefix))
+        encoding::split_version(encoded).map(|(prefix, _)| Self::of_prefix(prefix))
     }
 
     fn of_prefix(prefix: &[u8]) -> Self {
@@ -108,9 +108,9 @@ impl KeyFilters {
         let (Bound::Included(start), Bound::Included(end)) = (start, end) else {
             return None;
         };
-        let (prefix, _) = encoding::version_place(start)?;
+        let (prefix, _) = encoding::split_version(start)?;
         let key = KeyHash::of_prefix(prefix);
-        if encoding::version_place(end)?.0 != prefix || self.unflushed.may_hold(key, &self.tree) {
+        if encoding::split_version(end)?.0 != prefix || self.unflushed.may_hold(key, &self.tree) {
             return None;
         }
         // Only now: a key leaves the unflushed ones after its file has joined the tree.

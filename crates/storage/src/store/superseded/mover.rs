@@ -58,8 +58,8 @@ impl Mover {
 
     /// Whether the engine must leave out this record, because it is now in the run. Must be called
     /// for the records in order.
-    pub fn takes(&mut self, place: &[u8], value: &[u8]) -> io::Result<bool> {
-        let Some((prefix, timestamp)) = encoding::version_place(place) else {
+    pub fn takes(&mut self, encoded_key: &[u8], value: &[u8]) -> io::Result<bool> {
+        let Some((prefix, timestamp)) = encoding::split_version(encoded_key) else {
             return Ok(false);
         };
         let successor = self.successors.of(prefix, timestamp);
@@ -67,10 +67,12 @@ impl Mover {
             return Ok(false);
         };
         if self.writer.is_none() && self.may_move(timestamp) {
-            self.begin_if_due(place.len() + value.len())?;
+            self.begin_if_due(encoded_key.len() + value.len())?;
         }
         match (self.may_move(timestamp), &mut self.writer) {
-            (true, Some(writer)) => writer.add(place, value, timestamp..successor).map(|()| true),
+            (true, Some(writer)) => writer
+                .add(encoded_key, value, timestamp..successor)
+                .map(|()| true),
             _ => Ok(false),
         }
     }

@@ -132,7 +132,7 @@ fn blocks(index: &Bytes) -> Option<Vec<Block>> {
     Some(blocks)
 }
 
-/// Writes a run from records with rising keys.
+/// Writes a run from records with ascending keys.
 pub(super) struct RunWriter {
     file: BufWriter<File>,
     summary: Summary,

@@ -109,7 +109,7 @@ fn scans_are_cached_unless_a_write_overtakes_them() {
     assert_eq!(count(25), 1, "the engine is not asked again");
     cached.apply(&batch(&[("k", 30, None)])).unwrap();
     assert_eq!(count(35), 1);
-    sweep_all(&*cached, 35, 9);
+    collect_garbage(&*cached, 35, 9);
     assert_eq!(count(35), 0, "a collected tombstone leaves the cache too");
 }
 

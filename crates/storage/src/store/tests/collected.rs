@@ -1,6 +1,6 @@
-//! Kills a process while fjall's own threads compact beside garbage collection and the expiry of
-//! runs, and compares what is left with a model. Simulations run all this too, but one step at a
-//! time.
+//! Kills a process while fjall's own threads compact concurrently with garbage collection and the
+//! expiry of runs, and compares what is left with a model. Simulations run all this too, but one
+//! step at a time.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -68,7 +68,7 @@ fn collects_until_it_is_killed() {
     for lsn in first.. {
         store.apply(&entry(lsn)).unwrap();
         if lsn % 3 == 0 {
-            // fjall's threads write the table out, and compact when they see fit.
+            // fjall's threads flush the memtable, and compact when they see fit.
             store.rotate();
         }
         if lsn % 7 == 0 {

@@ -94,7 +94,7 @@ fn applies_until_it_is_killed() {
     for lsn in applied(&*store) + 1.. {
         store.apply(&entry(lsn)).unwrap();
         if lsn % 500 == 0 {
-            sweep_all(&*store, (lsn - 400) * WIDTH, 100);
+            collect_garbage(&*store, (lsn - 400) * WIDTH, 100);
         }
     }
 }
@@ -131,7 +131,7 @@ fn merges_until_it_is_killed() {
     for lsn in first.. {
         store.apply(&entry(lsn)).unwrap();
         if lsn % 8 == 0 {
-            store.merge();
+            store.compact_all();
         }
     }
 }
@@ -142,7 +142,7 @@ fn version_of_files(dir: &Path) -> Vec<u8> {
 }
 
 #[test]
-fn a_process_that_is_killed_in_a_merge_loses_no_superseded_version() {
+fn a_process_that_is_killed_in_a_compaction_loses_no_superseded_version() {
     let dir = tempfile::tempdir().unwrap();
     let files = || fs::read_dir(dir.path().join("fjall/superseded")).map_or(0, Iterator::count);
     for round in 0..12 {

@@ -144,7 +144,7 @@ fn filters_are_built_only_within_their_memory_and_after_enough_misses() {
 }
 
 #[test]
-fn a_search_outlasts_a_merge_and_the_filters_of_merged_files_go() {
+fn a_search_outlasts_a_compaction_and_the_filters_of_compacted_files_go() {
     let dir = tempfile::tempdir().unwrap();
     let mut tree = two_files(dir.path(), FilterLimits::eager());
     miss_until_built(&tree, 2);
@@ -219,7 +219,7 @@ enum Step {
     /// Writes out only the tables that wait.
     FlushSealed,
     Flush,
-    Merge,
+    Compact,
     Restart,
     /// New filters find whatever is in memory. fjall itself replays into full tables only from a
     /// log of 64 MiB.
@@ -235,7 +235,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => Just(Step::Seal),
         2 => Just(Step::FlushSealed),
         3 => Just(Step::Flush),
-        1 => Just(Step::Merge),
+        1 => Just(Step::Compact),
         1 => Just(Step::Restart),
         1 => Just(Step::ForgetFilters),
     ]
@@ -268,7 +268,7 @@ proptest! {
                 Step::Seal if inner.sealed_memtable_count() < 2 => drop(inner.rotate_memtable()),
                 Step::Seal | Step::FlushSealed => drop(inner.flush(&inner.get_flush_lock(), 0).unwrap()),
                 Step::Flush if inner.l0_run_count() < 9 => flush(&tree),
-                Step::Flush | Step::Merge => inner.major_compact(4_000, 0).unwrap(),
+                Step::Flush | Step::Compact => inner.major_compact(4_000, 0).unwrap(),
                 Step::Restart => {
                     drop((inner, tree));
                     tree = open(dir.path(), limits);

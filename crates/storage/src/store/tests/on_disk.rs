@@ -151,7 +151,7 @@ fn a_store_of_fjall_without_its_log_is_damaged() {
         store.apply(&batch(&[("a", timestamp, Some("1"))])).unwrap();
         store.flush().unwrap();
     }
-    store.merge();
+    store.compact_all();
     store.close();
     fs::remove_file(dir.path().join("fjall/0.jnl")).unwrap();
     let refused = open_fjall(dir.path()).map(|_| ()).unwrap_err();

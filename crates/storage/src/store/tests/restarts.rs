@@ -10,7 +10,7 @@ enum Step {
     Apply(usize),
     /// Collects the garbage below this fraction of the applied entries, in chunks of this many
     /// steps, but runs only the first few chunks.
-    Sweep {
+    CollectGarbage {
         below: prop::sample::Index,
         max_steps: usize,
         chunks: usize,
@@ -18,7 +18,7 @@ enum Step {
     /// Raises the horizon to this fraction of the applied entries.
     Expire(prop::sample::Index),
     /// Lets the engine compact its files, if it does that.
-    Merge,
+    Compact,
     Flush,
     /// Crashes. This many changes since the last flush survive.
     Crash {
@@ -30,9 +30,9 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => (1..8_usize).prop_map(Step::Apply),
         3 => (any::<prop::sample::Index>(), 1..6_usize, 1..8_usize)
-            .prop_map(|(below, max_steps, chunks)| Step::Sweep { below, max_steps, chunks }),
+            .prop_map(|(below, max_steps, chunks)| Step::CollectGarbage { below, max_steps, chunks }),
         2 => any::<prop::sample::Index>().prop_map(Step::Expire),
-        1 => Just(Step::Merge),
+        1 => Just(Step::Compact),
         1 => Just(Step::Flush),
         2 => (0..6_usize).prop_map(|kept| Step::Crash { kept }),
     ]
@@ -71,7 +71,7 @@ fn run_steps(store: &dyn VersionStore, act: impl Fn(&Step), log: &[(bool, bool)]
                 }
                 store.apply(&batch).unwrap();
             }
-            Step::Sweep {
+            Step::CollectGarbage {
                 below,
                 max_steps,
                 chunks,
@@ -93,7 +93,7 @@ fn run_steps(store: &dyn VersionStore, act: impl Fn(&Step), log: &[(bool, bool)]
                 store.expire(below).unwrap();
             }
             Step::Flush => store.flush().unwrap(),
-            Step::Merge | Step::Crash { .. } => act(step),
+            Step::Compact | Step::Crash { .. } => act(step),
         }
         let first = store.horizon().unwrap().max(timestamp(0));
         for at in (first.0..=timestamp(applied()).0).map(Timestamp) {
@@ -134,8 +134,8 @@ proptest! {
         run_steps(&cached, |_| {}, &log, &steps);
         let fjall = FjallStore::open(dir.path(), CACHE_BYTES).unwrap();
         let merge = |step: &Step| {
-            if matches!(step, Step::Merge) {
-                fjall.merge();
+            if matches!(step, Step::Compact) {
+                fjall.compact_all();
             }
         };
         run_steps(&fjall, merge, &log, &steps);

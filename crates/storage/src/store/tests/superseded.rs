@@ -57,7 +57,7 @@ fn in_engine(store: &FjallStore) -> Vec<Timestamp> {
     let all = store
         .tree
         .range(Bound::Unbounded, Bound::Unbounded, Direction::Forward);
-    all.filter_map(|record| Some(encoding::version_place(&record.unwrap().0)?.1))
+    all.filter_map(|record| Some(encoding::split_version(&record.unwrap().0)?.1))
         .collect()
 }
 
@@ -75,7 +75,7 @@ fn written(dir: &Path) -> (FjallStore, Model) {
     store.release(at(0), at(0)).unwrap();
     let model = one_busy_key();
     apply(&store, &model.versions);
-    store.merge();
+    store.compact_all();
     assert_eq!((format(&store), in_engine(&store).len()), (1, 14));
     apply(&store, &[]);
     assert_eq!(format(&store), 3, "the format comes before the first run");
@@ -90,7 +90,7 @@ fn check_from(store: &dyn VersionStore, model: &Model, ticks: std::ops::RangeInc
 fn the_engine_keeps_one_version_of_each_period_and_runs_go_with_the_horizon() {
     let dir = tempfile::tempdir().unwrap();
     let (store, model) = written(dir.path());
-    store.merge();
+    store.compact_all();
     assert_eq!(in_engine(&store), [at(14), at(11), at(5)]);
     check_from(&store, &model, 0..=15);
     let release = |ticks| store.release(at(ticks), at(20)).unwrap();
@@ -112,7 +112,7 @@ fn a_pinned_horizon_keeps_every_version_beyond_the_limit_of_runs() {
         let versions = [0, 1].map(|tick| write(0, period * TICKS_IN_A_PERIOD + tick));
         apply(&store, &versions);
         model.versions.extend(versions);
-        store.merge();
+        store.compact_all();
     }
     let last = 262 * TICKS_IN_A_PERIOD;
     assert_eq!(store.release(at(0), at(last)).unwrap(), at(0));
@@ -128,7 +128,7 @@ fn a_pinned_horizon_keeps_every_version_beyond_the_limit_of_runs() {
 fn a_thin_checkpoint_reads_no_run_that_its_horizon_hides() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = written(dir.path());
-    store.merge();
+    store.compact_all();
     let cached = CachedStore::new(Arc::new(store), 1 << 20, Arc::default());
     let store = HidingStore::new(Arc::new(cached)).unwrap();
     let count = |horizon| versions_for(&store, at(horizon), 2).len();
@@ -136,16 +136,16 @@ fn a_thin_checkpoint_reads_no_run_that_its_horizon_hides() {
 }
 
 #[test]
-fn a_run_does_not_revive_what_a_swept_tombstone_hid() {
+fn a_run_does_not_revive_what_a_collected_tombstone_hid() {
     let dir = tempfile::tempdir().unwrap();
     let (store, mut model) = written(dir.path());
     let mut versions = [1, 2, 8, 9].map(|ticks| write(1, ticks));
     versions[1].value = None;
     apply(&store, &versions);
     model.versions.extend(versions);
-    store.merge();
+    store.compact_all();
     let removable = store.release(at(7), at(14)).unwrap();
-    assert_eq!(sweep_all(&store, removable.0, 100).dropped, 1);
+    assert_eq!(collect_garbage(&store, removable.0, 100).dropped, 1);
     check_from(&store, &model, 7..=15);
     let oldest = all_versions(&store, 100).into_iter().map(|write| write.timestamp);
     assert_eq!(oldest.min(), Some(at(5)), "nor does a checkpoint");
@@ -172,18 +172,18 @@ fn a_store_with_few_superseded_versions_keeps_its_format() {
     store.release(at(0), at(0)).unwrap();
     for ticks in 1..=5 {
         apply(&store, &[write(0, ticks)]);
-        store.merge();
+        store.compact_all();
     }
     assert_eq!((format(&store), in_engine(&store).len()), (1, 5));
 }
 
 #[test]
-fn a_merge_whose_run_cannot_be_listed_loses_no_version() {
+fn a_compaction_whose_run_cannot_be_listed_loses_no_version() {
     let dir = tempfile::tempdir().unwrap();
     let (store, model) = written(dir.path());
     let obstacle = runs_dir(dir.path()).join("list.new");
     fs::create_dir(&obstacle).unwrap();
-    assert!(catch_unwind(AssertUnwindSafe(|| store.merge())).is_err());
+    assert!(catch_unwind(AssertUnwindSafe(|| store.compact_all())).is_err());
     check_from(&store, &model, 0..=15);
     store.close();
     fs::remove_dir(obstacle).unwrap();
@@ -211,7 +211,7 @@ fn a_missing_or_changed_file_is_damage() {
     for damage in damages {
         let dir = tempfile::tempdir().unwrap();
         let (store, _) = written(dir.path());
-        store.merge();
+        store.compact_all();
         store.close();
         damage(&runs_dir(dir.path()));
         let read = FjallStore::open_eager(dir.path()).and_then(|store| store.newest(&key(0).0, at(1)));
@@ -233,7 +233,7 @@ fn merges_after_a_restore_keep_the_new_journal(horizon: u64, restarts: bool, las
     };
     store.release(at(0), at(0)).unwrap();
     apply(&store, &[write(1, 1), write(1, 2)]);
-    store.merge();
+    store.compact_all();
     // fjall keeps removed records for an older reader.
     let reader = store
         .tree
@@ -264,7 +264,7 @@ fn merges_after_a_restore_keep_the_new_journal(horizon: u64, restarts: bool, las
     // No reader outlives a restart, so fjall's own compaction may not meet the removed record then.
     let mut merge = store.tree.merges().unwrap().begin();
     let drops = [4, 2].map(|ticks| merge.drops(&encoding::version(&key(0).0, at(ticks))));
-    store.merge();
+    store.compact_all();
     drop(reader);
     check_from(&store, &model, horizon..=6);
     assert_eq!(drops, [false, false]);
@@ -305,7 +305,7 @@ fn a_version_does_not_supersede_itself() {
 }
 
 #[test]
-fn an_unfinished_run_holds_back_sweeps_and_ends_with_a_restore() {
+fn an_unfinished_run_holds_back_gc_and_ends_with_a_restore() {
     let dir = tempfile::tempdir().unwrap();
     let runs = runs(dir.path());
     let [mut early, mut late] = [(); 2].map(|()| Mover::new(runs.clone()));
@@ -366,7 +366,7 @@ fn the_number_of_runs_is_bounded() {
 }
 
 #[test]
-fn reads_of_the_past_are_right_while_merges_move_their_versions() {
+fn reads_of_the_past_are_right_while_compactions_move_their_versions() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = written(dir.path());
     let applied = std::sync::atomic::AtomicU64::new(14);
@@ -376,7 +376,7 @@ fn reads_of_the_past_are_right_while_merges_move_their_versions() {
             for ticks in 15..=60 {
                 apply(&store, &[write(0, ticks)]);
                 applied.store(ticks, std::sync::atomic::Ordering::SeqCst);
-                store.merge();
+                store.compact_all();
             }
         });
         while !writer.is_finished() {
@@ -407,7 +407,7 @@ enum Step {
     Commit(BTreeMap<u8, bool>, Option<(u8, u8)>, bool),
     /// The journal delivers so many of the last versions again.
     Redeliver(usize),
-    Merge,
+    Compact,
     /// Moves the horizon to so many ticks ago, and collects garbage as retention does.
     Retain(u64),
     Restart,
@@ -422,7 +422,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         24 => commit.prop_map(|(writes, deletion, is_late)| Step::Commit(writes, deletion, is_late)),
         2 => (1..6_usize).prop_map(Step::Redeliver),
-        8 => Just(Step::Merge),
+        8 => Just(Step::Compact),
         6 => (0..9_u64).prop_map(Step::Retain),
         1 => Just(Step::Restart),
         1 => (0..3_u8).prop_map(Step::Restore),
@@ -543,7 +543,7 @@ proptest! {
                     let open = last.filter(|write| write.timestamp > at(world.horizon));
                     apply(&*world.engine, &open.cloned().collect::<Vec<_>>());
                 }
-                Step::Merge => world.engine.merge(),
+                Step::Compact => world.engine.compact_all(),
                 Step::Retain(back) => world.retain(*back),
                 Step::Restart => {
                     drop(world.engine);

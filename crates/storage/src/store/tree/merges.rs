@@ -1,4 +1,4 @@
-//! Decides which versions an engine leaves out when it compacts its files: those that no read can
+//! Decides which versions an engine's compaction drops: those that no read can
 //! see any more (R6). This needs no write, while garbage collection must read and delete each
 //! version.
 //!
@@ -18,13 +18,13 @@ use meridian_types::mutation::{Rule, is_broken};
 
 use crate::store::encoding;
 
-/// The horizon for all compactions of a store, and the number of versions that they left out.
+/// The horizon for all compactions of a store, and the number of versions that they dropped.
 /// Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct MergeHorizon(Arc<MergeState>);
+pub struct MergeHorizon(Arc<CompactionState>);
 
 #[derive(Debug, Default)]
-struct MergeState {
+struct CompactionState {
     horizon: AtomicU64,
     cleared: AtomicU64,
     dropped: AtomicU64,
@@ -32,7 +32,7 @@ struct MergeState {
 
 impl MergeHorizon {
     /// Raises the horizon for compactions that begin later. It must be durable already, because
-    /// versions that compactions leave out do not come back if a crash loses the last batches.
+    /// versions that compactions drop do not come back if a crash loses the last batches.
     pub(super) fn raise_horizon(&self, to: Timestamp) {
         self.0.horizon.fetch_max(to.0, Ordering::SeqCst);
     }
@@ -44,7 +44,7 @@ impl MergeHorizon {
         self.0.cleared.fetch_max(to.0, Ordering::SeqCst);
     }
 
-    /// The number of versions left out since the last call.
+    /// The number of versions dropped since the last call.
     pub(super) fn take_dropped(&self) -> u64 {
         self.0.dropped.swap(0, Ordering::Relaxed)
     }
@@ -74,10 +74,10 @@ pub struct Merge {
 }
 
 impl Merge {
-    /// Whether to leave out the record with this encoded key. Must be called for all records in
+    /// Whether to drop the record with this encoded key. Must be called for all records in
     /// order.
-    pub fn drops(&mut self, place: &[u8]) -> bool {
-        let Some((prefix, timestamp)) = encoding::version_place(place) else {
+    pub fn drops(&mut self, encoded_key: &[u8]) -> bool {
+        let Some((prefix, timestamp)) = encoding::split_version(encoded_key) else {
             return false;
         };
         if timestamp > self.horizon && !is_broken(Rule::MergeVisible) {
@@ -110,26 +110,26 @@ mod tests {
     use super::*;
 
     /// The version that a read sees.
-    fn newest(places: &BTreeSet<Vec<u8>>, key: &[u8], at: Timestamp) -> Option<Vec<u8>> {
+    fn newest(encoded_keys: &BTreeSet<Vec<u8>>, key: &[u8], at: Timestamp) -> Option<Vec<u8>> {
         let start = encoding::version(key, at);
         let end = encoding::version(key, Timestamp::ZERO);
-        places.range(start..=end).next().cloned()
+        encoded_keys.range(start..=end).next().cloned()
     }
 
     proptest! {
         /// Each compaction sees only some versions, and none changes the result of a read at or
         /// after the horizon.
         #[test]
-        fn merges_leave_out_only_invisible_versions(
+        fn compactions_leave_out_only_invisible_versions(
             versions in prop::collection::btree_set((0..3_u8, 1..20_u64), 1..40),
             merges in prop::collection::vec((0..20_u64, prop::collection::vec(any::<bool>(), 40)), 1..6),
         ) {
-            let mut places: BTreeSet<_> = versions
+            let mut encoded_keys: BTreeSet<_> = versions
                 .iter()
                 .map(|(key, timestamp)| encoding::version(&[*key], Timestamp(*timestamp)))
                 .collect();
-            places.insert(encoding::HORIZON_KEY.to_vec());
-            let all = places.clone();
+            encoded_keys.insert(encoding::HORIZON_KEY.to_vec());
+            let all = encoded_keys.clone();
             let state = MergeHorizon::default();
             let (mut horizon, mut dropped) = (0, 0);
             for (to, seen) in merges {
@@ -137,21 +137,21 @@ mod tests {
                 state.raise_horizon(Timestamp(horizon));
                 let mut merge = state.begin();
                 let mut seen = seen.iter();
-                places.retain(|place| !(*seen.next().unwrap_or(&true) && merge.drops(place)));
+                encoded_keys.retain(|encoded_key| !(*seen.next().unwrap_or(&true) && merge.drops(encoded_key)));
                 drop(merge);
                 dropped += state.take_dropped();
                 for at in (horizon..=20).map(Timestamp) {
                     for key in 0..3 {
-                        prop_assert_eq!(newest(&places, &[key], at), newest(&all, &[key], at));
+                        prop_assert_eq!(newest(&encoded_keys, &[key], at), newest(&all, &[key], at));
                     }
                 }
             }
-            prop_assert_eq!(dropped as usize, all.len() - places.len());
+            prop_assert_eq!(dropped as usize, all.len() - encoded_keys.len());
             let mut last = state.begin();
-            places.retain(|place| !last.drops(place));
+            encoded_keys.retain(|encoded_key| !last.drops(encoded_key));
             let old = |key| versions.range((key, 0)..=(key, horizon)).count();
             let hidden: usize = (0..3).map(|key| old(key).saturating_sub(1)).sum();
-            prop_assert_eq!(places.len(), all.len() - hidden, "a full compaction leaves no hidden version");
+            prop_assert_eq!(encoded_keys.len(), all.len() - hidden, "a full compaction leaves no hidden version");
         }
     }
 }

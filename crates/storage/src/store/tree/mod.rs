@@ -37,7 +37,8 @@ pub use merges::{Merge, MergeHorizon};
 
 pub(super) type Result<T> = std::result::Result<T, StoreError>;
 
-/// Longer values share the engine's memory. For short ones, a copy is cheaper than counting owners.
+/// Longer values share the engine's memory. For short ones, a copy is cheaper than reference
+/// counting.
 const COPIED_BYTES: usize = 256;
 
 /// A key and its value, or an error.
@@ -113,7 +114,7 @@ pub trait Tree: Sized + Send + Sync + 'static {
     /// never one before another.
     fn commit(&self, batch: Self::Batch) -> std::result::Result<(), Self::Error>;
 
-    /// Inserts records with rising keys, after all committed batches.
+    /// Bulk-loads records with ascending keys, after all committed batches.
     fn ingest(
         &self,
         records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
@@ -126,7 +127,7 @@ pub trait Tree: Sized + Send + Sync + 'static {
     /// Writes committed batches to disk.
     fn flush(&self) -> std::result::Result<(), Self::Error>;
 
-    /// Controls which versions the engine's compactions leave out. `None` if it has no such
+    /// Controls which versions the engine's compactions drop. `None` if it has no such
     /// compactions.
     fn merges(&self) -> Option<&MergeHorizon> {
         None
@@ -292,7 +293,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         self.put_progress(&mut batch, &applied.progress);
         if applied.progress.is_empty() && self.tree.merges().is_some() {
             // After a restart, the engine replays its log from the last batch that its files
-            // contain. If compactions left out a whole batch, that batch would return. So every
+            // contain. If compactions dropped a whole batch, that batch would return. So every
             // batch leaves at least one record that compactions keep.
             self.tree
                 .insert(&mut batch, encoding::BATCH_MARK_KEY, Vec::new().into());
@@ -332,7 +333,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         if range.is_empty() {
             return Ok((Swept::default(), None));
         }
-        self.sweep_chunk(range, below, horizon, max_steps)
+        self.collect_chunk(range, below, horizon, max_steps)
     }
 
     fn expire(&self, horizon: Timestamp) -> Result<Option<u64>> {

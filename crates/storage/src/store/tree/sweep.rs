@@ -9,7 +9,7 @@ use super::{Result, Tree, TreeStore};
 use crate::store::{SEEK_AFTER, Swept, encoding, newest_below_may_go};
 
 impl<T: Tree> TreeStore<T> {
-    pub(super) fn sweep_chunk(
+    pub(super) fn collect_chunk(
         &self,
         range: &KeyRange,
         below: Timestamp,
@@ -18,52 +18,52 @@ impl<T: Tree> TreeStore<T> {
     ) -> Result<(Swept, Option<Key>)> {
         let (start, end) = tree_bounds(range);
         let mut iter = self.range(Bound::Included(start), Bound::Excluded(end.clone()));
-        let mut sweep = SweepState::new();
+        let mut gc = GcState::new();
         let mut steps = 0;
         let mut resume = None;
         while let Some((encoded, value)) = self.ok(iter.next().transpose())? {
             steps += 1;
             let (prefix, timestamp) = self.split(encoded.as_ref())?;
-            if prefix != sweep.group.prefix {
-                sweep.finish_key();
+            if prefix != gc.group.prefix {
+                gc.finish_key();
                 if steps > max_steps {
                     resume = Some(self.key(prefix)?);
                     break;
                 }
-                sweep.group = KeyVersions::new(prefix);
+                gc.group = KeyVersions::new(prefix);
             } else if steps > 2 * max_steps.max(SEEK_AFTER) {
                 // The chunk ends within one key. Remove the older versions found so far, but keep
                 // the tombstone that hides them until the rest is gone.
-                sweep.hiding = None;
+                gc.hiding = None;
                 resume = Some(self.key(prefix)?);
                 break;
             }
             let is_tombstone = self.corrupt("a value", encoding::is_tombstone(value.as_ref()))?;
             if timestamp > below {
-                sweep.swept.aging += u64::from(is_tombstone || sweep.group.skipped > 0);
-                sweep.group.skipped += 1;
-                if sweep.group.skipped.is_multiple_of(SEEK_AFTER) {
+                gc.swept.aging += u64::from(is_tombstone || gc.group.skipped > 0);
+                gc.group.skipped += 1;
+                if gc.group.skipped.is_multiple_of(SEEK_AFTER) {
                     let from = Bound::Included(encoding::at(prefix, below));
                     iter = self.range(from, Bound::Excluded(end.clone()));
                 }
-            } else if sweep.group.done {
-                sweep.drops.push(encoded);
+            } else if gc.group.done {
+                gc.drops.push(encoded);
             } else {
-                sweep.group.done = true;
+                gc.group.done = true;
                 if newest_below_may_go(timestamp, is_tombstone, below) {
-                    sweep.hiding = Some(encoded);
+                    gc.hiding = Some(encoded);
                 } else {
                     // The version stays until a newer one is old enough to hide it from all reads.
-                    sweep.swept.aging += u64::from(sweep.group.skipped > 0);
+                    gc.swept.aging += u64::from(gc.group.skipped > 0);
                 }
             }
         }
         if resume.is_none() {
-            sweep.finish_key();
+            gc.finish_key();
         }
-        sweep.swept.dropped = sweep.drops.len() as u64;
-        self.drop_versions(sweep.drops, horizon)?;
-        Ok((sweep.swept, resume))
+        gc.swept.dropped = gc.drops.len() as u64;
+        self.drop_versions(gc.drops, horizon)?;
+        Ok((gc.swept, resume))
     }
 
     /// Removes the versions of these keys that are older than `before`.
@@ -123,7 +123,7 @@ impl<T: Tree> TreeStore<T> {
 }
 
 /// The state of a pass within one key.
-struct SweepState<S> {
+struct GcState<S> {
     group: KeyVersions,
     /// The newest version at or before `below`, if it is a tombstone. It is removed only together
     /// with everything that it hides.
@@ -132,7 +132,7 @@ struct SweepState<S> {
     swept: Swept,
 }
 
-impl<S> SweepState<S> {
+impl<S> GcState<S> {
     fn new() -> Self {
         Self {
             group: KeyVersions::default(),

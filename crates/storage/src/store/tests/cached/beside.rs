@@ -11,7 +11,7 @@ enum Turn {
     Apply(Vec<(u8, u64, Option<usize>)>),
     /// Applies the last batch again.
     Again,
-    Sweep {
+    CollectGarbage {
         back: u64,
         max_steps: usize,
         chunks: usize,
@@ -41,7 +41,7 @@ fn turn() -> impl Strategy<Value = Turn> {
         6 => writes.prop_map(Turn::Apply),
         1 => Just(Turn::Again),
         2 => (0..20_u64, 1..9_usize, 1..4_usize)
-            .prop_map(|(back, max_steps, chunks)| Turn::Sweep { back, max_steps, chunks }),
+            .prop_map(|(back, max_steps, chunks)| Turn::CollectGarbage { back, max_steps, chunks }),
         9 => (0..8_u8, 0..12_u64).prop_map(|(key, back)| Turn::Read { key, back }),
         9 => ((0..8_u8, 0..10_u8), 0..12_u64, 1..12_usize, 1..9_usize, way)
             .prop_map(|(keys, back, max_steps, limit, way)| Turn::Scan { keys, back, max_steps, limit, way }),
@@ -50,7 +50,7 @@ fn turn() -> impl Strategy<Value = Turn> {
 }
 
 /// A store with a cache, and one without.
-struct Beside {
+struct StorePair {
     cached: CachedStore,
     plain: MemoryStore,
     now: u64,
@@ -59,7 +59,7 @@ struct Beside {
     last: AppliedBatch,
 }
 
-impl Beside {
+impl StorePair {
     fn new(capacity: u64) -> Self {
         Self {
             cached: CachedStore::new(Arc::new(MemoryStore::new()), capacity, Arc::default()),
@@ -100,7 +100,7 @@ impl Beside {
                 self.last.versions.retain(|write| write.timestamp.0 > horizon);
                 self.both(|store| store.apply(&self.last).unwrap());
             }
-            Turn::Sweep {
+            Turn::CollectGarbage {
                 back,
                 max_steps,
                 chunks,
@@ -209,14 +209,14 @@ proptest! {
         capacity in prop::sample::select(vec![1_u64 << 10, 2 << 10, SMALL, 4 << 20]),
         turns in prop::collection::vec(turn(), 1..120),
     ) {
-        let mut beside = Beside::new(capacity);
+        let mut pair = StorePair::new(capacity);
         for turn in &turns {
-            beside.run(turn);
-            prop_assert!(beside.cached.bytes() <= capacity);
+            pair.run(turn);
+            prop_assert!(pair.cached.bytes() <= capacity);
         }
         for key in 0..8 {
-            beside.read(&[key], u64::MAX);
-            beside.read(&[key], beside.horizon);
+            pair.read(&[key], u64::MAX);
+            pair.read(&[key], pair.horizon);
         }
     }
 }

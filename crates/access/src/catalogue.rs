@@ -389,7 +389,7 @@ fn add_removal(record: &mut AccessRecord, extension: &Extension, name: String, n
     }
 }
 
-/// Users and roles share one space of names, because SQL grants to a name.
+/// Users and roles share one namespace, because SQL grants to a name.
 fn check_free(record: &AccessRecord, name: &str) -> KvResult<()> {
     let holder = if position(record, name).is_ok() {
         "user"
@@ -522,7 +522,7 @@ fn change_grant(record: &mut AccessRecord, grant: Grant, is_granted: bool) -> Kv
     }
 }
 
-/// Granting something twice changes nothing. Revoking something that was not granted is an error,
+/// Granting is idempotent. Revoking something that was not granted is an error,
 /// because a wider grant may still include it.
 fn change_list<T: PartialEq>(list: &mut Vec<T>, item: T, is_granted: bool, name: &str) -> KvResult<()> {
     let found = list.iter().position(|held| *held == item);

@@ -61,7 +61,7 @@ use token::Token;
 
 /// How long a token is valid. Clients get a new one before that.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(15 * 60);
-/// How many passwords are checked at once. Each takes a millisecond or two of processor time.
+/// How many passwords are checked concurrently. Each takes a millisecond or two of processor time.
 const PASSWORD_CHECKS: usize = 2;
 /// How many logins may wait for that. Further ones are refused.
 const MAX_WAITING_LOGINS: usize = 512;
@@ -270,7 +270,7 @@ impl Access {
         let checked = tokio::task::spawn_blocking(move || {
             // Held until the check has ended, even if the caller does not wait for it.
             let _permit = permit;
-            // An unknown user takes as long as a wrong password, so that names cannot be guessed.
+            // An unknown user takes as long as a wrong password, which prevents user enumeration.
             password::is_right(&password, &verifier)
         });
         let is_right = checked.await.unwrap_or(false);

@@ -17,7 +17,7 @@ use crate::catalogue::{Catalogue, NewKey, RECORD_KEY};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Changes are rare, so two rarely meet.
+/// Changes are rare, so two rarely conflict.
 const MAX_ATTEMPTS: u32 = 20;
 const TOKEN_KEY_BYTES: usize = 32;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use meridian_types::Timestamp;
 
-/// The pause after the second wrong password. Each further one doubles it.
+/// The backoff after the second wrong password. Each further one doubles it.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// After this time without a wrong password they are forgotten.

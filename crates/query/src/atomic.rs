@@ -95,7 +95,7 @@ pub(crate) struct Repeatable {
 
 /// The two bits of a key in the Bloom filter, each as the index of a word and a mask.
 fn bits(key: &[u8]) -> [(usize, u64); 2] {
-    // `DefaultHasher::new` has fixed keys, so a simulation repeats.
+    // `DefaultHasher::new` has fixed keys, so a simulation is deterministic.
     let mut hasher = DefaultHasher::new();
     hasher.write(key);
     let [a, b, c, d, ..] = hasher.finish().to_le_bytes();

@@ -46,7 +46,8 @@ pub(crate) enum Snapshot {
     Present,
     /// A timestamp in the past.
     At(Timestamp),
-    /// The newest snapshot that can be read without waiting, if it is at most this old.
+    /// Bounded staleness: the newest snapshot that can be read without waiting, if it is at most
+    /// this old.
     NotOlderThan(Duration),
 }
 
@@ -108,7 +109,7 @@ impl Options {
     }
 }
 
-/// A transaction waits until `min_start`, so a time beyond every deadline is refused at once.
+/// A transaction waits until `min_start`, so a time beyond every deadline is refused immediately.
 pub(crate) fn check_min_start(min_start: Timestamp, now: Timestamp) -> KvResult<()> {
     if min_start > now.saturating_add(limits::MAX_DEADLINE) {
         return Err(KvError::invalid(format!(

@@ -387,7 +387,7 @@ impl Processor {
 
 /// Where the numbers of attempts begin for one copy of a transaction: a hash below 2^31.
 fn first_number(node: &NodeName, start: Timestamp) -> u32 {
-    // `DefaultHasher::new` has fixed keys, so a simulation repeats.
+    // `DefaultHasher::new` has fixed keys, so a simulation is deterministic.
     let mut hasher = DefaultHasher::new();
     (&node.0, start.0).hash(&mut hasher);
     u32::try_from(hasher.finish() >> 33).unwrap_or_default()

@@ -37,7 +37,7 @@ pub struct Config {
     pub max_age_ms: u64,
     /// How often idle and old transactions are looked for, in milliseconds.
     pub reap_interval_ms: u64,
-    /// How many ended transactions are remembered, so that a repeated Commit gets the same answer.
+    /// How many ended transactions are remembered, so that Commit is idempotent.
     pub finished_transactions: usize,
     /// Most requests that wait to be sent to one storage node or adjudicator.
     pub queue_requests: usize,
@@ -47,14 +47,14 @@ pub struct Config {
     pub batch_bytes: usize,
     /// How long one storage node may take before another one is asked, in milliseconds.
     pub read_attempt_ms: u64,
-    /// At most this share of the reads is sent to a second storage node because the first is slow,
-    /// in percent. 0: none.
+    /// At most this share of the reads is hedged (sent to a second storage node because the first
+    /// is slow), in percent. 0: none.
     pub hedge_percent: u8,
     /// How long one adjudicator may take to answer a question about an outcome, in milliseconds.
     pub outcome_attempt_ms: u64,
-    /// First pause before a retry, in milliseconds. It doubles with each retry and has jitter.
+    /// Initial backoff before a retry, in milliseconds. It doubles with each retry and has jitter.
     pub retry_min_ms: u64,
-    /// Longest pause before a retry, in milliseconds.
+    /// Maximum backoff before a retry, in milliseconds.
     pub retry_max_ms: u64,
     /// Approximate size of one page of a scan, in bytes.
     pub page_bytes: usize,

@@ -1,4 +1,5 @@
-//! Reads some ranges of a scan from storage, page by page, and lays the own writes over them.
+//! Reads some ranges of a scan from storage, page by page, and overlays the transaction's own
+//! writes.
 //!
 //! Storage does not know the own writes, so it gets a program only for the keys up to the next one:
 //!
@@ -135,7 +136,7 @@ impl Cursor {
         !self.outputs.is_empty() || !self.rows.is_empty()
     }
 
-    /// Whether it may read on before what it has is returned.
+    /// Whether it may prefetch more before what it has is returned.
     pub(crate) fn has_room(&self, page_bytes: usize) -> bool {
         !self.read_all
             && self.rows.is_empty()

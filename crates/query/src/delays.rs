@@ -49,8 +49,8 @@ impl Delays {
         true
     }
 
-    /// Records a measured round trip. A shorter one replaces the known value at once. A longer one,
-    /// perhaps caused by a queue, raises it gradually.
+    /// Records a measured round trip. A shorter one replaces the known value immediately. A longer
+    /// one, perhaps caused by a queue, raises it gradually.
     pub(crate) fn note(&self, node: &NodeName, took: Duration) {
         if let Some(delay) = self.lock().get_mut(node) {
             let known = delay.round_trip;

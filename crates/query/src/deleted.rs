@@ -33,8 +33,8 @@ impl DeletedRanges {
                 ranges.push(other.clone());
             }
         }
-        let place = ranges.partition_point(|other| other.start < joined.start);
-        ranges.insert(place, joined);
+        let index = ranges.partition_point(|other| other.start < joined.start);
+        ranges.insert(index, joined);
         Self(Some(ranges.into()))
     }
 

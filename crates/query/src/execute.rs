@@ -301,12 +301,12 @@ fn check_answer(values: &[GetResponse], request: &ExecuteRequest) -> KvResult<()
         ANSWER_OVERHEAD
     };
     let bytes = (values.iter().map(field).sum::<usize>() + rest) as u64;
-    let most = request.max_answer_bytes;
-    if bytes <= most {
+    let limit = request.max_answer_bytes;
+    if bytes <= limit {
         return Ok(());
     }
     Err(KvError::invalid(format!(
-        "the answer would have {bytes} bytes, and the client accepts {most}; nothing was written. Read fewer keys in one call, or let the \
+        "the answer would have {bytes} bytes, and the client accepts {limit}; nothing was written. Read fewer keys in one call, or let the \
          gRPC client accept larger messages and set max_answer_bytes to that size"
     )))
 }

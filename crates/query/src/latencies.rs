@@ -14,7 +14,8 @@ const BOUNDS_US: [u64; 34] = [
     20_000, 25_000, 30_000, 40_000, 50_000, 60_000, 70_000, 85_000, 100_000, 150_000, 200_000, 300_000,
     500_000, 1_000_000, 2_000_000, 5_000_000, 10_000_000,
 ];
-/// One of so many reads is timed. A prime, so that it is seldom the same read of each transaction.
+/// One in this many reads is sampled. A prime, so that it is seldom the same read of each
+/// transaction.
 const SAMPLED: u64 = 7;
 
 /// A histogram of durations.

@@ -1,5 +1,5 @@
-//! Times to live and leases. Their records are reserved keys, and ordinary transactions change
-//! them. So they are as durable as the data, and conflicts decide every race:
+//! Times to live (TTL) and leases. Their records are reserved keys, and ordinary transactions
+//! change them. So they are as durable as the data, and conflicts decide every race:
 //!
 //! | transaction | checks | writes |
 //! |---|---|---|

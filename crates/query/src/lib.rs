@@ -76,7 +76,7 @@ use error::ROLE;
 use processor::Processor;
 use unary::KvService;
 
-/// Starts a query processor and returns at once.
+/// Starts a query processor and returns immediately.
 ///
 /// `committed`: which journal entries are committed. `storage`: the storage nodes of this region,
 /// until the range map lists the members; any that holds a key may be asked for it. After

@@ -1,7 +1,7 @@
 //! Passes requests for locks on to the owners of their ranges (R23).
 //!
-//! Nothing is kept between two requests. Locks and places in queues are at the owners, and the
-//! client repeats its request until it is done:
+//! The query processor is stateless between two requests. Locks and wait queues are at the owners,
+//! and the client repeats its request until it is done:
 //!
 //! ```text
 //! request ──> steps ──> owner 1: done ──> owner 2: waits for up to a second ──> WAITING
@@ -130,7 +130,7 @@ impl Processor {
         }
     }
 
-    /// Sends all ranges their parts at once, so that one without an owner does not delay the
+    /// Sends all ranges their parts concurrently, so that one without an owner does not delay the
     /// others.
     async fn tell_all(
         &self,

@@ -113,7 +113,7 @@ pub(crate) struct MuxLimits {
     pub(crate) batch_bytes: usize,
 }
 
-/// Calls to one node. Connects on first use, and reconnects after a break with growing pauses.
+/// Calls to one node. Connects on first use, and reconnects after a break with exponential backoff.
 pub(crate) struct Mux<P: Protocol> {
     transport: Transport,
     limits: MuxLimits,
@@ -277,7 +277,7 @@ impl<P: Protocol> Mux<P> {
     ) -> Result<P::Reply, CallError> {
         let connection = self.connection()?;
         if let Some(reply) = connection.shortcut.get().and_then(|shortcut| shortcut(&request)) {
-            // A caller that reads in a loop must still let other tasks run.
+            // A caller that reads in a loop must still yield to other tasks.
             tokio::task::consume_budget().await;
             return Ok(reply);
         }
@@ -379,7 +379,8 @@ impl<P: Protocol> Mux<P> {
         {
             let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
             state.connection = None;
-            // Reconnect soon if the connection worked, and with growing pauses if it never did.
+            // Reconnect soon if the connection worked, and with exponential backoff if it never
+            // did.
             if waiters.lock().answered {
                 state.backoff = None;
             }

@@ -135,7 +135,8 @@ impl Processor {
         meridian_rpc::members::follow(self.owners.map_changes(), replace).await
     }
 
-    /// Refuses an operation if too many are in progress, before any work is done for it.
+    /// Admission control: refuses an operation if too many are in progress, before any work is done
+    /// for it.
     pub(crate) fn admit(&self) -> KvResult<OwnedSemaphorePermit> {
         self.operations.clone().try_acquire_owned().map_err(|_| {
             self.figures.refused.fetch_add(1, Ordering::Relaxed);
@@ -283,9 +284,9 @@ impl Processor {
             return Err(KvError::ReadOnly);
         }
         // One more than the limit is enough to report the limit.
-        let most = meridian_types::limits::MAX_TXN_KEYS + 1;
+        let limit = meridian_types::limits::MAX_TXN_KEYS + 1;
         let spec = ScanSpec {
-            limit: Some(most as u64),
+            limit: Some(limit as u64),
             keys_only: true,
             ..spec
         };

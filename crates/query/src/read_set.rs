@@ -16,7 +16,7 @@ pub(crate) struct ReadSet {
     ranges: BTreeMap<Key, Option<Key>>,
     bytes: usize,
     /// Whether it takes in keys that were not read rather than reach its limits. That can cause
-    /// conflicts, but hides none.
+    /// false conflicts, but hides no real one.
     may_widen: bool,
 }
 

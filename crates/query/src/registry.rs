@@ -88,7 +88,7 @@ pub(crate) enum IdPurpose {
     Begin,
     /// `Execute`: if this is a repetition, the first request may commit at any moment.
     Execute,
-    /// An `Execute` without writes. A repetition does no harm, so it is forgotten when it ends.
+    /// An `Execute` without writes. It is idempotent, so it is forgotten when it ends.
     Read,
 }
 

@@ -30,7 +30,7 @@ impl Retry {
         }
     }
 
-    /// A series of growing pauses.
+    /// A new exponential backoff.
     pub(crate) fn backoff(&self) -> Backoff {
         Backoff {
             retry: self.clone(),
@@ -62,8 +62,8 @@ impl Backoff {
         self.retry.with_rng(|rng| self.delays.next(rng))
     }
 
-    /// Sleeps for the next pause, but at least `at_least`. Returns `false` at once if the deadline
-    /// would pass meanwhile.
+    /// Sleeps for the next pause, but at least `at_least`. Returns `false` immediately if the
+    /// deadline would pass meanwhile.
     pub(crate) async fn pause(&mut self, at_least: Duration, deadline: Instant) -> bool {
         let pause = self.next().max(at_least);
         if Instant::now() + pause >= deadline {

@@ -25,7 +25,7 @@ use crate::txn::{SnapshotRef, Txn};
 
 /// Estimated bytes of a row in a message besides its key and value.
 const ROW_OVERHEAD: usize = 16;
-/// How many storage nodes read for one scan besides the one whose rows come next.
+/// How many storage nodes prefetch for one scan besides the one whose rows come next.
 const MAX_AHEAD: usize = 7;
 
 /// The parameters of a scan.
@@ -43,7 +43,7 @@ pub(crate) struct ScanSpec {
     pub(crate) check_only: bool,
     /// The ranges after `range`, in ascending order.
     pub(crate) further: Vec<KeyRange>,
-    /// What storage may compute from the rows; empty: nothing.
+    /// The program that is pushed down to storage; empty: nothing.
     pub(crate) program: Bytes,
     /// How many rows the first page needs; 0: as many as fit.
     pub(crate) first_page_rows: u64,
@@ -103,7 +103,7 @@ impl ScanSpec {
         }
     }
 
-    /// Whether several storage nodes read at once, because the client wants all that they find.
+    /// Whether several storage nodes read in parallel, because the client wants all that they find.
     fn is_parallel(&self) -> bool {
         self.first_page_rows == 0 && !(self.program.is_empty() && self.further.is_empty())
     }
@@ -152,7 +152,7 @@ pub(crate) struct Scan {
     deleted: DeletedRanges,
     /// Reads the keys that are returned next.
     cursor: Cursor,
-    /// Read the keys of the following storage nodes meanwhile.
+    /// Prefetch the keys of the following storage nodes.
     ahead: VecDeque<Cursor>,
     /// The number of rows returned so far, or counted if `count_only`.
     handed_out: u64,

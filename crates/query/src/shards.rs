@@ -43,12 +43,12 @@ pub(crate) struct KeyGroup {
 /// The parts of the key space.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shards {
-    /// The borders between parts, in ascending order.
+    /// The boundaries between parts, in ascending order.
     borders: Vec<Key>,
 }
 
 impl Shards {
-    /// The parts between the borders of these replicas.
+    /// The parts between the boundaries of these replicas.
     pub(crate) fn new<'a>(replicas: impl Iterator<Item = &'a KeyRange> + Clone) -> Self {
         let starts = replicas.clone().map(|keys| &keys.start);
         let ends = replicas.filter_map(|keys| keys.end.as_ref());
@@ -125,7 +125,7 @@ impl Shards {
         part
     }
 
-    /// Cuts the range at every border.
+    /// Cuts the range at every boundary.
     pub(crate) fn cut(&self, keys: &KeyRange) -> Vec<KeyRange> {
         let mut parts = Vec::new();
         let mut rest = keys.clone();

@@ -149,7 +149,7 @@ impl StorageNodes {
         }
     }
 
-    /// Reads keys from all their parts at once. `None` if the routes have changed.
+    /// Reads keys from all their parts in parallel. `None` if the routes have changed.
     async fn get_parts(
         &self,
         routes: &Arc<Routes>,
@@ -180,7 +180,7 @@ impl StorageNodes {
         Ok(Some(values))
     }
 
-    /// Sends reads at once, each to the part of its key. `None` if the routes have changed.
+    /// Sends reads in parallel, each to the part of its key. `None` if the routes have changed.
     async fn read_parts(
         &self,
         routes: &Arc<Routes>,

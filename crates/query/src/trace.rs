@@ -42,8 +42,8 @@ impl Recorder {
     fn add(&self, began: Instant, mut hops: Vec<Hop>) {
         let mut recorded = self.lock();
         let is_commit = hops.first().is_some_and(|hop| hop.kind() == Kind::Commit);
-        let most = if is_commit { MAX_HOPS } else { MAX_READ_HOPS };
-        let room = most.saturating_sub(recorded.hops);
+        let limit = if is_commit { MAX_HOPS } else { MAX_READ_HOPS };
+        let room = limit.saturating_sub(recorded.hops);
         recorded.left_out += hops.len().saturating_sub(room) as u64;
         hops.truncate(room);
         recorded.hops += hops.len();

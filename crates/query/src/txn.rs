@@ -217,7 +217,7 @@ impl Txn {
         self.lock().has_turn = true;
     }
 
-    /// Whether its client should run it again at once.
+    /// Whether its client should run it again immediately.
     pub(crate) fn has_turn(&self) -> bool {
         self.lock().has_turn
     }
@@ -365,7 +365,7 @@ impl Txn {
         self.lock().held.another()
     }
 
-    /// Deletes all of these keys, or none.
+    /// Deletes these keys atomically.
     pub(crate) fn delete_all(&self, keys: Vec<Bytes>) -> KvResult<()> {
         keys.iter().try_for_each(|key| self.rights.write(key))?;
         self.change(|state| state.write_all(keys.into_iter().map(|key| (Key(compact(key)), None))))
@@ -406,7 +406,7 @@ impl Txn {
         }))
     }
 
-    /// Rolls the transaction back. Repeating this is not an error. Fails if the commit was
+    /// Rolls the transaction back. Idempotent. Fails if the commit was
     /// requested.
     pub(crate) fn rollback(&self) -> KvResult<()> {
         let phase = self.lock().phase;

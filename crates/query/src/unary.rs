@@ -1,4 +1,4 @@
-//! The single calls of the public interface.
+//! The unary calls of the public interface.
 
 use std::sync::Arc;
 
@@ -85,8 +85,8 @@ pub(crate) fn clear_range(txn: &Txn, request: ClearRangeRequest) -> KvResult<Cle
 }
 
 impl KvService {
-    /// Applies a write or a savepoint change at once. The answer contains the commit token as far
-    /// as it is known.
+    /// Applies a write or a savepoint change immediately. The answer contains the commit token as
+    /// far as it is known.
     fn change(
         &self,
         handle: &[u8],

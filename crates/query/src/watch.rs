@@ -4,7 +4,7 @@
 //! journal ─► one reader ─► recent commits ─► the calls whose keys they touch ─► their watches
 //!    └─────► a reader for the watches of one call that are behind ──────────────┘
 //! ```
-//! A call holds no queue, only a place in the recent commits. So a slow one delays nothing: it
+//! A call holds no queue, only a position in the recent commits. So a slow one delays nothing: it
 //! falls behind, and reads the journal itself until it has caught up.
 //!
 //! | module | purpose |

@@ -25,7 +25,7 @@ use crate::status::SafeTransport;
 use crate::version;
 use crate::{members, ranges};
 
-/// How many nodes are asked at the same time.
+/// How many nodes are asked concurrently.
 const CONCURRENCY: usize = 32;
 
 /// The services Admin and Joining.

@@ -168,7 +168,7 @@ impl Backends {
     }
 
     /// A random duration between one and two times `duration`, so that refused clients do not all
-    /// return at once.
+    /// retry simultaneously.
     pub(crate) fn jitter(&self, duration: Duration) -> Duration {
         let mut rng = self.rng.lock().unwrap_or_else(PoisonError::into_inner);
         duration.mul_f64(rng.random_range(1.0..=2.0))

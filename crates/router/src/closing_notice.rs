@@ -47,7 +47,7 @@ impl ClosingNotice {
     /// Records a piece of the answer that is passed on.
     pub(crate) fn observe(&mut self, data: &[u8]) {
         if self.frames.check(data).is_err() {
-            // The borders between messages are lost, so the notice can never be inserted.
+            // The boundaries between messages are lost, so the notice can never be inserted.
             self.phase = NoticePhase::Sent;
             self.next = Dormant::new(std::future::pending());
         }

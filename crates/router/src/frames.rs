@@ -1,4 +1,4 @@
-//! Finds the borders between gRPC messages in a byte stream, without decoding them.
+//! Finds the boundaries between gRPC messages in a byte stream, without decoding them.
 
 use meridian_rpc::KvError;
 use meridian_types::limits;
@@ -119,9 +119,9 @@ mod tests {
             let [a, b, c, d] = u32::try_from(length).unwrap().to_be_bytes();
             [0, a, b, c, d]
         };
-        let most = limits::MAX_MESSAGE_BYTES;
-        assert_eq!(length(head(most)), Ok(most));
-        assert_eq!(length(head(most + 1)), Err(InvalidMessage::TooLarge(most + 1)));
+        let limit = limits::MAX_MESSAGE_BYTES;
+        assert_eq!(length(head(limit)), Ok(limit));
+        assert_eq!(length(head(limit + 1)), Err(InvalidMessage::TooLarge(limit + 1)));
         assert_eq!(length([1, 0, 0, 0, 1]), Err(InvalidMessage::Compressed));
     }
 }

@@ -4,7 +4,8 @@
 //! status of journal nodes and adjudicators ──> policy: a few moves ──> owner of the meta stream
 //! ```
 //! The owners of the streams carry the moves out (R32). A change names the version of the map for
-//! which it was chosen, so routers need no election. Nothing runs before a journal node has joined.
+//! which it was chosen, so routers need no leader election. Nothing runs before a journal node has
+//! joined.
 
 mod policy;
 #[cfg(test)]

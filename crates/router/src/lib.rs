@@ -1,5 +1,6 @@
 //! The router: clients connect to it, and it forwards their calls to query processors without
-//! changing them. It limits how much is open at once, and drains when it stops.
+//! changing them. It limits concurrent calls and sessions (admission control), and drains when it
+//! stops.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -8,7 +9,7 @@
 //! | `peek` | finds the transaction handle in the first bytes of a request |
 //! | `call`, `upload`, `answer` | the two directions of a call, which end together |
 //! | `closing_notice` | asks the client of a session to open another one |
-//! | `frames` | finds the borders between messages |
+//! | `frames` | finds the boundaries between messages |
 //! | `status` | makes statuses of other nodes safe to read |
 //! | `backends` | tracks which query processors are ready |
 //! | `admin`, `ranges`, `figures` | the status of the cluster and the router, changes of ranges |
@@ -68,7 +69,7 @@ use router::Router;
 /// How long connections may take to close after all calls have ended.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Starts a router and returns at once.
+/// Starts a router and returns immediately.
 ///
 /// `queries`: the query processors that it may use. `nodes`: all nodes of the cluster. Both count
 /// until the range map lists the members. `map` also lists drained regions; a router in one sends

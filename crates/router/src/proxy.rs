@@ -151,7 +151,7 @@ impl Proxy {
         Ok(Answer::wrap(response, open, guards, notice, broken))
     }
 
-    /// Refuses a call before its body is read.
+    /// Admission control: refuses a call before its body is read.
     fn admit(&self, head: &RequestHead) -> KvResult<OwnedSemaphorePermit> {
         let router = &self.0;
         let kind = head.kind;
@@ -174,7 +174,7 @@ impl Proxy {
                 retry_after: retry_after(),
             });
         }
-        let (what, most, semaphore): (_, _, &Arc<Semaphore>) = if kind.is_lasting() {
+        let (what, limit, semaphore): (_, _, &Arc<Semaphore>) = if kind.is_lasting() {
             ("sessions", router.config.max_sessions, &router.sessions)
         } else {
             ("requests", router.config.max_requests, &router.requests)
@@ -185,13 +185,13 @@ impl Proxy {
         };
         let own = head.client.as_ref().map_or(0, Connection::calls);
         let free = semaphore.available_permits();
-        if free > 0 && !fair::leaves_room(most, free, own) {
+        if free > 0 && !fair::leaves_room(limit, free, own) {
             return Err(refused(format!(
                 "{own} calls are open on this connection, and this router reserves its remaining capacity for others"
             )));
         }
         let permit = semaphore.clone().try_acquire_owned();
-        permit.map_err(|_| refused(format!("{most} {what} are open, the limit of this router")))
+        permit.map_err(|_| refused(format!("{limit} {what} are open, the limit of this router")))
     }
 
     /// The status of a call that ended before its answer began.
@@ -207,8 +207,8 @@ impl Proxy {
         }
     }
 
-    /// Returns when the client has taken too long to send its request, so that it cannot occupy a
-    /// place forever.
+    /// Returns when the client has taken too long to send its request, so that it cannot hold a
+    /// permit forever.
     async fn request_timeout(&self, kind: CallKind, upload: &Upload) -> Status {
         if !kind.is_lasting() {
             tokio::time::sleep(Duration::from_millis(self.0.config.request_timeout_ms)).await;

@@ -7,12 +7,12 @@ use rand::Rng;
 /// A series of delays whose upper bound doubles each time, up to a maximum.
 ///
 /// Each delay is drawn at random below that bound, so that callers that failed together do not all
-/// come back together. The caller passes the random numbers, so a simulation can repeat a run.
+/// retry together. The caller passes the random numbers, so a simulation can repeat a run.
 #[derive(Clone, Debug)]
 pub struct Backoff {
     bound: Duration,
     max: Duration,
-    /// The least part of the bound that a delay takes.
+    /// The minimum fraction of the bound that a delay takes.
     least: f64,
 }
 

@@ -20,7 +20,7 @@ use crate::network::{Network, Transport};
 
 /// The most ranges with a stream. A connection carries a limited number of them.
 const MAX_STREAMS: usize = 256;
-/// For this long an unused stream keeps its place, and single calls replace one that has failed.
+/// For this long an unused stream keeps its slot, and unary calls replace one that has failed.
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
 /// The streams to owners.

@@ -25,8 +25,8 @@ struct DescriptorLimits {
 
 fn for_connections(limit: u64) -> usize {
     let left = (limit / 2).min(MAX_FOR_FILES);
-    usize::try_from(limit - left).map_or(Semaphore::MAX_PERMITS, |places| {
-        places.min(Semaphore::MAX_PERMITS)
+    usize::try_from(limit - left).map_or(Semaphore::MAX_PERMITS, |permits| {
+        permits.min(Semaphore::MAX_PERMITS)
     })
 }
 
@@ -36,8 +36,8 @@ pub(crate) struct DescriptorPermit(#[expect(dead_code, reason = "held")] OwnedSe
 impl DescriptorPermit {
     /// `None` while connections use all descriptors that they may have.
     pub(crate) fn try_take() -> Option<Self> {
-        let places = LIMITS.connections.clone();
-        places.try_acquire_owned().ok().map(Self)
+        let permits = LIMITS.connections.clone();
+        permits.try_acquire_owned().ok().map(Self)
     }
 }
 

@@ -17,7 +17,7 @@ use crate::network::Network;
 pub trait FaultPoints: Send + Sync + 'static {
     /// Called when a service reaches the named point. The service continues when the returned
     /// future is done.
-    fn reached(&self, place: &'static str) -> Option<BoxFuture<'static, ()>>;
+    fn reached(&self, point: &'static str) -> Option<BoxFuture<'static, ()>>;
 
     /// Whether the named fault, which the service causes itself, happens now.
     fn happens(&self, _fault: &'static str) -> bool {
@@ -64,11 +64,11 @@ impl Env {
     }
 
     /// Marks a fault point: see [`FaultPoints`]. Costs nothing on a real node.
-    pub async fn reached(&self, place: &'static str) {
+    pub async fn reached(&self, point: &'static str) {
         if let Some(wait) = self
             .fault_points
             .as_ref()
-            .and_then(|points| points.reached(place))
+            .and_then(|points| points.reached(point))
         {
             wait.await;
         }

@@ -67,7 +67,7 @@ pub enum KvError {
         /// The reason.
         why: String,
     },
-    /// Another transaction wrote a key after this one's snapshot.
+    /// A serialization failure: another transaction wrote a key after this one's snapshot.
     #[error("conflict on key {}: written at {with}, after this transaction's snapshot; run it again", ShortKey(.key))]
     Conflict {
         /// The key. A status holds only the beginning of a very long key.
@@ -98,7 +98,7 @@ pub enum KvError {
         /// The token to ask with.
         token: CommitToken,
     },
-    /// Refused because a limit is reached, before any work was done. Not applied.
+    /// Load shedding: refused because a limit is reached, before any work was done. Not applied.
     #[error("overloaded: {what}; try again in {retry_after:?}")]
     Overloaded {
         /// Which limit was reached.
@@ -319,9 +319,9 @@ impl KvError {
     }
 
     /// The fields that are sent besides the message so that the receiver can rebuild the error,
-    /// each at most `most` bytes long.
-    fn metadata(&self, most: usize) -> HashMap<String, String> {
-        let encode_key = |key| encode_key(key, most);
+    /// each at most `max_bytes` bytes long.
+    fn metadata(&self, max_bytes: usize) -> HashMap<String, String> {
+        let encode_key = |key| encode_key(key, max_bytes);
         let pairs: Vec<(&'static str, String)> = match self {
             Self::Invalid { what } | Self::Internal { what } => vec![("what", what.clone())],
             Self::LimitExceeded { limit, allowed, got } => {
@@ -368,21 +368,21 @@ impl KvError {
             let value = if name == "key" {
                 value
             } else {
-                shorten::text(&value, most).into_owned()
+                shorten::text(&value, max_bytes).into_owned()
             };
             (name.to_owned(), value)
         });
         shortened.collect()
     }
 
-    /// The error as a status with texts of at most `most` bytes.
-    fn status(&self, most: usize) -> Status {
+    /// The error as a status with texts of at most `max_bytes` bytes.
+    fn status(&self, max_bytes: usize) -> Status {
         let (code, reason) = self.code_and_reason();
-        let mut details = ErrorDetails::with_error_info(reason, DOMAIN, self.metadata(most));
+        let mut details = ErrorDetails::with_error_info(reason, DOMAIN, self.metadata(max_bytes));
         if let Some(delay) = self.retry_after() {
             details.set_retry_info(Some(delay));
         }
-        Status::with_error_details(code, shorten::text(&self.to_string(), most), details)
+        Status::with_error_details(code, shorten::text(&self.to_string(), max_bytes), details)
     }
 
     /// Rebuilds an error from its fields. `None` if the reason or its metadata is unknown.
@@ -483,13 +483,13 @@ impl From<KvError> for Status {
     /// Keeps the status small enough for every client, whatever the error quotes: a client would
     /// report a larger one as a different error, or not at all.
     fn from(error: KvError) -> Self {
-        let mut most = STATUS_TEXT_BYTES;
+        let mut max_bytes = STATUS_TEXT_BYTES;
         loop {
-            let status = error.status(most);
-            if most == 0 || wire_bytes(&status) <= MAX_STATUS_BYTES {
+            let status = error.status(max_bytes);
+            if max_bytes == 0 || wire_bytes(&status) <= MAX_STATUS_BYTES {
                 return status;
             }
-            most /= 2;
+            max_bytes /= 2;
         }
     }
 }
@@ -514,12 +514,12 @@ fn wire_bytes(status: &Status) -> usize {
 }
 
 /// Encodes a key as text, with `\xNN` for bytes that are not printable. Cuts a key that takes more
-/// than `most` bytes.
-fn encode_key(key: &Key, most: usize) -> String {
-    let mut text = String::with_capacity(key.0.len().min(most));
+/// than `max_bytes` bytes.
+fn encode_key(key: &Key, max_bytes: usize) -> String {
+    let mut text = String::with_capacity(key.0.len().min(max_bytes));
     for byte in key.0.iter() {
         let escaped = std::ascii::escape_default(*byte);
-        if text.len() + escaped.len() > most {
+        if text.len() + escaped.len() > max_bytes {
             break;
         }
         text.extend(escaped.map(char::from));

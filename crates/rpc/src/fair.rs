@@ -1,13 +1,13 @@
 //! Divides a shared limit among clients, so that no client can use all of it.
 
-/// Whether a client may hold `own` units while `free` of `most` are free. `own` includes the units
+/// Whether a client may hold `own` units while `free` of `limit` are free. `own` includes the units
 /// it asks for, and so does `free`.
 ///
 /// Any client may use the first three quarters. Of the last quarter, a client may hold as much as
 /// it leaves free: one greedy client leaves half of it, two leave a quarter, and a client that
 /// holds little is always served.
-pub fn leaves_room(most: usize, free: usize, own: usize) -> bool {
-    free > most / 4 || own <= free
+pub fn leaves_room(limit: usize, free: usize, own: usize) -> bool {
+    free > limit / 4 || own <= free
 }
 
 #[cfg(test)]
@@ -15,11 +15,11 @@ mod tests {
     use super::*;
 
     /// What each client gets if all take as much as they can, one after the other.
-    fn greedy(most: usize, clients: usize) -> Vec<usize> {
-        let mut free = most;
+    fn greedy(limit: usize, clients: usize) -> Vec<usize> {
+        let mut free = limit;
         let taken = |_| {
             let mut own = 0;
-            while free > 0 && leaves_room(most, free, own + 1) {
+            while free > 0 && leaves_room(limit, free, own + 1) {
                 own += 1;
                 free -= 1;
             }

@@ -1,5 +1,5 @@
-//! The predicates of a scan: tests of a row's value, compared byte by byte. Storage nodes evaluate
-//! them on stored rows, query processors on a transaction's own writes.
+//! The predicates of a scan: tests of a row's value, compared byte by byte. They are pushed down:
+//! storage nodes evaluate them on stored rows, query processors on a transaction's own writes.
 
 use meridian_types::limits;
 

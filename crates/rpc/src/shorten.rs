@@ -23,14 +23,14 @@ impl Display for ShortKey<'_> {
     }
 }
 
-/// Shortens a text to at most `most` bytes, if the note about the omission fits. Cuts the middle,
-/// because the beginning says what happened and the end what to do.
-pub fn text(text: &str, most: usize) -> Cow<'_, str> {
-    if text.len() <= most {
+/// Shortens a text to at most `max_bytes` bytes, if the note about the omission fits. Cuts the
+/// middle, because the beginning says what happened and the end what to do.
+pub fn text(text: &str, max_bytes: usize) -> Cow<'_, str> {
+    if text.len() <= max_bytes {
         return Cow::Borrowed(text);
     }
     let remark = format!(" ... ({} bytes in all) ... ", text.len());
-    let room = most.saturating_sub(remark.len());
+    let room = max_bytes.saturating_sub(remark.len());
     let is_boundary = |at: &usize| text.is_char_boundary(*at);
     let start = (0..=room / 2).rev().find(is_boundary).unwrap_or_default();
     let end = (text.len() - room / 2..=text.len()).find(is_boundary);
@@ -55,9 +55,9 @@ mod tests {
     fn long_texts_keep_their_beginning_and_end() {
         assert_eq!(text("short", 5), "short");
         let long = format!("it broke: {}; do this", "é".repeat(5_000));
-        for most in 60..200 {
-            let short = text(&long, most);
-            assert!(short.len() <= most, "{} > {most}", short.len());
+        for max_bytes in 60..200 {
+            let short = text(&long, max_bytes);
+            assert!(short.len() <= max_bytes, "{} > {max_bytes}", short.len());
             assert!(
                 short.starts_with("it broke") && short.ends_with("do this"),
                 "{short}"

@@ -59,7 +59,7 @@ impl Hop {
 struct Cursor {
     /// One that follows the part before it.
     sequential_us: u64,
-    /// One that runs beside its neighbours.
+    /// One that runs in parallel with its neighbours.
     parallel_us: u64,
 }
 

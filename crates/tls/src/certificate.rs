@@ -25,7 +25,7 @@ pub(crate) fn check(path: &Path, certificate: &CertificateDer<'_>) -> Result<(),
     }
 }
 
-/// Whether clients agree on the hash of the certificate that binds a login to its connection (RFC
+/// Whether clients agree on the hash of the certificate for channel binding (RFC
 /// 5929). It is that of the signature, which some signatures do not name.
 pub(crate) fn has_known_hash(certificate: &CertificateDer<'_>) -> bool {
     parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| {

@@ -94,7 +94,7 @@ impl NodeTls {
     }
 
     /// Like [`Self::accept`], for PostgreSQL's protocol. Also returns the certificate that the
-    /// client has seen, if it can bind its login to that.
+    /// client has seen, if it can use that for channel binding.
     pub async fn accept_postgres<T>(
         &self,
         io: T,

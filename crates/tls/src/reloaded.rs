@@ -1,4 +1,4 @@
-//! A value that is built from files, and built again after they have changed.
+//! A value that is built from files, and reloaded after they have changed.
 //!
 //! There is no background task: the files are looked at when the value is used, at most once a
 //! second. While they cannot be used, for example because only one of two was replaced yet, the

@@ -34,7 +34,7 @@ const CHECKS: [(VerifyCheck, &str); 3] = [
     (VerifyCheck::Storage, "storage"),
     (VerifyCheck::Sql, "sql"),
 ];
-/// The most calls of a router at the same time.
+/// The limit on concurrent calls of a router.
 const MAX_CALLS: usize = 4;
 /// How often a call shows that it is alive, and looks whether its caller may still make it.
 const HEARTBEAT: Duration = Duration::from_secs(2);

@@ -6,7 +6,7 @@
 //!    │  └──> refused: the participant informs the home, which refuses the attempt
 //!    └──────────┘
 //! ```
-//! A repeated prepare gets the same answer, so it may be sent again whenever the last one was not
+//! A prepare is idempotent, so it may be sent again whenever the last one was not
 //! answered.
 
 use std::collections::BTreeMap;

@@ -13,7 +13,7 @@ use crate::processor::Processor;
 /// The result of an attempt.
 pub(super) enum Verdict {
     Committed(Timestamp),
-    /// It never commits. Another attempt may follow at once.
+    /// It never commits. Another attempt may follow immediately.
     Aborted,
     /// It never commits. Another attempt may follow after a pause, because the owner has not
     /// changed.

@@ -1,7 +1,8 @@
 //! Deletes keys and ends leases whose time is over.
 //!
-//! Every query processor does this, without an election. Of two that decide about the same entry,
-//! one loses a conflict; so does one whose key was written, or whose lease was renewed, meanwhile.
+//! Every query processor does this, without leader election. Of two that decide about the same
+//! entry, one loses a conflict; so does one whose key was written, or whose lease was renewed,
+//! meanwhile.
 //!
 //! ```text
 //! idle ── its queue has entries, or this node adds one ──> active: reads the entries that are due

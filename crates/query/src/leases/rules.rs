@@ -41,13 +41,13 @@ pub(super) fn check_expiring(key: &[u8]) -> KvResult<()> {
 }
 
 /// Refuses a time to live outside of the limits.
-pub(super) fn check_ttl(ttl_ms: u64, least: Duration) -> KvResult<Duration> {
-    let (least, most) = (millis(least), millis(limits::MAX_TTL));
-    if (least..=most).contains(&ttl_ms) {
+pub(super) fn check_ttl(ttl_ms: u64, min: Duration) -> KvResult<Duration> {
+    let (min, max) = (millis(min), millis(limits::MAX_TTL));
+    if (min..=max).contains(&ttl_ms) {
         return Ok(Duration::from_millis(ttl_ms));
     }
     Err(KvError::invalid(format!(
-        "the time to live is {ttl_ms} ms: choose one from {least} to {most} ms"
+        "the time to live is {ttl_ms} ms: choose one from {min} to {max} ms"
     )))
 }
 
@@ -105,7 +105,7 @@ pub(super) fn set_ttl(key: &Key, ttl: Duration, now: Timestamp) -> Writes {
 
 /// When the reaper looks at a key first. A blind write cannot remove the entry of the one before
 /// it, so long times are rounded down until the writes of half of one share an entry. Each key is
-/// rounded to other moments, or all would be due at once.
+/// rounded to other moments, or all would be due simultaneously.
 fn first_look(key: &Key, ttl: Duration, now: Timestamp) -> Timestamp {
     let end = now.saturating_add(ttl);
     if ttl <= SHORT_TTL {

@@ -1,4 +1,4 @@
-//! Decides from listings of all waits whether a session gives up to end a deadlock.
+//! Deadlock detection: decides from listings of all waits whether a session is the victim.
 //!
 //! Each waiter decides only for itself, and gives up if it is the last member of a cycle that began
 //! to wait. The others come to the same order from their own listings, and go on waiting.
@@ -75,7 +75,8 @@ pub(super) fn cycle_ended_by(session: u64, waits: &[LockEntry]) -> Option<Vec<u6
 }
 
 /// The waits and edges of `second` that were in `first` already. Ranges are listed at different
-/// moments, so one listing can show a cycle that never existed. These all existed between the two.
+/// moments, so one listing can show a phantom deadlock: a cycle that never existed. These all
+/// existed between the two.
 pub(super) fn lasting(first: &[LockEntry], mut second: Vec<LockEntry>) -> Vec<LockEntry> {
     let name = |wait: &LockEntry| {
         let locker = wait.locker.map(|locker| (locker.session, locker.scope));
@@ -110,7 +111,7 @@ mod tests {
         }
     }
 
-    /// The cycles of all sessions that give up.
+    /// The cycles of all victims.
     fn given_up(waits: &[LockEntry]) -> Vec<Vec<u64>> {
         (1..=5)
             .filter_map(|session| cycle_ended_by(session, waits))

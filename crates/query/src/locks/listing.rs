@@ -58,7 +58,7 @@ impl Processor {
         Ok(response)
     }
 
-    /// If the request has to give up to end a deadlock, leaves its queues and returns the cycle.
+    /// If the request is the victim of a deadlock, leaves its queues and returns the cycle.
     pub(super) async fn leave_deadlock(&self, request: &LockRequest, deadline: Instant) -> Option<Vec<u64>> {
         let locker = request.locker?;
         let first = self.recent_waits().await;

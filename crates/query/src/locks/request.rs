@@ -10,7 +10,7 @@ use meridian_types::{Key, KeyRange, LockMode, RangeMap, StreamId, is_table_key, 
 
 use crate::buffer::{check_bound, check_key};
 
-/// Whether a request with this action takes a place in queues.
+/// Whether a request with this action joins wait queues.
 pub(crate) fn is_wait(action: Action) -> bool {
     matches!(
         action,

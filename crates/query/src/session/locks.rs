@@ -46,7 +46,8 @@ impl Session {
             Some((in_session, self.processor.admit_wait()?))
         });
         let wait_permits = wait_permits.flatten();
-        // Like commits, renewals and releases are never refused for load: others would wait longer.
+        // Like commits, renewals and releases are exempt from admission control: others would wait
+        // longer.
         let permit = (takes && wait_permits.is_none()).then(|| self.processor.admit());
         let permit = permit.transpose()?;
         calls

@@ -143,8 +143,8 @@ impl Session {
         let client = self.client.clone();
         Ok(Box::pin(async move {
             // Clients that use sessions must accept the largest messages.
-            let most = limits::MAX_MESSAGE_BYTES as u64;
-            let executed = op.processor().execute(request, &client, most, deadline).await;
+            let limit = limits::MAX_MESSAGE_BYTES as u64;
+            let executed = op.processor().execute(request, &client, limit, deadline).await;
             op.finish(CompletedKind::Final, executed.map(Reply::Executed))
                 .await
         }))
@@ -171,8 +171,8 @@ impl Session {
     }
 
     fn begin(&mut self, id: u64, number: u64, request: BeginRequest) {
-        let most = self.processor.config.session_transactions;
-        if self.table.len() >= most {
+        let limit = self.processor.config.session_transactions;
+        if self.table.len() >= limit {
             self.table.forget_ended();
         }
         let refused = if number == 0 {
@@ -181,8 +181,8 @@ impl Session {
             Some(KvError::invalid(format!(
                 "transaction number {number} is in use in this session"
             )))
-        } else if self.table.len() >= most {
-            let what = format!("{most} transactions are open in this session, its limit");
+        } else if self.table.len() >= limit {
+            let what = format!("{limit} transactions are open in this session, its limit");
             Some(KvError::overloaded(what, std::time::Duration::from_millis(100)))
         } else {
             None
@@ -418,7 +418,7 @@ impl Session {
             self.scans.remove(&next.scan);
             return;
         }
-        let most = self.processor.config.session_operations;
+        let limit = self.processor.config.session_operations;
         let Some(slot) = self.scans.get_mut(&next.scan) else {
             // The scan has ended with an error or its last page, so the request came too late.
             tracing::trace!(
@@ -433,7 +433,7 @@ impl Session {
                 let number = slot.txn;
                 self.read_page(next.scan, number, Box::new(scan), deadline_in_ms(timeout_ms));
             }
-            None if slot.wanted.len() < most => slot.wanted.push_back(timeout_ms),
+            None if slot.wanted.len() < limit => slot.wanted.push_back(timeout_ms),
             None => {
                 self.scans.remove(&next.scan);
                 let error = KvError::overloaded(
@@ -445,7 +445,7 @@ impl Session {
         }
     }
 
-    /// Keeps a scan for its next page, or reads that page at once if it was already requested.
+    /// Keeps a scan for its next page, or reads that page immediately if it was already requested.
     pub(super) fn finish_page(&mut self, number: u64, kind: CompletedKind) {
         let CompletedKind::Page(id, rest) = kind else {
             return;

@@ -83,7 +83,7 @@ impl Output {
         Self { queue, processor }
     }
 
-    /// Sends a reply at once if it can. Otherwise the result must be awaited.
+    /// Sends a reply immediately if it can. Otherwise the result must be awaited.
     pub(super) fn send(&self, queued: Queued) -> Sending {
         self.queue.send(queued)
     }

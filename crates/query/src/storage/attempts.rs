@@ -34,7 +34,7 @@ pub(super) struct Context<'a> {
     pub deadline: Instant,
     /// The traced operation that the read belongs to.
     pub span: &'a Span,
-    /// Whether other reads of that operation run at the same time.
+    /// Whether other reads of that operation run concurrently.
     pub beside: bool,
 }
 
@@ -51,7 +51,7 @@ struct Request<'a> {
 #[derive(Clone, Copy)]
 struct Order<'a> {
     holders: &'a Holders,
-    /// The place of the first node that is not avoided.
+    /// The index of the first node that is not avoided.
     first: usize,
 }
 
@@ -66,17 +66,17 @@ impl<'a> Order<'a> {
         self.holders.near.len() + self.holders.far.len()
     }
 
-    fn nth(self, place: usize) -> &'a Arc<Node> {
+    fn nth(self, index: usize) -> &'a Arc<Node> {
         let Holders { near, far } = self.holders;
-        match place.checked_sub(near.len()) {
-            None => &near[(self.first + place) % near.len()],
-            Some(place) => &far[place],
+        match index.checked_sub(near.len()) {
+            None => &near[(self.first + index) % near.len()],
+            Some(index) => &far[index],
         }
     }
 
     /// The node for a hedge. Another region is too far.
     fn second(self) -> Option<&'a Arc<Node>> {
-        let mut others = (1..self.holders.near.len()).map(|place| self.nth(place));
+        let mut others = (1..self.holders.near.len()).map(|index| self.nth(index));
         others.find(|node| !node.is_avoided())
     }
 }
@@ -99,14 +99,14 @@ impl StorageNodes {
         let mut backoff = self.retry.backoff();
         let mut attempt = 0;
         loop {
-            let (round, place) = (attempt / order.count(), attempt % order.count());
+            let (round, index) = (attempt / order.count(), attempt % order.count());
             let until = self.end_of_attempt(routes, order, round, deadline);
             let request = Request { read, context, until };
             let second = order.second().filter(|_| attempt == 0);
             attempt += 1;
-            let last = match self.ask_hedged(order.nth(place), second, request).await {
+            let last = match self.ask_hedged(order.nth(index), second, request).await {
                 Ok(answer) => {
-                    (0..place.min(near.len())).for_each(|failed| order.nth(failed).avoid());
+                    (0..index.min(near.len())).for_each(|failed| order.nth(failed).avoid());
                     return Ok(Some(answer));
                 }
                 // This node may have missed a pin that another one keeps.
@@ -115,8 +115,8 @@ impl StorageNodes {
                 Err(error) => return Err(error),
             };
             // Repeated requests would only prolong the overload.
-            let is_shed = matches!(last, KvError::Overloaded { .. }) && place + 1 >= near.len();
-            if is_shed || (place + 1 == order.count() && !backoff.pause(Duration::ZERO, deadline).await) {
+            let is_shed = matches!(last, KvError::Overloaded { .. }) && index + 1 >= near.len();
+            if is_shed || (index + 1 == order.count() && !backoff.pause(Duration::ZERO, deadline).await) {
                 return Err(last);
             }
             if !Arc::ptr_eq(routes, &self.routes()) {

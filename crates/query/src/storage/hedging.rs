@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Below this, a hedge would hardly gain the time that it costs.
-const LEAST_THRESHOLD_US: u64 = 5_000;
+const MIN_THRESHOLD_US: u64 = 5_000;
 const HIGHEST_THRESHOLD_US: u64 = 1_000_000;
-/// A slow read raises the threshold by one part in this many.
+/// A slow read raises the threshold by 1/`STEP` of its value.
 const STEP: u64 = 8;
 /// The budget counts in hundredths of a hedge.
 const HEDGE: u64 = 100;
@@ -24,7 +24,7 @@ pub(super) enum Kind {
     Page,
 }
 
-/// The state of one query processor. Of updates at the same moment, one of a threshold may be lost.
+/// The state of one query processor. One of two concurrent updates of a threshold may be lost.
 pub(super) struct Hedging {
     percent: u64,
     /// By [`Kind`].
@@ -39,7 +39,7 @@ impl Hedging {
     pub fn new(percent: u8) -> Self {
         Self {
             percent: percent.min(100).into(),
-            thresholds_us: [LEAST_THRESHOLD_US; 2].map(AtomicU64::new),
+            thresholds_us: [MIN_THRESHOLD_US; 2].map(AtomicU64::new),
             budget: AtomicU64::new(0),
             won: AtomicU64::new(0),
             lost: AtomicU64::new(0),
@@ -61,7 +61,7 @@ impl Hedging {
             true => before + before / STEP,
             false => before - before / STEP * self.percent / (200 - self.percent),
         };
-        let after = after.clamp(LEAST_THRESHOLD_US, HIGHEST_THRESHOLD_US);
+        let after = after.clamp(MIN_THRESHOLD_US, HIGHEST_THRESHOLD_US);
         // While all reads are fast, threads only read this memory.
         if after != before {
             threshold.store(after, Relaxed);

@@ -155,14 +155,15 @@ impl Routes {
         preference: &Preference,
     ) -> Self {
         let (is_placed, far) = (far.is_some(), far.unwrap_or_default());
-        // The borders of other regions would cut scans for nothing, unless this one lacks keys.
+        // The shard boundaries of other regions would cut scans for nothing, unless this one lacks
+        // keys.
         let lacks_keys = KeyRange::all()
             .first_outside(near.iter().map(|node| &node.keys).collect())
             .is_some();
         let bordering = near.iter().chain(far.iter().filter(|_| lacks_keys));
         let shards = Shards::new(bordering.map(|node| &node.keys));
         let mut holders = vec![Holders::default(); shards.count()];
-        for (place, replica) in near.iter().chain(far).enumerate() {
+        for (index, replica) in near.iter().chain(far).enumerate() {
             let Some(node) = nodes.get(&replica.name) else {
                 continue;
             };
@@ -171,7 +172,7 @@ impl Routes {
                 false => shards.parts_within(&replica.keys),
             };
             for part in holders.get_mut(parts).unwrap_or_default() {
-                let list = if place < near.len() {
+                let list = if index < near.len() {
                     &mut part.near
                 } else {
                     &mut part.far

@@ -47,7 +47,7 @@ impl Txn {
             return Ok(*start);
         }
         let asked = Instant::now();
-        let start = match self.start_at_once(snapshot, processor) {
+        let start = match self.try_start_now(snapshot, processor) {
             Some(start) => Ok(start),
             // Boxed because few transactions need it.
             None => Box::pin(self.wait_for_start(snapshot, processor, &keys(), deadline)).await,
@@ -57,7 +57,7 @@ impl Txn {
     }
 
     /// Fixes the snapshot at the present, unless that needs a wait or another caller is earlier.
-    fn start_at_once(&self, snapshot: &SnapshotRef, processor: &Processor) -> Option<Timestamp> {
+    fn try_start_now(&self, snapshot: &SnapshotRef, processor: &Processor) -> Option<Timestamp> {
         let now = present(processor);
         let is_possible = self.options.snapshot == Snapshot::Present
             && now >= snapshot.min_start

@@ -37,7 +37,7 @@ const MAX_PROGRESS_MS: u64 = 1_000;
 const MAX_TICK: Duration = Duration::from_millis(MAX_PROGRESS_MS);
 /// A position further in the future is a mistake, which would make the watch skip commits.
 const MAX_AHEAD: Duration = Duration::from_secs(60);
-/// Two messages wait for the client, and one place is kept for the final error.
+/// Two messages wait for the client, and one slot is reserved for the final error.
 const QUEUE: usize = 3;
 
 /// Starts to serve a call.

@@ -71,8 +71,8 @@ async fn writes_are_not_committed_when_their_client_cannot_receive_the_answer() 
         ..ExecuteRequest::default()
     };
     let mut client = cluster.client();
-    for (reads, most) in [(4, 0), (5, 0), (5, 5 << 20)] {
-        let refused = execute(&mut client, request(reads, most)).await.unwrap_err();
+    for (reads, max_bytes) in [(4, 0), (5, 0), (5, 5 << 20)] {
+        let refused = execute(&mut client, request(reads, max_bytes)).await.unwrap_err();
         let KvError::Invalid { what } = &refused else {
             panic!("{refused}");
         };
@@ -82,9 +82,9 @@ async fn writes_are_not_committed_when_their_client_cannot_receive_the_answer() 
     }
     // The message suggests reading fewer keys or accepting a larger message. Both work.
     execute(&mut client, request(3, 0)).await.unwrap();
-    let most = 6 << 20;
-    let mut client = client.max_decoding_message_size(most);
-    let executed = execute(&mut client, request(5, most as u64)).await.unwrap();
+    let max_bytes = 6 << 20;
+    let mut client = client.max_decoding_message_size(max_bytes);
+    let executed = execute(&mut client, request(5, max_bytes as u64)).await.unwrap();
     assert_eq!(executed.values.len(), 5);
     let told = outcome(&mut client, executed.token.unwrap()).await.unwrap();
     assert_eq!(told.commit_timestamp, executed.commit_timestamp);

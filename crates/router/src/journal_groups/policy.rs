@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_types::{GroupChange, GroupId, JournalShape, Member, NodeName, RangeMap, Role, StreamId};
 
 /// Each move copies a stream's log.
-const MOST_MOVES: usize = 4;
+const MAX_MOVES: usize = 4;
 /// With fewer commits per second in the whole cluster, all ranges weigh the same.
-const LEAST_LOAD: u64 = 100;
+const MIN_LOAD: u64 = 100;
 /// Loads vary, so a group that is lighter by less than this part counts as equal.
 const TOLERANCE: u64 = 8;
 
@@ -60,7 +60,7 @@ pub(super) fn plan(map: &RangeMap, survey: &Survey) -> Vec<GroupChange> {
     let load = |stream: &StreamId| survey.loads.get(stream).copied().unwrap_or_default();
     let ranges = || map.entries.iter().map(|entry| entry.stream);
     let total: u64 = ranges().map(|stream| load(&stream)).sum();
-    let is_loaded = total >= LEAST_LOAD;
+    let is_loaded = total >= MIN_LOAD;
     // An idle range counts a little, since it may be the next busy one.
     let least = total / (4 * map.entries.len().max(1) as u64) + 1;
     let weight = |stream| (stream, if is_loaded { least + load(&stream) } else { 1 });
@@ -196,7 +196,7 @@ impl Plan<'_> {
     /// Moves ranges to the lightest target, and other streams to where most of their voters stay.
     fn replace(&mut self, misplaced: &[StreamId]) {
         let journal = &self.map.journal;
-        let mut room = MOST_MOVES.saturating_sub(journal.moves.len());
+        let mut room = MAX_MOVES.saturating_sub(journal.moves.len());
         for stream in misplaced.iter().copied() {
             // A move whose target has lost a node only gets another one.
             let needed = usize::from(!journal.moves.contains_key(&stream));
@@ -219,7 +219,7 @@ impl Plan<'_> {
     }
 
     fn balance(&mut self) {
-        while self.moves.len() < MOST_MOVES
+        while self.moves.len() < MAX_MOVES
             && let Some((stream, to)) = self.best_move()
         {
             self.begin(stream, to);

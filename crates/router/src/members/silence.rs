@@ -1,4 +1,5 @@
-//! Tells nodes that stay dead from those that only restart, and chooses the router that acts on it.
+//! Failure detection: tells nodes that stay dead from those that only restart, and chooses the
+//! router that acts on it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,8 +45,8 @@ impl Silence {
     }
 }
 
-/// Whether this is the first active router that answers. Two may act at once without harm, but they
-/// would undo each other's changes if they reach different nodes.
+/// Whether this is the first active router that answers. Two may act concurrently without harm, but
+/// they would undo each other's changes if they reach different nodes.
 pub(crate) async fn acts(router: &Arc<Router>) -> bool {
     let members = router.members();
     for other in members.serving(Role::Router) {

@@ -1,4 +1,4 @@
-//! Splits and moves shards while no replica is missing. No I/O.
+//! Rebalancing: splits and moves shards while no replica is missing. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ impl Planner<'_> {
             .iter()
             .enumerate()
             .filter(|(_, shard)| shard.bytes > limit);
-        let large = large.map(|(place, shard)| (place, Measure::Bytes, (shard.bytes / limit + 1) as usize));
+        let large = large.map(|(index, shard)| (index, Measure::Bytes, (shard.bytes / limit + 1) as usize));
         if self.split(large.collect()) {
             return;
         }
@@ -90,10 +90,10 @@ impl Planner<'_> {
     fn split(&mut self, wanted: Vec<(usize, Measure, usize)>) -> bool {
         let mut chosen: BTreeMap<usize, Vec<Key>> = BTreeMap::new();
         // All replicas of a shard are copied, and the old ones stay until the end.
-        let most = self.layout.nodes.len().div_ceil(self.settings.replicas.max(1));
+        let max_chosen = self.layout.nodes.len().div_ceil(self.settings.replicas.max(1));
         for (shard, measure, parts) in wanted {
             let borders = self.borders(shard, measure, parts);
-            if chosen.len() < most && !borders.is_empty() {
+            if chosen.len() < max_chosen && !borders.is_empty() {
                 chosen.entry(shard).or_insert(borders);
             }
         }
@@ -104,17 +104,20 @@ impl Planner<'_> {
     }
 
     /// The keys at which to split the shard; none if it cannot be split now.
-    fn borders(&self, place: usize, measure: Measure, parts: usize) -> Vec<Key> {
-        let (layout, shard) = (&self.layout, &self.layout.shards[place]);
-        let most = (shard.bytes / self.settings.min_shard_bytes.max(1)) as usize;
+    fn borders(&self, index: usize, measure: Measure, parts: usize) -> Vec<Key> {
+        let (layout, shard) = (&self.layout, &self.layout.shards[index]);
+        let max_parts = (shard.bytes / self.settings.min_shard_bytes.max(1)) as usize;
         let has_room = self.regions.iter().all(|region| {
             let room = region.nodes.iter().map(|node| layout.nodes[*node].room);
             room.fold(0, u64::saturating_add) >= shard.disk_bytes.saturating_mul(region.quota as u64)
         });
         let is_copied = layout
-            .holders_of(place)
+            .holders_of(index)
             .any(|holder| holder.is(MemberState::Joining));
-        let Some(status) = shard.measured.filter(|_| most >= 2 && has_room && !is_copied) else {
+        let Some(status) = shard
+            .measured
+            .filter(|_| max_parts >= 2 && has_room && !is_copied)
+        else {
             return Vec::new();
         };
         let keys = match measure {
@@ -123,17 +126,22 @@ impl Planner<'_> {
             Measure::Load => std::slice::from_ref(&status.split_by_load),
         };
         // The keys divide the shard into equal parts, usually 16.
-        let parts = parts.max(2).next_power_of_two().min(most).min(keys.len() + 1);
+        let parts = parts
+            .max(2)
+            .next_power_of_two()
+            .min(max_parts)
+            .min(keys.len() + 1);
         let chosen = (1..parts).filter_map(|part| keys.get(part * (keys.len() + 1) / parts - 1));
         let inside = |key: &Key| *key > shard.keys.start && shard.keys.contains(key.as_ref());
-        // A scan may begin at the successor of a longest key, which the owner refuses as a border.
+        // A scan may begin at the successor of a longest key, which the owner refuses as a split
+        // point.
         let chosen = chosen.filter(|key| key.len() <= limits::MAX_KEY_BYTES);
         let chosen = chosen.map(|key| Key(key.clone())).filter(inside);
         chosen.filter(|key| !self.strands_a_node(key)).collect()
     }
 
-    /// Whether a border here would leave a node whose keys were set by hand without a replica from
-    /// which it could restore all of them.
+    /// Whether a split point here would leave a node whose keys were set by hand without a replica
+    /// from which it could restore all of them.
     fn strands_a_node(&self, border: &Key) -> bool {
         let members = self.layout.nodes.iter().map(|node| node.member);
         let by_hand = members.filter(|member| !member.is_placed() && member.state < MemberState::Leaving);

@@ -29,7 +29,7 @@ pub(super) struct SurveyedNode {
     pub replicas: Vec<ReplicaStatus>,
 }
 
-/// What the policy knows beside the members.
+/// What the policy knows besides the members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Survey {
     pub nodes: BTreeMap<NodeName, SurveyedNode>,
@@ -77,7 +77,7 @@ pub(super) struct Shard<'a> {
     pub load: Option<u64>,
 }
 
-/// Nodes, replicas and shards, which name each other by their places in these lists.
+/// Nodes, replicas and shards, which name each other by their indexes in these lists.
 pub(super) struct Layout<'a> {
     pub nodes: Vec<Node<'a>>,
     pub holders: Vec<Holder<'a>>,

@@ -1,9 +1,10 @@
-//! Decides the next steps of the placement (R34, R35). No I/O, and no memory: any router can
+//! Decides the next steps of the placement (R34, R35). No I/O, and stateless: any router can
 //! continue what another has begun.
 //!
 //! Each region is to have its quota of replicas of every shard. A move adds one, which makes
-//! another one surplus. A split adds borders, which leaves the new shards without replicas of their
-//! own. So all changes end in the same way: a replica leaves when reliable others fill the quota.
+//! another one surplus. A split adds boundaries, which leaves the new shards without replicas of
+//! their own. So all changes end in the same way: a replica leaves when reliable others fill the
+//! quota.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -98,12 +99,12 @@ impl<'a> Planner<'a> {
     /// Adds the replicas that are missing. Returns whether none is.
     fn fill_quotas(&mut self) -> (bool, Stuck<'a>) {
         let mut needs = Vec::new();
-        for (place, region) in self.regions.iter().enumerate() {
+        for (index, region) in self.regions.iter().enumerate() {
             for shard in 0..self.layout.shards.len() {
                 let missing = region
                     .quota
                     .saturating_sub(region.replicas(&self.layout, shard).len());
-                needs.extend((missing > 0).then(|| (self.need(region, shard), shard, place, missing)));
+                needs.extend((missing > 0).then(|| (self.need(region, shard), shard, index, missing)));
             }
         }
         needs.retain(|((need, _), ..)| self.settings.enabled || *need == Need::Decommission);
@@ -162,8 +163,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Takes the replica to its next state, if that is due.
-    fn advance(&mut self, place: usize, placement: &Placement, survey: &Survey, stuck: &Stuck<'_>) {
-        let (layout, holder) = (&self.layout, &self.layout.holders[place]);
+    fn advance(&mut self, index: usize, placement: &Placement, survey: &Survey, stuck: &Stuck<'_>) {
+        let (layout, holder) = (&self.layout, &self.layout.holders[index]);
         let member = layout.member_of(holder);
         // A replica that is not listed has the state of its node.
         let is_listed = placement.nodes.contains_key(&member.name);
@@ -179,7 +180,7 @@ impl<'a> Planner<'a> {
         // have those of a lost one.
         let is_given_up = is_dead || (is_unwanted && region.is_none());
         let region = region.filter(|region| region.quota > 0);
-        let is_covered = || layout.is_covered(place, region.map(|region| region.name));
+        let is_covered = || layout.is_covered(index, region.map(|region| region.name));
         let step = match (holder.replica.state, region) {
             (MemberState::Joining, _) if is_unwanted => PlacementStep::Abandon(node, id),
             (MemberState::Joining, _)
@@ -191,7 +192,7 @@ impl<'a> Planner<'a> {
                 match is_covered() {
                     true => PlacementStep::Leave(node, id),
                     // Its region can get a new one only when it is gone.
-                    false if is_dead && layout.is_covered(place, None) => PlacementStep::Abandon(node, id),
+                    false if is_dead && layout.is_covered(index, None) => PlacementStep::Abandon(node, id),
                     false => return,
                 }
             }
@@ -202,7 +203,7 @@ impl<'a> Planner<'a> {
             _ => return,
         };
         self.steps.push(step);
-        self.layout.holders[place].replica.state = MemberState::Leaving;
+        self.layout.holders[index].replica.state = MemberState::Leaving;
     }
 
     /// Whether the replica is to go, and its region has enough reliable others.

@@ -39,7 +39,7 @@ pub(super) struct Region<'a> {
     /// The nodes that take shards, and are not dead.
     pub nodes: Vec<usize>,
     of_shards: Vec<Weight>,
-    /// Of the replicas that they will have in the end, by the places of all nodes.
+    /// Of the replicas that they will have in the end, by node index.
     of_nodes: Vec<Weight>,
 }
 
@@ -48,7 +48,7 @@ impl<'a> Region<'a> {
         let nodes = layout.nodes.iter().enumerate().filter(|(_, node)| {
             node.member.region == name && node.member.takes_shards() && node.health != Health::Dead
         });
-        let nodes: Vec<usize> = nodes.map(|(place, _)| place).collect();
+        let nodes: Vec<usize> = nodes.map(|(index, _)| index).collect();
         let quota = quota.min(nodes.len());
         let average = |total: u64| total as f64 * quota.max(1) as f64 / nodes.len().max(1) as f64;
         let bytes = average(layout.shards.iter().map(|shard| shard.bytes).sum());

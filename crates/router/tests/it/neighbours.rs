@@ -97,7 +97,7 @@ async fn cancelling_many_calls_at_once_does_not_close_the_connection() {
     }
 }
 
-/// A client whose calls never end gets most of the router's places, but never the last ones.
+/// A client whose calls never end gets most of the router's permits, but never the last ones.
 #[tokio::test]
 async fn a_client_with_many_calls_leaves_capacity_to_others() {
     let max_requests = 40;

@@ -57,7 +57,7 @@ async fn trickle(wire: Wire, method: &str, request: Bytes, first: usize) {
         "{wire:?} {method} {first}"
     );
     drop(response);
-    // The place is free, and the rest of the request is not read.
+    // The permit is released, and the rest of the request is not read.
     until("a place is free", || router.figure("requests") == 0).await;
     begin(&router.client()).await.unwrap();
     within(slow).await.unwrap();

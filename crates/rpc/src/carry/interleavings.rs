@@ -196,7 +196,7 @@ fn always(holds: impl Fn() -> bool + Send + Sync + 'static) -> bool {
     violated.get().is_none()
 }
 
-/// The runtime polls once beside the threads, and then for as long as it is woken.
+/// The runtime polls once concurrently with the threads, and then for as long as it is woken.
 fn always_ends(threads: [Thread; 2], fault: Option<Fault>) -> bool {
     always(move || {
         let mut scene = Scene::begin(&threads, fault);

@@ -1,8 +1,9 @@
 //! Refuses nodes of this cluster that must not take part in it.
 //!
 //! Majorities of different sets of voters need not overlap, so nodes that begin with different
-//! journal nodes could commit two histories. A program that does not support the cluster version
-//! could misread what the others write. A node that was decommissioned must not return.
+//! journal nodes could commit two histories (split brain). A program that does not support the
+//! cluster version could misread what the others write. A node that was decommissioned must not
+//! return.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

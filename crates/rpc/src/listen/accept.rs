@@ -25,7 +25,7 @@ mod handshakes;
 
 /// A connection without a call for this long may be closed to make room.
 const MIN_IDLE: Duration = Duration::from_secs(1);
-/// How many are closed at once, because more connections usually follow.
+/// How many are closed in one batch, because more connections usually follow.
 const CLOSE_BATCH: usize = 16;
 /// How often a waiting connection looks for a free descriptor.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -116,8 +116,8 @@ async fn accept(
             }
         }
         let permit = descriptors.permit().await;
-        // Without the delay, small messages leave at once. Setting this fails if the connection
-        // closed while it waited.
+        // Without Nagle's algorithm, small messages leave immediately. Setting this fails if the
+        // connection closed while it waited.
         if let Some((stream, address)) = waiting.take()
             && stream.set_nodelay(true).is_ok()
         {

@@ -24,7 +24,7 @@ use crate::carry::Executor;
 use crate::dormant::Dormant;
 use crate::network::{CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES};
 
-/// Most calls and streams that one connection may have open at once.
+/// The limit on concurrent calls and streams of one connection.
 const MAX_CONCURRENT_STREAMS: u32 = 4_096;
 /// Most calls on one connection that were cancelled before this node looked at them. With one more,
 /// HTTP/2 closes the connection and all other calls on it. A client may therefore cancel everything

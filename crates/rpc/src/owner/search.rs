@@ -4,9 +4,9 @@
 //! all candidates                   ── passive: "who owns it?" ──> one names the owner: done
 //! first candidate that answered    ── active: "take it over if needed" ──> the owner, perhaps itself
 //! ```
-//! The passive question has no side effects, so all candidates get it at once. The active one may
-//! cause a takeover, so only one candidate at a time gets it. A candidate that is cut off or paused
-//! is skipped as soon as another one has answered.
+//! The passive question has no side effects, so all candidates get it in parallel. The active one
+//! may cause a takeover, so only one candidate at a time gets it. A candidate that is cut off or
+//! paused is skipped as soon as another one has answered.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

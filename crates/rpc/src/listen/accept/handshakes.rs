@@ -1,7 +1,7 @@
-//! TLS handshakes, beside the acceptance of further connections.
+//! TLS handshakes, which run concurrently with accepting further connections.
 //!
 //! They need processor time, and a client can leave one unfinished. So their duration is bounded,
-//! and their number: beyond it, the oldest one ends that comes from where most of them come from.
+//! and their number: beyond it, the oldest one of the source with the most handshakes is aborted.
 //! Clients elsewhere do not notice.
 
 use std::collections::{BTreeMap, VecDeque};

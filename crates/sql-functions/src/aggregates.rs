@@ -1,4 +1,4 @@
-//! Aggregate functions that count, add and choose.
+//! The aggregates count, sum, avg, min and max.
 
 use std::cmp::Ordering;
 
@@ -163,7 +163,7 @@ impl Accumulator for Extreme {
     }
 }
 
-/// An aggregate of one argument that leaves NULLs out.
+/// A strict aggregate of one argument: it skips NULLs.
 pub const fn strict(
     name: &'static str,
     args: &'static [Oid],

@@ -8,7 +8,7 @@ use meridian_sql_types::memory::{Scratch, size};
 use meridian_sql_types::value::{Array, Inet, Numeric};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-/// The most bytes that one value may have, as in PostgreSQL.
+/// The size limit of one value, as in PostgreSQL.
 pub const MAX_BYTES: usize = 1 << 30;
 
 /// The error for an argument that is missing or has another type.

@@ -7,7 +7,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-/// The error for an integer that does not fit.
+/// The error for integer overflow.
 fn out_of_range(type_name: &str) -> SqlError {
     SqlError::new(
         state::NUMERIC_VALUE_OUT_OF_RANGE,
@@ -15,7 +15,7 @@ fn out_of_range(type_name: &str) -> SqlError {
     )
 }
 
-/// A result of type smallint, unless it is too large for it.
+/// A result of type smallint, unless it overflows.
 pub fn to_int2(value: Option<i64>) -> SqlResult<Datum> {
     value
         .and_then(|value| i16::try_from(value).ok())
@@ -23,7 +23,7 @@ pub fn to_int2(value: Option<i64>) -> SqlResult<Datum> {
         .ok_or_else(|| out_of_range("smallint"))
 }
 
-/// A result of type integer, unless it is too large for it.
+/// A result of type integer, unless it overflows.
 pub fn to_int4(value: Option<i64>) -> SqlResult<Datum> {
     value
         .and_then(|value| i32::try_from(value).ok())
@@ -31,12 +31,12 @@ pub fn to_int4(value: Option<i64>) -> SqlResult<Datum> {
         .ok_or_else(|| out_of_range("integer"))
 }
 
-/// A result of type bigint, unless it is too large for it.
+/// A result of type bigint, unless it overflows.
 pub fn to_int8(value: Option<i64>) -> SqlResult<Datum> {
     value.map(Datum::Int8).ok_or_else(|| out_of_range("bigint"))
 }
 
-/// The quotient without its fraction; `None` if it is too large.
+/// The truncated quotient; `None` on overflow.
 pub fn quotient(a: i64, b: i64) -> SqlResult<Option<i64>> {
     if b == 0 {
         return Err(division_by_zero());
@@ -52,7 +52,8 @@ pub fn remainder(a: i64, b: i64) -> SqlResult<Option<i64>> {
     Ok(Some(a.wrapping_rem(b)))
 }
 
-/// Refuses an infinite result of finite arguments, and zero where the true result is not zero.
+/// Refuses overflow (an infinite result of finite arguments) and underflow (zero where the true
+/// result is not zero).
 pub fn check_float(result: f64, may_be_infinite: bool, may_be_zero: bool) -> SqlResult<f64> {
     if result.is_infinite() && !may_be_infinite {
         Err(SqlError::new(
@@ -139,7 +140,7 @@ macro_rules! numerics {
     };
 }
 
-/// An operator before an integer, for each size.
+/// A prefix operator of integers, for each size.
 macro_rules! before_integers {
     ($symbol:literal, $compute:expr) => {
         [
@@ -156,7 +157,7 @@ macro_rules! before_integers {
     };
 }
 
-/// An operator of the bits of two integers of one size.
+/// A bitwise operator of two integers of one size.
 macro_rules! bits {
     ($symbol:literal, $compute:expr) => {
         [
@@ -172,7 +173,7 @@ const fn before(symbol: &'static str, oid: Oid, call: Call) -> Operator {
     Operator::prefix(symbol, oid, oid, call)
 }
 
-/// The number without its sign.
+/// The absolute value.
 pub fn absolute(value: &Numeric) -> Numeric {
     if numeric::sign(value) < 0 {
         numeric::negate(value)

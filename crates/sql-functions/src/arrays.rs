@@ -17,8 +17,8 @@ fn incompatible(detail: impl Into<String>) -> SqlError {
     .detail(detail)
 }
 
-/// Joins two arrays along their first dimension. One of them may have a dimension less: then it is
-/// an element of the other.
+/// Concatenates two arrays along their first dimension. One of them may have a dimension less: then
+/// it is an element of the other.
 pub fn concatenate(a: &Arc<Array>, b: &Arc<Array>) -> SqlResult<Datum> {
     if a.dimensions.is_empty() {
         return Ok(Datum::Array(b.clone()));
@@ -232,9 +232,9 @@ fn trim_array(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     })))
 }
 
-/// The most dimensions of an array, as in PostgreSQL.
+/// The maximum number of dimensions of an array, as in PostgreSQL.
 const MAX_DIMENSIONS: usize = 6;
-/// The most elements of an array, as in PostgreSQL.
+/// The maximum number of elements of an array, as in PostgreSQL.
 const MAX_ELEMENTS: usize = 134_217_727;
 const ARRAY: Oid = Oid::ANYARRAY;
 const ELEMENT: Oid = Oid::ANYELEMENT;

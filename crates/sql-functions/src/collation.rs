@@ -17,7 +17,7 @@ use crate::args::{any, reserve, text};
 pub use case::CaseRules;
 pub use variants::{VARIANTS, Variants};
 
-/// Bytes that sort as a text, or an array of texts, does under the named collation.
+/// A sort key: bytes that sort as a text, or an array of texts, does under the named collation.
 pub static SORT_KEY: Function = Function::new("sort_key", &[Oid::ANY, Oid::TEXT], Oid::BYTEA, sort_key);
 
 thread_local! {

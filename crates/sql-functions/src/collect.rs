@@ -1,7 +1,7 @@
-//! Aggregate functions that keep their values: lists, and those that need an order.
+//! Aggregate functions that keep their values: lists, and ordered-set aggregates.
 //!
 //! The rows arrive in the order that ORDER BY in the call demands. For `mode` and the percentiles
-//! this is the one of WITHIN GROUP; their own argument comes first, then the value of the row.
+//! this is the one of WITHIN GROUP; their direct argument comes first, then the value of the row.
 
 use std::sync::Arc;
 
@@ -254,12 +254,12 @@ impl Percentile {
         if !self.is_continuous {
             return Ok(value((fraction * count).ceil().max(1.0) - 1.0));
         }
-        let place = fraction * (count - 1.0);
-        let (low, high) = (place.floor(), place.ceil());
+        let position = fraction * (count - 1.0);
+        let (low, high) = (position.floor(), position.ceil());
         if low == high {
             return Ok(value(low));
         }
-        interpolate(context, &value(low), &value(high), place - low)
+        interpolate(context, &value(low), &value(high), position - low)
     }
 }
 
@@ -304,7 +304,7 @@ fn percentile(types: &[Oid], is_continuous: bool) -> Box<dyn Accumulator> {
     })
 }
 
-/// The same aggregate, but it gets NULLs, too.
+/// The same aggregate, but not strict: it gets NULLs, too.
 const fn with_nulls(mut aggregate: Aggregate) -> Aggregate {
     aggregate.is_strict = false;
     aggregate

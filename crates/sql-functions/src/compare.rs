@@ -1,4 +1,4 @@
-//! The operators `= <> < <= > >=`. The binder converts both sides to one type before.
+//! The operators `= <> < <= > >=`. The binder coerces both sides to a common type first.
 
 use std::cmp::Ordering;
 

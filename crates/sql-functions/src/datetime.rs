@@ -70,7 +70,7 @@ const fn immutable(name: &'static str, args: &'static [Oid], result: Oid, call: 
     Function::new(name, args, result, call)
 }
 
-/// A function that depends on the session's time zone or on the present time.
+/// A stable function: it depends on the session's time zone or on the present time.
 const fn stable(name: &'static str, args: &'static [Oid], result: Oid, call: Call) -> Function {
     Function::new(name, args, result, call).volatility(Volatility::Stable)
 }
@@ -82,7 +82,7 @@ const fn overlaps(args: &'static [Oid]) -> Function {
 
 const TIMESTAMP_FIELDS: &[&str] = &["year", "month", "mday", "hour", "min", "sec", "timezone"];
 
-/// Conversions are functions, too: `date(now())`.
+/// Casts are functions, too: `date(now())`.
 fn convert(to: Oid, context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = match args {
         [Datum::Date(_), Datum::Time(_) | Datum::TimeTz(..)] => arithmetic::add(context, args)?,

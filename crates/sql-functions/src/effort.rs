@@ -1,6 +1,6 @@
 //! Bounds the running time of functions whose work is not linear in their arguments.
 //!
-//! A function cannot wait, so nothing outside can end it. It counts its steps instead.
+//! A function cannot yield, so nothing outside can interrupt it. It counts its steps instead.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
@@ -9,7 +9,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Scratch;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
-/// The most steps of one call. They take a few seconds.
+/// The limit on the steps of one call. They take a few seconds.
 const MAX_STEPS: usize = 500_000_000;
 /// After so many steps, the clock is read.
 const STEPS_BETWEEN_CHECKS: usize = 1 << 16;

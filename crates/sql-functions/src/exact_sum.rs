@@ -44,7 +44,7 @@ impl ExactSum {
         }))
     }
 
-    /// Changes nothing if the sum would not fit.
+    /// Changes nothing if the sum would overflow.
     #[inline]
     fn add_small(&mut self, number: Small) -> Option<()> {
         if number.scale == self.scale {

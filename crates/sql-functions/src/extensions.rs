@@ -19,14 +19,14 @@ fn uuid(value: Uuid) -> SqlResult<Datum> {
     Ok(Datum::Uuid(value.into_bytes()))
 }
 
-/// An identifier with the time. The rest is random, in place of the address of a network card.
+/// A time-based UUID. The rest is random, in place of a MAC address.
 fn timed(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
     let ticks = context
         .statement_time
         .saturating_mul(10)
         .saturating_add(TICKS_UNTIL_2000);
     let mut node: [u8; 6] = context.random.bytes();
-    // Marks it as no address of a card.
+    // The multicast bit marks it as no real MAC address.
     node[0] |= 1;
     let ticks = u64::try_from(ticks).unwrap_or_default();
     uuid(
@@ -79,7 +79,7 @@ fn hash<D: Digest>(data: &[u8]) -> Vec<u8> {
     D::digest(data).to_vec()
 }
 
-/// The digest of data with a key: RFC 2104.
+/// HMAC: RFC 2104.
 fn keyed<D: Digest>(data: &[u8], key: &[u8], block: usize) -> Vec<u8> {
     let mut key = match key.len() > block {
         true => D::digest(key).to_vec(),

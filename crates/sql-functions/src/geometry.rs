@@ -104,7 +104,7 @@ macro_rules! functions {
     };
 }
 
-/// Both directions of operators whose operands can be swapped.
+/// Both directions of commutative operators.
 macro_rules! commuted {
     ($(
         $symbol:literal $swapped:literal ($a:ident: $left:ty, $b:ident: $right:ty)
@@ -117,7 +117,7 @@ macro_rules! commuted {
     };
 }
 
-/// Where the bounding box of one shape lies beside that of another.
+/// Where the bounding box of one shape lies relative to that of another.
 macro_rules! positions {
     ($($type:ty, $tolerance:expr;)*) => {
         binary! { _, $(

@@ -1,4 +1,4 @@
-//! `hashtext`, with which applications turn names into the numbers of advisory locks.
+//! `hashtext`, with which applications turn names into advisory lock keys.
 //!
 //! The algorithm is Bob Jenkins's lookup3, started as PostgreSQL starts it, so the values are those
 //! of PostgreSQL on a little-endian machine.
@@ -51,7 +51,7 @@ fn lookup3(bytes: &[u8], seed: u64) -> State {
     state
 }
 
-/// At most 12 bytes, filled up with zeros.
+/// At most 12 bytes, zero-padded.
 fn words(block: &[u8]) -> State {
     let mut words = State::default();
     for (position, byte) in block.iter().enumerate() {

@@ -1,5 +1,5 @@
 //! What inverted indexes store for the types of text search and of extensions, and what a search
-//! needs of them. A row that has what is needed may still not match, so it must be checked.
+//! needs of them. A row that has what is needed may still not match, so it must be rechecked.
 
 use crate::args::opaque;
 use crate::regex_syntax::{self, Options};

@@ -37,7 +37,7 @@ fn invalid(message: impl Into<String>) -> SqlError {
     SqlError::new(state::INVALID_PARAMETER_VALUE, message)
 }
 
-/// The place of an element in an array. Negative numbers count from its end.
+/// The index of an element in an array. Negative numbers count from its end.
 fn array_index(index: i64, length: usize) -> Option<usize> {
     let length = i64::try_from(length).ok()?;
     let index = if index < 0 { index + length } else { index };
@@ -56,7 +56,7 @@ fn length(length: usize) -> SqlResult<Datum> {
         .map_err(|_| SqlError::internal("array is too long"))
 }
 
-/// A function whose result depends on settings, such as the time zone.
+/// A stable function, whose result depends on settings, such as the time zone.
 const fn stable(name: &'static str, args: &'static [Oid], result: Oid, call: Call) -> Function {
     Function::new(name, args, result, call).volatility(Volatility::Stable)
 }
@@ -85,7 +85,7 @@ pub static ASSIGN: Function = Function::new("jsonb_assign", &[JSONB, JSONB, Oid:
     .variadic()
     .with_nulls();
 
-/// Functions that return one value.
+/// Scalar functions.
 pub const FUNCTIONS: &[Function] = &[
     Function::new("json_typeof", &[JSON], TEXT, plain::type_name),
     Function::new("json_array_length", &[JSON], INT4, plain::array_length),
@@ -243,7 +243,7 @@ pub const OPERATORS: &[Operator] = &[
     operator(JSONB, "@@", Oid::JSONPATH, BOOL, path::matches_silently),
 ];
 
-/// Functions that return rows.
+/// Set-returning functions.
 #[rustfmt::skip]
 pub const SETS: &[SetFunction] = &[
     SetFunction::new("json_object_keys", &[JSON], &[("", TEXT)], plain::keys),

@@ -15,7 +15,7 @@
 //! | [`quote`] | identifiers and literals as SQL writes them, and `format` |
 //! | `bytes`, `hashes` | bytes, their encodings and digests; hash values of texts |
 //! | `arrays`, `array_search`, `array_assign` | arrays |
-//! | `ids` | identifiers |
+//! | `ids` | UUIDs |
 //! | `extensions` | functions of `uuid-ossp` and `pgcrypto` |
 //! | [`text_search`], `trigrams`, `unaccent` | full-text search; `pg_trgm` and `unaccent` |
 //! | [`index_terms`] | what inverted indexes store for them |
@@ -24,8 +24,8 @@
 //! | `network` | addresses of networks |
 //! | [`ranges`], `citext` | ranges and multiranges; the extension `citext` |
 //! | [`geometry`], `money` | the geometric types; `money` and `pg_lsn` |
-//! | `support` | the steps of aggregates, as functions |
-//! | `sets` | functions that return rows |
+//! | `support` | support functions of aggregates |
+//! | `sets` | set-returning functions |
 //! | `aggregates`, `statistics`, `collect` | aggregate functions |
 //! | [`datetime`], [`json`] | dates, times and intervals; json and jsonb |
 #![forbid(unsafe_code)]
@@ -97,7 +97,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 /// Computes the result of a function.
 pub type Call = fn(&Context, &[Datum]) -> SqlResult<Datum>;
 
-/// Whether a function always returns the same for the same arguments.
+/// The volatility category: whether a function always returns the same for the same arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Volatility {
     /// Always.
@@ -108,7 +108,7 @@ pub enum Volatility {
     Volatile,
 }
 
-/// A function that returns one value.
+/// A scalar function.
 #[derive(Clone, Copy)]
 pub struct Function {
     /// Its name, in lower case.
@@ -119,11 +119,11 @@ pub struct Function {
     pub arg_names: &'static [&'static str],
     /// The defaults of its last arguments, as input texts.
     pub defaults: &'static [&'static str],
-    /// Whether the last argument may be repeated.
+    /// Whether it is variadic: the last argument may be repeated.
     pub is_variadic: bool,
     /// The type of its result.
     pub result: Oid,
-    /// Whether it returns NULL if an argument is NULL, without being called.
+    /// Whether it is strict: it returns NULL if an argument is NULL, without being called.
     pub is_strict: bool,
     /// Its volatility.
     pub volatility: Volatility,
@@ -138,7 +138,7 @@ impl fmt::Debug for Function {
 }
 
 impl Function {
-    /// An immutable function that returns NULL if an argument is NULL.
+    /// An immutable, strict function.
     pub const fn new(name: &'static str, args: &'static [Oid], result: Oid, call: Call) -> Self {
         Self {
             name,
@@ -153,14 +153,14 @@ impl Function {
         }
     }
 
-    /// The same, but the last argument may be repeated.
+    /// The same, but variadic.
     #[must_use]
     pub const fn variadic(mut self) -> Self {
         self.is_variadic = true;
         self
     }
 
-    /// The same, but called with NULLs, too.
+    /// The same, but not strict: it is called on NULL input.
     #[must_use]
     pub const fn with_nulls(mut self) -> Self {
         self.is_strict = false;
@@ -208,7 +208,7 @@ impl fmt::Debug for Operator {
 }
 
 impl Operator {
-    /// An operator between two values.
+    /// A binary operator.
     pub const fn binary(symbol: &'static str, left: Oid, right: Oid, result: Oid, call: Call) -> Self {
         Self {
             symbol,
@@ -220,14 +220,14 @@ impl Operator {
         }
     }
 
-    /// The same, but its result depends on settings.
+    /// The same, but stable: its result depends on settings.
     #[must_use]
     pub const fn stable(mut self) -> Self {
         self.volatility = Volatility::Stable;
         self
     }
 
-    /// An operator before a value.
+    /// A prefix operator.
     pub const fn prefix(symbol: &'static str, right: Oid, result: Oid, call: Call) -> Self {
         Self {
             symbol,
@@ -243,7 +243,7 @@ impl Operator {
 /// The rows that a set-returning function produces, one value for each of its columns.
 pub type Rows = Box<dyn Iterator<Item = SqlResult<Vec<Datum>>> + Send>;
 
-/// A function that returns rows, such as `generate_series`.
+/// A set-returning function, such as `generate_series`.
 #[derive(Clone, Copy)]
 pub struct SetFunction {
     /// Its name.
@@ -256,7 +256,7 @@ pub struct SetFunction {
     pub arg_names: &'static [&'static str],
     /// The defaults of its last arguments, as input texts.
     pub defaults: &'static [&'static str],
-    /// Whether it returns no rows if an argument is NULL, without being called.
+    /// Whether it is strict: it returns no rows if an argument is NULL, without being called.
     pub is_strict: bool,
     /// Produces the rows.
     pub call: fn(&Context, &[Datum]) -> SqlResult<Rows>,
@@ -281,7 +281,7 @@ impl SetFunction {
         }
     }
 
-    /// The same, but called with NULLs, too.
+    /// The same, but not strict: it is called on NULL input.
     #[must_use]
     pub const fn with_nulls(mut self) -> Self {
         self.is_strict = false;
@@ -299,7 +299,7 @@ impl SetFunction {
     }
 }
 
-/// Collects the values of a group.
+/// The transition state of an aggregate for one group.
 pub trait Accumulator: Send {
     /// Adds the arguments of one row. NULLs arrive only if the aggregate takes them.
     fn add(&mut self, args: &[Datum]) -> SqlResult<()>;
@@ -320,13 +320,13 @@ pub struct Aggregate {
     pub args: &'static [Oid],
     /// The type of its result.
     pub result: Oid,
-    /// Whether rows with a NULL argument are left out.
+    /// Whether it is strict: rows with a NULL argument are left out.
     pub is_strict: bool,
     /// Begins a group. Gets the types of the arguments, for polymorphic ones.
     pub begin: fn(&[Oid]) -> Box<dyn Accumulator>,
 }
 
-/// All functions that return one value.
+/// All scalar functions.
 pub fn all() -> impl Iterator<Item = &'static Function> {
     let tables = [
         like::FUNCTIONS,
@@ -397,7 +397,7 @@ pub fn operators() -> impl Iterator<Item = &'static Operator> {
     lists.copied().chain(tables).flatten()
 }
 
-/// All functions that return rows.
+/// All set-returning functions.
 pub fn sets() -> impl Iterator<Item = &'static SetFunction> {
     sets::SETS
         .iter()

@@ -17,7 +17,7 @@ fn ends_with_escape() -> SqlError {
     )
 }
 
-/// What the pattern demands at one place.
+/// A token of the pattern.
 enum Token {
     /// This character.
     Literal(char),
@@ -67,8 +67,8 @@ fn matches_simple(text: &str, pattern: &str, escape: Option<char>) -> Option<boo
     Some(rest.is_some())
 }
 
-/// Whether the pattern matches the whole text. After a mismatch only the last `%` takes one
-/// character more, so the time is at most the product of the lengths.
+/// Whether the pattern matches the whole text. After a mismatch it backtracks only to the last `%`,
+/// so the time is at most the product of the lengths.
 pub fn matches(text: &str, pattern: &str, escape: Option<char>) -> SqlResult<bool> {
     if let Some(result) = matches_simple(text, pattern, escape) {
         return Ok(result);

@@ -13,7 +13,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{SqlError, SqlResult};
 
-/// Digits that intermediate results have beyond those of the result.
+/// Guard digits, which intermediate results have beyond those of the result.
 const GUARD_DIGITS: i64 = 12;
 /// The decimal logarithm of e, with as many digits as PostgreSQL has. They decide how many digits a
 /// result gets.
@@ -50,7 +50,7 @@ pub fn invalid_logarithm(is_zero: bool) -> SqlError {
     )
 }
 
-/// The square root with this many digits after the point. The number is not negative.
+/// The square root with this scale. The number is not negative.
 pub fn root(number: &Digits, scale: i64) -> Digits {
     // One digit more decides how the last one is rounded.
     let wanted = number.rescaled_value(2 * (scale + 1));
@@ -81,7 +81,7 @@ fn steps(number: &BigInt) -> usize {
     (number.bits() / 32) as usize
 }
 
-/// The product with this many digits after the point.
+/// The product with this scale.
 fn multiply(a: &Digits, b: &Digits, scale: i64) -> Digits {
     a.multiply(b).round(scale)
 }
@@ -122,7 +122,7 @@ fn exponential(number: &Digits, scale: i64, effort: &Effort<'_>) -> SqlResult<Di
     Ok(sum.round(scale))
 }
 
-/// The number of digits after the point of a result that has about `weight` digits before it.
+/// The scale of a result that has about `weight` digits before the point.
 fn result_scale(weight: f64, least: i64) -> i64 {
     let weight = weight.clamp(-MAX_RESULT_SCALE, MAX_RESULT_SCALE) as i64;
     (SIGNIFICANT_DIGITS - weight)

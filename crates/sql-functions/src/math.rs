@@ -154,7 +154,7 @@ fn numeric_power(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     logarithms::power(numeric(args, 0)?, numeric(args, 1)?, &effort(context)).map(Datum::Numeric)
 }
 
-/// The greatest common divisor of two integers; `None` if it does not fit.
+/// The greatest common divisor of two integers; `None` on overflow.
 fn divisor(a: i64, b: i64) -> SqlResult<Option<i64>> {
     let (mut divisor, mut rest) = (a.unsigned_abs(), b.unsigned_abs());
     while rest != 0 {
@@ -163,7 +163,7 @@ fn divisor(a: i64, b: i64) -> SqlResult<Option<i64>> {
     Ok(i64::try_from(divisor).ok())
 }
 
-/// The least common multiple of two integers; `None` if it does not fit.
+/// The least common multiple of two integers; `None` on overflow.
 fn multiple(a: i64, b: i64) -> SqlResult<Option<i64>> {
     if a == 0 || b == 0 {
         return Ok(Some(0));
@@ -187,7 +187,7 @@ fn cut(args: &[Datum], cut: fn(&Digits, i64) -> Digits) -> SqlResult<Datum> {
     Ok(Datum::Numeric(value))
 }
 
-/// The next whole number up or down.
+/// The ceiling or the floor.
 fn next_whole(value: &Numeric, is_up: bool) -> SqlResult<Numeric> {
     let Numeric::Finite(number) = value else {
         return Ok(value.clone());
@@ -202,7 +202,7 @@ fn next_whole(value: &Numeric, is_up: bool) -> SqlResult<Numeric> {
     truncated.add(&Digits::from(step)).finish()
 }
 
-/// The number of digits after the point without zeros at the end.
+/// The scale without trailing zeros.
 fn least_scale(number: &Digits) -> i64 {
     let digits = number.value.to_string();
     let zeros = match digits.trim_end_matches('0').len() {

@@ -219,7 +219,7 @@ fn last_kept(pattern: &Pattern, number: &[u8], spaces: usize) -> Option<usize> {
     Some(last)
 }
 
-/// The ending of an ordinal number, such as "st" of 1st.
+/// The ordinal suffix, such as "st" of 1st.
 fn ordinal(number: &[u8], is_lower: bool) -> SqlResult<String> {
     if !number.last().is_some_and(u8::is_ascii_digit) {
         let number = String::from_utf8_lossy(number);
@@ -242,7 +242,7 @@ fn ordinal(number: &[u8], is_lower: bool) -> SqlResult<String> {
     })
 }
 
-/// A number from 1 to 3999 in Roman digits.
+/// A number from 1 to 3999 in Roman numerals.
 fn roman(number: i64) -> String {
     const DIGITS: [(i64, &str); 13] = [
         (1000, "M"),
@@ -273,7 +273,7 @@ fn roman(number: i64) -> String {
     result
 }
 
-/// Writes a number in Roman digits; other places for digits stay empty.
+/// Writes a number in Roman numerals; other places for digits stay empty.
 fn write_roman(pattern: &Pattern, number: i64) -> String {
     let digits = roman(number);
     let mut result = String::new();
@@ -320,7 +320,7 @@ fn write(pattern: &Pattern, number: Number) -> SqlResult<Datum> {
     Ok(Datum::text(writer.result))
 }
 
-/// The exponential form of a number that has none, such as NaN.
+/// The output in scientific notation for a value without digits, such as NaN.
 fn no_exponent(pattern: &Pattern) -> Datum {
     let hashes = |count| "#".repeat(count);
     Datum::text(format!(
@@ -331,9 +331,9 @@ fn no_exponent(pattern: &Pattern) -> Datum {
 }
 
 /// More digits after the point than any number has. Patterns may have more, which are zeros.
-const MOST_DIGITS: usize = 150_000;
+const MAX_DIGITS: usize = 150_000;
 /// The same for floating-point numbers.
-const MOST_FLOAT_DIGITS: usize = 1_100;
+const MAX_FLOAT_DIGITS: usize = 1_100;
 
 /// Adds a space for a positive sign, and the exponent as C writes it.
 fn exponential(number: &str, zeros: usize, exponent: i64) -> Datum {
@@ -348,7 +348,7 @@ fn exponential(number: &str, zeros: usize, exponent: i64) -> Datum {
 }
 
 fn numeric_exponential(pattern: &Pattern, number: &Digits) -> Datum {
-    let after = pattern.after.min(MOST_DIGITS);
+    let after = pattern.after.min(MAX_DIGITS);
     let exponent = if number.value == 0.into() {
         0
     } else {
@@ -366,7 +366,7 @@ fn float_exponential(pattern: &Pattern, value: f64) -> Datum {
     if !value.is_finite() {
         return no_exponent(pattern);
     }
-    let after = pattern.after.min(MOST_FLOAT_DIGITS);
+    let after = pattern.after.min(MAX_FLOAT_DIGITS);
     let written = format!("{value:.after$e}");
     let (number, exponent) = written.split_once('e').unwrap_or((&written, "0"));
     exponential(number, pattern.after - after, exponent.parse().unwrap_or(0))
@@ -431,7 +431,7 @@ fn exact(pattern: Option<Pattern>, value: &Numeric) -> SqlResult<Datum> {
     write(&pattern, Number::new(&written))
 }
 
-/// A floating-point number, which has at most `precision` digits that mean anything.
+/// A floating-point number, which has at most `precision` significant digits.
 fn inexact(pattern: Option<Pattern>, value: f64, precision: usize) -> SqlResult<Datum> {
     let Some(mut pattern) = pattern else {
         return Ok(Datum::text(""));

@@ -61,7 +61,7 @@ pub struct Pattern {
     pub last_zero: usize,
     /// Whether there is a point.
     pub has_point: bool,
-    /// `FM`: without spaces and zeros that fill places.
+    /// `FM` (fill mode): without padding spaces and zeros.
     pub is_compact: bool,
     /// `S`
     pub anchor: Anchor,
@@ -81,7 +81,7 @@ pub struct Pattern {
     is_blank: bool,
 }
 
-/// The names of all elements. Longer ones come before their beginnings.
+/// The names of all elements. Longer ones come before their prefixes.
 const NAMES: &[&str] = &[
     "EEEE", "FM", "MI", "PL", "PR", "RN", "SG", "SP", "TH", ",", ".", "0", "9", "B", "C", "D", "G", "L", "S",
     "V",

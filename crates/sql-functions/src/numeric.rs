@@ -1,5 +1,5 @@
-//! Arithmetic of numeric. The number of digits after the point of each result is the one that
-//! PostgreSQL gives it, which depends on its digits in groups of four.
+//! Arithmetic of numeric. The scale of each result is the one that PostgreSQL gives it, which
+//! depends on its digits in groups of four.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -13,11 +13,11 @@ use meridian_sql_types::types::numeric::Small;
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{SqlError, SqlResult};
 
-/// Inexact results have at least this many digits that count.
+/// Inexact results have at least this many significant digits.
 pub(super) const SIGNIFICANT_DIGITS: i64 = 16;
-/// Inexact results have at most this many digits after the point.
+/// The maximum scale of inexact results.
 pub(super) const MAX_DISPLAY_SCALE: i64 = 1000;
-/// No value has more digits after the point.
+/// The maximum scale of any value.
 pub const MAX_SCALE: i64 = 16383;
 /// No value has more digits before the point.
 pub const MAX_INTEGER_DIGITS: i64 = 131_072;
@@ -35,12 +35,12 @@ pub fn division_by_zero() -> SqlError {
     SqlError::new(state::DIVISION_BY_ZERO, "division by zero")
 }
 
-/// The digits of a number and how many of them are after the point, which is never negative.
+/// The digits of a number and its scale, which is never negative.
 #[derive(Clone, Debug)]
 pub struct Digits {
     /// All digits.
     pub value: BigInt,
-    /// The number of them after the point.
+    /// The scale: the number of them after the point.
     pub scale: i64,
 }
 
@@ -151,18 +151,18 @@ impl Digits {
         (leading.div_euclid(4), first.to_u32().unwrap_or(0))
     }
 
-    /// With another number of digits after the point, rounding halves away from zero. A negative
-    /// one rounds before the point, and the result then has none after it.
+    /// With another scale, rounding halves away from zero. A negative one rounds before the point,
+    /// and the result then has none after it.
     pub fn round(&self, scale: i64) -> Self {
         self.rescale(scale, divide_rounded)
     }
 
-    /// The same, but cutting digits off.
+    /// The same, but truncating.
     pub fn truncate(&self, scale: i64) -> Self {
         self.rescale(scale, |dividend, divisor| dividend / divisor)
     }
 
-    /// All digits, with another number of them after the point; those beyond it are cut off.
+    /// All digits, truncated to another scale.
     pub fn rescaled_value(&self, scale: i64) -> BigInt {
         if scale >= self.scale {
             &self.value * ten_to(scale - self.scale)
@@ -228,7 +228,7 @@ impl Digits {
         }
     }
 
-    /// The quotient with this many digits after the point. The divisor is not zero.
+    /// The quotient with this scale. The divisor is not zero.
     pub fn divide(&self, other: &Self, scale: i64) -> Self {
         let shift = scale + other.scale - self.scale;
         let value = if shift >= 0 {
@@ -245,7 +245,7 @@ impl Digits {
         Self { value: a % b, scale }
     }
 
-    /// The number of digits after the point that PostgreSQL gives a quotient.
+    /// The scale that PostgreSQL gives a quotient.
     pub fn quotient_scale(&self, divisor: &Self) -> i64 {
         let (weight, first) = self.first_group();
         let (divisor_weight, divisor_first) = divisor.first_group();

@@ -22,7 +22,7 @@ const BCRYPT_BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::Indifferent)
         .with_decode_allow_trailing_bits(true),
 );
-/// The logarithms of the rounds that bcrypt can have.
+/// The cost factors of bcrypt: the logarithms of its rounds.
 const COSTS: std::ops::RangeInclusive<i64> = 4..=31;
 const MD5_ROUNDS: u32 = 1_000;
 

@@ -78,7 +78,7 @@ fn parse_ident(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     }
 }
 
-/// A place in the format where a value is inserted: `%[position$][-][width]type`.
+/// A format specifier: `%[position$][-][width]type`.
 #[derive(Default)]
 struct Specifier {
     /// The argument, from 1; the next one if it is not given.
@@ -88,7 +88,7 @@ struct Specifier {
     width: Width,
 }
 
-/// The least number of characters of an inserted value.
+/// The minimum number of characters of an inserted value.
 enum Width {
     Fixed(i32),
     /// The value of an argument; of the next one if it is not given.

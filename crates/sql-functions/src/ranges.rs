@@ -248,7 +248,7 @@ fn unnest(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     })))
 }
 
-/// The functions that return rows.
+/// The set-returning functions.
 pub const SETS: &[SetFunction] = &[SetFunction::new("unnest", &[M], &[("", R)], unnest)];
 
 /// `range_agg`

@@ -76,17 +76,16 @@ fn matches<const ASCII: bool>(context: &Context, args: &[Datum], ignores_case: b
     compile(text(args, 1)?, options)?.is_match(context, text(args, 0)?)
 }
 
-/// The text of a place.
-fn part(text: &str, place: Option<Range<usize>>) -> Datum {
-    place
-        .and_then(|place| text.get(place))
+/// The text in a byte range.
+fn part(text: &str, span: Option<Range<usize>>) -> Datum {
+    span.and_then(|span| text.get(span))
         .map_or(Datum::Null, Datum::text)
 }
 
 /// The groups of a match, or the whole match if there are none.
 fn captured(text: &str, found: Found) -> Datum {
     let skipped = usize::from(found.len() > 1);
-    let parts = found.into_iter().skip(skipped).map(|place| part(text, place));
+    let parts = found.into_iter().skip(skipped).map(|span| part(text, span));
     Datum::Array(Arc::new(Array::new(Oid::TEXT, parts.collect())))
 }
 
@@ -121,10 +120,10 @@ fn regexp_matches<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlRe
 /// `substring(text from pattern)`: the first group, or the whole match if there are none.
 pub fn substring<const ASCII: bool>(context: &Context, value: &str, pattern: &str) -> SqlResult<Datum> {
     let regex = cached(pattern, Options::new(ASCII), Purpose::Find)?;
-    let place = regex
+    let span = regex
         .find(&effort(context), value, 0)?
         .and_then(|found| found.get(usize::from(regex.groups > 0)).cloned().flatten());
-    Ok(part(value, place))
+    Ok(part(value, span))
 }
 
 /// Appends the text that replaces a match. `\1` to `\9` stand for groups, `\&` for the whole match.
@@ -150,8 +149,8 @@ fn push_replacement(result: &mut String, replacement: &str, value: &str, found: 
                 continue;
             }
         };
-        let place = found.get(group).cloned().flatten();
-        *result += place.and_then(|place| value.get(place)).unwrap_or_default();
+        let span = found.get(group).cloned().flatten();
+        *result += span.and_then(|span| value.get(span)).unwrap_or_default();
         rest = after.get(1..).unwrap_or_default();
     }
     *result += rest;
@@ -173,18 +172,18 @@ fn replace(
     let (mut copied, mut from, mut count) = (0, from, 0);
     let effort = effort(context);
     while let Some(found) = regex.advance(&effort, value, &mut from)? {
-        let place = whole(&found);
+        let span = whole(&found);
         count += 1;
         if wanted > 0 && count != wanted {
             continue;
         }
-        result += value.get(copied..place.start).unwrap_or_default();
-        let most = references
-            .saturating_mul(place.len())
+        result += value.get(copied..span.start).unwrap_or_default();
+        let upper_bound = references
+            .saturating_mul(span.len())
             .saturating_add(replacement.len());
-        grow(&mut scratch, most.saturating_add(result.len()))?;
+        grow(&mut scratch, upper_bound.saturating_add(result.len()))?;
         push_replacement(&mut result, replacement, value, &found);
-        copied = place.end;
+        copied = span.end;
         if wanted > 0 {
             break;
         }
@@ -213,7 +212,7 @@ fn regexp_replace<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlRe
     replace(context, args, options::<ASCII>(args, 5, None)?, from, wanted)
 }
 
-/// The parts between matches. Empty matches at the ends and beside other matches do not count.
+/// The parts between matches. Empty matches at the ends and adjacent to other matches do not count.
 fn split<const ASCII: bool>(context: &Context, args: &[Datum], function: &str) -> SqlResult<Vec<Datum>> {
     let value = text(args, 0)?;
     let regex = cached(
@@ -225,13 +224,13 @@ fn split<const ASCII: bool>(context: &Context, args: &[Datum], function: &str) -
     let (mut parts, mut part_start, mut last_end) = (Vec::new(), 0, 0);
     let (effort, mut from) = (effort(context), 0);
     while let Some(found) = regex.advance(&effort, value, &mut from)? {
-        let place = whole(&found);
-        if place.start < value.len() && place.end > last_end {
-            parts.push(part(value, Some(part_start..place.start)));
+        let span = whole(&found);
+        if span.start < value.len() && span.end > last_end {
+            parts.push(part(value, Some(part_start..span.start)));
             grow(&mut scratch, elements(parts.len()))?;
-            part_start = place.end;
+            part_start = span.end;
         }
-        last_end = place.end;
+        last_end = span.end;
     }
     parts.push(part(value, Some(part_start..value.len())));
     Ok(parts)
@@ -292,10 +291,10 @@ fn regexp_instr<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResu
             "invalid value for parameter \"endoption\": {end}"
         )));
     }
-    let Some(place) = nth::<ASCII>(context, args, 5, "regexp_instr")? else {
+    let Some(span) = nth::<ASCII>(context, args, 5, "regexp_instr")? else {
         return Ok(Datum::Int4(0));
     };
-    let offset = if end == 1 { place.end } else { place.start };
+    let offset = if end == 1 { span.end } else { span.start };
     let before = text(args, 0)?.get(..offset).unwrap_or_default();
     size(before.chars().count() + 1)
 }
@@ -377,7 +376,7 @@ macro_rules! sets {
     };
 }
 
-/// Functions of regular expressions that return rows.
+/// Set-returning functions of regular expressions.
 pub const SETS: &[SetFunction] = &sets::<false>();
 
 pub(crate) const fn sets<const ASCII: bool>() -> [SetFunction; 4] {

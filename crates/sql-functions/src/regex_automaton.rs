@@ -1,5 +1,5 @@
-//! A regular expression as a nondeterministic automaton, in which each part of the expression has
-//! its own entry and exit. `regex_matcher` runs it.
+//! A regular expression as a nondeterministic finite automaton (NFA), in which each part of the
+//! expression has its own entry and exit. `regex_matcher` runs it.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -12,16 +12,16 @@ use super::regex_tree::{Greed, Node, Translated};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::stack::with_stack;
 
-/// The most edges. Counted repetitions multiply them.
+/// The maximum number of edges. Counted repetitions multiply them.
 const MAX_EDGES: usize = 400_000;
 
 /// What an edge asks of the text.
 pub enum Condition {
     /// A character in one of these sorted ranges, which it consumes.
     Character(Vec<(char, char)>),
-    /// An anchor or the boundary of a word.
+    /// An anchor or a word boundary.
     Place(Look),
-    /// That a part matches, or does not, after or before the place.
+    /// Lookaround: a part matches, or does not, after or before the position.
     Around {
         span: Span,
         is_behind: bool,
@@ -29,7 +29,7 @@ pub enum Condition {
     },
 }
 
-/// A way from one state to another.
+/// A transition from one state to another.
 #[derive(Clone, Copy)]
 pub struct Edge {
     pub target: usize,
@@ -43,7 +43,7 @@ pub type Span = (usize, usize);
 /// A part of the expression.
 pub struct Part {
     pub span: Span,
-    /// Whether it prefers the shortest match.
+    /// Whether it is non-greedy: it prefers the shortest match.
     pub is_lazy: bool,
     /// The numbers of the groups in it.
     pub groups: Range<usize>,
@@ -62,7 +62,7 @@ pub enum Shape {
     BackReference(usize, Counts),
 }
 
-/// The least and the most repetitions.
+/// The minimum and maximum number of repetitions.
 pub type Counts = (usize, usize);
 
 pub struct Automaton {
@@ -140,7 +140,7 @@ impl<'a> Builder<'a> {
         self.connect(from, to, condition)
     }
 
-    /// The condition for a character, a class or a place.
+    /// The condition for a character, a class or an assertion.
     fn condition(&mut self, node: &Node) -> SqlResult<usize> {
         let written = node.pattern();
         if let Some(known) = self.known.get(&written) {
@@ -248,10 +248,10 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// Plain neighbours that agree on their greed choose their length together.
+    /// Plain neighbours that agree on their greediness choose their length together.
     fn sequence(&mut self, nodes: &'a [Node], entry: usize) -> SqlResult<(usize, Shape)> {
         let (mut parts, mut exit) = (Vec::<Part>::new(), entry);
-        // The greed of the last part, if others can join it.
+        // The greediness of the last part, if others can join it.
         let mut open: Option<Option<Greed>> = None;
         for node in nodes {
             let part = self.part(node, exit)?;

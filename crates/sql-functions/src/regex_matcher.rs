@@ -1,6 +1,6 @@
 //! Matches by PostgreSQL's rules: the earliest match, and of those the longest or the shortest.
-//! Then each part, from left to right, takes the most or the least that leaves the rest a match.
-//! To divide the text, the automaton runs that part forward and the rest backward.
+//! Then each part, from left to right, takes the longest or the shortest text that leaves the rest
+//! a match. To divide the text, the automaton runs that part forward and the rest backward.
 
 use std::ops::Range;
 
@@ -19,7 +19,7 @@ enum Walk {
     Forward,
     /// From the exit to the entry.
     Backward,
-    /// Forward from every place, to find the earliest one where a match begins.
+    /// Forward from every position, to find the earliest one where a match begins.
     Search,
 }
 
@@ -49,7 +49,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// The first place from an offset on where a match may begin, if back references allow it.
+    /// The first position from an offset on where a match may begin, if back references allow it.
     pub fn next_start(&mut self, from: usize) -> SqlResult<Option<usize>> {
         let (mut earliest, span) = (None, self.automaton.root.span);
         self.walk(span, from, self.text.len(), Walk::Search, &mut |start, _| {
@@ -78,7 +78,7 @@ impl<'a> Matcher<'a> {
         Ok(false)
     }
 
-    /// The match that begins at a place.
+    /// The match that begins at a position.
     pub fn match_at(&mut self, start: usize, has_back_reference: bool) -> SqlResult<Option<Found>> {
         let root = &self.automaton.root;
         let mut ends = Vec::new();
@@ -161,7 +161,7 @@ impl<'a> Matcher<'a> {
         Ok(())
     }
 
-    /// Whether a condition that consumes nothing holds at a place.
+    /// Whether a zero-width assertion holds at a position.
     fn holds(&mut self, condition: &Condition, at: usize) -> SqlResult<bool> {
         match *condition {
             Condition::Character(_) => Ok(false),
@@ -192,15 +192,15 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// The places where a walk arrives, from the nearest.
+    /// The positions where a walk arrives, from the nearest.
     fn arrivals(&mut self, span: Span, at: usize, limit: usize, walk: Walk) -> SqlResult<Vec<usize>> {
-        let (mut places, mut memory, mut outcome) = (Vec::new(), self.effort.scratch(), Ok(()));
-        self.walk(span, at, limit, walk, &mut |_, place| {
-            places.push(place);
+        let (mut positions, mut memory, mut outcome) = (Vec::new(), self.effort.scratch(), Ok(()));
+        self.walk(span, at, limit, walk, &mut |_, position| {
+            positions.push(position);
             outcome = memory.add(2 * size_of::<usize>());
             outcome.is_ok()
         })?;
-        outcome.map(|()| places)
+        outcome.map(|()| positions)
     }
 
     /// Where a part can end that begins with a range. What it prefers comes last.
@@ -262,22 +262,22 @@ impl<'a> Matcher<'a> {
         Ok(false)
     }
 
-    /// Repetitions are empty only as far as the least number needs that.
+    /// Repetitions are empty only as far as the minimum count needs that.
     fn divide_repeat(
         &mut self,
         whole: &Part,
         inner: &Part,
-        (least, most): Counts,
+        (min, max): Counts,
         range: Range<usize>,
     ) -> SqlResult<bool> {
-        if range.is_empty() && least == 0 {
+        if range.is_empty() && min == 0 {
             // An empty repetition sets the groups, so a greedy part prefers it to none.
             if !inner.is_lazy && !self.choices(inner, range.clone())?.is_empty() {
                 self.divide(inner, range)?;
             }
             return Ok(true);
         }
-        let viable = match least {
+        let viable = match min {
             0 => Some(self.arrivals(whole.span, range.end, range.start, Walk::Backward)?),
             _ => None,
         };
@@ -291,10 +291,9 @@ impl<'a> Matcher<'a> {
             };
             path.push((start, ends));
             let count = path.len();
-            let is_complete = end == range.end && count >= least;
-            let is_needed = end > start || count < least && least - count >= range.end - end;
-            let may_go_on =
-                count < most && is_needed && viable.as_ref().is_none_or(|viable| has(viable, end));
+            let is_complete = end == range.end && count >= min;
+            let is_needed = end > start || count < min && min - count >= range.end - end;
+            let may_go_on = count < max && is_needed && viable.as_ref().is_none_or(|viable| has(viable, end));
             if !(is_complete || may_go_on) || !self.divide(inner, start..end)? {
                 continue;
             }
@@ -310,7 +309,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Whether a text consists of copies of what a group has matched.
-    fn repeats(&self, number: usize, (least, most): Counts, range: Range<usize>) -> SqlResult<bool> {
+    fn repeats(&self, number: usize, (min, max): Counts, range: Range<usize>) -> SqlResult<bool> {
         let Some(group) = self.groups[number].clone() else {
             return Ok(false);
         };
@@ -318,7 +317,7 @@ impl<'a> Matcher<'a> {
         let (copy, text) = (&self.text[group], &self.text[range]);
         let consists = |copy: &str, text: &str| match text.len().checked_div(copy.len()) {
             Some(count) => {
-                (least..=most).contains(&count)
+                (min..=max).contains(&count)
                     && text
                         .as_bytes()
                         .chunks(copy.len())
@@ -330,9 +329,9 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// Whether places in descending order include one.
-fn has(descending: &[usize], place: usize) -> bool {
-    descending.binary_search_by(|other| place.cmp(other)).is_ok()
+/// Whether positions in descending order include one.
+fn has(descending: &[usize], position: usize) -> bool {
+    descending.binary_search_by(|other| position.cmp(other)).is_ok()
 }
 
 fn contains(ranges: &[(char, char)], c: char) -> bool {
@@ -340,7 +339,7 @@ fn contains(ranges: &[(char, char)], c: char) -> bool {
     next.is_some_and(|(first, _)| *first <= c)
 }
 
-/// Whether the place between two characters is of a kind.
+/// Whether an assertion holds between two characters.
 fn is_at(look: Look, before: Option<char>, after: Option<char>) -> bool {
     let is_ascii = matches!(
         look,

@@ -1,4 +1,4 @@
-//! Compiles regular expressions, keeps them, and finds what they match.
+//! Compiles regular expressions, caches them, and finds what they match.
 //!
 //! The crate `regex` does what it can, in linear time: it tells whether and where a match begins.
 //! Back references, lookaround, and PostgreSQL's rules for ends and groups need `regex_matcher`.
@@ -15,9 +15,9 @@ use super::regex_syntax::{self, Options};
 use crate::effort::Effort;
 use meridian_sql_types::{Context, SqlResult};
 
-/// How many compiled expressions each thread keeps. Most statements use one for many rows.
+/// How many compiled expressions each thread caches. Most statements use one for many rows.
 const CACHE_SIZE: usize = 16;
-/// The most memory of a compiled expression. Only the last one above the first limit stays in the
+/// The memory limits of a compiled expression. Only the last one above the first limit stays in the
 /// cache.
 const MAX_COMPILED_BYTES: [usize; 2] = [4 << 20, 64 << 20];
 /// An automaton with more states counts as such a large expression.
@@ -28,7 +28,7 @@ const MANY_STATES: usize = 20_000;
 pub enum Purpose {
     /// To tell whether a text matches, which needs less.
     Test,
-    /// To find the place of the match.
+    /// To find the position of the match.
     Find,
 }
 
@@ -43,7 +43,7 @@ pub struct Compiled {
     pub groups: usize,
 }
 
-/// The places of a match and of its groups.
+/// The byte ranges of a match and of its groups.
 pub type Found = Vec<Option<Range<usize>>>;
 
 /// A compiled expression with what it was made of.
@@ -56,7 +56,7 @@ struct Entry {
 }
 
 thread_local! {
-    /// The last one used comes first.
+    /// The most recently used comes first.
     static CACHE: RefCell<Vec<Entry>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -178,7 +178,7 @@ pub fn effort(context: &Context) -> Effort<'_> {
     Effort::new(context, "the regular expression")
 }
 
-/// The place of the whole match.
+/// The byte range of the whole match.
 pub fn whole(found: &Found) -> Range<usize> {
     found.first().cloned().flatten().unwrap_or_default()
 }

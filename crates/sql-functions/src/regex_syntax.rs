@@ -2,7 +2,7 @@
 //!
 //! Both languages share most of their syntax. They differ in escapes, in classes, and in how much
 //! an expression matches: in PostgreSQL the first quantifier decides whether the whole expression
-//! takes as much as possible or as little.
+//! is greedy or non-greedy.
 
 use super::regex_posix::{self, Flavor};
 use super::regex_tree::{Greed, Node, Translated};
@@ -17,9 +17,9 @@ const MAX_DEPTH: usize = 100;
 /// How an expression is read and matched.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Options {
-    /// Whether upper and lower case are the same.
+    /// Whether matching is case-insensitive.
     pub ignores_case: bool,
-    /// Whether `.` and `[^...]` do not match the end of a line.
+    /// Whether `.` and `[^...]` do not match a newline.
     pub stops_at_lines: bool,
     /// Whether `^` and `$` match at each line.
     pub anchors_at_lines: bool,
@@ -109,7 +109,7 @@ enum Escape {
     Character(char),
     /// Characters, in the syntax of the crate, without brackets.
     Class(&'static str, bool),
-    /// A place between characters.
+    /// A zero-width assertion.
     Place(&'static str),
     BackReference(usize),
 }
@@ -269,7 +269,7 @@ impl Parser<'_> {
         }
     }
 
-    /// One part without its quantifier, and whether it is a place that takes none.
+    /// An atom, and whether it is an assertion, which takes no quantifier.
     fn atom(&mut self, depth: usize) -> SqlResult<(Node, bool)> {
         let flags = if self.options.is_ascii { "-u" } else { "" };
         let place = |place: &str| Ok((Node::Translated(format!("(?{flags}:{place})")), true));
@@ -302,7 +302,7 @@ impl Parser<'_> {
         Ok((node, false))
     }
 
-    /// What follows `(`, and whether it is a place.
+    /// What follows `(`, and whether it is an assertion.
     fn group(&mut self, depth: usize) -> SqlResult<(Node, bool)> {
         let kind = ["?:", "?=", "?!", "?<=", "?<!"]
             .into_iter()

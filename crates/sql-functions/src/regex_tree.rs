@@ -2,7 +2,7 @@
 
 use super::regex_syntax::Options;
 
-/// Whether quantifiers take as much as possible or as little.
+/// Whether a quantifier is greedy or non-greedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Greed {
     /// As much as possible.
@@ -18,7 +18,7 @@ pub enum Node {
     Literal(char),
     /// This ASCII letter in either case.
     Letter(char),
-    /// A class or a place, in the syntax of the crate.
+    /// A class or an assertion, in the syntax of the crate.
     Translated(String),
     /// A part in parentheses.
     Group {
@@ -34,9 +34,9 @@ pub enum Node {
         is_behind: bool,
         is_negated: bool,
     },
-    /// Parts after each other.
+    /// A concatenation.
     Sequence(Vec<Node>),
-    /// Parts of which one matches.
+    /// An alternation.
     Alternatives(Vec<Node>),
     /// A part with a quantifier.
     Repeat {
@@ -74,8 +74,7 @@ impl Node {
         test(self) || self.parts().iter().any(|part| part.any(test))
     }
 
-    /// Whether the part wants much or little: what its first quantifier wants. Alternatives want
-    /// much.
+    /// The greediness of the part: that of its first quantifier. An alternation is greedy.
     pub fn greed(&self) -> Option<Greed> {
         match self {
             Self::Repeat { most: Some(0), .. } => None,
@@ -93,12 +92,12 @@ impl Node {
         }
     }
 
-    /// Whether any part wants this.
+    /// Whether any part has this greediness.
     pub fn has(&self, wanted: Greed) -> bool {
         self.any(&|node| node.own_greed() == Some(wanted))
     }
 
-    /// Whether it refers to a group.
+    /// Whether it has a back reference.
     pub fn has_back_reference(&self) -> bool {
         self.any(&|node| matches!(node, Self::BackReference(_)))
     }

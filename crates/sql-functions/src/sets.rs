@@ -1,5 +1,4 @@
-//! Functions that return rows. The rows are computed when they are read, so a long series needs no
-//! memory.
+//! Set-returning functions. The rows are computed lazily, so a long series needs no memory.
 
 use std::cmp::Ordering;
 use std::iter::successors;

@@ -14,7 +14,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 /// Which measure of spread an accumulator returns.
 #[derive(Clone, Copy)]
 struct Spread {
-    /// Of a sample, instead of all values.
+    /// Of a sample, instead of the population.
     is_sample: bool,
     /// The standard deviation, instead of the variance.
     is_deviation: bool,

@@ -41,7 +41,7 @@ pub fn write(value: &Datum, context: &Context) -> String {
     }
 }
 
-/// The text that a conversion to text gives. It differs from the text form for boolean only.
+/// The text that a cast to text gives. It differs from the text form for boolean only.
 fn cast(value: &Datum, context: &Context) -> String {
     match value {
         Datum::Bool(value) => value.to_string(),
@@ -168,7 +168,7 @@ fn trim(args: &[Datum], ends: Ends) -> SqlResult<Datum> {
     }))
 }
 
-/// Fills a text up to a length, or cuts it.
+/// Pads a text to a length, or truncates it.
 fn pad(context: &Context, args: &[Datum], at_start: bool) -> SqlResult<Datum> {
     let value = text(args, 0)?;
     let wanted = usize::try_from(int4(args, 1)?).unwrap_or(0);

@@ -1,4 +1,5 @@
-//! The functions from which PostgreSQL builds its aggregates and indexes, and users their own.
+//! The support functions from which PostgreSQL builds its aggregates and indexes, and users their
+//! own.
 
 use std::cmp::Ordering;
 
@@ -87,7 +88,7 @@ fn increment(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     to_int8(int(args, 0)?.checked_add(1))
 }
 
-/// The state of an aggregate: an array of so many numbers.
+/// The transition state of an aggregate: an array of so many numbers.
 fn state<const N: usize>(args: &[Datum], index: usize) -> SqlResult<&[Datum; N]> {
     let values = array(args, index)?.values.as_slice();
     let found = values

@@ -1,7 +1,7 @@
 //! Compares functions with the results that PostgreSQL gives.
 //!
 //! Each line of the files in `golden` is an expression and its result. `golden/record.py` writes
-//! the results. Arguments have explicit types, so no conversions are needed here.
+//! the results. Arguments have explicit types, so no casts are needed here.
 
 use super::{Function, Operator, Rows, aggregates, all, operators, sets};
 use meridian_sql_types::{Context, Datum, Oid, SqlResult, types};

@@ -1,4 +1,4 @@
-//! The extension `pg_trgm`: how alike texts are, by the groups of three characters that they share.
+//! The extension `pg_trgm`: the similarity of texts, by the trigrams that they share.
 
 use std::collections::HashMap;
 
@@ -32,7 +32,7 @@ impl Measure {
         }
     }
 
-    /// The least similarity for which its operators are true.
+    /// The similarity threshold from which its operators are true.
     pub fn threshold(self, context: &Context) -> f64 {
         context.settings.text(self.setting()).parse().unwrap_or(0.0)
     }
@@ -75,7 +75,7 @@ fn order(trigram: &Trigram) -> [i8; 3] {
     trigram.map(u8::cast_signed)
 }
 
-/// The different trigrams of a text, in PostgreSQL's order.
+/// The distinct trigrams of a text, in PostgreSQL's order.
 pub fn of_text(text: &str) -> Vec<Trigram> {
     let mut all: Vec<Trigram> = words(text).flatten().collect();
     all.sort_unstable_by_key(order);
@@ -87,7 +87,7 @@ fn has(sorted: &[Trigram], trigram: &Trigram) -> bool {
     sorted.binary_search_by_key(&order(trigram), order).is_ok()
 }
 
-/// The different trigrams of a part of the second text.
+/// The distinct trigrams of a part of the second text.
 #[derive(Clone, Copy, Default)]
 struct Counts {
     shared: usize,
@@ -103,30 +103,30 @@ impl Counts {
 /// The greatest similarity with a part of a text. Like PostgreSQL, it moves the start of the part
 /// only forward, whenever that is better for the present end.
 fn best_part(wanted: &[Trigram], text: &str, is_strict: bool, effort: &Effort<'_>) -> SqlResult<f32> {
-    struct Place {
+    struct Occurrence {
         is_shared: bool,
         may_start: bool,
-        /// Whether no later place so far has the same trigram.
+        /// Whether no later position so far has the same trigram.
         is_last: bool,
     }
-    let (mut places, mut latest) = (Vec::<Place>::new(), HashMap::new());
+    let (mut occurrences, mut latest) = (Vec::<Occurrence>::new(), HashMap::new());
     let (mut start, mut counts, mut best) = (0, Counts::default(), 0.0_f32);
     for word in words(text) {
         for (index, trigram) in word.iter().enumerate() {
             let is_shared = has(wanted, trigram);
-            if !is_strict && !is_shared && places.is_empty() {
+            if !is_strict && !is_shared && occurrences.is_empty() {
                 continue;
             }
             match latest
-                .insert(*trigram, places.len())
+                .insert(*trigram, occurrences.len())
                 .filter(|earlier| *earlier >= start)
             {
-                Some(earlier) => places[earlier].is_last = false,
+                Some(earlier) => occurrences[earlier].is_last = false,
                 None => {
                     (counts.all, counts.shared) = (counts.all + 1, counts.shared + usize::from(is_shared))
                 }
             }
-            places.push(Place {
+            occurrences.push(Occurrence {
                 is_shared,
                 may_start: !is_strict || index == 0,
                 is_last: true,
@@ -139,14 +139,14 @@ fn best_part(wanted: &[Trigram], text: &str, is_strict: bool, effort: &Effort<'_
             if !may_end {
                 continue;
             }
-            effort.spend(places.len() - start)?;
+            effort.spend(occurrences.len() - start)?;
             let (mut rest, first) = (counts, start);
-            for (at, place) in places.iter().enumerate().skip(first) {
-                if place.may_start && rest.similarity(wanted.len()) > counts.similarity(wanted.len()) {
+            for (at, occurrence) in occurrences.iter().enumerate().skip(first) {
+                if occurrence.may_start && rest.similarity(wanted.len()) > counts.similarity(wanted.len()) {
                     (start, counts) = (at, rest);
                 }
-                rest.all -= usize::from(place.is_last);
-                rest.shared -= usize::from(place.is_last && place.is_shared);
+                rest.all -= usize::from(occurrence.is_last);
+                rest.shared -= usize::from(occurrence.is_last && occurrence.is_shared);
             }
             best = best.max(counts.similarity(wanted.len()));
         }

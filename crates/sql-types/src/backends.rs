@@ -16,7 +16,7 @@ use crate::session::{TransactionStatus, WalSender};
 use crate::settings::Settings;
 use crate::{Context, Oid, SqlError};
 
-/// How much of a statement is kept: `track_activity_query_size`, less PostgreSQL's terminator.
+/// The length limit of the query text: `track_activity_query_size`, less PostgreSQL's terminator.
 pub const QUERY_BYTES: usize = 1_023;
 const APPLICATION_NAME: &str = "application_name";
 const TRACK_ACTIVITIES: &str = "track_activities";
@@ -68,7 +68,7 @@ pub struct Backend {
 pub struct BackendState {
     /// Its id.
     pub session: u64,
-    /// The identifier of its database.
+    /// The OID of its database.
     pub database_oid: Oid,
     /// The name of that.
     pub database: String,

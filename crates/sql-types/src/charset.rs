@@ -20,9 +20,9 @@ impl Default for Charset {
 }
 
 impl Charset {
-    /// Asks for no conversion.
+    /// Requests no conversion.
     pub const SQL_ASCII: Self = Self(0);
-    /// That of every database.
+    /// The server encoding of every database.
     pub const UTF8: Self = Self(6);
 
     /// All of them, in the order of their numbers.
@@ -53,7 +53,7 @@ impl Charset {
         &DEFINITIONS[usize::from(self.0)]
     }
 
-    /// Its number in the catalog.
+    /// Its encoding ID in the catalog.
     pub const fn number(self) -> i32 {
         self.0 as i32
     }
@@ -63,7 +63,7 @@ impl Charset {
         self.definition().names.split(' ').next().unwrap_or_default()
     }
 
-    /// The most bytes that a character has.
+    /// The maximum length of a character, in bytes.
     pub fn max_length(self) -> u8 {
         self.definition().max_length
     }
@@ -82,7 +82,7 @@ impl Charset {
         }
     }
 
-    /// Reads a text, which cannot contain the character 0.
+    /// Decodes a text, which cannot contain the character 0.
     pub fn decode(self, bytes: &[u8]) -> SqlResult<Cow<'_, str>> {
         if self.is_plain() || bytes.iter().all(|byte| (1..0x80).contains(byte)) {
             return utf8(bytes).map(Cow::Borrowed);
@@ -97,7 +97,7 @@ impl Charset {
         Ok(text.into())
     }
 
-    /// Writes a text.
+    /// Encodes a text.
     pub fn encode(self, text: &str) -> SqlResult<Cow<'_, [u8]>> {
         if self.is_plain() || text.is_ascii() {
             return Ok(text.as_bytes().into());

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use crate::Oid;
 
-/// A collation. Definitions store its name, because the numbers of locales may change.
+/// A collation. Definitions store its name, because the OIDs of locales may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Collation(u32);
 
@@ -58,7 +58,7 @@ impl Collation {
         Some(Self(FIRST_LOCALE + u32::try_from(index).ok()?))
     }
 
-    /// The collation with this number in `pg_collation`.
+    /// The collation with this OID in `pg_collation`.
     pub fn from_oid(oid: Oid) -> Option<Self> {
         Some(Self(oid.0)).filter(|collation| !collation.name().is_empty())
     }
@@ -77,7 +77,7 @@ impl Collation {
         }
     }
 
-    /// Its number in `pg_collation`.
+    /// Its OID in `pg_collation`.
     pub fn oid(self) -> Oid {
         Oid(self.0)
     }

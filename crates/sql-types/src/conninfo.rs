@@ -26,7 +26,7 @@ pub enum SslMode {
     Prefer,
     /// Encrypted. With `sslrootcert`, like `VerifyCa`.
     Require,
-    /// An authority of `sslrootcert` has signed the server's certificate.
+    /// A CA in `sslrootcert` has signed the server's certificate.
     VerifyCa,
     /// That certificate also names the host.
     VerifyFull,

@@ -34,14 +34,14 @@ impl std::fmt::Debug for Clock {
     }
 }
 
-/// The number by which clients know a session, in the place of PostgreSQL's process ID. It is
+/// The number by which clients know a session, instead of PostgreSQL's process ID. It is
 /// positive.
 pub fn backend_pid(session_id: u64) -> i32 {
     ((session_id & 0x7fff_ffff) as i32).max(1)
 }
 
-/// The part of a session that affects values. Time and randomness are given here, so that a run can
-/// be repeated.
+/// The part of a session that affects values. Time and randomness are injected here, so that a run
+/// is deterministic.
 #[derive(Clone, Debug)]
 pub struct Context {
     /// The setting TimeZone.
@@ -68,15 +68,16 @@ pub struct Context {
     pub track_counts: bool,
     /// The setting meridian.trace_commits.
     pub trace_commits: bool,
-    /// What the session has done with its database. See also [`Self::tracked`].
+    /// The session's cumulative statistics. See also [`Self::tracked`].
     pub tally: Tally,
-    /// Tells the session from all others in the cluster. Never 0.
+    /// Identifies the session in the cluster. Never 0.
     pub session_id: u64,
     /// The current user, whose privileges count.
     pub user: String,
-    /// Whether that is the owner of the running code: [`Self::run_as`].
+    /// Whether that is the owner of the running code, as with SECURITY DEFINER: [`Self::run_as`].
     pub is_definer: bool,
-    /// Whether that code may leave nothing behind that would act as its caller.
+    /// Whether this is a security-restricted operation: the code may leave nothing behind that
+    /// would act as its caller.
     pub is_restricted: bool,
     /// The address from which the user connects.
     pub client_address: String,
@@ -102,9 +103,9 @@ pub struct Context {
     pub objects: Arc<SessionObjects>,
     /// What `set_config()` was called with. The session applies it after the statement.
     pub requests: Arc<Mutex<Vec<SettingRequest>>>,
-    /// The memory of the process, within the limits of the session's user and database.
+    /// The memory budget of the process, within the limits of the session's user and database.
     pub memory: Arc<Budget>,
-    /// Where long statements show how far they have come.
+    /// Where long statements report their progress.
     pub progress: Arc<Progress>,
     /// What other sessions see of this one.
     pub backend: Arc<Backend>,

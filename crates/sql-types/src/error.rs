@@ -1,4 +1,4 @@
-//! Errors with the codes of PostgreSQL.
+//! Errors with PostgreSQL's SQLSTATE codes.
 
 pub mod state;
 
@@ -12,11 +12,11 @@ pub type SqlResult<T> = Result<T, SqlError>;
 pub struct SqlError {
     /// The SQLSTATE, one of [`state`].
     pub code: &'static str,
-    /// What is wrong, in the words of PostgreSQL where it has the same error.
+    /// The primary message, in the words of PostgreSQL where it has the same error.
     pub message: String,
-    /// Further facts.
+    /// The DETAIL field.
     pub detail: Option<String>,
-    /// What to do.
+    /// The HINT field.
     pub hint: Option<String>,
     /// The character of the statement, from 1, at which the error was found.
     pub position: Option<u32>,
@@ -39,9 +39,11 @@ pub struct ErrorNames {
     pub constraint: Option<String>,
     /// The function of PostgreSQL's own code that reports this. Drivers recognise errors by it.
     pub routine: Option<&'static str>,
-    /// The routines and statements within which it occurred, one a line, the innermost first.
+    /// The CONTEXT field: the routines and statements within which it occurred, one a line, the
+    /// innermost first.
     pub context: Option<String>,
-    /// The statement within a routine in which it was found, and the position there.
+    /// The internal query: the statement within a routine in which it was found, and the position
+    /// there.
     pub internal_query: Option<(String, u32)>,
     /// The key of the store that two transactions have changed. The engine says which row it is.
     pub key: Option<bytes::Bytes>,
@@ -67,19 +69,19 @@ impl SqlError {
         Self::new(state::FEATURE_NOT_SUPPORTED, format!("{what} is not supported"))
     }
 
-    /// A state that must not occur.
+    /// An internal error: a state that must not occur.
     pub fn internal(what: impl Into<String>) -> Self {
         Self::new(state::INTERNAL_ERROR, what)
     }
 
-    /// Adds further facts.
+    /// Adds the DETAIL field.
     #[must_use]
     pub fn detail(mut self, detail: impl Into<String>) -> Self {
         self.detail = Some(detail.into());
         self
     }
 
-    /// Adds what to do.
+    /// Adds the HINT field.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
@@ -100,7 +102,7 @@ impl SqlError {
         self
     }
 
-    /// Adds a line about what enclosed the place of the error.
+    /// Adds a line to the CONTEXT field.
     #[must_use]
     pub fn within(mut self, line: &str) -> Self {
         match &mut self.names.get_or_insert_default().context {

@@ -1,5 +1,5 @@
-//! Limits the memory of SQL, for each statement, for each [tenant](crate::tenant) and for the
-//! process, so that no client can take that of the others.
+//! Memory accounting for SQL, with limits for each statement, for each [tenant](crate::tenant) and
+//! for the process, so that no client can take that of the others.
 //!
 //! ```text
 //! Budget            of the process
@@ -46,12 +46,12 @@ struct Account {
 }
 
 impl Memory {
-    /// At most this many bytes.
+    /// With a limit of this many bytes.
     pub fn new(limit: usize) -> Self {
         Self::within(Arc::default(), limit)
     }
 
-    /// At most this many bytes, as far as a budget has them.
+    /// With a limit of this many bytes, as far as a budget has them.
     pub fn within(budget: Arc<Budget>, limit: usize) -> Self {
         let (used, limit) = (AtomicUsize::new(0), budget.within_shares(limit));
         Self {
@@ -59,7 +59,7 @@ impl Memory {
         }
     }
 
-    /// The most bytes that it may have.
+    /// Its limit in bytes.
     pub fn limit(&self) -> usize {
         self.account.limit
     }
@@ -115,7 +115,7 @@ impl Held {
         if bytes < self.bytes {
             self.shrink(bytes);
         } else if bytes > self.taken {
-            // A little more, so that the shared counters are not touched for every row.
+            // Reserve some slack, so that the shared counters are not touched for every row.
             let more = (bytes - self.taken).saturating_add((bytes / 32).min(SMALL));
             let Account { used, limit, budget } = &*self.account;
             let total = add_within(used, more, *limit).ok_or_else(|| budget.too_large(*limit))?;
@@ -138,7 +138,7 @@ impl Held {
         (self.bytes, self.taken) = (bytes, bytes);
     }
 
-    /// Counts a row that is kept, with `slot` bytes for its place in a list or a hash table.
+    /// Counts a row that is kept, with `slot` bytes for its entry in a list or a hash table.
     pub fn add_row(&mut self, row: &Vec<Datum>, slot: usize) -> SqlResult<()> {
         let values = row.iter().map(|value| self.uncounted(value));
         let bytes = values.fold(slot + size::buffer(row), usize::saturating_add);

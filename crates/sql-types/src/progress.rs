@@ -1,4 +1,4 @@
-//! How far the writing statements and commits of sessions have come.
+//! Progress reporting for the writing statements and commits of sessions.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -56,7 +56,7 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Tells the process from all others.
+    /// Identifies the process among all others.
     pub fn id(&self) -> [u8; 8] {
         *self.id.get_or_init(|| crate::random::identifier().to_be_bytes())
     }
@@ -129,7 +129,7 @@ impl Progress {
         self.update(|activity| activity.done += rows as u64);
     }
 
-    /// The sessions beside this one, and itself.
+    /// The other sessions, and this one.
     pub fn sessions(&self) -> &Sessions {
         &self.sessions
     }
@@ -163,8 +163,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What a process stores for the others: a row with the time until which it counts, and a record
-/// for each report. Later releases may append fields to these.
+/// What a process stores for the others: a row with its expiry time, and a record for each report.
+/// Later releases may append fields to these.
 pub fn encode(until: i64, reports: &[Report]) -> Vec<u8> {
     let number = |value: u64| Datum::Int8(value.cast_signed());
     let record = |Report {
@@ -194,7 +194,7 @@ pub fn encode(until: i64, reports: &[Report]) -> Vec<u8> {
     out
 }
 
-/// The reverse. `None`: its time is over, or it cannot be read.
+/// The reverse. `None`: it has expired, or it cannot be read.
 pub fn decode(bytes: &[u8], now: i64) -> Option<Vec<Report>> {
     let values = row::decode(bytes).ok()?;
     let [(1, Datum::Int8(until)), (2, Datum::Record(records)), ..] = values.as_slice() else {

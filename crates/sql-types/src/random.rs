@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// A number that no other node or call is likely to choose. Not for secrets.
 ///
 /// The standard library takes its keys from libc's `getrandom`, which the simulation seeds. The
-/// crate `rand` looks that function up at run time, and so would make a seed unrepeatable.
+/// crate `rand` looks that function up at run time, and so would make a simulation
+/// nondeterministic.
 pub fn identifier() -> u64 {
     RandomState::new().hash_one(())
 }
@@ -26,8 +27,8 @@ impl Default for Random {
 }
 
 impl Random {
-    /// `seed` starts the numbers of `random()`. `fill` gives the bytes of UUIDs and secrets, which
-    /// must not follow from a seed that users can set.
+    /// `seed` is for `random()`. `fill` gives the bytes of UUIDs and secrets, which must not follow
+    /// from a seed that users can set.
     pub fn new(seed: u64, fill: fn(&mut [u8])) -> Self {
         Self {
             state: Arc::new(Mutex::new(expand(seed))),

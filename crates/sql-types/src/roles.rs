@@ -25,7 +25,7 @@ pub struct Roles {
     /// Whether users log in. Otherwise every name that no role has is that of a superuser.
     has_logins: bool,
     removed: Removed,
-    /// The number of the last change of their record.
+    /// The version of their record.
     version: u64,
     /// If they include changes of an open transaction, the roles before those.
     committed: Option<Arc<Self>>,
@@ -51,7 +51,7 @@ impl Roles {
         }
     }
 
-    /// The number of the last change of their record.
+    /// The version of their record.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -198,17 +198,17 @@ impl Roles {
         self.is_superuser(user) || reached.any(|member| member.administers.contains(role))
     }
 
-    /// A user and the roles whose privileges it has, the nearest first.
+    /// The transitive closure: a user and the roles whose privileges it has, the nearest first.
     pub fn inherited<'a>(&'a self, user: &'a str) -> Vec<&'a str> {
-        self.closure(user, |name| self.get(name).is_none_or(|role| !role.is_noinherit))
+        self.transitive_closure(user, |name| self.get(name).is_none_or(|role| !role.is_noinherit))
     }
 
     /// A user and the roles that it may become, the nearest first.
     pub fn reachable<'a>(&'a self, user: &'a str) -> Vec<&'a str> {
-        self.closure(user, |_| true)
+        self.transitive_closure(user, |_| true)
     }
 
-    fn closure<'a>(&'a self, user: &'a str, follows: impl Fn(&str) -> bool) -> Vec<&'a str> {
+    fn transitive_closure<'a>(&'a self, user: &'a str, follows: impl Fn(&str) -> bool) -> Vec<&'a str> {
         let (mut all, mut seen, mut next) = (vec![user], BTreeSet::from([user]), 0);
         while let Some(member) = all.get(next).copied() {
             next += 1;

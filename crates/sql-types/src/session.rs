@@ -112,7 +112,7 @@ pub struct ResultColumn {
     pub source: (Oid, i16),
 }
 
-/// A statement whose types are known.
+/// A prepared statement, whose types are known.
 #[derive(Debug)]
 pub struct Prepared {
     /// The statement.
@@ -156,7 +156,7 @@ pub struct CopyFormat {
     pub columns: usize,
 }
 
-/// The rows of an open statement. It is a number, because the session keeps the state.
+/// The rows of an open statement. It is only a handle, because the session keeps the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Portal(pub u64);
 
@@ -189,8 +189,8 @@ pub trait Session: Send {
     /// block they form an implicit one.
     fn begin_implicit_block(&mut self) {}
 
-    /// Finds the types of parameters and columns. `parameters`: the types that the client gave; 0
-    /// for those to find out.
+    /// Infers the types of parameters and columns. `parameters`: the types that the client gave; 0
+    /// for those to infer.
     fn prepare<'a>(
         &'a mut self,
         statement: &'a Arc<Statement>,
@@ -240,7 +240,7 @@ pub trait Session: Send {
     /// no block. After an error it is rolled back instead.
     fn sync(&mut self) -> BoxFuture<'_, SqlResult<()>>;
 
-    /// The running statement was given up: the client cancelled it or a timeout passed.
+    /// The running statement was aborted: the client cancelled it or a timeout passed.
     fn abort(&mut self);
 
     /// Resolves when the login no longer holds, for example because the user was removed. The
@@ -284,7 +284,7 @@ pub trait Session: Send {
     /// TimeZone. At the first call: all of them.
     fn take_settings(&mut self) -> Vec<(String, String)>;
 
-    /// Learns that the client is sent an error with this SQLSTATE, wherever it has arisen.
+    /// Notes that the client is sent an error with this SQLSTATE, wherever it has arisen.
     fn count_error(&self, code: &str) {
         let _ = code;
     }

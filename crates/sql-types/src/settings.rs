@@ -325,7 +325,7 @@ pub fn check_default(name: &str, value: &str) -> SqlResult<()> {
     }
 }
 
-/// Programs may keep values of their own under two or more identifiers joined by dots.
+/// Custom settings are named by two or more identifiers joined by dots.
 fn check_custom_name(name: &str) -> SqlResult<()> {
     if server::is_absent(name) {
         return Err(cannot_change(name));

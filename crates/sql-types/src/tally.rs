@@ -1,9 +1,9 @@
-//! Counts what sessions do with a database, its tables and its indexes.
+//! Cumulative statistics of a database, its tables and its indexes.
 //!
 //! Each session counts on its own, so statements share no lock. Whoever reads the totals of the
-//! database first moves the pending counts of all sessions there.
+//! database first flushes the pending counts of all sessions there.
 //!
-//! Invariant: the lock of the database is taken before that of a session.
+//! Lock order: the lock of the database is taken before that of a session.
 
 mod counts;
 
@@ -14,7 +14,7 @@ pub use self::counts::{DatabaseCounts, RelationCounts, RelationTotals, Runs};
 use crate::session::TransactionStatus;
 use crate::{Context, Oid};
 
-/// A session that has counted for more relations adds them to the totals.
+/// A session that has counted for more relations flushes them to the totals.
 const MAX_PENDING: usize = 128;
 
 /// Chooses among the [`Runs`] of a table.

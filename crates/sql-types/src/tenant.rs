@@ -1,4 +1,5 @@
-//! Divides what a process has among tenants: the users who have logged in, and the databases.
+//! Divides the resources of a process among tenants: the users who have logged in, and the
+//! databases.
 //!
 //! What a session takes counts for both of them, whatever role it assumes. Each can have a limit.
 //! Apart from limits, the last part of a resource is for tenants that have little: see

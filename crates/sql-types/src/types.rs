@@ -1,11 +1,10 @@
-//! Types, by the numbers that PostgreSQL gives them, and how values are written, compared and
-//! converted.
+//! Types, by their OIDs in PostgreSQL, and how values are written, compared and converted.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | [`text`] | the text form of values: input and output |
 //! | [`binary`] | the binary form in PostgreSQL's protocol |
-//! | [`cast`] | conversions between types |
+//! | [`cast`] | casts between types |
 //! | [`order`] | comparison and hashing |
 //! | [`numeric`], [`float`], [`mod@array`] | numbers, arrays and records |
 //! | [`datetime`] | dates, times and intervals |
@@ -44,7 +43,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The number of a type, table or another object, as in PostgreSQL's catalogues.
+/// The object identifier (OID) of a type, table or another object, as in PostgreSQL's catalogues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Oid(pub u32);
 
@@ -54,12 +53,12 @@ impl fmt::Display for Oid {
     }
 }
 
-/// A type with its modifier, for example the length of varchar(20).
+/// A type with its modifier (typmod), for example the length of varchar(20).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Type {
     /// The type.
     pub oid: Oid,
-    /// The modifier as PostgreSQL encodes it; -1: none. varchar(n), char(n): n + 4. numeric(p, s):
+    /// The typmod as PostgreSQL encodes it; -1: none. varchar(n), char(n): n + 4. numeric(p, s):
     /// ((p << 16) | s) + 4. time, timestamp, interval: the precision.
     pub modifier: i32,
 }
@@ -108,13 +107,13 @@ pub enum Category {
 /// A built-in type.
 #[derive(Clone, Copy, Debug)]
 pub struct BuiltIn {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// Its name in pg_type.
     pub name: &'static str,
     /// Its name in SQL, as `format_type` shows it.
     pub sql_name: &'static str,
-    /// The type of arrays of it; 0 if there is none.
+    /// Its array type; 0 if there is none.
     pub array: Oid,
     /// Its category.
     pub category: Category,
@@ -249,7 +248,7 @@ built_in! {
     JSONB = 3802 "jsonb" "jsonb" 3807 User false -1;
 }
 
-/// The position in [`BUILT_IN`] by the number of a type or of its array type. Overload resolution
+/// The position in [`BUILT_IN`] by the OID of a type or of its array type. Overload resolution
 /// looks types up for every candidate.
 static POSITIONS: [u8; 16_384] = {
     let mut positions = [u8::MAX; 16_384];
@@ -263,7 +262,7 @@ static POSITIONS: [u8; 16_384] = {
 };
 
 impl Oid {
-    /// The built-in type with this number.
+    /// The built-in type with this OID.
     pub fn built_in(self) -> Option<&'static BuiltIn> {
         BUILT_IN
             .get(usize::from(*POSITIONS.get(self.0 as usize)?))
@@ -279,7 +278,7 @@ impl Oid {
         }
     }
 
-    /// The type of the elements, if this is an array of a built-in, composite or range type.
+    /// The element type, if this is an array of a built-in, composite or range type.
     pub fn element(self) -> Option<Self> {
         match self {
             Self::INT2VECTOR => Some(Self::INT2),
@@ -293,7 +292,7 @@ impl Oid {
         }
     }
 
-    /// The type of arrays of this built-in, composite or range type.
+    /// The array type of this built-in, composite or range type.
     pub fn array(self) -> Option<Self> {
         self.built_in()
             .map(|found| found.array)
@@ -315,12 +314,12 @@ impl Oid {
             .is_some_and(|found| found.category == Category::Geometric)
     }
 
-    /// What separates values of the type in the text of an array.
+    /// The delimiter between values of the type in the text of an array.
     pub fn delimiter(self) -> char {
         if self == Self::BOX { ';' } else { ',' }
     }
 
-    /// Whether `COLLATE` applies to the type.
+    /// Whether the type is collatable.
     pub fn is_collatable(self) -> bool {
         matches!(
             self.element().unwrap_or(self),

@@ -55,7 +55,7 @@ pub enum Datum {
     Jsonb(Arc<Json>),
     /// oid, and the types that show an oid as a name: regclass, regtype and others
     Oid(Oid),
-    /// A value of an enum type: its place in the order of the type, and its label
+    /// A value of an enum type: its ordinal, and its label
     Enum(EnumValue),
     /// An array of any element type
     Array(Arc<Array>),
@@ -223,7 +223,7 @@ pub enum Json {
 pub struct EnumValue {
     /// The type.
     pub oid: Oid,
-    /// Its place in the order of the type.
+    /// Its ordinal: its position in the sort order of the type.
     pub ordinal: i64,
     /// Its label.
     pub label: Arc<str>,
@@ -236,7 +236,7 @@ pub struct Array {
     pub element: Oid,
     /// For each dimension its lower bound and its length. Empty for an empty array.
     pub dimensions: Vec<(i32, usize)>,
-    /// The elements of all dimensions, row by row.
+    /// The elements of all dimensions, in row-major order.
     pub values: Vec<Datum>,
 }
 
@@ -295,8 +295,8 @@ impl Datum {
         }
     }
 
-    /// The value with the labels of enums, which stored values lack, also within arrays, ranges
-    /// and records. `label` finds the label for a type and a place in its order.
+    /// The value with the labels of enums, which stored values lack, also within arrays, ranges and
+    /// records. `label` finds the label for a type and an ordinal.
     #[must_use]
     pub fn with_labels(self, label: &dyn Fn(Oid, i64) -> Arc<str>) -> Self {
         let all = |values: &[Self]| {

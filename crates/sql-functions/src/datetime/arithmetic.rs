@@ -204,7 +204,7 @@ pub fn add_intervals(left: Interval, right: Interval) -> SqlResult<Interval> {
     sum().ok_or_else(interval_out_of_range)
 }
 
-/// The opposite of an interval.
+/// The negation of an interval.
 pub fn negate(interval: Interval) -> SqlResult<Interval> {
     let opposite = || {
         Some(Interval {

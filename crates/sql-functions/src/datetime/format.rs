@@ -210,7 +210,7 @@ fn roman(fields: &Fields, pattern: Pattern) -> String {
     format!("{:width$}", pattern.case.apply(names::at(&ROMAN, index)))
 }
 
-/// The ending of an ordinal number, in capitals.
+/// The ordinal suffix, in capitals.
 fn ordinal(digits: &str) -> &'static str {
     let mut last = digits.bytes().rev();
     match (last.next(), last.next()) {

@@ -48,7 +48,7 @@ fn time(args: &[Datum], first: usize) -> SqlResult<i64> {
     Ok(total)
 }
 
-/// A number as `%g` writes it, filled with zeros to a width.
+/// A number as `%g` writes it, zero-padded to a width.
 fn general(value: f64, width: usize) -> String {
     if !value.is_finite() {
         return if value.is_nan() {

@@ -195,7 +195,7 @@ fn part(context: &Context, args: &[Datum]) -> SqlResult<Value> {
     found.ok_or_else(|| not_supported(&name, value.type_of()))
 }
 
-/// Parts that grow for ever are infinite, the others unknown.
+/// Monotonically increasing fields are infinite, the others unknown.
 fn of_infinity(part: Part, is_negative: bool) -> Option<Value> {
     match part {
         Part::Unit(Unit::Year | Unit::Decade | Unit::Century | Unit::Millennium)

@@ -184,7 +184,7 @@ pub struct Pattern {
     pub capitals: &'static str,
     /// How names are written.
     pub case: Case,
-    /// FM: no zeros and spaces in front, and any number of digits in the input.
+    /// FM (fill mode): no zeros and spaces in front, and any number of digits in the input.
     pub is_unpadded: bool,
     /// TM: names without spaces behind them. Names in other languages are not supported, as in the
     /// locale C.

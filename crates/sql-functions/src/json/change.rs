@@ -35,7 +35,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// The number that a step into an array must be. `at` is its place in the path, from 0.
+/// The number that a step into an array must be. `at` is its index in the path, from 0.
 fn index_of(step: &str, at: usize) -> SqlResult<i64> {
     step_index(step).ok_or_else(|| {
         SqlError::new(
@@ -210,8 +210,8 @@ pub fn insert(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     }
 }
 
-/// Assigns to subscripts. Unlike `jsonb_set`, it creates the missing parts of the path, and fills
-/// arrays up with nulls.
+/// Assigns to subscripts. Unlike `jsonb_set`, it creates the missing parts of the path, and pads
+/// arrays with nulls.
 pub fn assign(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let [old, new, subscripts @ ..] = args else {
         return Err(SqlError::internal("an assignment without a value"));

@@ -68,7 +68,7 @@ pub fn check_patterns(path: &Datum) -> SqlResult<()> {
     }
 }
 
-/// Without the flag `s`, a point does not match the end of a line.
+/// Without the flag `s`, a dot does not match a newline.
 fn compiled(Pattern { text, flags }: &Pattern) -> SqlResult<Arc<Compiled>> {
     let options = Options {
         ignores_case: flags.contains('i'),

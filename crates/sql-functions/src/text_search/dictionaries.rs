@@ -93,7 +93,7 @@ pub fn lexize(language: &Language, word: &str) -> Option<String> {
     Some(stem.filter(|stem| !stem.is_empty()).unwrap_or(word))
 }
 
-/// The language whose configuration or dictionary has this number.
+/// The language whose configuration or dictionary has this OID.
 pub fn language(oid: Oid, ty: Oid) -> SqlResult<&'static Language> {
     let (kind, number): (_, fn(&Language) -> Oid) = match ty {
         Oid::REGCONFIG => ("configuration", |language| language.configuration),
@@ -112,7 +112,7 @@ pub fn language(oid: Oid, ty: Oid) -> SqlResult<&'static Language> {
 pub struct Word<'a> {
     pub kind: Kind,
     pub text: &'a str,
-    /// The number of words up to here, with stop words.
+    /// Its position: the number of words up to here, with stop words.
     pub place: usize,
     pub lexeme: Option<String>,
 }

@@ -194,28 +194,34 @@ impl Headline<'_> {
 
     /// Stretches or cuts a cover to between MinWords and MaxWords.
     fn excerpt(&self, cover: &Range<usize>) -> Range<usize> {
-        let (least, most) = (self.options.min_words, self.options.max_words);
+        let (min_words, max_words) = (self.options.min_words, self.options.max_words);
         let is_word = |at: usize| usize::from(self.tokens[at].is_word());
-        let (mut start, mut end) = (cover.start, self.after_words(cover.start, most).min(cover.end));
+        let (mut start, mut end) = (
+            cover.start,
+            self.after_words(cover.start, max_words).min(cover.end),
+        );
         let mut words = self.words_in(start..end);
-        if words >= most {
+        if words >= max_words {
             // PostgreSQL begins with the token after the cut, and so does this.
             let mut last = end.min(cover.end - 1);
-            while words > least && last > start && !self.is_good_end(last) {
+            while words > min_words && last > start && !self.is_good_end(last) {
                 words -= is_word(last);
                 (end, last) = (last, last - 1);
             }
             return start..end;
         }
-        while end < self.tokens.len() && words < most && !(words >= least && self.is_good_end(end - 1)) {
+        while end < self.tokens.len()
+            && words < max_words
+            && !(words >= min_words && self.is_good_end(end - 1))
+        {
             words += is_word(end);
             end += 1;
         }
-        let mut is_long_enough = words >= least;
+        let mut is_long_enough = words >= min_words;
         while start > 0 && !is_long_enough {
             start -= 1;
             words += is_word(start);
-            is_long_enough = words >= most || words >= least && self.is_good_end(start);
+            is_long_enough = words >= max_words || words >= min_words && self.is_good_end(start);
         }
         start..end
     }

@@ -10,7 +10,7 @@ use meridian_sql_types::types::text_search::configurations::{self, UNACCENT};
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-/// The number of the only parser.
+/// The OID of the only parser.
 pub const DEFAULT_PARSER: Oid = Oid(3_722);
 
 fn check_parser(args: &[Datum]) -> SqlResult<()> {

@@ -8,7 +8,7 @@ use meridian_sql_types::types::text_search::vector::{Entry, Position};
 pub trait Document {
     /// Whether a lexeme occurs.
     fn has(&self, lexeme: &Lexeme) -> bool;
-    /// Its places; `None` if it occurs and they are not known.
+    /// Its positions; `None` if it occurs and they are not known.
     fn places(&self, lexeme: &Lexeme) -> Option<Vec<usize>>;
 }
 
@@ -38,7 +38,7 @@ impl Document for Vec<Entry<'_>> {
     }
 }
 
-/// Whether a document matches. A phrase does not match where the places are unknown.
+/// Whether a document matches. A phrase does not match where the positions are unknown.
 pub fn matches(tree: Tree<'_>, document: &dyn Document) -> bool {
     with_stack(|| match tree.node() {
         Node::Lexeme(lexeme) => document.has(lexeme),
@@ -54,7 +54,7 @@ pub fn matches(tree: Tree<'_>, document: &dyn Document) -> bool {
 /// Where a part of a phrase matches.
 #[derive(Default)]
 struct Spans {
-    /// The places of the last words, in ascending order.
+    /// The positions of the last words, in ascending order.
     ends: Vec<usize>,
     /// Whether it matches everywhere else instead.
     is_inverted: bool,
@@ -67,7 +67,7 @@ impl Spans {
         self.ends.is_empty() && !self.is_inverted
     }
 
-    /// Whether it matches at a place, once it is moved to the right.
+    /// Whether it matches at a position, once it is moved to the right.
     fn contains(&self, place: usize, shift: usize) -> bool {
         let is_listed = place
             .checked_sub(shift)
@@ -76,7 +76,7 @@ impl Spans {
     }
 }
 
-/// `None`: it depends on places that are unknown.
+/// `None`: it depends on positions that are unknown.
 fn spans(tree: Tree<'_>, document: &dyn Document) -> Option<Spans> {
     let (left, connective, right) = match tree.node() {
         Node::Lexeme(lexeme) => {

@@ -8,7 +8,7 @@ use super::parser::{Kind, token};
 
 /// How far a host or a path is looked for. Longer tokens give no lexeme anyway.
 pub const MAX_LOOKAHEAD: usize = 2_048;
-/// The most `@` that are followed in search of a host.
+/// The maximum number of `@` that are followed in search of a host.
 const MAX_DEPTH: u8 = 4;
 
 /// Digits other than ASCII count as letters, as they do for the C library.

@@ -251,7 +251,7 @@ pub fn cover_density(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
             .iter()
             .map(|(at, _)| 1.0 / f64::from(ranking.weight(*at)))
             .sum();
-        // Several lexemes can have one place, and then the other words cannot be counted.
+        // Several lexemes can have one position, and then the other words cannot be counted.
         let others = (last - first)
             .checked_sub(cover.len() - 1)
             .unwrap_or((cover.len() - 1) / 2);

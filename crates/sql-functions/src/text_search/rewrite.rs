@@ -9,7 +9,7 @@ use meridian_sql_types::types::text_search::checksum;
 use meridian_sql_types::types::text_search::query::{Connective, Lexeme, Node, Query, Tree};
 use meridian_sql_types::{SqlError, SqlResult};
 
-/// The most levels of a [`Term`], which is compared and dropped by recursion.
+/// The maximum depth of a [`Term`], which is compared and dropped by recursion.
 const MAX_DEPTH: usize = 500;
 
 /// A query whose chains of `&` and `|` are lists. Operands are listed from right to left.
@@ -168,7 +168,7 @@ impl Rule<'_> {
     }
 }
 
-/// The query with the substitute in the place of each occurrence of the target.
+/// The query with the substitute in place of each occurrence of the target.
 pub fn replace(query: Query, target: &Query, substitute: &Query, effort: &Effort<'_>) -> SqlResult<Query> {
     let (Some(root), Some(wanted)) = (query.root(), target.root()) else {
         return Ok(query);

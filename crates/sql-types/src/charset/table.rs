@@ -64,7 +64,7 @@ pub(super) struct Definition {
     label: &'static str,
     /// The library's characters that PostgreSQL lacks, or has elsewhere.
     missing: Codes,
-    /// Characters in the place of the library's.
+    /// Characters that override the library's.
     changed: &'static [(u32, char)],
     /// Characters that are written like similar ones.
     similar: &'static [(u32, char)],

@@ -1,6 +1,6 @@
-//! Values in keys: the bytes sort as [`compare`](crate::types::order::compare) sorts the values,
-//! and equal values have equal bytes. No encoding is the beginning of another one, so that several
-//! values one after another sort like rows.
+//! The order-preserving key encoding: the bytes sort as [`compare`](crate::types::order::compare)
+//! sorts the values, and equal values have equal bytes. No encoding is a prefix of another one, so
+//! that several values one after another sort like rows.
 //!
 //! | value | bytes |
 //! |---|---|
@@ -8,7 +8,7 @@
 //! | integer from 0 to 221 | `11` + the integer |
 //! | greater integer of n bytes | `ee` + n, the bytes |
 //! | negative integer; n bytes hold -1 - integer | `11` - n, the lowest n bytes of the two's complement |
-//! | boolean, date, time, timestamp, oid, enum | the integer; an enum's is its place in the order |
+//! | boolean, date, time, timestamp, oid, enum | the integer; an enum's is its ordinal |
 //! | time with time zone | the microseconds in UTC, the zone: two integers |
 //! | interval | its estimated length in microseconds: an integer |
 //! | real, double precision | `01`, 4 or 8 bytes: the sign bit flipped, or all bits of negative numbers |
@@ -22,8 +22,7 @@
 //! | range, multirange | see the module `range` |
 //! | citext | like bytea, in lower case |
 //!
-//! Integers have the highest byte first. Descending values have all bits inverted, so that NULL
-//! comes first.
+//! Integers are big-endian. Descending values have all bits inverted, so that NULL comes first.
 //!
 //! Caveats: values of char(n) must be padded to the length of the column. What equal values do not
 //! share is lost: see [`is_exact`].
@@ -209,8 +208,7 @@ fn append_array(array: &Array, out: &mut Vec<u8>) {
     }
 }
 
-/// Takes the next value of a key. An enum value has its place in the order of the type, and an
-/// empty label.
+/// Takes the next value of a key. An enum value has its ordinal, and an empty label.
 pub fn take(bytes: &mut &[u8], ty: Oid, descending: bool) -> SqlResult<Datum> {
     let mask = if descending { 0xff } else { 0 };
     let mut reader = Reader { bytes, mask };

@@ -1,5 +1,6 @@
-//! Rows: pairs of a column's number and its value, without the NULLs. Every value says what it is,
-//! so that rows outlive changes of the table: a column that a row lacks is NULL or has its default.
+//! The row encoding: pairs of a column's number and its value, without the NULLs. Values are
+//! self-describing, so that rows outlive schema changes: a column that a row lacks is NULL or has
+//! its default.
 //!
 //! Each pair begins with an integer: 32 times the distance to the column before (the first one: to
 //! 0), plus the kind of the value. Most columns need one byte for it. The value follows:
@@ -20,7 +21,7 @@
 //! | 18 | uuid | 16 |
 //! | 19, 20 | json, jsonb | length; the text, or see the module `json` |
 //! | 21 | oid | unsigned |
-//! | 22 | enum | unsigned type, signed place in its order |
+//! | 22 | enum | unsigned type, signed ordinal |
 //! | 23 | array | length; element type, number of dimensions, for each its signed lower bound and length, elements |
 //! | 24 | record | length; elements |
 //! | 25 | inet, cidr | length; the length of the mask, the bytes of the address |
@@ -28,9 +29,9 @@
 //! | 27 | the row's [`large`] values, only at its beginning | length; see there |
 //! | 28 | range, multirange | length; unsigned type; for each bound 1 if it is inclusive or else 0, and an element, NULL if there is none |
 //!
-//! Unsigned integers, lengths among them, have seven bits in each byte, the lowest first, and the
-//! highest bit marks that another one follows. Signed ones are mapped to them: 0, -1, 1, -2, … An
-//! element is a byte with its kind, and its value. Fixed lengths have the lowest byte first.
+//! Unsigned integers, lengths among them, are varints: seven bits in each byte, the lowest first,
+//! and a continuation bit. Signed ones are zigzag-encoded: 0, -1, 1, -2, … An element is a byte
+//! with its kind, and its value. Fixed-width values are little-endian.
 //!
 //! Caveat: labels of enums are not stored, because they can be renamed. [`decode`] leaves them
 //! empty; [`Datum::with_labels`] fills them in.
@@ -182,7 +183,7 @@ impl<'a> Reader<'a> {
         self.advance(column)
     }
 
-    /// Passes over the next value.
+    /// Skips the next value.
     #[inline]
     pub fn skip(&mut self) -> SqlResult<()> {
         let Some((column, kind)) = self.next else {
@@ -192,7 +193,7 @@ impl<'a> Reader<'a> {
         self.advance(column)
     }
 
-    /// Passes over the values of the columns before this one.
+    /// Skips the values of the columns before this one.
     #[inline]
     pub fn skip_to(&mut self, id: u32) -> SqlResult<()> {
         // In local variables and without errors, the loop stays in registers.
@@ -215,7 +216,7 @@ impl<'a> Reader<'a> {
 /// The column and the kind of the next value, if there is one.
 type Header = Option<(u32, u8)>;
 
-/// Reads what follows after the value of the column `before`. `None`: the row is damaged.
+/// Reads what follows after the value of the column `before`. `None`: the row is corrupt.
 #[inline]
 fn header(mut bytes: &[u8], before: u32) -> Option<(Header, &[u8])> {
     if bytes.is_empty() {
@@ -510,7 +511,7 @@ fn take_elements(mut part: &[u8]) -> SqlResult<Vec<Datum>> {
     Ok(values)
 }
 
-/// What follows after a value. `None`: the row is damaged.
+/// What follows after a value. `None`: the row is corrupt.
 #[inline]
 fn after_value(kind: u8, mut bytes: &[u8]) -> Option<&[u8]> {
     let length = match kind {

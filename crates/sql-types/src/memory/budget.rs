@@ -9,9 +9,9 @@ use crate::settings::Settings;
 use crate::tenant::{Share, Shares, Tenant, Tenants, add_within};
 use crate::{SqlError, SqlResult};
 
-/// One in so many bytes of a limit is kept for small statements.
+/// One in so many bytes of a limit is reserved for small statements.
 const RESERVED_PART: usize = 8;
-/// One in so many bytes of the process is kept for tenants that have little.
+/// One in so many bytes of the process is reserved for tenants that have little.
 const FAIR_PART: usize = 16;
 
 /// The memory that all sessions of a process may use together, or one session's view of that.
@@ -39,12 +39,12 @@ impl Default for Budget {
 }
 
 /// The part of a limit that one statement gets, and from which on all statements spill.
-fn most_of(limit: usize) -> usize {
+fn spill_threshold(limit: usize) -> usize {
     limit / 4 * 3
 }
 
 impl Budget {
-    /// At most this many bytes.
+    /// With a limit of this many bytes.
     pub fn new(limit: usize) -> Self {
         Self(Scope::Process(Pool {
             limit,
@@ -89,20 +89,24 @@ impl Budget {
         self.pool().used.load(Relaxed)
     }
 
-    /// The most that one statement should get of it.
+    /// The limit that one statement should get of it.
     pub fn statement_limit(&self) -> usize {
-        self.within_shares(most_of(self.limit()))
+        self.within_shares(spill_threshold(self.limit()))
     }
 
     /// Lowers the limit of a statement to what its tenant allows.
     pub fn within_shares(&self, limit: usize) -> usize {
-        self.shares()
-            .map_or(limit, |shares| limit.min(most_of(shares.tightest().limit)))
+        self.shares().map_or(limit, |shares| {
+            limit.min(spill_threshold(shares.tightest().limit))
+        })
     }
 
     /// Whether so much is in use, in the process or by the tenant, that operators should spill.
     pub(super) fn is_scarce(&self) -> bool {
-        self.used() > most_of(self.limit()) || self.shares().is_some_and(|shares| shares.exceeds(most_of))
+        self.used() > spill_threshold(self.limit())
+            || self
+                .shares()
+                .is_some_and(|shares| shares.exceeds(spill_threshold))
     }
 
     /// Counts bytes for an owner that has `total` with them.
@@ -143,7 +147,7 @@ impl Budget {
     /// The error for a statement that exceeds its own limit.
     pub(super) fn too_large(&self, limit: usize) -> SqlError {
         let tightest = self.shares().map(Shares::tightest);
-        let (what, remedy) = match tightest.filter(|share| most_of(share.limit) == limit) {
+        let (what, remedy) = match tightest.filter(|share| spill_threshold(share.limit) == limit) {
             Some(share) => (
                 format!("the statement needs more than 3/4 of {share} for memory"),
                 format!("let a superuser raise {}", share.setting),

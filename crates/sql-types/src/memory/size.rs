@@ -7,7 +7,7 @@ use bigdecimal::BigDecimal;
 use crate::value::{Json, Numeric};
 use crate::{Datum, Oid};
 
-/// The two counters of an `Arc`.
+/// The two reference counts of an `Arc`.
 const COUNTERS: usize = 2 * size_of::<usize>();
 /// Parts of a value may be shared, so a walk through all of them could take for ever. It ends at
 /// this size, and the value counts as larger than any budget.
@@ -18,7 +18,7 @@ pub const COPIES: usize = 3;
 /// What one element takes when the text of an array or of JSON is parsed.
 const PARSED_ELEMENT: usize = 2 * size_of::<Json>() + 32;
 
-/// What the allocator takes for a request: it rounds up to classes of sizes.
+/// What the allocator takes for a request: it rounds up to size classes.
 #[inline]
 pub fn allocated(bytes: usize) -> usize {
     match bytes {
@@ -83,8 +83,8 @@ pub fn owned_row(row: &Vec<Datum>) -> usize {
     row.iter().map(owned).fold(buffer(row), usize::saturating_add)
 }
 
-/// About the most that a value takes as text, as bytes or as a copy. `quotings`: how often it is
-/// quoted.
+/// An approximate upper bound on what a value takes as text, as bytes or as a copy. `quotings`: how
+/// often it is quoted.
 #[inline]
 pub fn written(value: &Datum, quotings: u32) -> usize {
     match value {
@@ -109,7 +109,8 @@ pub fn written_row(row: &[Datum]) -> usize {
         .fold(0, usize::saturating_add)
 }
 
-/// About the most that a row takes in a table, where binary values are not longer than in memory.
+/// An approximate upper bound on what a row takes in a table, where binary values are not longer
+/// than in memory.
 pub fn stored_row(row: &[Datum]) -> usize {
     let stored = |value: &Datum| match value {
         Datum::Bytea(bytes) => bytes.len(),

@@ -11,13 +11,13 @@ pub const WRITE_ALL_DATA: &str = "pg_write_all_data";
 pub const READ_ALL_STATS: &str = "pg_read_all_stats";
 /// The predefined role that reads all settings. None is hidden, so it exists only for dumps.
 pub const READ_ALL_SETTINGS: &str = "pg_read_all_settings";
-/// The predefined role that cancels and ends the sessions of others than superusers.
+/// The predefined role that cancels and terminates the sessions of non-superusers.
 pub const SIGNAL_BACKEND: &str = "pg_signal_backend";
 /// The predefined role that includes [`READ_ALL_STATS`] and [`READ_ALL_SETTINGS`].
 pub const MONITOR: &str = "pg_monitor";
 /// The predefined role that may run CHECKPOINT.
 pub const CHECKPOINT: &str = "pg_checkpoint";
-/// The predefined roles that can have members, with their identifiers.
+/// The predefined roles that can have members, with their OIDs.
 pub const PREDEFINED: [(&str, u32); 7] = [
     (CHECKPOINT, 4544),
     (MONITOR, 3373),
@@ -68,11 +68,11 @@ pub struct Role {
     pub bypasses_row_security: bool,
     /// REPLICATION
     pub can_replicate: bool,
-    /// How many sessions it may have in the whole cluster.
+    /// CONNECTION LIMIT: how many sessions it may have in the whole cluster.
     pub connection_limit: Option<u32>,
     /// Its password.
     pub verifier: Option<Verifier>,
-    /// When the password ends, in microseconds since 2000-01-01 UTC.
+    /// VALID UNTIL: when the password expires, in microseconds since 2000-01-01 UTC.
     pub valid_until: Option<i64>,
     /// The text of COMMENT ON.
     pub comment: Option<String>,

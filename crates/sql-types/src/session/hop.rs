@@ -11,7 +11,7 @@ pub struct Hop {
     pub node: String,
     /// The region of that; empty if it is not known.
     pub region: String,
-    /// 0, or that of the step before it of which it is a part, plus 1.
+    /// Its depth: 0, or that of its parent step, which precedes it, plus 1.
     pub depth: usize,
     /// Whether it ran in parallel with its neighbours, so that their times do not add up.
     pub is_parallel: bool,

@@ -31,11 +31,11 @@ pub struct NamedStatement {
 pub struct CursorDeclaration {
     /// The DECLARE statement, or the query of a portal that the protocol has named.
     pub statement: Arc<Statement>,
-    /// Whether it outlives its transaction.
+    /// WITH HOLD: whether it outlives its transaction.
     pub is_holdable: bool,
     /// Whether the simple protocol returns its rows in the binary format.
     pub is_binary: bool,
-    /// Whether it can move backward.
+    /// SCROLL: whether it can move backward.
     pub is_scrollable: bool,
     /// When it was declared: microseconds since 2000-01-01 UTC.
     pub created_at: i64,
@@ -48,7 +48,7 @@ pub struct SessionObjects {
     cursors: Mutex<BTreeMap<String, CursorDeclaration>>,
     /// For LISTEN.
     pub inbox: Inbox,
-    /// What functions have to tell the client, and its size.
+    /// The notices that functions have raised, and their size.
     notices: Mutex<(Vec<Notice>, usize)>,
     last_commit: Mutex<Vec<Hop>>,
     /// The engine's compiled routines.

@@ -6,7 +6,7 @@ use crate::error::state;
 /// The reasons that the metrics tell apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The node has no place for it.
+    /// The node has no free connection slot.
     MaxConnections,
     /// Its role or its database is at its `CONNECTION LIMIT`.
     ConnectionLimit,
@@ -14,7 +14,7 @@ pub enum Refusal {
     Denied,
     /// There is no such database.
     UnknownDatabase,
-    /// The node stops, cannot reach the cluster, or slows the client down after wrong passwords.
+    /// The node stops, cannot reach the cluster, or throttles the client after wrong passwords.
     Unavailable,
     /// For example, a setting is not valid.
     Other,

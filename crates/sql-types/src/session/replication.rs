@@ -42,7 +42,7 @@ pub struct Replication {
 /// See [`Replication::confirm`].
 pub type Confirm = Box<dyn Fn(u64) -> BoxFuture<'static, SqlResult<()>> + Send + Sync>;
 
-/// How far a replication connection has come, for `pg_stat_replication`. A position is 0 until it
+/// The progress of a replication connection, for `pg_stat_replication`. A position is 0 until it
 /// is known.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -57,13 +57,13 @@ pub struct WalSender {
     pub heard_at: i64,
 }
 
-/// What a consumer says about itself. A position is 0 if it does not say.
+/// A consumer's standby status update. A position is 0 if it does not say.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StandbyStatus {
     /// It has received the transactions before this position.
     pub written: u64,
-    /// It has stored those before this one.
+    /// It has flushed those before this one.
     pub flushed: u64,
     /// It has applied those before this one.
     pub applied: u64,

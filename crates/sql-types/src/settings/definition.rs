@@ -103,7 +103,7 @@ impl Setting {
         }
     }
 
-    /// The least and the greatest value of a number.
+    /// The minimum and maximum of a number.
     pub fn bounds(&self) -> Option<(String, String)> {
         match self.ty {
             ValueType::Integer(min, max) => Some((min.to_string(), max.to_string())),

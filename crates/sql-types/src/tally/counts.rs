@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RelationCounts {
-    /// Sequential scans of a table, or searches of an index.
+    /// Sequential scans of a table, or index scans.
     pub scans: u64,
     /// The rows or index entries that these have read.
     pub returned: u64,

@@ -5,7 +5,7 @@ use crate::types::text::{self, is_space};
 use crate::value::Array;
 use crate::{Context, Datum, Oid, SqlError, SqlResult};
 
-/// The most dimensions of an array.
+/// The maximum number of dimensions of an array.
 const MAX_DIMENSIONS: usize = 6;
 
 /// Reads an array such as `{1,2}` or `[0:1]={"a b",NULL}`. `parse_element` reads one element.
@@ -405,7 +405,7 @@ pub(super) fn write_quoted(text: &str, quote_escape: &str, out: &mut String) {
     out.push('"');
 }
 
-/// Appends a row. A NULL is an empty place.
+/// Appends a row. A NULL is an empty field.
 pub fn write_record(values: &[Datum], context: &Context, out: &mut String) {
     out.push('(');
     let mut column = String::new();

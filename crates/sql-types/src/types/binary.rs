@@ -193,7 +193,7 @@ pub(super) fn require_end(bytes: &[u8]) -> SqlResult<()> {
 /// Reads one value from its binary form.
 pub type ReadValue<'a> = &'a dyn Fn(&[u8]) -> SqlResult<Datum>;
 
-/// Reads an array of a type that only the catalog knows. The bytes may give that type any number,
+/// Reads an array of a type that only the catalog knows. The bytes may give that type any OID,
 /// since they can come from another database.
 pub fn parse_array(bytes: &[u8], element: Oid, read_element: ReadValue<'_>) -> SqlResult<Datum> {
     let mut own = bytes.to_vec();
@@ -231,14 +231,14 @@ fn read_array(bytes: &mut &[u8], element: Oid, read_element: ReadValue<'_>) -> S
     }
     let mut dimensions = Vec::new();
     // Every element has at least the four bytes of its length.
-    let most = bytes.len() / 4;
+    let limit = bytes.len() / 4;
     let mut size = usize::from(count > 0);
     for _ in 0..count {
         let length = usize::try_from(take_i32(bytes)?).map_err(|_| malformed("invalid array length"))?;
         dimensions.push((take_i32(bytes)?, length));
         size = size
             .checked_mul(length)
-            .filter(|size| *size <= most)
+            .filter(|size| *size <= limit)
             .ok_or_else(insufficient)?;
     }
     let values = (0..size)

@@ -1,13 +1,13 @@
 //! `bit` and `bit varying`.
 //!
-//! A stored byte holds seven bits, and the last one up to seven. It is their place in the sorted
+//! A stored byte holds seven bits, and the last one up to seven. It is their index in the sorted
 //! list of all strings of up to seven bits, so the bytes sort as the values do.
 
 use super::opaque::Codec;
 use crate::error::state;
 use crate::{Datum, Oid, SqlError, SqlResult, Type};
 
-/// The most bits of a value.
+/// The maximum length of a value, in bits.
 pub const MAX_LENGTH: usize = 83_886_080;
 
 pub(super) const CODEC: Codec = Codec {
@@ -34,10 +34,10 @@ pub(super) const CODEC: Codec = Codec {
 
 fn encode(bits: impl IntoIterator<Item = bool>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for (bit, place) in bits.into_iter().zip((0..7).cycle()) {
-        let step: u8 = if bit { 0x80 >> place } else { 1 };
+    for (bit, position) in bits.into_iter().zip((0..7).cycle()) {
+        let step: u8 = if bit { 0x80 >> position } else { 1 };
         match bytes.last_mut() {
-            Some(last) if place > 0 => *last += step,
+            Some(last) if position > 0 => *last += step,
             _ => bytes.push(step),
         }
     }
@@ -47,8 +47,8 @@ fn encode(bits: impl IntoIterator<Item = bool>) -> Vec<u8> {
 /// The bits of stored bytes, from the left.
 pub fn decode(bytes: &[u8]) -> impl Iterator<Item = bool> + '_ {
     bytes.iter().flat_map(|byte| {
-        (0..7).scan(*byte, |rest, place| {
-            let one: u8 = 0x80 >> place;
+        (0..7).scan(*byte, |rest, position| {
+            let one: u8 = 0x80 >> position;
             let bit = *rest >= one;
             *rest = rest.checked_sub(if bit { one } else { 1 })?;
             Some(bit)
@@ -85,11 +85,11 @@ fn input(text: &str) -> SqlResult<Vec<u8>> {
     }
     let values = digits.chars().filter_map(|c| c.to_digit(16));
     Ok(encode(values.flat_map(|value| {
-        (0..width).rev().map(move |place| value & (1 << place) != 0)
+        (0..width).rev().map(move |position| value & (1 << position) != 0)
     })))
 }
 
-/// Gives a value the length of its type. Only an explicit cast cuts or pads it.
+/// Gives a value the length of its type. Only an explicit cast truncates or pads it.
 pub(super) fn fit(value: Datum, ty: Type, is_explicit: bool) -> SqlResult<Datum> {
     let (Datum::Opaque(Oid::BIT | Oid::VARBIT, bytes), Ok(wanted)) = (&value, usize::try_from(ty.modifier))
     else {
@@ -111,7 +111,7 @@ pub(super) fn fit(value: Datum, ty: Type, is_explicit: bool) -> SqlResult<Datum>
 
 /// The casts between the two types, and from and to integers. `None`: it is another cast.
 pub(super) fn cast(value: &Datum, to: Type) -> Option<SqlResult<Datum>> {
-    let number = |bytes: &[u8], most: usize, name: &str| match decode(bytes).nth(most) {
+    let number = |bytes: &[u8], limit: usize, name: &str| match decode(bytes).nth(limit) {
         Some(_) => Err(SqlError::new(
             state::NUMERIC_VALUE_OUT_OF_RANGE,
             format!("{name} out of range"),
@@ -128,8 +128,11 @@ pub(super) fn cast(value: &Datum, to: Type) -> Option<SqlResult<Datum>> {
         (Datum::Opaque(Oid::BIT, bytes), Oid::INT8) => number(bytes, 64, "bigint").map(Datum::Int8),
         (Datum::Int4(_) | Datum::Int8(_), Oid::BIT) => {
             let number = value.as_int()?;
-            let places = (0..to.modifier.max(1)).rev();
-            datum(Oid::BIT, places.map(|place| (number >> place.min(63)) & 1 == 1))
+            let positions = (0..to.modifier.max(1)).rev();
+            datum(
+                Oid::BIT,
+                positions.map(|position| (number >> position.min(63)) & 1 == 1),
+            )
         }
         _ => return None,
     })

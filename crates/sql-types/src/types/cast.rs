@@ -1,4 +1,4 @@
-//! Conversions between types.
+//! Casts between types.
 
 mod number;
 mod table;
@@ -11,7 +11,7 @@ use crate::error::state;
 use crate::value::{Array, Range};
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
-/// When a conversion happens without being written.
+/// The context in which a cast applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CastContext {
     /// In every expression.
@@ -22,8 +22,8 @@ pub enum CastContext {
     Explicit,
 }
 
-/// Converts a value, and applies the modifier of `to`. A value that is too long for it is refused,
-/// or cut with `is_explicit`.
+/// Casts a value, and applies the typmod of `to`. A value that is too long for it is refused,
+/// or truncated with `is_explicit`.
 pub fn cast(value: Datum, from: Type, to: Type, is_explicit: bool, context: &Context) -> SqlResult<Datum> {
     if value.is_null() || (from.oid == to.oid && to.modifier < 0) {
         return Ok(value);
@@ -57,7 +57,7 @@ pub fn cast(value: Datum, from: Type, to: Type, is_explicit: bool, context: &Con
     apply_modifier(value, to, is_explicit)
 }
 
-/// Converts to the type without its modifier.
+/// Casts to the type without its typmod.
 fn convert(value: Datum, from: Oid, to: Type, context: &Context) -> SqlResult<Datum> {
     if let Some(text) = citext::as_text(&value) {
         return convert(text, Oid::TEXT, to, context);
@@ -71,7 +71,7 @@ fn convert(value: Datum, from: Oid, to: Type, context: &Context) -> SqlResult<Da
             let spans = range.spans.clone();
             return Ok(Range { ty, spans }.into());
         }
-        // An interval's modifier also says which unit a number without one has.
+        // An interval's typmod also says which unit a number without one has.
         (Datum::Text(text), Oid::INTERVAL) => return text::parse(text, to, context),
         (Datum::Text(text), Oid::INT4) if from == Oid::CHAR => {
             return Ok(Datum::Int4(text::char_byte(text).cast_signed().into()));
@@ -129,7 +129,7 @@ fn convert(value: Datum, from: Oid, to: Type, context: &Context) -> SqlResult<Da
     })
 }
 
-/// Cuts, pads or rounds a value to what the modifier of its type asks for.
+/// Truncates, pads or rounds a value to the typmod of its type.
 fn apply_modifier(value: Datum, ty: Type, is_explicit: bool) -> SqlResult<Datum> {
     if ty.modifier < 0 {
         return Ok(value);

@@ -8,7 +8,7 @@
 //! | [`read`], [`interval`] | the text of dates and times, and of intervals |
 //! | [`field_order`] | whether day, month or year comes first |
 //! | [`style`] | the settings DateStyle and IntervalStyle |
-//! | [`fields`] | `interval day to second` and the like as modifiers |
+//! | [`fields`] | `interval day to second` and the like as typmods |
 //! | [`write`](mod@write) | the other direction |
 //! | [`convert`] | conversions between the types, rounding |
 
@@ -36,7 +36,7 @@ use read::Moment;
 use crate::error::state;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
-/// Reads a value as PostgreSQL's input function of the type does, and applies the modifier.
+/// Reads a value as PostgreSQL's input function of the type does, and applies the typmod.
 pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
     if ty.oid == Oid::INTERVAL {
         let (range, _) = Range::of(ty.modifier);

@@ -1,4 +1,4 @@
-//! The numbers of composite types and of users' range types, which follow from those of their
+//! The OIDs of composite types and of users' range types, which follow from those of their
 //! objects. So every table has a row type without storing one, and code that has no catalog can
 //! tell what such values are.
 //!
@@ -8,12 +8,12 @@
 //! | `11` | array of that | the same |
 //! | `01` | range or multirange | the range type, a bit for its multirange, a bit for an array |
 //!
-//! Descriptors and rows store these numbers. Bit 31 is never set, because some drivers read them
+//! Descriptors and rows store these OIDs. Bit 31 is never set, because some drivers read them
 //! as signed.
 
 use super::Oid;
 
-/// The numbers of all objects are below this.
+/// The OIDs of all objects are below this.
 pub const MAX_OBJECTS: u32 = 1 << 29;
 /// Those of range types are below this.
 pub const MAX_RANGE_OBJECTS: u32 = MAX_OBJECTS >> 2;
@@ -39,13 +39,13 @@ impl Oid {
         self.0 & !(MAX_OBJECTS - 1)
     }
 
-    /// The type of the rows of the table, view or composite type with this number.
+    /// The row type of the table, view or composite type with this OID.
     #[must_use]
     pub fn row_type(self) -> Self {
         Self(ROW | self.0)
     }
 
-    /// The range type that the object with this number defines.
+    /// The range type that the object with this OID defines.
     #[must_use]
     pub fn range_type(self) -> Self {
         Self(RANGE | self.0 << 2)
@@ -97,7 +97,7 @@ impl Oid {
         }
     }
 
-    /// The type of the bounds of a built-in range or multirange type.
+    /// The subtype of a built-in range or multirange type.
     pub fn subtype(self) -> Option<Self> {
         let found = RANGES.iter().find(|found| found.0 == self || found.1 == self);
         found.map(|found| found.2)

@@ -5,13 +5,13 @@ use super::{Category, Oid};
 /// How a type is constructed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TypeKind {
-    /// It has its own input and output functions.
+    /// A base type: it has its own input and output functions.
     Base,
-    /// It stands in signatures, and no column can have it.
+    /// A pseudo-type: it appears in signatures, and no column can have it.
     Pseudo,
     /// An array.
     Array {
-        /// The type of its elements.
+        /// Its element type.
         element: Oid,
     },
     /// An enum.
@@ -22,12 +22,12 @@ pub enum TypeKind {
     Domain,
     /// A range type.
     Range {
-        /// The type of its bounds.
+        /// Its subtype.
         subtype: Oid,
     },
     /// A multirange type.
     Multirange {
-        /// The type of its bounds.
+        /// Its subtype.
         subtype: Oid,
     },
 }
@@ -35,7 +35,7 @@ pub enum TypeKind {
 /// What coercion and overload resolution need to know about a type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TypeDescriptor {
-    /// Its number.
+    /// Its OID.
     pub oid: Oid,
     /// How it is constructed.
     pub kind: TypeKind,
@@ -43,7 +43,7 @@ pub struct TypeDescriptor {
     pub category: Category,
     /// Whether it is the preferred type of its category.
     pub is_preferred: bool,
-    /// The type of arrays of it.
+    /// Its array type.
     pub array: Option<Oid>,
 }
 

@@ -128,7 +128,7 @@ fn parse_hexadecimal(text: &str) -> f64 {
 }
 
 /// Appends a number of double precision. `extra_digits` is the setting extra_float_digits: above 0,
-/// the fewest digits that are read back as the same number.
+/// the shortest form that round-trips.
 pub fn write_f64(value: f64, extra_digits: i32, out: &mut String) {
     if write_special(value, out) {
         return;

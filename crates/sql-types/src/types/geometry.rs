@@ -228,7 +228,7 @@ impl Circle {
 
 /// A geometric type.
 pub trait Shape: Sized {
-    /// Its number.
+    /// Its OID.
     const TYPE: Oid;
 
     /// Reads the binary form; `None` if that is malformed.

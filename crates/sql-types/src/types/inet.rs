@@ -106,7 +106,7 @@ pub fn parse(text: &str, ty: Oid) -> SqlResult<Inet> {
     Ok(found)
 }
 
-/// A network whose last numbers are left out. Its mask follows from its class, as in former times.
+/// A network whose last numbers are left out. Its mask follows from its class, as before CIDR.
 fn short(text: &str) -> Option<(IpAddr, u8)> {
     let parts: Vec<u8> = text
         .split('.')

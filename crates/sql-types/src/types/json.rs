@@ -1,8 +1,7 @@
 //! json and jsonb: reading, writing, comparison and hashing.
 //!
 //! Caveat: values may be nested up to [`MAX_DEPTH`], because several functions, and the release of
-//! memory, call themselves for each level. PostgreSQL allows some thousands, depending on its
-//! stack.
+//! memory, recurse for each level. PostgreSQL allows some thousands, depending on its stack.
 
 pub mod number;
 pub mod reader;
@@ -18,10 +17,10 @@ use crate::value::Json;
 use crate::{Datum, SqlError, SqlResult};
 use reader::{Event, Reader};
 
-/// How deep arrays and objects may be nested.
+/// The maximum nesting depth of arrays and objects.
 pub const MAX_DEPTH: usize = 1000;
-/// The most bytes that all numbers of a value may need beyond the usual, if they are written with
-/// exponents. 1e131071 is a short text and a long number.
+/// The limit on the bytes that all numbers of a value may need beyond the usual, if they are
+/// written with exponents. 1e131071 is a short text and a long number.
 const MAX_EXPANDED_BYTES: u64 = 1 << 20;
 
 /// Reads a value of json: checks the syntax and keeps the text.

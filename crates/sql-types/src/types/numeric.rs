@@ -22,10 +22,10 @@ use crate::{SqlError, SqlResult};
 
 const MAX_SCALE: i64 = 16_383;
 const MAX_INTEGER_DIGITS: i64 = 131_072;
-/// The greatest precision of a modifier, and the greatest distance of its scale from 0.
+/// The maximum precision of a typmod, and the maximum absolute value of its scale.
 const MAX_PRECISION: u64 = 1000;
 
-/// Reads a number, and applies the modifier of numeric(precision, scale).
+/// Reads a number, and applies the typmod of numeric(precision, scale).
 pub fn parse(text: &str, modifier: i32) -> SqlResult<Numeric> {
     let body = text.trim_matches(is_space);
     let special = match body.to_ascii_lowercase().as_str() {
@@ -93,7 +93,7 @@ fn parse_exponent(text: &str) -> Option<i64> {
     )
 }
 
-/// The number `digits` / 10^scale. The digits have no leading zeros. With a modifier, the limits of
+/// The number `digits` / 10^scale. The digits have no leading zeros. With a typmod, the limits of
 /// numeric do not count: the number is rounded or refused because of its precision.
 fn from_digits(is_negative: bool, digits: &str, scale: i64, modifier: i32) -> SqlResult<Numeric> {
     let has_precision = precision_and_scale(modifier).is_some();
@@ -167,7 +167,7 @@ fn power_of_ten(exponent: u64) -> BigInt {
     }
 }
 
-/// The precision and scale of a modifier; `None` without one. The scale may be negative.
+/// The precision and scale of a typmod; `None` without one. The scale may be negative.
 pub fn precision_and_scale(modifier: i32) -> Option<(i32, i32)> {
     let bits = modifier.checked_sub(4).filter(|bits| *bits >= 0)?;
     Some(((bits >> 16) & 0xffff, ((bits & 0x7ff) ^ 1024) - 1024))

@@ -31,7 +31,7 @@ pub struct Span {
     pub upper: Bound<Datum>,
 }
 
-/// The place at which a bound divides the values of the subtype.
+/// The point at which a bound divides the values of the subtype.
 #[derive(Clone, Copy, Debug)]
 pub enum Cut<'a> {
     /// Before all of them.
@@ -208,7 +208,7 @@ impl Range {
         spans.map_while(move |span| Span::between(span.start().max(start), span.end().min(end)))
     }
 
-    /// The spans of what it has in common with another.
+    /// The spans of its intersection with another.
     pub fn intersection<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = Span> + 'a {
         other
             .spans
@@ -216,7 +216,7 @@ impl Range {
             .flat_map(|span| self.within(span.start(), span.end()))
     }
 
-    /// The spans of what it has and another lacks.
+    /// The spans of its difference from another.
     pub fn difference(&self, other: &Self) -> Vec<Span> {
         let starts = std::iter::once(Cut::First).chain(other.spans.iter().map(Span::end));
         let ends = other.spans.iter().map(Span::start).chain([Cut::Last]);

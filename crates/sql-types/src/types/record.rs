@@ -48,7 +48,7 @@ pub fn parse(text: &str, count: usize) -> SqlResult<Vec<Option<String>>> {
     }
 }
 
-/// The number that the binary form gives as the type of a field, and its bytes unless it is NULL.
+/// The OID that the binary form gives as the type of a field, and its bytes unless it is NULL.
 pub type Received<'a> = (u32, Option<&'a [u8]>);
 
 /// The `count` fields of a value in its binary form.

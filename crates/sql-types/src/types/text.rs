@@ -17,7 +17,7 @@ use crate::error::state;
 use crate::value::Array;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
-/// Reads a value as PostgreSQL's input function of the type does, and applies the modifier.
+/// Reads a value as PostgreSQL's input function of the type does, and applies the typmod.
 pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
     Ok(match ty.oid {
         Oid::BOOL => Datum::Bool(parse_bool(text)?),
@@ -111,7 +111,7 @@ pub(super) fn is_space(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\n' | '\r' | '\x0b' | '\x0c')
 }
 
-/// Every unambiguous beginning of a word stands for it.
+/// Every unambiguous prefix of a word stands for it.
 fn parse_bool(text: &str) -> SqlResult<bool> {
     let word = text.trim_matches(is_space).to_ascii_lowercase();
     let begins = |full: &str, least| word.len() >= least && full.starts_with(&word);
@@ -124,7 +124,7 @@ fn parse_bool(text: &str) -> SqlResult<bool> {
     }
 }
 
-/// Reads an object's number. `-` stands for 0.
+/// Reads an OID. `-` stands for 0.
 fn parse_object(text: &str, ty: Oid) -> SqlResult<Datum> {
     if text == "-" {
         return Ok(Datum::Oid(Oid(0)));

@@ -14,9 +14,9 @@ pub mod vector;
 use crate::error::state;
 use crate::{SqlError, SqlResult};
 
-/// The most bytes of a lexeme.
+/// The maximum length of a lexeme, in bytes.
 pub const MAX_LEXEME_BYTES: usize = 2_047;
-/// The most bytes of all lexemes and positions of one value.
+/// The limit on the bytes of all lexemes and positions of one value.
 const MAX_VALUE_BYTES: usize = (1 << 20) - 1;
 
 /// The letters of the weights, from the lowest.

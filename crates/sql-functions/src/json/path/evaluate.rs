@@ -24,7 +24,7 @@ const ARRAY_NOT_FOUND: &str = "22039";
 const MEMBER_NOT_FOUND: &str = "2203A";
 const OBJECT_NOT_FOUND: &str = "2203C";
 
-/// The most values that an evaluation may look at. A short path such as `$.**.**.**` can lead to
+/// The limit on the values that an evaluation visits. A short path such as `$.**.**.**` can lead to
 /// more than any computer handles, and an evaluation cannot be cancelled.
 pub const MAX_VISITS: usize = 10_000_000;
 
@@ -59,7 +59,7 @@ pub struct Evaluation<'a> {
     pub uses_time_zone: bool,
     /// The patterns of the path.
     pub patterns: &'a [Arc<Compiled>],
-    /// How many more values may be looked at, see [`MAX_VISITS`].
+    /// How many more values may be visited, see [`MAX_VISITS`].
     pub visits: Cell<usize>,
     /// For `.keyvalue()`.
     pub identities: Identities,
@@ -75,7 +75,7 @@ struct Scope<'a> {
     /// The length of the array whose subscripts are computed.
     length: usize,
     is_lax: bool,
-    /// Whether missing members are passed over.
+    /// Whether missing members are skipped.
     skips_missing: bool,
     evaluation: &'a Evaluation<'a>,
 }
@@ -231,7 +231,7 @@ impl<'a> Scope<'a> {
         Ok(left.pop().unwrap_or(Cow::Owned(Json::Null)))
     }
 
-    /// The values of an operand. In lax mode, arrays are replaced by their elements.
+    /// The values of an operand. In lax mode, arrays are unwrapped.
     fn operands(self, node: &'a Node) -> Result<Items<'a>, Failure> {
         let mut items = Vec::new();
         self.evaluate(node, &mut items)?;
@@ -467,7 +467,7 @@ impl<'a> Scope<'a> {
         })
     }
 
-    /// The result of predicates of which one can decide, with this value.
+    /// Short-circuits predicates: one with this value decides.
     fn decide(self, parts: &'a [Node], decisive: bool) -> Result<Option<bool>, Failure> {
         let mut result = Some(!decisive);
         for part in parts {

@@ -28,7 +28,7 @@ impl Identities {
         let known = self.known.get_or_init(|| {
             let mut known = HashMap::new();
             for (document, number) in documents.into_iter().zip(0..) {
-                place(document, number * DOCUMENT, &mut known);
+                record_offsets(document, number * DOCUMENT, &mut known);
             }
             known
         });
@@ -43,7 +43,7 @@ impl Identities {
 }
 
 /// Notes the objects in a value that begins at an offset, and returns its end.
-fn place(value: &Json, offset: u64, known: &mut HashMap<*const Json, u64>) -> u64 {
+fn record_offsets(value: &Json, offset: u64, known: &mut HashMap<*const Json, u64>) -> u64 {
     let aligned = offset.next_multiple_of(4);
     with_stack(|| match value {
         Json::Null | Json::Bool(_) => offset,
@@ -51,12 +51,16 @@ fn place(value: &Json, offset: u64, known: &mut HashMap<*const Json, u64>) -> u6
         Json::Number(number) => aligned + 6 + 2 * digit_groups(number),
         Json::Array(values) => {
             let first = aligned + 4 + 4 * values.len() as u64;
-            values.iter().fold(first, |at, value| place(value, at, known))
+            values
+                .iter()
+                .fold(first, |at, value| record_offsets(value, at, known))
         }
         Json::Object(pairs) => {
             known.insert(std::ptr::from_ref(value), aligned);
             let first = aligned + 4 + pairs.iter().map(|(key, _)| 8 + key.len() as u64).sum::<u64>();
-            pairs.iter().fold(first, |at, (_, value)| place(value, at, known))
+            pairs
+                .iter()
+                .fold(first, |at, (_, value)| record_offsets(value, at, known))
         }
     })
 }

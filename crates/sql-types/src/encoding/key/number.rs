@@ -36,7 +36,7 @@ pub(super) fn append(value: &Numeric, out: &mut Vec<u8>) {
     out.push(if is_negative { NEGATIVE } else { POSITIVE });
     let start = out.len();
     let mut digits = magnitude_digits(&integer);
-    // Pairs of digits begin at the point.
+    // Pairs of digits are aligned at the decimal point.
     if scale % 2 != 0 {
         digits.push('0');
     }

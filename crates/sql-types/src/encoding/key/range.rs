@@ -2,7 +2,7 @@
 //!
 //! | bound | bytes |
 //! |---|---|
-//! | none below, none above | `00`, `02` |
+//! | unbounded below, unbounded above | `00`, `02` |
 //! | a value | `01`, the value, and `01` if the bound lies just after it, else `00` |
 
 use std::ops::Bound;

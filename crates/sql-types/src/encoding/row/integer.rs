@@ -1,4 +1,4 @@
-//! Integers in rows: small ones need fewer bytes.
+//! Variable-length integers (varints) in rows.
 
 use crate::SqlResult;
 use crate::encoding::corrupt;

@@ -1,4 +1,4 @@
-//! Rows whose large values are stored elsewhere, like those of PostgreSQL's TOAST.
+//! Rows whose large values are stored out of line, as with PostgreSQL's TOAST.
 //!
 //! Such a row begins with a value of the kind 27 in the column 0, and goes on like any other row,
 //! without the large columns. So its first byte tells it from others, and releases that do not know
@@ -18,10 +18,10 @@ use crate::{SqlError, SqlResult};
 
 const REFERENCES: u8 = 27;
 const TEXT: u8 = 10;
-/// Takes the place of a value that was not read. Only errors show it.
+/// A placeholder for a value that was not read. Only errors show it.
 const UNREAD: &[u8] = b"...";
 
-/// What a row holds of a large value.
+/// The pointer to an out-of-line value, as a row holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reference {
     /// The id of its column.
@@ -47,7 +47,7 @@ pub struct Cell<'a> {
 }
 
 impl<'a> Cell<'a> {
-    /// What follows its length. `None`: its kind has no length, so it stays in the row.
+    /// What follows its length. `None`: its kind has no length, so it stays inline.
     pub fn content(&self) -> Option<&'a [u8]> {
         let has_length = matches!(self.kind, 8 | 10 | 11 | 19 | 20 | 23..=26);
         take_part(&mut { self.bytes }).ok().filter(|_| has_length)

@@ -1,4 +1,4 @@
-//! The binary form of numeric: a sign, and groups of four decimal digits.
+//! The binary form of numeric: a sign, and groups of four decimal digits (base 10000).
 
 use num_bigint::{BigInt, Sign};
 
@@ -15,7 +15,7 @@ const NEGATIVE_INFINITY: u16 = 0xf000;
 const SCALE_MASK: u16 = 0x3fff;
 
 /// Reads a number: the count of groups, the weight of the first one as a power of 10000, the sign,
-/// the number of digits shown after the point, and the groups.
+/// the display scale, and the groups.
 pub(super) fn read(bytes: &mut &[u8], modifier: i32) -> SqlResult<Numeric> {
     let groups = u16::from_be_bytes(take(bytes)?);
     let weight = i16::from_be_bytes(take(bytes)?);
@@ -40,7 +40,7 @@ pub(super) fn read(bytes: &mut &[u8], modifier: i32) -> SqlResult<Numeric> {
             // The groups as an integer have this many digits after the point.
             let own_scale = (i64::from(groups) - i64::from(weight) - 1) * 4;
             let scale = i64::from(scale);
-            // Digits that are not shown are cut off.
+            // Digits beyond the display scale are truncated.
             let hidden = usize::try_from(own_scale - scale).unwrap_or(0).min(digits.len());
             digits.truncate(digits.len() - hidden);
             let own_scale = own_scale.min(scale);

@@ -1,4 +1,4 @@
-//! Conversions between numbers, with the rounding and the limits of each type.
+//! Casts between numeric types, with the rounding and the limits of each type.
 
 use num_traits::ToPrimitive;
 
@@ -7,7 +7,7 @@ use crate::types::numeric::{self, out_of_range};
 use crate::value::{Json, Numeric};
 use crate::{Datum, Oid, SqlError, SqlResult};
 
-/// Converts a number, an oid or a boolean to another such type. `None` if there is no conversion.
+/// Casts a number, an oid or a boolean to another such type. `None` if there is no cast.
 pub(super) fn convert(value: &Datum, to: Oid) -> Option<SqlResult<Datum>> {
     Some(match (value, to) {
         (Datum::Bool(value), Oid::INT4) => Ok(Datum::Int4((*value).into())),
@@ -64,7 +64,7 @@ fn from_integer(value: &Datum, number: i64, to: Oid) -> Option<SqlResult<Datum>>
     })
 }
 
-/// Rounds halves to even numbers, as the processor does.
+/// Rounds half to even, as the processor does.
 fn from_float(value: f64, to: Oid) -> Option<SqlResult<Datum>> {
     if !matches!(to, Oid::INT2 | Oid::INT4 | Oid::INT8) {
         return None;

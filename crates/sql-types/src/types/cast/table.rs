@@ -1,11 +1,11 @@
-//! Which conversions exist.
+//! Which casts exist.
 
 use super::CastContext::{self, Assignment, Explicit, Implicit};
 use crate::Oid;
 use crate::types::Category;
 
-/// When values of `from` may be converted to `to`; `None` if never. As pg_cast, with the
-/// conversions from and to text that every type has.
+/// The context of the cast from `from` to `to`; `None` if there is none. As pg_cast, with the I/O
+/// conversion casts from and to text that every type has.
 pub fn context(from: Oid, to: Oid) -> Option<CastContext> {
     if from == to || from == Oid::UNKNOWN {
         return Some(Implicit);
@@ -26,7 +26,7 @@ pub fn context(from: Oid, to: Oid) -> Option<CastContext> {
     if matches!((from, to), (Oid::TEXT | Oid::VARCHAR, Oid::JSONPATH)) {
         return Some(Implicit);
     }
-    // "char" is an internal type in PostgreSQL 15, which has no such conversions.
+    // "char" is an internal type in PostgreSQL 15, which has no such casts.
     let is_string = |ty: Oid| ty.category() == Category::String && ty != Oid::CHAR;
     if is_string(to) {
         Some(Assignment)
@@ -37,7 +37,7 @@ pub fn context(from: Oid, to: Oid) -> Option<CastContext> {
     }
 }
 
-/// Whether a conversion gives the same result in every session, as that of an index must.
+/// Whether a cast is immutable, as one in an index expression must be.
 pub fn is_immutable(from: Oid, to: Oid) -> bool {
     if from == to {
         return true;
@@ -52,7 +52,7 @@ pub fn is_immutable(from: Oid, to: Oid) -> bool {
         let uses_time_zone = from == Oid::TIMESTAMPTZ || matches!(to, Oid::TIMESTAMPTZ | Oid::TIMETZ);
         return !(uses_time_zone || from.is_text() && to == Oid::REGCLASS);
     }
-    // The others go through the text form.
+    // The others are I/O conversion casts.
     let has_stable_text = |ty: Oid| {
         ty.built_in().is_none()
             || ty.subtype().is_some()

@@ -1,4 +1,4 @@
-//! Conversions between dates, times and intervals, and the rounding of seconds.
+//! Casts between dates, times and intervals, and the rounding of seconds.
 
 use super::calendar::{DAY, TIMESTAMP_END_DAY, is_timestamp};
 use super::interval::Range;
@@ -40,7 +40,7 @@ pub fn is_finite(timestamp: i64) -> bool {
     timestamp != i64::MIN && timestamp != i64::MAX
 }
 
-/// Converts between the types of this module; `None` if there is no such conversion.
+/// Casts between the types of this module; `None` if there is no such cast.
 pub fn cast(value: &Datum, to: Oid, context: &Context) -> Option<SqlResult<Datum>> {
     let result = match (value, to) {
         (Datum::Null, _)
@@ -93,7 +93,7 @@ fn time_of(timestamp: i64) -> Datum {
 }
 
 /// Rounds the seconds to a number of digits after the point. Halves are rounded away from zero. For
-/// an interval it may also be the modifier of its type: `interval day to hour` loses its minutes.
+/// an interval it may also be the typmod of its type: `interval day to hour` loses its minutes.
 pub fn round_to(value: Datum, precision: i32) -> Datum {
     let (value, precision) = match value {
         Datum::Interval(interval) => {

@@ -1,4 +1,4 @@
-//! The fields of an interval type, such as `DAY TO SECOND`, in its modifier.
+//! The fields of an interval type, such as `DAY TO SECOND`, in its typmod.
 
 /// The fields from the largest on, with their bits.
 const FIELDS: [(&str, i32); 6] = [
@@ -12,20 +12,20 @@ const FIELDS: [(&str, i32); 6] = [
 /// Stands for a precision that is not given.
 const FULL_PRECISION: i32 = 0xffff;
 
-/// The modifier for fields as they are written. `None`: an interval has no such fields.
+/// The typmod for fields as they are written. `None`: an interval has no such fields.
 pub fn modifier(fields: &str, precision: Option<u64>) -> Option<i32> {
     let fields = fields.to_lowercase();
     let (first, last) = fields.split_once(" to ").unwrap_or((&fields, &fields));
-    let place = |wanted: &str| FIELDS.iter().position(|(name, _)| *name == wanted);
+    let index_of = |wanted: &str| FIELDS.iter().position(|(name, _)| *name == wanted);
     let range = FIELDS
-        .get(place(first)?..=place(last)?)
+        .get(index_of(first)?..=index_of(last)?)
         .filter(|range| !range.is_empty())?;
     let bits: i32 = range.iter().map(|(_, bit)| bit).sum();
     let precision = precision.and_then(|precision| i32::try_from(precision.min(6)).ok());
     Some(bits << 16 | precision.unwrap_or(FULL_PRECISION))
 }
 
-/// The name of the interval type with this modifier.
+/// The name of the interval type with this typmod.
 pub fn type_name(modifier: i32) -> String {
     let bits = modifier >> 16 & 0x7fff;
     let mut fields = FIELDS.iter().filter(|(_, bit)| bits != 0x7fff && bits & bit != 0);

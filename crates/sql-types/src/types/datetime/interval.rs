@@ -1,4 +1,4 @@
-//! Reads the text of intervals: `1 day 2 hours`, `1-2`, `1:30`, `@ 3 mons ago`, `P1Y2M`.
+//! Parses intervals: `1 day 2 hours`, `1-2`, `1:30`, `@ 3 mons ago`, `P1Y2M`.
 
 use super::calendar::{DAY, HOUR, MINUTE, SECOND};
 use super::read::clock;
@@ -59,7 +59,7 @@ impl Unit {
     }
 }
 
-/// The fields of an interval's modifier, as bits: `interval day to second` is all from day to
+/// The fields of an interval's typmod, as bits: `interval day to second` is all from day to
 /// second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range(i32);
@@ -71,7 +71,7 @@ impl Range {
     const MINUTE: i32 = 1 << 11;
     const SECOND: i32 = 1 << 12;
 
-    /// The range and precision of a modifier; a modifier up to 6 is only a precision.
+    /// The range and precision of a typmod; a typmod up to 6 is only a precision.
     pub fn of(modifier: i32) -> (Self, Option<i32>) {
         match modifier {
             ..0 => (Self(0), None),
@@ -245,11 +245,11 @@ fn fields(unit: Unit) -> u32 {
 }
 
 fn words_and_numbers(text: &str, range: Range, style: IntervalStyle) -> Result<Sum, Fault> {
-    const MOST_BYTES: usize = 256;
+    const MAX_BYTES: usize = 256;
     let second_fields = fields(Unit::Second) | fields(Unit::Millisecond) | fields(Unit::Microsecond);
     let clock_fields = fields(Unit::Hour) | fields(Unit::Minute) | second_fields;
     let (mut sum, mut seen, mut next, mut is_ago) = (Sum::default(), 0, Next::Smallest, false);
-    let mut tokens = split(text, MOST_BYTES)?;
+    let mut tokens = split(text, MAX_BYTES)?;
     if style == IntervalStyle::SqlStandard
         && let [first, rest @ ..] = tokens.as_mut_slice()
         && first.text.starts_with('-')

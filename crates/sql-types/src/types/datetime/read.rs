@@ -1,4 +1,4 @@
-//! Reads the text of dates and times.
+//! Parses dates and times.
 //!
 //! The text is split into tokens. Each token gives some fields (year, minute, zone), and what a
 //! number means depends on the fields known so far: numbers are in the order that DateStyle
@@ -98,8 +98,8 @@ pub fn time_only(text: &str, context: &Context) -> Result<Moment, Fault> {
 }
 
 fn read(text: &str, context: &Context, is_time: bool) -> Result<Moment, Fault> {
-    const MOST_BYTES: usize = 153;
-    let tokens = split(text, MOST_BYTES)?;
+    const MAX_BYTES: usize = 153;
+    let tokens = split(text, MAX_BYTES)?;
     let mut reader = Reader {
         context,
         is_time,

@@ -84,7 +84,7 @@ pub struct Token {
     pub text: String,
 }
 
-/// A place in the text.
+/// A position in the text.
 struct Cursor<'a> {
     rest: &'a str,
     token: String,
@@ -176,9 +176,9 @@ impl Cursor<'_> {
     }
 }
 
-/// Splits a text. `most_bytes` limits the tokens together.
-pub fn split(text: &str, most_bytes: usize) -> Result<Vec<Token>, Fault> {
-    const MOST_TOKENS: usize = 25;
+/// Splits a text. `max_bytes` limits the tokens together.
+pub fn split(text: &str, max_bytes: usize) -> Result<Vec<Token>, Fault> {
+    const MAX_TOKENS: usize = 25;
     let mut cursor = Cursor {
         rest: text,
         token: String::new(),
@@ -207,7 +207,7 @@ pub fn split(text: &str, most_bytes: usize) -> Result<Vec<Token>, Fault> {
         let text = std::mem::take(&mut cursor.token);
         bytes += text.len() + 1;
         tokens.push(Token { kind, text });
-        if tokens.len() > MOST_TOKENS || bytes > most_bytes {
+        if tokens.len() > MAX_TOKENS || bytes > max_bytes {
             return Err(Fault::Syntax);
         }
     }

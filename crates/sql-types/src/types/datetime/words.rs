@@ -31,7 +31,7 @@ pub enum Word {
         /// Whether it is "bc".
         is_bc: bool,
     },
-    /// Summer time: "dst".
+    /// Daylight saving time: "dst".
     Summer,
     /// The next number is this.
     Label(Label),

@@ -18,7 +18,7 @@ const CYCLE_SECONDS: i64 = 146_097 * 86_400;
 /// jiff ends with year 9999.
 const LAST_SECOND: i64 = 253_000_000_000;
 
-/// The rules within the program. Those of the machines could differ between nodes, or be missing.
+/// The bundled time zone database. Those of the machines could differ between nodes, or be missing.
 static DATABASE: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::bundled);
 
 /// All time zones that have a name, with that name.
@@ -180,7 +180,7 @@ pub fn abbreviation_at(zone: &TimeZone, utc: i64) -> String {
         .replace('c', ":")
 }
 
-/// Whether a time zone has summer time at an instant.
+/// Whether a time zone has daylight saving time at an instant.
 pub fn is_summer_at(zone: &TimeZone, utc: i64) -> bool {
     zone.to_offset_info(instant(utc)).dst().is_dst()
 }
@@ -200,14 +200,14 @@ pub fn offset_of(zone: &TimeZone, local: i64) -> i32 {
 /// after it.
 fn abbreviation_offset(name: &str, zone: &TimeZone, utc: i64) -> Option<i32> {
     // Rules that go on for ever repeat their abbreviations every year.
-    const MOST_CHANGES: usize = 400;
+    const MAX_TRANSITIONS: usize = 400;
     let instant = instant(utc);
     let now = zone.to_offset_info(instant);
     if now.abbreviation() == name {
         return Some(now.offset().seconds());
     }
-    let before = zone.preceding(instant).take(MOST_CHANGES);
-    let after = zone.following(instant).take(MOST_CHANGES);
+    let before = zone.preceding(instant).take(MAX_TRANSITIONS);
+    let after = zone.following(instant).take(MAX_TRANSITIONS);
     before
         .chain(after)
         .find(|change| change.abbreviation() == name)
@@ -215,7 +215,7 @@ fn abbreviation_offset(name: &str, zone: &TimeZone, utc: i64) -> Option<i32> {
 }
 
 /// A time zone from a rule such as `EST5EDT` or `<+03>-3`. PostgreSQL also takes rules without a
-/// name, and gives those without dates for summer time the ones of the USA.
+/// name, and gives those without dates for daylight saving time the ones of the USA.
 fn posix(rule: &str) -> Option<TimeZone> {
     let rule = rule.to_ascii_uppercase();
     let name_length = match rule.strip_prefix('<') {

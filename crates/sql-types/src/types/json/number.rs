@@ -6,9 +6,9 @@ use num_bigint::{BigInt, Sign};
 use crate::error::state;
 use crate::{SqlError, SqlResult};
 
-/// Most digits behind the point.
+/// The maximum number of digits after the point.
 const MAX_SCALE: i64 = 16_383;
-/// Most digits before the point.
+/// The maximum number of digits before the point.
 const MAX_INTEGER_DIGITS: i64 = 131_072;
 
 /// Reads a number that is written in JSON's syntax. It keeps the digits after the point.

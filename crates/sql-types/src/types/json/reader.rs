@@ -29,7 +29,7 @@ pub enum Event<'a> {
     Null,
 }
 
-/// The smallest unit of the syntax.
+/// A lexical token.
 #[derive(Clone, Debug, PartialEq)]
 enum Token<'a> {
     Symbol(u8),

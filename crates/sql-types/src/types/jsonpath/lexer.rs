@@ -8,7 +8,7 @@ use crate::error::state;
 use crate::types::json::number;
 use crate::{SqlError, SqlResult};
 
-/// The smallest unit of the syntax.
+/// A lexical token.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Token {
     /// A name or keyword without quotes.
@@ -33,7 +33,7 @@ fn is_name(character: char) -> bool {
     !character.is_ascii_whitespace() && !"?%$.[]{}()|&!=<>@#,*:-+/\"\u{b}".contains(character)
 }
 
-/// The error for something that cannot stand where it does; at the end without a text.
+/// The syntax error for an unexpected token; at the end without a text.
 pub fn syntax_error(near: &str) -> SqlError {
     let place = if near.is_empty() {
         "at end".to_owned()
@@ -263,7 +263,7 @@ impl<'a> Lexer<'a> {
     }
 }
 
-/// The tokens of a jsonpath, each with its place in the text.
+/// The tokens of a jsonpath, each with its position in the text.
 pub fn tokens(text: &str) -> SqlResult<Vec<(Token, Range<usize>)>> {
     let mut lexer = Lexer { text, at: 0 };
     let mut tokens = Vec::new();

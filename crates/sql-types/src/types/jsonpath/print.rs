@@ -34,7 +34,7 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    /// In parentheses, unless it binds more than its operator.
+    /// In parentheses, unless it binds tighter than its operator.
     fn operand(&mut self, node: &Node, outer: u8) {
         match precedence(node) <= outer {
             true => self.between("(", node, ")"),
@@ -48,7 +48,7 @@ impl Printer<'_> {
         self.out.push_str(after);
     }
 
-    /// Operators of one precedence, grouped from the left.
+    /// Operators of one precedence, left-associative.
     fn chain<'n>(&mut self, own: u8, first: &Node, rest: impl ExactSizeIterator<Item = (&'n str, &'n Node)>) {
         self.out.push_str(&"(".repeat(rest.len().saturating_sub(1)));
         self.operand(first, own);

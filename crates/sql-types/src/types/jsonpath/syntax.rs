@@ -17,10 +17,10 @@ use crate::error::state;
 use crate::value::Json;
 use crate::{SqlError, SqlResult};
 
-/// The most steps one behind the other, with those around a filter. Evaluation calls itself for
+/// The maximum number of consecutive steps, with those around a filter. Evaluation recurses for
 /// each.
 const MAX_STEPS: usize = 100;
-/// How deep expressions may be nested.
+/// The maximum nesting depth of expressions.
 const MAX_DEPTH: usize = 32;
 
 struct Parser<'a> {
@@ -35,7 +35,7 @@ struct Parser<'a> {
     patterns: Vec<Pattern>,
 }
 
-/// Reads a jsonpath.
+/// Parses a jsonpath.
 pub fn parse(text: &str) -> SqlResult<Path> {
     let tokens = tokens(text)?;
     if tokens.is_empty() {

@@ -6,7 +6,7 @@ use crate::value::Json;
 
 /// A jsonpath.
 pub struct Path {
-    /// Whether it corrects the structure where it does not fit, instead of failing.
+    /// Lax mode: whether it corrects the structure where it does not fit, instead of failing.
     pub is_lax: bool,
     /// What it computes.
     pub root: Node,

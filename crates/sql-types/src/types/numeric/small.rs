@@ -7,7 +7,7 @@ use num_traits::ToPrimitive;
 
 use crate::value::Numeric;
 
-/// The most digits after the point. The limit of numeric is far beyond.
+/// The maximum scale. The limit of numeric is far beyond.
 const MAX_SCALE: u32 = 36;
 
 /// The number `digits` / 10^`scale`. An operation gives `None` if its result is not small.
@@ -15,7 +15,7 @@ const MAX_SCALE: u32 = 36;
 pub struct Small {
     /// All digits.
     pub digits: i64,
-    /// The number of them after the point.
+    /// The scale: the number of them after the point.
     pub scale: u32,
 }
 

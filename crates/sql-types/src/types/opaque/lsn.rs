@@ -1,4 +1,5 @@
-//! `pg_lsn`: a position in PostgreSQL's log, as an unsigned number of 64 bits.
+//! `pg_lsn`: a log sequence number (LSN), a position in PostgreSQL's WAL, as an unsigned number of
+//! 64 bits.
 
 use super::Codec;
 use crate::SqlResult;

@@ -1,4 +1,4 @@
-//! `xid8`: the identifier of a transaction, an unsigned number of 64 bits.
+//! `xid8`: a transaction ID, an unsigned number of 64 bits.
 
 use super::Codec;
 use crate::SqlResult;

@@ -1,4 +1,4 @@
-//! Whole numbers and oids.
+//! Integers and oids.
 
 use crate::error::state;
 use crate::types::text::{invalid, is_space};
@@ -61,7 +61,7 @@ pub(super) fn parse_oid(text: &str) -> SqlResult<u32> {
         .ok_or_else(|| out_of_range("oid", text))
 }
 
-/// Reads the number of a transaction or command. PostgreSQL takes what is no number for 0.
+/// Reads a transaction or command ID. PostgreSQL takes what is no number for 0.
 pub(super) fn parse_xid(text: &str) -> u32 {
     let body = text.trim_start_matches(is_space);
     let end = body

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::error::state;
 use crate::{SqlError, SqlResult};
 
-/// The most bytes of a name.
+/// The maximum length of a name, in bytes.
 const NAME_BYTES: usize = 63;
 
 /// Refuses the character 0, which no text of PostgreSQL contains.
@@ -19,8 +19,8 @@ pub(super) fn check(text: &str) -> SqlResult<&str> {
     Ok(text)
 }
 
-/// The part of a text up to the length in a modifier. What follows is cut, but only spaces unless
-/// `is_explicit`. The second value is the number of characters that are missing.
+/// The part of a text up to the length in a typmod. What follows is truncated, but only spaces
+/// unless `is_explicit`. The second value is the number of characters that are missing.
 fn fit<'a>(text: &'a str, modifier: i32, is_explicit: bool, name: &str) -> SqlResult<(&'a str, usize)> {
     let Some(length) = modifier
         .checked_sub(4)
@@ -44,8 +44,8 @@ fn fit<'a>(text: &'a str, modifier: i32, is_explicit: bool, name: &str) -> SqlRe
     }
 }
 
-/// A text as a value of varchar(n). What is too long is cut if `is_explicit` or if only spaces are
-/// lost, else refused.
+/// A text as a value of varchar(n). What is too long is truncated if `is_explicit` or if only
+/// spaces are lost, else refused.
 pub fn fit_varchar(text: &str, modifier: i32, is_explicit: bool) -> SqlResult<&str> {
     if usize::try_from(modifier).is_ok_and(|modifier| text.len() + 4 <= modifier) {
         return Ok(text);
@@ -53,7 +53,7 @@ pub fn fit_varchar(text: &str, modifier: i32, is_explicit: bool) -> SqlResult<&s
     Ok(fit(text, modifier, is_explicit, "character varying")?.0)
 }
 
-/// A text as a value of char(n): as [`fit_varchar`], and filled up with spaces.
+/// A text as a value of char(n): as [`fit_varchar`], and blank-padded.
 pub fn fit_char(text: &str, modifier: i32, is_explicit: bool) -> SqlResult<Cow<'_, str>> {
     let (kept, missing) = fit(text, modifier, is_explicit, "character")?;
     if missing == 0 {

@@ -1,4 +1,4 @@
-//! The text search configurations and dictionaries. All are built in, with PostgreSQL's numbers.
+//! The text search configurations and dictionaries. All are built in, with PostgreSQL's OIDs.
 
 use crate::error::state;
 use crate::{Oid, SqlError, SqlResult};
@@ -8,9 +8,9 @@ use crate::{Oid, SqlError, SqlResult};
 pub struct Language {
     /// The name of the configuration.
     pub name: &'static str,
-    /// The number of the configuration. Columns of `regconfig` store it.
+    /// The OID of the configuration. Columns of `regconfig` store it.
     pub configuration: Oid,
-    /// The number of the dictionary.
+    /// The OID of the dictionary.
     pub dictionary: Oid,
 }
 

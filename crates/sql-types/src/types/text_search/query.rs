@@ -21,7 +21,7 @@ use crate::{Datum, Oid, SqlError, SqlResult};
 
 /// The greatest N of `<N>`.
 pub const MAX_DISTANCE: u16 = 1 << 14;
-/// The most lexemes and operators of a query. It also bounds every recursion over one.
+/// The maximum number of lexemes and operators of a query. It also bounds every recursion over one.
 const MAX_NODES: usize = 1 << 15;
 
 pub(in crate::types) const CODEC: Codec = Codec {
@@ -42,7 +42,7 @@ pub struct Lexeme {
     pub text: String,
     /// A bit for each weight that matches, the lowest for D. 0: all do.
     pub weights: u8,
-    /// Whether longer words match too.
+    /// Prefix matching: whether longer words match too.
     pub is_prefix: bool,
 }
 
@@ -87,7 +87,7 @@ enum Item {
     Binary(Connective, usize),
 }
 
-/// A query, possibly empty. Operators follow their operands, so that dropping it needs no stack.
+/// A query, possibly empty. It is in postfix order, so that dropping it needs no stack.
 #[derive(Clone, Debug, Default)]
 pub struct Query(Vec<Item>);
 
@@ -279,7 +279,7 @@ fn decode(bytes: &mut &[u8], items: &mut Vec<Item>) -> Option<()> {
     Some(())
 }
 
-/// Writes a tree, in parentheses if its operator binds less than `least`.
+/// Writes a tree, in parentheses if its operator binds less tightly than `least`.
 fn write(tree: Tree<'_>, least: u8, out: &mut String) {
     with_stack(|| match tree.node() {
         Node::Lexeme(lexeme) => {

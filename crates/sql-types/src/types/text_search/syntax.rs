@@ -1,4 +1,4 @@
-//! Reads the text of a query.
+//! Parses the text of a query.
 
 use super::query::{Connective, Lexeme, MAX_DISTANCE, Query};
 use super::{Cursor, weight_of};
@@ -8,7 +8,7 @@ use crate::{SqlError, SqlResult};
 
 /// The characters with which the operators of a query begin.
 pub const OPERATORS: &str = "!&|()<";
-/// The most parentheses and negations around a lexeme.
+/// The maximum nesting of parentheses and negations around a lexeme.
 const MAX_DEPTH: usize = 1_000;
 
 /// Turns an operand into a query: an empty one for a stop word.
@@ -72,7 +72,7 @@ pub fn distance(number: impl TryInto<u16>) -> SqlResult<u16> {
 }
 
 impl Parser<'_, '_> {
-    /// Reads operands and the operators between them that bind more than `above`.
+    /// Reads operands and the operators between them that bind tighter than `above`.
     fn expression(&mut self, above: u8, depth: usize) -> SqlResult<Part> {
         let mut left = self.operand(depth)?;
         loop {

@@ -21,7 +21,7 @@ use crate::{Datum, Oid, SqlError, SqlResult};
 
 /// Later words of a document all get this position.
 pub const MAX_POSITION: u16 = (1 << 14) - 1;
-/// The most positions of one lexeme.
+/// The maximum number of positions of one lexeme.
 pub const MAX_POSITIONS: usize = 256;
 
 pub(in crate::types) const CODEC: Codec = Codec {
@@ -31,7 +31,7 @@ pub(in crate::types) const CODEC: Codec = Codec {
     send,
 };
 
-/// The place of a word in its document, from 1, followed by two bits of weight.
+/// The position of a word in its document, from 1, followed by two bits of weight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position(u16);
 
@@ -126,7 +126,7 @@ impl Builder {
     fn encode(self) -> SqlResult<Vec<u8>> {
         let (count, mut size, mut body) = (self.lexemes.len(), 0, Vec::new());
         for (lexeme, mut positions) in self.lexemes {
-            // Of two weights at one place, the higher one stays.
+            // Of two weights at one position, the higher one stays.
             positions.sort_by_key(|position| (position.place(), !position.weight()));
             positions.dedup_by_key(|position| position.place());
             positions.truncate(MAX_POSITIONS);

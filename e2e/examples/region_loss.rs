@@ -37,7 +37,7 @@ struct Args {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum How {
-    /// Kill all its processes at once (SIGKILL), and start them again.
+    /// Kill all its processes simultaneously (SIGKILL), and start them again.
     Kill,
     /// Pause all its processes (SIGSTOP), and resume them.
     Pause,

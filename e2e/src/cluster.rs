@@ -348,12 +348,12 @@ impl Cluster {
         }
     }
 
-    /// Kills all processes with SIGKILL, at once.
+    /// Kills all processes with SIGKILL, simultaneously.
     pub fn kill_all(&mut self) {
         self.kill_at_once(&self.nodes());
     }
 
-    /// Kills some processes with SIGKILL, at once.
+    /// Kills some processes with SIGKILL, simultaneously.
     pub fn kill_at_once(&mut self, names: &[String]) {
         for name in names {
             if let Some(child) = self.processes.get_mut(name).and_then(Option::as_mut) {

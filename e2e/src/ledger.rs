@@ -13,7 +13,7 @@ use meridian_client::{Client, ScanOptions, Txn, TxnOptions};
 use meridian_types::KeyRange;
 use tokio::task::JoinHandle;
 
-/// The longest time that one append may take.
+/// The timeout of one append.
 const DEADLINE: Duration = Duration::from_secs(20);
 /// One in this many appends of a writer touches two ranges.
 const CROSS_RANGE_EVERY: u64 = 4;

@@ -16,7 +16,7 @@ use crate::ledger::{self, Writers, Written};
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long an explicit transaction pauses between its operations.
 const THINK_TIME: Duration = Duration::from_millis(20);
-/// The longest time that one call may take.
+/// The timeout of one call.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 /// Running clients.

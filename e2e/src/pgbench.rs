@@ -70,9 +70,9 @@ pub fn checked_count(url: &str) -> usize {
 pub struct Run {
     /// Transactions that committed.
     pub committed: usize,
-    /// Transactions that failed. None is tried again.
+    /// Transactions that failed. None is retried.
     pub failed: usize,
-    /// The time of the slowest transaction.
+    /// The latency of the slowest transaction.
     pub longest: Duration,
     /// What `pgbench` has printed, if a client gave up.
     pub error: Option<String>,

@@ -32,7 +32,7 @@ pub trait RegionOutage {
     fn restore(&mut self) -> impl Future<Output = ()>;
 }
 
-/// Loss by SIGKILL: all processes of `a` are killed at once, and started again.
+/// Loss by SIGKILL: all processes of `a` are killed simultaneously, and started again.
 pub struct Killed(pub Cluster);
 
 impl RegionOutage for Killed {
@@ -74,7 +74,7 @@ impl RegionOutage for Paused {
     }
 }
 
-/// Loss of the network: all links of `a` are cut, and healed later. Its nodes keep running.
+/// A network partition: all links of `a` are cut, and healed later. Its nodes keep running.
 pub struct CutOff(pub meridian::embedded::Cluster);
 
 impl CutOff {

@@ -62,7 +62,7 @@ pub struct Decided {
     pub attempt: u32,
     /// Its snapshot; the last one if it has taken several.
     pub start: Timestamp,
-    /// It read nothing, so it counts as begun just before its commit.
+    /// A blind write: it read nothing, so it counts as begun just before its commit.
     pub is_blind: bool,
     /// Its commit timestamp.
     pub commit: Timestamp,

@@ -74,7 +74,7 @@ enum Repair {
     Clocks,
     DiskSpeed,
     Uncut(u64),
-    /// A cut that comes back after a while.
+    /// A flapping partition.
     CutAgain(RepeatedCut),
     Speed,
 }
@@ -89,7 +89,7 @@ pub struct Faults {
     repairs: Vec<(Duration, Repair)>,
     next_flush: Duration,
     next_death: Option<Duration>,
-    /// The plan's lasting cut, until it is made.
+    /// The plan's lasting partition, until it is made.
     lasting_cut: Option<[&'static str; 2]>,
     /// Nodes that are down, or going down, by index.
     down: Vec<bool>,
@@ -185,7 +185,7 @@ impl Faults {
         self.next_death = deaths.map(|(_, after)| now + *after);
     }
 
-    /// Injects no further faults, and repairs the present ones at once.
+    /// Injects no further faults, and repairs the present ones immediately.
     pub fn end(&mut self, sim: &mut Sim<'_>, cluster: &Cluster) {
         self.active = false;
         self.shared.cuts.active.store(false, Ordering::Relaxed);
@@ -217,8 +217,8 @@ impl Faults {
         self.step_stores(cluster);
         self.step_deaths(sim, cluster);
         if let Some(names) = self.lasting_cut.take() {
-            let place = |name| self.links.hosts().iter().position(|host| host == name);
-            let [from, to] = names.map(|name| Vec::from_iter(place(name)));
+            let index_of = |name| self.links.hosts().iter().position(|host| host == name);
+            let [from, to] = names.map(|name| Vec::from_iter(index_of(name)));
             let id = self.links.cut(sim, Cut::Both, from, to);
             self.repairs.push((Duration::MAX, Repair::Uncut(id)));
         }
@@ -328,7 +328,7 @@ impl Faults {
         }
     }
 
-    /// Chooses two groups of hosts to cut off from each other.
+    /// Chooses two groups of hosts to partition from each other.
     fn groups(&mut self, cluster: &Cluster) -> (Vec<usize>, Vec<usize>) {
         let partitioned_roles = self.shared.plan.faults.partitioned_roles;
         let mut hosts: Vec<usize> = (0..self.links.len()).collect();

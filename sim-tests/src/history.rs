@@ -71,15 +71,15 @@ impl Txn {
         matches!(self.outcome, Outcome::Aborted(_))
     }
 
-    /// What it leaves behind if it commits: key and value, `None` for a deletion.
+    /// Its write set, if it commits: key and value, `None` for a deletion.
     pub fn effects(&self) -> BTreeMap<&str, Option<&str>> {
         let mut buffer = Buffer::default();
         self.ops.iter().for_each(|op| buffer.apply(op));
         buffer.into_writes()
     }
 
-    /// Whether it read nothing at all, not even its own writes. Then no earlier commit conflicts
-    /// with it.
+    /// Whether its writes are blind: it read nothing at all, not even its own writes. Then no
+    /// earlier commit conflicts with it.
     pub fn is_blind(&self) -> bool {
         let reads = |op: &Op| matches!(op, Op::Read { .. } | Op::Scan { .. } | Op::Part { .. });
         !self.ops.iter().any(reads)
@@ -247,7 +247,7 @@ impl History {
         });
     }
 
-    /// Whether it leaves anything behind if it commits.
+    /// Whether its write set is not empty.
     pub fn has_effects(&self, id: usize) -> bool {
         let inner = self.inner.borrow();
         inner.txns.get(id).is_some_and(|txn| !txn.effects().is_empty())

@@ -45,7 +45,7 @@ pub enum Environment {
     /// Journal nodes acknowledge entries that are not durable, because the disk's sync does
     /// nothing.
     SyncLies,
-    /// R3: query processors report a commit without waiting for its timestamp to pass.
+    /// R3: query processors report a commit without the commit wait.
     CommitWaitSkipped,
     /// R4: storage nodes answer without waiting for the versions' timestamps to pass.
     UncertaintyWaitSkipped,
@@ -123,8 +123,8 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::StartFixed => "R1: every read takes a new snapshot",
         Rule::CommitAfterStart => "R2: a commit may be at or below `start`",
         Rule::CommitOrder => "R2, I3: a commit may be at or below `floor`",
-        Rule::CommitWait => "R3: commits are reported without the wait",
-        Rule::UncertaintyWait => "R4: reads are answered without the wait",
+        Rule::CommitWait => "R3: commits are reported without the commit wait",
+        Rule::UncertaintyWait => "R4: reads are answered without the uncertainty wait",
         Rule::ClosureWait => "R5: reads do not wait for the closed timestamp",
         Rule::SnapshotVersion => "R6: reads return the newest version of all",
         Rule::HeldKeys => "R6: any storage node is asked for any key, and answers",
@@ -194,9 +194,9 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::AtomicApply => "storage: the position is stored before the writes",
         Rule::TableVersion => "SQL: writers do not check that the table's definition is still the same",
         Rule::MirroredWrites => "R36: a schema change reaches only the first range of its table",
-        Rule::SameResults => "SQL: transactions that run again commit whatever their results are",
+        Rule::SameResults => "SQL: replayed transactions commit whatever their results are",
         Rule::RowsFirst => "SQL: a table is published before the rows that were loaded into it",
-        Rule::EmptyTable => "SQL: a large load replaces rows that others add to its empty table meanwhile",
+        Rule::EmptyTable => "SQL: a bulk load replaces rows that others add to its empty table meanwhile",
         Rule::TableLock => "SQL: migrations and LOCK TABLE do not notice writers that commit first",
         Rule::RowLock => "SQL: two holders of one row lock both commit",
         Rule::NewParent => "SQL: open transactions delete rows that a new table refers to",
@@ -207,7 +207,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::CacheSpans => "storage: cached scans miss new keys",
         Rule::Pins => "the balancer changes pinned ranges",
         Rule::IndexChecksum => "journal: a node recovers from an index that a power loss has torn",
-        Rule::ReadAhead => "R7: a value that the client has read ahead hides its own write",
+        Rule::ReadAhead => "R7: a value that the client has prefetched hides its own write",
         Rule::ThinVisible => "storage: a thin checkpoint lacks the versions that are visible at its horizon",
         Rule::ThinWait => "storage: a thin checkpoint counts while reads still need what it lacks",
         Rule::IncrementPosition => "storage: an increment selects its versions by timestamp",

@@ -221,11 +221,11 @@ const REPLICAS: u64 = 1 << 32;
 impl Spans {
     fn id(&mut self, name: &str) -> u64 {
         let known = self.nodes.iter().position(|node| **node == *name);
-        let place = known.unwrap_or_else(|| {
+        let index = known.unwrap_or_else(|| {
             self.nodes.push(name.into());
             self.nodes.len() - 1
         });
-        place as u64 + NAMELESS + 1
+        index as u64 + NAMELESS + 1
     }
 
     /// The node of the outermost span that names one.
@@ -234,8 +234,8 @@ impl Spans {
             .entered
             .iter()
             .find(|id| (NAMELESS + 1..REPLICAS).contains(*id));
-        let place = id.and_then(|id| usize::try_from(id - NAMELESS - 1).ok());
-        let node = place.and_then(|place| self.nodes.get(place));
+        let index = id.and_then(|id| usize::try_from(id - NAMELESS - 1).ok());
+        let node = index.and_then(|index| self.nodes.get(index));
         node.cloned().unwrap_or_else(|| "-".into())
     }
 
@@ -282,7 +282,7 @@ impl Subscriber for Lines {
     fn exit(&self, span: &Id) {
         let mut spans = self.spans();
         let innermost = spans.entered.iter().rposition(|id| *id == span.into_u64());
-        innermost.map(|place| spans.entered.remove(place));
+        innermost.map(|index| spans.entered.remove(index));
     }
 
     fn event(&self, event: &Event<'_>) {

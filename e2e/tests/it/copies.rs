@@ -106,7 +106,7 @@ async fn a_copy_with_its_own_identity_works_beside_the_original() {
 async fn a_copy_with_the_identity_of_the_original_is_refused() {
     let (mut original, mut copy) = copied().await;
     start(&mut copy);
-    // The copy has a majority without the shared node, so it may work. The original must not be
+    // The copy has a quorum without the shared node, so it may work. The original must not be
     // affected.
     let client = copy.client_in("");
     let _ = tokio::time::timeout(Duration::from_secs(20), client.put("copy/0", "copy")).await;

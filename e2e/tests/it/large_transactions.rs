@@ -79,7 +79,7 @@ async fn try_rows(sql: &tokio_postgres::Client, text: &str) -> Result<String, to
     let messages = sql.simple_query(text).await?;
     let rows = messages.iter().filter_map(|message| match message {
         SimpleQueryMessage::Row(row) => {
-            let fields = (0..row.len()).map(|place| row.get(place).unwrap_or_default());
+            let fields = (0..row.len()).map(|column| row.get(column).unwrap_or_default());
             Some(fields.collect::<Vec<_>>().join("|"))
         }
         _ => None,

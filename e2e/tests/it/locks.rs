@@ -100,7 +100,7 @@ async fn until_listed(client: &Client, expected: &[&str]) {
 async fn contended_transactions_take_turns_or_commute() {
     let (cluster, client, _dir) = start().await;
     let commits = CLIENTS * ROUNDS;
-    // Without locks and hints, each commit makes most other clients run again. With them, only a
+    // Without locks and hints, each commit makes most other clients retry. With them, only a
     // holder that stalls for a second does.
     let runs = contend(&client, async |_, txn| increment(txn, "locked").await).await;
     assert!(runs < commits * 3 / 2, "{runs} runs with a lock");

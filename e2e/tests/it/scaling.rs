@@ -1,7 +1,7 @@
 //! What each journal and storage node receives, stores and computes under the same load, with three
 //! of each and with six. Prints a table: run it with `--nocapture`. It needs Linux and `ss`.
 //!
-//! A journal node saves less than half of its processor time, because it filters its entries for
+//! A journal node saves less than half of its CPU time, because it filters its entries for
 //! the feeds of all replicas. With single puts, a storage node saves only while its replicas are
 //! not read, so that their feeds arrive in batches.
 
@@ -28,13 +28,13 @@ const COMMITS_PER_S: u32 = 400;
 /// The puts of a larger transaction.
 const PUTS: usize = 20;
 /// A machine that is too busy for the rate takes longer.
-const MOST_IN_FLIGHT: usize = 32;
+const MAX_IN_FLIGHT: usize = 32;
 /// Longer than a range stays awake after its last use.
 const REST: Duration = Duration::from_secs(5);
 /// A new replica counts as read for up to a minute, and its feeds gather nothing for so long.
 const NEW: Duration = Duration::from_secs(50);
 const IDLE: Duration = Duration::from_secs(10);
-/// The unit of processor times in `/proc`.
+/// The unit of CPU times in `/proc`.
 const TICK_MS: f64 = 10.0;
 
 /// A figure of each node.
@@ -99,7 +99,7 @@ async fn stored_kb(client: &Client) -> ByNode {
     of_nodes.collect()
 }
 
-/// The kilobytes received and the milliseconds computed during `work`, and its seconds.
+/// The kilobytes received and the CPU milliseconds during `work`, and its seconds.
 async fn costs(cluster: &Cluster, work: impl Future<Output = ()>) -> ([ByNode; 2], f64) {
     let (before, began) = ([received_kb(cluster), processor_ms(cluster)], Instant::now());
     work.await;
@@ -138,7 +138,7 @@ async fn overwrite(client: &Client, puts: usize, reads: bool) {
     let (mut ticks, mut commits) = (interval(Duration::from_secs(1) / COMMITS_PER_S), JoinSet::new());
     for first in firsts.into_iter().cycle().take(COMMITS) {
         ticks.tick().await;
-        if commits.len() == MOST_IN_FLIGHT {
+        if commits.len() == MAX_IN_FLIGHT {
             commits.join_next().await.unwrap().unwrap();
         }
         let numbers = (first..).step_by(RANGES).take(puts);
@@ -254,10 +254,10 @@ async fn twice_the_nodes_receive_and_store_about_half_as_much_each() {
     let mut missed = Vec::new();
     for role in ["journal", "storage", "adjudicator"] {
         for ((what, three), (_, six)) in three.iter().zip(&six) {
-            let ((three, _), (six, most)) = (summary(three, role), summary(six, role));
-            let (ratio, busiest) = (six / three, most / three);
+            let ((three, _), (six, highest)) = (summary(three, role), summary(six, role));
+            let (ratio, busiest) = (six / three, highest / three);
             println!("{role:<12}{what:<16}{three:>10.1}{six:>10.1}{ratio:>8.2}{busiest:>10.2}");
-            // Processor times depend on the machine.
+            // CPU times depend on the machine.
             if role != "adjudicator" && what.starts_with("kB") && !(0.4..=0.6).contains(&ratio) {
                 missed.push((role, what));
             }

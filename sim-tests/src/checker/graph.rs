@@ -1,4 +1,4 @@
-//! The graph of dependencies between transactions, and its cycles.
+//! The dependency graph (direct serialization graph) of transactions, and its cycles.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -9,11 +9,11 @@ use super::{Node, Observed, explain};
 /// Why one transaction comes before another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dependency {
-    /// The other wrote the version after its own.
+    /// Write dependency: the other wrote the version after its own.
     Ww,
-    /// The other read its version.
+    /// Read dependency: the other read its version.
     Wr,
-    /// The other wrote the version after the one that it read.
+    /// Anti-dependency: the other wrote the version after the one that it read.
     Rw,
     /// The same, and its read was checked at commit, so the other must have committed later.
     CheckedRw,

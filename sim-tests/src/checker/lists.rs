@@ -1,4 +1,4 @@
-//! Reconstructs the order of versions from lists of unique elements: a list that was read shows the
+//! Reconstructs the version order from lists of unique elements: a list that was read shows the
 //! order of all appends before it.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Checks the promise of each workload without a graph: only one client inserts a key, every
+//! Checks the invariant of each workload without a graph: only one client inserts a key, every
 //! increment counts once, a guarded pair is never off, a guarded shelf is never overfull, and all
 //! questions about an outcome get the same answer.
 

@@ -1,4 +1,4 @@
-//! Reconstructs the order of versions of registers from the commit timestamps that the cluster
+//! Reconstructs the version order of registers from the commit timestamps that the cluster
 //! reports, so that a wrong timestamp shows as a cycle. A deletion is a version too. But a read
 //! that finds nothing may have come before the first write, so such reads are left to the replay.
 

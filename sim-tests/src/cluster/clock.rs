@@ -1,4 +1,4 @@
-//! Clocks that are wrong, within their error bound or beyond it.
+//! Skewed clocks, within their error bound or beyond it.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub struct SkewedClock {
     time: SimTime,
     bound: Duration,
     max_error: Duration,
-    /// `earliest` equals `latest`, so that no wait for a timestamp to pass (R3, R4) ever waits.
+    /// `earliest` equals `latest`, so that commit wait (R3) and uncertainty wait (R4) never wait.
     pub claims_to_be_exact: bool,
     state: Mutex<ClockState>,
 }

@@ -219,7 +219,7 @@ impl Disk {
         state.fails_reads = broken == FailingOperation::Read;
     }
 
-    /// Delays each group of records by this much.
+    /// Delays each group commit by this much.
     pub fn slow_down(&self, delay: Duration) {
         self.state().delay = delay;
     }

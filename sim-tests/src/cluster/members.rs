@@ -1,4 +1,4 @@
-//! What the operator, the nodes and the faults tell each other about changes of the members.
+//! What the operator, the nodes and the faults tell each other about membership changes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,7 +78,7 @@ impl Shared {
         self.state_of(node) >= Some(MemberState::Leaving) && self.newest_map().duty_of(&node.into()).is_none()
     }
 
-    /// Whether every stream has a majority without any one of its journal nodes.
+    /// Whether every stream has a quorum without any one of its journal nodes.
     pub fn is_journal_redundant(&self) -> bool {
         let map = self.newest_map();
         let mut groups = map.journal.groups.iter();
@@ -88,7 +88,7 @@ impl Shared {
         }
     }
 
-    /// Whether no change of the members is under way.
+    /// Whether no membership change is under way.
     pub fn are_members_settled(&self) -> bool {
         let map = self.newest_map();
         let is_asking = self.members.is_operating.get() || !self.members.asking.borrow().is_empty();

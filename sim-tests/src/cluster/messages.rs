@@ -1,4 +1,4 @@
-//! Loses, delays, repeats and reorders messages in front of a node's services.
+//! Loses, delays, duplicates and reorders messages in front of a node's services.
 //!
 //! Calls are lost before or after they run, or run late or twice. Messages that travel in streams
 //! (commit requests, prepares, votes, outcomes) overtake each other and come again much later.
@@ -29,7 +29,7 @@ use tower::{Layer, Service};
 use crate::plan::MessageFaults;
 use batches::{Replays, Stream};
 
-/// Calls with one request and one answer that any node may repeat at any time.
+/// Idempotent unary calls, which any node may repeat at any time.
 const REPEATABLE: [&str; 10] = [
     "/meridian.internal.v1.Journal/Fence",
     "/meridian.internal.v1.Journal/State",
@@ -43,7 +43,7 @@ const REPEATABLE: [&str; 10] = [
     "/meridian.v1.Kv/Outcome",
 ];
 /// Carries the requests of `Adjudicator/CloseThrough`, unless it is refused, as older versions do.
-const CLOSURE_STREAM: &str = "/meridian.internal.v1.Closures/CloseThrough";
+const CLOSE_THROUGH_STREAM: &str = "/meridian.internal.v1.Closures/CloseThrough";
 /// A caller notices a lost connection after this time at the latest.
 const SILENCE: Duration = Duration::from_secs(3);
 
@@ -214,8 +214,8 @@ where
             let request = request.map(|body| batches::disturbed(stream, body, injector));
             return self.inner.call(request).boxed();
         }
-        // The single calls that replace the stream can be lost, late and repeated.
-        if path == CLOSURE_STREAM
+        // The unary calls that replace the stream can be lost, late and repeated.
+        if path == CLOSE_THROUGH_STREAM
             && self.injector.messages.faults.is_some()
             && self.injector.rng().random_bool(0.7)
         {

@@ -78,7 +78,7 @@ pub struct Shared {
     pub cuts: Cuts,
     /// The cluster's id.
     pub cluster: ClusterId,
-    /// Faults at named places in the code of services.
+    /// The fault points in the code of services.
     pub points: Points,
     /// The directory for stores on the real disk, created when needed. Nothing depends on its name.
     dir: PathBuf,

@@ -233,7 +233,7 @@ impl Node {
         self.has_lost_store.get() && failure.what.contains("trimmed")
     }
 
-    /// Whether a storage node stopped because a majority of the journal nodes lacks what it has
+    /// Whether a storage node stopped because a quorum of the journal nodes lacks what it has
     /// applied: one runs on an older copy, and another one lags. The next process restores the
     /// store.
     fn is_ahead_of_journal(&self, failure: &ServiceFailure) -> bool {

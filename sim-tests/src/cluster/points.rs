@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_rpc::FaultPoints;
 
-/// All places, by the names that services give them.
+/// All fault points, by the names that services give them.
 pub const PLACES: [&str; 20] = [
     "adjudicator: decided",
     "adjudicator: lease renewed",
@@ -43,7 +43,7 @@ const LOCKS_LOST: &str = "adjudicator: locks lost";
 
 const MAX_ARMED: usize = 4;
 
-/// The fault at a place.
+/// The fault at a fault point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// The process crashes.
@@ -52,7 +52,7 @@ pub enum Action {
     PowerLoss,
     /// The process pauses for this time.
     Pause(Duration),
-    /// Only the task at this place waits.
+    /// Only the task at this point waits.
     Delay(Duration),
 }
 
@@ -68,12 +68,12 @@ impl Action {
     }
 }
 
-/// A process that reached an armed place.
+/// A process that reached an armed point.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hit {
     /// The node.
     pub node: String,
-    /// The place.
+    /// The fault point.
     pub place: &'static str,
     /// The fault to apply.
     pub action: Action,
@@ -98,7 +98,7 @@ struct PointsState {
     /// The oldest first.
     armed: VecDeque<Armed>,
     hits: Vec<Hit>,
-    /// How often each place was reached.
+    /// How often each point was reached.
     reached: BTreeMap<&'static str, u64>,
     /// The node that reached [`OPENED`] last.
     opened: Option<String>,
@@ -108,8 +108,8 @@ struct PointsState {
 }
 
 impl Points {
-    /// Arms a place: after `spared` others, the next process to reach it gets the fault. Only a few
-    /// places stay armed; a new one replaces the oldest.
+    /// Arms a point: after `spared` others, the next process to reach it gets the fault. Only a few
+    /// points stay armed; a new one replaces the oldest.
     pub fn arm(&self, place: &'static str, skip: u32, action: Action) {
         let mut state = self.lock();
         state.armed.retain(|armed| armed.place != place);
@@ -129,19 +129,19 @@ impl Points {
         self.lock().lock_losses
     }
 
-    /// Disarms all places.
+    /// Disarms all points.
     pub fn disarm(&self) {
         let mut state = self.lock();
         state.armed.clear();
         state.losing_locks.clear();
     }
 
-    /// Takes the processes that reached an armed place since the last call.
+    /// Takes the processes that reached an armed point since the last call.
     pub fn take_hits(&self) -> Vec<Hit> {
         std::mem::take(&mut self.lock().hits)
     }
 
-    /// How often each place was reached.
+    /// How often each point was reached.
     pub fn reached(&self) -> BTreeMap<&'static str, u64> {
         self.lock().reached.clone()
     }

@@ -131,7 +131,7 @@ impl Versions {
         }
     }
 
-    /// Lets an open fjall write its memtable to a file, compact its files, or both.
+    /// Lets an open fjall flush its memtable, compact its files, or both.
     pub fn merge(&self, writes_out: bool, compacts: bool) -> Result<(), StoreError> {
         if let Self::OnDisk { open, .. } = self
             && let Some(Open::Fjall(store)) = &*lock(open)

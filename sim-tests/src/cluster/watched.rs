@@ -49,10 +49,10 @@ impl Record {
     fn add(&self, versions: &[VersionWrite]) {
         let mut recorded = self.lock();
         for version in versions {
-            let place = (version.key.clone(), version.timestamp);
-            let first = recorded.values.entry(place.clone());
+            let id = (version.key.clone(), version.timestamp);
+            let first = recorded.values.entry(id.clone());
             if *first.or_insert_with(|| version.value.clone()) != version.value {
-                recorded.differing = Some(place);
+                recorded.differing = Some(id);
             }
         }
     }

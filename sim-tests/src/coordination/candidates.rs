@@ -1,5 +1,5 @@
-//! Candidates of one election. A leader never asks whether it has lost the lock, so only the guards
-//! of its writes stop it.
+//! Candidates of one leader election. A leader never asks whether it has lost the lock, so only the
+//! guards of its writes stop it.
 
 use std::time::Duration;
 
@@ -69,8 +69,8 @@ impl Actor<'_> {
         Ok(())
     }
 
-    /// Writes the token under its guard. Each candidate has its own keys, so that no conflict
-    /// between their writes hides a guard that fails to stop one.
+    /// Writes the fencing token under its guard. Each candidate has its own keys, so that no
+    /// conflict between their writes hides a guard that fails to stop one.
     async fn write(&mut self, token: Timestamp, pause: Duration) {
         let is_calm = self.is_calm();
         let name = format!("{GUARDED}{}", self.name);

@@ -183,7 +183,7 @@ impl Notes {
 }
 
 /// Runs the clients of the host with this index, until the run ends.
-pub async fn run(place: usize, client: &Client, control: &Control, notes: &Notes) {
+pub async fn run(index: usize, client: &Client, control: &Control, notes: &Notes) {
     control.reached(Phase::Chaos).await;
     let actor = |name: &str| Actor {
         name: name.to_owned(),
@@ -193,8 +193,8 @@ pub async fn run(place: usize, client: &Client, control: &Control, notes: &Notes
         notes,
     };
     let [watcher, candidate, expirer] =
-        ["watcher", "candidate", "expirer"].map(|kind| format!("{kind}-{}", place + 1));
-    let (plan, is_first) = (&notes.plan, place == 0);
+        ["watcher", "candidate", "expirer"].map(|kind| format!("{kind}-{}", index + 1));
+    let (plan, is_first) = (&notes.plan, index == 0);
     let (watching, campaigning, expiring) = (
         actor(&watcher).watch(),
         actor(&candidate).campaign(),

@@ -18,14 +18,14 @@ use crate::workload::{BANK, LISTS, PAGES, REGISTERS};
 /// Few keys each. `page/1` and `page/15` begin at and within ranges that are cleared, and the last
 /// one has the low keys.
 const PREFIXES: [&str; 7] = [BANK, LISTS, REGISTERS, PAGES, "page/1", "page/15", "\x01"];
-/// The least time between two scans, and between two reads.
+/// The minimum time between two scans, and between two reads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A watch whose events are recorded.
 struct Recording<'a> {
     watch: Watch,
     notes: &'a Notes,
-    /// Its place among the notes.
+    /// Its index among the notes.
     index: usize,
     is_in_snapshot: bool,
 }

@@ -220,9 +220,9 @@ fn quoted(text: &str) -> Option<Vec<(Key, &str)>> {
         let mut bytes = Vec::new();
         let mut chars = inside.bytes().enumerate();
         let end = loop {
-            let (place, byte) = chars.next()?;
+            let (index, byte) = chars.next()?;
             match byte {
-                b'"' => break place,
+                b'"' => break index,
                 b'\\' => bytes.push(unescape(&mut chars)?),
                 byte => bytes.push(byte),
             }

@@ -62,7 +62,7 @@ fn outcome(fields: &Fields) -> Result<Outcome, String> {
     }
 }
 
-fn closure(fields: &Fields) -> Result<Closure, String> {
+fn closed_timestamp(fields: &Fields) -> Result<Closure, String> {
     Ok(Closure {
         range: RangeId(fields.number("range")?),
         epoch: fields.epoch("epoch")?,
@@ -144,7 +144,7 @@ fn adjudicator(name: &str, fields: &Fields) -> Result<Event, String> {
         },
         "closed" => Event::Closed {
             stream,
-            closure: closure(fields)?,
+            closure: closed_timestamp(fields)?,
         },
         _ => Event::Stopped { stream, epoch },
     })
@@ -268,9 +268,9 @@ fn storage(name: &str, fields: &Fields) -> Result<Event, String> {
             at: fields.position()?,
             last_commit: fields.timestamp("commit")?,
         },
-        "complete" => Event::Complete(closure(fields)?),
+        "complete" => Event::Complete(closed_timestamp(fields)?),
         "nearly_complete" => Event::NearlyComplete {
-            closure: closure(fields)?,
+            closure: closed_timestamp(fields)?,
             in_flight: fields.keys("in_flight")?,
         },
         "looked_up" => Event::LookedUp {

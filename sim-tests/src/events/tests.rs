@@ -87,7 +87,7 @@ fn the_participants_of_a_decision_are_read_back() {
 }
 
 #[test]
-fn what_a_closure_depends_on_is_read_back() {
+fn what_a_closed_timestamp_depends_on_is_read_back() {
     let closure = Closure {
         range: RangeId(7),
         epoch: meridian_types::Epoch(2),

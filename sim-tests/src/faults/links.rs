@@ -1,10 +1,10 @@
-//! Tracks which host can send to which while several cuts overlap.
+//! Tracks which host can send to which while several partitions (cuts) overlap.
 
 use std::collections::BTreeMap;
 
 use turmoil::Sim;
 
-/// The kind of a cut.
+/// The kind of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
     /// All messages are lost.

@@ -1,4 +1,4 @@
-//! Faults at named places in the code of services.
+//! Faults at fault points: named places in the code of services.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::cluster::Cluster;
 use crate::cluster::points::{Action, MOVING, OPENED, PLACES};
 
 impl Faults {
-    /// Arms a random place: the next process that reaches it crashes, loses power, pauses or waits.
+    /// Arms a random fault point: the next process that reaches it crashes, loses power, pauses or
+    /// waits.
     pub(super) fn arm_point(&mut self) {
         // A move takes a few round trips, so other faults seldom meet one.
         let aims_at_move = self.shared.plan.growth.is_some() && self.rng.random_bool(0.4);
@@ -37,7 +38,7 @@ impl Faults {
         self.shared.points.arm(OPENED, skip, Action::Crash);
     }
 
-    /// Applies the faults to the processes that reached an armed place since the last step.
+    /// Applies the faults to the processes that reached an armed point since the last step.
     pub(super) fn inject_at_points(&mut self, sim: &mut Sim<'_>, cluster: &Cluster) {
         let now = self.shared.time.elapsed();
         for hit in self.shared.points.take_hits() {
@@ -46,7 +47,7 @@ impl Faults {
                 continue;
             };
             self.count(format!("{}{} {}", FaultKind::Point, hit.action.name(), hit.place));
-            // A crash before the `Opened` record left has no effect, so often arm the place again.
+            // A crash before the `Opened` record left has no effect, so often arm the point again.
             if hit.place == OPENED && self.shared.plan.faults.one_of_each && self.rng.random_bool(0.5) {
                 self.arm_opening();
             }

@@ -23,7 +23,7 @@ impl Faults {
         up.retain(|index| is_one_of(cluster, *index, stopped));
         up.shuffle(&mut self.rng);
         let room = match is_all {
-            // All machines lose power at once, whatever else is down.
+            // All machines lose power simultaneously, whatever else is down.
             true => many,
             false => many.min(self.shared.plan.faults.max_down.saturating_sub(down)),
         };

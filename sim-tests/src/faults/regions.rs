@@ -1,5 +1,5 @@
-//! Regions that fail with all their nodes, or are cut off from the others: one way or both, once or
-//! repeatedly.
+//! Regions that fail with all their nodes, or are partitioned from the others: one way or both,
+//! once or repeatedly.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::{FaultKind, Faults, Repair, spread};
 use crate::cluster::Cluster;
 use crate::plan::Region;
 
-/// A cut that comes and goes.
+/// A flapping partition.
 #[derive(Clone, Debug)]
 pub(super) struct RepeatedCut {
     cut: Cut,

@@ -1,5 +1,5 @@
-//! Does the background work of the storage nodes' engines, at moments that follow from the seed,
-//! damages their stores, and breaks the disks of their checkpoints.
+//! Does the flushes and compactions of the storage nodes' engines, at moments that follow from the
+//! seed, damages their stores, and breaks the disks of their checkpoints.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Models a transaction's own writes: what it must read back, and what it leaves behind.
+//! Models a transaction's write buffer: what it must read back (read-your-writes), and its final
+//! write set.
 
 use std::collections::BTreeMap;
 
@@ -29,10 +30,10 @@ impl<'a> Buffer<'a> {
             }
             Op::Savepoint { name } => self.savepoints.push((name, self.writes.clone())),
             Op::RollbackTo { name } => {
-                let place = self.savepoints.iter().rposition(|(other, _)| other == name);
-                if let Some(place) = place {
+                let index = self.savepoints.iter().rposition(|(other, _)| other == name);
+                if let Some(index) = index {
                     // The savepoint itself stays; later ones are dropped.
-                    self.savepoints.truncate(place + 1);
+                    self.savepoints.truncate(index + 1);
                     if let Some((_, writes)) = self.savepoints.last() {
                         self.writes.clone_from(writes);
                     }

@@ -140,7 +140,7 @@ pub struct Mode {
 pub enum Past {
     /// The snapshot at this timestamp.
     At(Timestamp),
-    /// A snapshot of at most this age, in milliseconds.
+    /// Bounded staleness: a snapshot of at most this age, in milliseconds.
     NotOlderThan(u64),
 }
 
@@ -169,7 +169,7 @@ impl Mode {
         }
     }
 
-    /// Read-only, at most this old.
+    /// Read-only, with bounded staleness.
     pub fn not_older_than(ms: u64) -> Self {
         Self {
             past: Some(Past::NotOlderThan(ms)),

@@ -1,8 +1,8 @@
 //! The lock of an election is taken only while it is free. For every write that commits at c under
 //! the guard of token t: the lock was taken at t, and not given up before c.
 //!
-//! So two candidates never both commit as leader, and the tokens of guarded commits never fall.
-//! This holds whatever the clocks do.
+//! So two candidates never both commit as leader, and the fencing tokens of guarded commits never
+//! decrease. This holds whatever the clocks do.
 
 use meridian_types::{Key, Timestamp};
 

@@ -1,5 +1,5 @@
-//! I2. For all committed T1, T2 that wrote the same key: T1.commit <= T2.start or T2.commit <=
-//! T1.start.
+//! I2, first committer wins. For all committed T1, T2 that wrote the same key:
+//! T1.commit <= T2.start or T2.commit <= T1.start.
 //!
 //! Checks all committed records, acknowledged or not, with the starts that their owners used. A
 //! transaction that read nothing counts as begun just before its commit. So does one whose addition

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn closures_count_for_one_process_only() {
+    fn closed_timestamps_count_for_one_process_only() {
         assert_eq!(reading([looked_up(15, "q", 0)]).len(), 1, "R5");
         let restarted = [complete(1, 19, 2), restored(1, 2), looked_up(19, "q", 0)];
         assert_eq!(reading(restarted).len(), 1, "R5");

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closure_reaches_an_open_vote_only_after_its_end() {
+    fn a_closed_timestamp_reaches_an_open_vote_only_after_its_end() {
         assert_eq!(after_vote(vec![closed(1, 9, 1)]), 0);
         assert_eq!(after_vote(vec![closed(1, 10, 1)]), 1);
         let ended = prepare_ended(1, 1, Outcome::Committed(Timestamp(12)));

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn closures_within_the_lease_that_cover_all_records_pass() {
+    fn closed_timestamps_within_the_lease_that_cover_all_records_pass() {
         let good = [
             ("a-1", closed(1, 14, 2)),
             ("s-1", applied(1, 1, 0, "")),
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closure_beyond_the_lease_or_without_a_record_below_it_is_found() {
+    fn a_closed_timestamp_beyond_the_lease_or_without_a_record_below_it_is_found() {
         assert_eq!(history([("a-1", closed(1, 21, 3))]).len(), 1);
         assert_eq!(history([("a-1", closed(1, 15, 2))]).len(), 1);
         let later = [
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closure_must_cover_records_of_other_streams_that_write_the_range() {
+    fn a_closed_timestamp_must_cover_records_of_other_streams_that_write_the_range() {
         let map = RangeMap::divided([Key::from("m")], |_| vec![]);
         let home = |event| in_stream(2, event);
         let closing = |after: Vec<(StreamId, Lsn)>| {
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closure_that_arrives_too_early_or_was_never_sent_is_reported() {
+    fn a_closed_timestamp_that_arrives_too_early_or_was_never_sent_is_reported() {
         let early = [("a-1", closed(1, 14, 2)), ("s-1", complete(1, 14, 2))];
         assert_eq!(history(early).len(), 1);
         assert_eq!(history([("s-1", complete(1, 14, 0))]).len(), 1);

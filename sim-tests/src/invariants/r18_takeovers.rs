@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_or_resumption_replaces_the_lease_but_not_closures() {
+    fn a_release_or_resumption_replaces_the_lease_but_not_closed_timestamps() {
         let handover = |floor| vec![("a-1", released(1, 3, 45)), ("a-2", opening(2, 4, (1, 3), floor))];
         assert_eq!(history(handover(45)), [""; 0]);
         assert_eq!(history(handover(44)).len(), 1);

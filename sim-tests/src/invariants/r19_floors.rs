@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn closures_below_the_opening_floor_need_raised_floors_and_name_their_lsns() {
+    fn closed_timestamps_below_the_opening_floor_need_raised_floors_and_name_their_lsns() {
         assert_eq!(closing(40, (40, 7), 7), 0);
         assert_eq!(closing(40, (39, 7), 7), 1);
         assert_eq!(closing(40, (40, 7), 6), 1);

@@ -120,7 +120,7 @@ pub fn grants(log: &Log<'_>) -> Vec<Violation> {
     violations
 }
 
-/// Looks for the cycle of every deadlock in the lock tables.
+/// Looks for the wait-for cycle of every deadlock in the lock tables.
 pub fn deadlocks(log: &Log<'_>) -> Vec<Violation> {
     let across_ranges = log.all().filter_map(|(index, logged)| match &logged.event {
         Event::Deadlock { session, cycle } => Some((index, *session, cycle.as_slice())),

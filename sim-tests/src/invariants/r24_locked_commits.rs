@@ -2,8 +2,8 @@
 //! held there and has not yielded:
 //!
 //! - If its mode excludes writes, the transaction does not write its key. Exempt are a session that
-//!   holds the key in a mode that permits writes, and additions beside locks for additions.
-//!   The mirror of a lock (R36) holds up no write.
+//!   holds the key in a mode that permits writes, and additions concurrent with locks for
+//!   additions. The mirror of a lock (R36) holds up no write.
 //! - If its mode excludes checks, the transaction does not check exactly its key. Exempt is a
 //!   session that holds the key in a mode that excludes writes.
 

@@ -1,4 +1,4 @@
-//! Changes of the members and their replicas (R30, R31, R34, R35).
+//! Changes of the membership and of replicas (R30, R31, R34, R35).
 //!
 //! - A journal node that knew a storage node as a member when it began a trimming, trims only what
 //!   the node's configured replica has in a checkpoint.

@@ -36,7 +36,7 @@ fn fault(before: &RangeMap, after: &RangeMap) -> Option<String> {
     })
 }
 
-/// The number of voters, and whether a majority is left without any one region.
+/// The number of voters, and whether a quorum is left without any one region.
 fn safety(map: &RangeMap, stream: StreamId) -> Option<(usize, bool)> {
     let voters = map.journal.voters(stream)?;
     let members = voters.iter().filter_map(|node| map.members.nodes.get(node));

@@ -1,6 +1,8 @@
-//! R3. No client is told "committed" before the commit timestamp has passed: true time > commit.
-//! R4. No read is answered before the timestamps of all versions that it consulted: true time >=
-//! version.
+//! R3, commit wait. No client is told "committed" before the commit timestamp has passed:
+//! true time > commit.
+//!
+//! R4, uncertainty wait. No read is answered before the timestamps of all versions that it
+//! consulted: true time >= version.
 //!
 //! Nodes know true time only within a bound. As `earliest` is never above true time, the rules
 //! imply this. I1 depends on it, and both are checked only while all clocks keep their bounds.

@@ -2,7 +2,7 @@
 //! with commit <= s. A scan finds no version after s, and finds the newest version of every key
 //! that it covers.
 //!
-//! Reads find deletions too, until garbage collection may have removed them: when a horizon has
+//! Reads find tombstones too, until garbage collection may have removed them: when a horizon has
 //! reached them. A read below the horizon of its node is not judged, because it is refused
 //! afterwards.
 
@@ -18,7 +18,7 @@ const NAME: &str = "R6 the newest version";
 
 /// Whether garbage collection up to `horizon` may have removed all that a read of the key at `at`
 /// finds.
-fn may_be_swept(
+fn may_be_collected(
     log: &Log<'_>,
     key: &[u8],
     of_key: &[(Timestamp, usize)],
@@ -33,7 +33,7 @@ fn may_be_swept(
         if is_write {
             return *commit <= horizon && log.tombstones.contains(&(Key::from(key), *commit));
         }
-        // A younger deletion of a range is found only on a key that still has a version.
+        // A younger range tombstone is found only on a key that still has a version.
         if *commit <= horizon {
             return true;
         }
@@ -46,13 +46,13 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
     let versions = versions(log);
     let mut horizons: BTreeMap<&str, Timestamp> = BTreeMap::new();
     // Of all nodes, because a store may be restored from another one.
-    let mut swept = Timestamp::ZERO;
+    let mut gc_horizon = Timestamp::ZERO;
     let mut violations = Vec::new();
     for (index, logged) in log.all() {
         let (at, found, expected) = match &logged.event {
             Event::Expired { horizon } | Event::Checkpointed { horizon, .. } => {
                 let own = horizons.entry(&logged.node).or_default();
-                (*own, swept) = ((*own).max(*horizon), swept.max(*horizon));
+                (*own, gc_horizon) = ((*own).max(*horizon), gc_horizon.max(*horizon));
                 continue;
             }
             Event::LookedUp { at, .. } | Event::Scanned { at, .. }
@@ -62,7 +62,8 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
             }
             Event::LookedUp { at, key, newest } => {
                 let of_key = versions.get(key.as_ref()).map_or(&[][..], Vec::as_slice);
-                if *newest == Timestamp::ZERO && may_be_swept(log, key.as_ref(), of_key, *at, swept) {
+                if *newest == Timestamp::ZERO && may_be_collected(log, key.as_ref(), of_key, *at, gc_horizon)
+                {
                     continue;
                 }
                 (at, newest, newest_at(of_key, *at))
@@ -72,7 +73,7 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
                 let missed = of_keys.filter_map(|(key, of_key)| {
                     // Versions that the scan found earlier count as well.
                     let version = newest_at(of_key, *at).filter(|(commit, _)| commit > newest || newest > at);
-                    version.filter(|_| !may_be_swept(log, key, of_key, *at, swept))
+                    version.filter(|_| !may_be_collected(log, key, of_key, *at, gc_horizon))
                 });
                 (at, newest, missed.max_by_key(|(commit, _)| *commit))
             }

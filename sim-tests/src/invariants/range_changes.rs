@@ -27,7 +27,7 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
     let sealed = sealed(log);
     let mut violations = acts_after(log, &sealed);
     violations.extend(openings(log, &sealed));
-    violations.extend(closures(log));
+    violations.extend(closed_timestamps(log));
     violations.extend(votes(log));
     violations
 }
@@ -158,7 +158,7 @@ fn highest(log: &Log<'_>, sealed: &AllSealed, source: StreamId, last: Lsn) -> Op
 }
 
 /// Checks every closed timestamp of a stream that took over keys.
-fn closures(log: &Log<'_>) -> Vec<Violation> {
+fn closed_timestamps(log: &Log<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (index, logged) in log.all() {
         let Event::Closed { stream, closure } = &logged.event else {
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn closures_and_promises_of_a_source_bound_its_successors() {
+    fn closed_timestamps_and_promises_of_a_source_bound_its_successors() {
         assert_eq!(
             history(vec![closed_after(1, 51, vec![]), target(50)]).len(),
             2,

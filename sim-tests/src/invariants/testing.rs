@@ -279,7 +279,7 @@ pub fn answered(epoch: u64, lsn: u64, commit: u64) -> Event {
     }
 }
 
-fn closure(epoch: u64, x: u64, after: u64) -> Closure {
+fn closed_timestamp(epoch: u64, x: u64, after: u64) -> Closure {
     Closure {
         range: RangeId(1),
         epoch: Epoch(epoch),
@@ -291,7 +291,7 @@ fn closure(epoch: u64, x: u64, after: u64) -> Closure {
 pub fn closed(epoch: u64, x: u64, after: u64) -> Event {
     Event::Closed {
         stream: STREAM,
-        closure: closure(epoch, x, after),
+        closure: closed_timestamp(epoch, x, after),
     }
 }
 
@@ -333,7 +333,7 @@ pub fn closed_after(epoch: u64, x: u64, after: Vec<(StreamId, Lsn)>) -> Event {
         stream: STREAM,
         closure: Closure {
             after,
-            ..closure(epoch, x, 0)
+            ..closed_timestamp(epoch, x, 0)
         },
     }
 }
@@ -360,13 +360,13 @@ pub fn in_stream(number: u64, mut event: Event) -> Event {
 }
 
 pub fn complete(epoch: u64, x: u64, after: u64) -> Event {
-    Event::Complete(closure(epoch, x, after))
+    Event::Complete(closed_timestamp(epoch, x, after))
 }
 
 /// [`complete`], except for these keys.
 pub fn nearly_complete(epoch: u64, x: u64, after: u64, in_flight: &str) -> Event {
     Event::NearlyComplete {
-        closure: closure(epoch, x, after),
+        closure: closed_timestamp(epoch, x, after),
         in_flight: keys(in_flight),
     }
 }

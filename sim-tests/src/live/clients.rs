@@ -132,12 +132,12 @@ impl Live {
     }
 
     fn start_coordination(&self, options: &Options, plan: &Plan) {
-        for (place, (region, _)) in options.routers.iter().enumerate() {
+        for (index, (region, _)) in options.routers.iter().enumerate() {
             let connector = Connector::new(options, region, "coordination", plan.deadline);
             let (control, notes) = (self.control.clone(), self.coordination.clone());
             tokio::task::spawn_local(async move {
                 match connector.client() {
-                    Ok(client) => coordination::run(place, &client, &control, &notes).await,
+                    Ok(client) => coordination::run(index, &client, &control, &notes).await,
                     Err(error) => eprintln!("watches and leases: {error}"),
                 }
             });
@@ -145,7 +145,7 @@ impl Live {
     }
 
     fn start_probes(&self, options: &Options, board: &Arc<Board>) {
-        for (place, probe) in board.probes().iter().enumerate() {
+        for (index, probe) in board.probes().iter().enumerate() {
             let connector = Connector::new(options, &probe.region, probe.key, PROBE_DEADLINE);
             let (name, key) = (format!("probe-{}-{}", probe.region, probe.key), probe.key);
             let (control, history, board) = (self.control.clone(), self.history.clone(), board.clone());
@@ -162,7 +162,7 @@ impl Live {
                     let began = board.now();
                     let call = Call::new().put(&format!("{key}/{name}"), format!("{name}.{number}"));
                     if recorder.execute(call).await.is_some() {
-                        board.acknowledged(place, began);
+                        board.acknowledged(index, began);
                     }
                     tokio::time::sleep(PROBE_PAUSE).await;
                 }

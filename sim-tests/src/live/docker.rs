@@ -42,7 +42,7 @@ impl Compose {
         }
     }
 
-    /// Runs `docker COMMAND CONTAINER...` on all containers at once.
+    /// Runs `docker COMMAND CONTAINER...` once for all containers.
     pub fn on_all(&self, command: &[&str], containers: &[&str]) -> Result<(), String> {
         docker(&[command, containers].concat()).map(|_| ())
     }

@@ -14,7 +14,7 @@ use super::docker::Compose;
 pub enum FaultKind {
     /// One container is killed (SIGKILL) and started again later.
     Kill,
-    /// One container is stopped (SIGTERM) as for an update, and started at once.
+    /// One container is stopped (SIGTERM) as for an update, and started immediately.
     Restart,
     /// One container is paused for a while.
     Pause,
@@ -26,11 +26,11 @@ pub enum FaultKind {
     RegionStopped,
     /// All containers of an active region are paused for a while.
     RegionPaused,
-    /// An active region is cut off from the other two.
+    /// An active region is partitioned from the other two.
     RegionCut,
     /// The witness is killed, and started later.
     WitnessKilled,
-    /// The witness is cut off.
+    /// The witness is partitioned from the others.
     WitnessCut,
 }
 

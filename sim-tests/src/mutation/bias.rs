@@ -207,7 +207,7 @@ impl Mutation {
             ),
             Self::Rule(Rule::ReadHorizon | Rule::SweepVisible | Rule::SweepPurge) => (
                 "a short retention, deletions, reads of the past",
-                storage::sweeping,
+                storage::frequent_gc,
             ),
             Self::Rule(Rule::MergeVisible | Rule::RunRead | Rule::RunExpiry | Rule::RunSweep) => (
                 "fjall, a short retention, deletions, reads of the past",

@@ -17,8 +17,8 @@ pub struct RangeChanges {
     pub weights: [u32; 3],
     /// Keys at which ranges may be split: within the keys of one workload, or between workloads.
     pub keys: Vec<Key>,
-    /// The most streams of the run, including retired ones, because every node follows each stream
-    /// to its end.
+    /// The limit on the streams of the run, including retired ones, because every node follows each
+    /// stream to its end.
     pub most_streams: usize,
     /// The host of the operator.
     pub host: ClientHost,

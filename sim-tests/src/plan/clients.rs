@@ -18,7 +18,7 @@ pub enum WorkloadKind {
     Bank,
     /// Appends to lists.
     Lists,
-    /// Reads and writes of registers, including writes without a read.
+    /// Reads and writes of registers, including blind writes.
     Registers,
     /// Writes of new keys, never overwritten.
     Ledger,
@@ -30,7 +30,7 @@ pub enum WorkloadKind {
     Pairs,
     /// Ranges that may hold a limited number of keys: phantoms.
     Slots,
-    /// Long scans beside writers.
+    /// Long scans concurrent with writers.
     Pages,
     /// Transactions that roll back to savepoints.
     Savepoints,
@@ -117,8 +117,8 @@ impl Clients {
         workers.shuffle(rng);
         let count = rng.random_range(3..=4);
         let mut hosts: Vec<ClientHost> = (0..count).map(|_| ClientHost::new(rng)).collect();
-        for (place, worker) in workers.into_iter().enumerate() {
-            if let Some(host) = hosts.get_mut(place % count) {
+        for (index, worker) in workers.into_iter().enumerate() {
+            if let Some(host) = hosts.get_mut(index % count) {
                 host.workers.push(worker);
             }
         }

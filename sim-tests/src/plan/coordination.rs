@@ -45,7 +45,7 @@ impl Coordination {
     /// The hosts with their names.
     pub fn named_hosts(&self) -> impl Iterator<Item = (String, &ClientHost)> {
         let hosts = self.hosts.iter().enumerate();
-        hosts.map(|(place, host)| (format!("coordination-{}", place + 1), host))
+        hosts.map(|(index, host)| (format!("coordination-{}", index + 1), host))
     }
 }
 

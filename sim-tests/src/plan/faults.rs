@@ -17,9 +17,9 @@ pub struct Faults {
     pub restart: Option<Duration>,
     /// One node or several lose power.
     pub power_loss: Option<Duration>,
-    /// Nodes cannot reach others, in both directions.
+    /// A partition: nodes cannot reach others, in both directions.
     pub partition: Option<Duration>,
-    /// Nodes cannot reach others, in one direction.
+    /// An asymmetric partition: nodes cannot reach others, in one direction.
     pub oneway: Option<Duration>,
     /// Messages between nodes are held back, then arrive all at once.
     pub hold: Option<Duration>,
@@ -56,7 +56,7 @@ pub struct Faults {
     pub older_journal_disk: Option<Duration>,
     /// The same for a storage node's disk. Once per run, instead of [`Faults::storage_loss`].
     pub older_storage_disk: Option<Duration>,
-    /// A process crashes, loses power, pauses or waits at a named place in its code.
+    /// A process crashes, loses power, pauses or waits at a fault point.
     pub points: Option<Duration>,
     /// The owners on one node drop all their locks and queues.
     pub lock_loss: Option<Duration>,
@@ -67,11 +67,11 @@ pub struct Faults {
     pub region_cut: Option<Duration>,
     /// How long connections live on average before they break.
     pub cut: Option<Duration>,
-    /// Single messages are lost, delayed or repeated.
+    /// Single messages are lost, delayed or duplicated.
     pub messages: Option<MessageFaults>,
     /// These two nodes cannot reach each other for as long as there are faults.
     pub lasting_cut: Option<[&'static str; 2]>,
-    /// How many processes may be down at once.
+    /// How many processes may be down concurrently.
     pub max_down: usize,
     /// Only nodes with these roles crash or stop; all nodes if empty.
     pub stopped_roles: &'static [Role],
@@ -80,7 +80,7 @@ pub struct Faults {
     /// Every partition separates one node of each of those roles, the owner among them, from all
     /// others. The next owner may crash while it opens.
     pub one_of_each: bool,
-    /// An older copy of a journal disk is always put back beside a journal node that lags, and
+    /// An older copy of a journal disk is always put back while another journal node lags, and
     /// storage nodes restart before an adjudicator can detect it.
     pub stores_start_first: bool,
     /// The probability that a block survives a power loss although it was not synced.

@@ -10,7 +10,7 @@ use crate::cluster::Role;
 
 const ROLES: [Role; 4] = [Role::Adjudicator, Role::Storage, Role::Query, Role::Router];
 
-/// The changes of the members in a run.
+/// The membership changes in a run.
 #[derive(Clone, Debug)]
 pub struct Joins {
     /// The nodes that may join, with their roles. Those with the numbers 11 and 12 have the regions

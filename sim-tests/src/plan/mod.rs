@@ -74,7 +74,7 @@ pub use scenario::Scenario;
 pub use shards::Shards;
 pub use sql::{SqlClients, TableSplits};
 
-/// The least memory for recent writes if regions are far apart and transactions take long.
+/// The minimum memory for recent writes if regions are far apart and transactions take long.
 const LEAST_RECENT_BYTES_FAR: usize = 64 << 10;
 
 /// The same if there are SQL clients, whose transactions take many round trips.
@@ -133,9 +133,9 @@ pub struct Plan {
     pub clocks_beyond_bound: bool,
     /// The error bound of clocks.
     pub clock_bound: Duration,
-    /// The least and the largest network latency.
+    /// The minimum and maximum network latency.
     pub latency: (Duration, Duration),
-    /// How many data segments of a connection may be on their way.
+    /// How many data segments of a connection may be in flight.
     pub tcp_capacity: usize,
     /// Processes run in random order within a step.
     pub random_order: bool,
@@ -149,8 +149,8 @@ pub struct Plan {
     pub hand_over_bytes: usize,
     /// The size of a journal segment.
     pub segment_bytes: u64,
-    /// The least age of entries that journal nodes trim; `None` to use the default, which is longer
-    /// than a run.
+    /// The minimum age of entries that journal nodes trim; `None` to use the default, which is
+    /// longer than a run.
     pub trim_min_age_ms: Option<u64>,
     /// Memory for recent writes at an adjudicator. With little, old transactions fail.
     pub recent_bytes: usize,
@@ -183,7 +183,7 @@ pub struct Plan {
     pub resends: bool,
     /// How many keys each workload has. Few keys cause conflicts.
     pub keys: usize,
-    /// The longest pause of a client between two transactions.
+    /// The maximum think time of a client between two transactions.
     pub think: Duration,
     /// How much time is skipped between the first commit and the start of the clients.
     pub age: Duration,
@@ -417,7 +417,7 @@ impl Plan {
         self.node_counts.count(crate::cluster::Role::Archive) > 0
     }
 
-    /// The changes of the members that an operator makes at random.
+    /// The membership changes that an operator makes at random.
     pub fn random_joins(&self) -> Option<&Joins> {
         self.joins.as_ref().filter(|_| self.scenario.is_none())
     }

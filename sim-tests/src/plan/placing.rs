@@ -78,7 +78,7 @@ impl Plan {
         if !is_alone("storage-4", Role::Storage) {
             return;
         }
-        // A node that is decommissioned might have no other heir.
+        // A node that is decommissioned might have no other successor.
         self.joins = None;
         let mut dying = vec!["storage-4".to_owned()];
         if is_alone("journal-3", Role::Journal) && rng.random_bool(0.6) {

@@ -22,7 +22,7 @@ pub struct Ranges {
 }
 
 impl Ranges {
-    /// The most ranges of a run.
+    /// The maximum number of ranges of a run.
     pub const MOST: usize = 8;
 
     /// Chooses one range, ranges that hold whole workloads, or ranges that divide the keys of a

@@ -45,13 +45,13 @@ impl fmt::Display for Region {
     }
 }
 
-/// The least latency between regions.
+/// The minimum latency between regions.
 #[derive(Clone, Copy, Debug)]
 pub struct Distances {
     a_b: Duration,
     a_witness: Duration,
     b_witness: Duration,
-    /// How much longer a message may take.
+    /// The jitter: how much longer a message may take.
     pub spread: Duration,
 }
 
@@ -127,8 +127,8 @@ impl Regions {
             (Some(_), Role::Journal) => &Region::SEVERAL,
             (Some(_), _) => &Region::ACTIVE,
         };
-        let place = number.saturating_sub(1) % among.len();
-        among.get(place).copied().unwrap_or(Region::A)
+        let index = number.saturating_sub(1) % among.len();
+        among.get(index).copied().unwrap_or(Region::A)
     }
 
     /// The region of the node with this name; the first region if there is no such node.

@@ -10,9 +10,9 @@ use rand::seq::IndexedRandom;
 use super::{Clients, NodeCounts, Ranges, Regions};
 use crate::cluster::Role;
 
-/// The first storage node holds the keys up to one border, the second those from another border on,
-/// which may lie before the first. All others hold everything. With several regions, or a single
-/// storage node, every node holds everything.
+/// The first storage node holds the keys up to one boundary, the second those from another boundary
+/// on, which may lie before the first. All others hold everything. With several regions, or a
+/// single storage node, every node holds everything.
 #[derive(Clone, Debug, Default)]
 pub struct Shards {
     borders: Option<(Key, Key)>,

@@ -34,7 +34,7 @@ pub struct SqlClients {
     pub read_committed: Vec<Work>,
     /// How many such sessions each process has for each of them.
     pub read_committed_sessions: usize,
-    /// The mean time between two changes of the schema; `None` if it stays.
+    /// The mean time between two schema changes; `None` if there are none.
     pub change_every: Option<Duration>,
     /// Whether their tables are split.
     pub splits: TableSplits,
@@ -98,7 +98,7 @@ impl SqlClients {
         }
     }
 
-    /// Clients with these workloads, and constant changes of the schema.
+    /// Clients with these workloads, and constant schema changes.
     pub fn restless(works: &[Work]) -> Self {
         Self {
             hosts: vec![ClientHost::plain(), ClientHost::plain()],
@@ -120,7 +120,7 @@ impl SqlClients {
     /// Keys at which ranges may begin: between the catalogue and the rows, and between the rows of
     /// two tables.
     pub(super) fn borders() -> Vec<Key> {
-        let tables = [0, 40, 80, 200].map(|place| keys::index(FIRST_OID + place, 0));
+        let tables = [0, 40, 80, 200].map(|offset| keys::index(FIRST_OID + offset, 0));
         tables.into_iter().map(Key::from).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! Creates the tables, and checks the rules of all workloads while they run and at the end.
+//! Creates the tables, and checks the invariants of all workloads while they run and at the end.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +78,7 @@ async fn set_up(process: &Process, session: &mut Session) {
     }
 }
 
-/// Whether everything was checked. A rule that is broken ends the run.
+/// Whether everything was checked. A violated invariant ends the run.
 fn judge(process: &Process, result: SqlResult<Option<(&'static str, String)>>) -> bool {
     match result {
         Ok(None) => true,
@@ -93,7 +93,7 @@ fn judge(process: &Process, result: SqlResult<Option<(&'static str, String)>>) -
     }
 }
 
-/// The first rule that does not hold, with what is wrong.
+/// The first invariant that does not hold, with what is wrong.
 async fn check(
     process: &Process,
     session: &mut Session,
@@ -155,7 +155,7 @@ const fn rule(work: Work) -> &'static str {
         Work::Counters => "SQL: every increment counts once",
         Work::Forms => "SQL: rows fit the schema",
         Work::Loads => "SQL: COPY is seen as a whole",
-        Work::Piles => "SQL: a large load loses no row of others",
+        Work::Piles => "SQL: a bulk load loses no row of others",
         Work::Rooms => "SQL: holders of a lock exclude each other",
         Work::Payments => "SQL: migrations lose no row of others",
         Work::Jobs => "SQL: every job is done once",

@@ -11,11 +11,11 @@ use super::session::Session;
 use super::{Process, Work, families, forms, payments};
 use crate::workload::Phase;
 
-/// How often the schema changes after the faults, when every client must get on.
+/// How often the schema changes after the faults, when every client must make progress.
 const CALM: Duration = Duration::from_secs(1);
 
-/// The changes of each workload's tables. Every statement keeps the rule of the workload, and the
-/// columns that its clients use.
+/// The changes of each workload's tables. Every statement keeps the invariant of the workload, and
+/// the columns that its clients use.
 const fn changes(work: Work) -> &'static [&'static str] {
     match work {
         Work::Transfers => &[
@@ -45,7 +45,7 @@ const fn changes(work: Work) -> &'static [&'static str] {
              ALTER TABLE child ADD CONSTRAINT family FOREIGN KEY (parent) REFERENCES parent",
             "ALTER TABLE child DROP CONSTRAINT family;
              ALTER TABLE child ADD CONSTRAINT family FOREIGN KEY (parent) REFERENCES parent ON DELETE CASCADE",
-            // Rewrites all rows, at another place.
+            // Rewrites the table.
             "ALTER TABLE parent ADD COLUMN IF NOT EXISTS token uuid DEFAULT gen_random_uuid()",
             "ALTER TABLE parent DROP COLUMN IF EXISTS token",
             "ALTER TABLE child ADD COLUMN IF NOT EXISTS token uuid DEFAULT gen_random_uuid()",

@@ -32,7 +32,7 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes)
     let result = match rng.random_bool(0.7) {
         true => {
             let result = session.repeat(INCREMENT, vec![Datum::Int8(id)]).await;
-            // A node was lost before the commit, or while the engine ran the statement again.
+            // A node was lost before the commit, or while the engine replayed the statement.
             let is_lost = |error: &SqlError| {
                 let has = |text: &Option<String>, part| text.as_ref().is_some_and(|text| text.contains(part));
                 has(&error.detail, "was rolled back") || has(&error.hint, "could not finish")
@@ -52,7 +52,7 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes)
     result
 }
 
-/// The client computes the new value. If the transaction runs again on another one, it must not
+/// The client computes the new value. If the transaction is replayed on another one, it must not
 /// commit.
 async fn read_and_write(session: &mut Session, id: i64) -> SqlResult<()> {
     session.run("BEGIN").await?;

@@ -1,4 +1,4 @@
-//! Sessions of one process that use a counter at the same moment, so that their commits queue and
+//! Sessions of one process that use a counter concurrently, so that their commits queue and
 //! their reads share requests.
 //!
 //! ```text
@@ -22,7 +22,7 @@ use crate::workload::Phase;
 pub(super) const SESSIONS: usize = 4;
 /// The counters after those of `counters`. Other processes only read that of a crowd.
 const OWN_COUNTERS: i64 = 2;
-/// The longest pause, in which changes of the schema can commit.
+/// The longest pause, in which schema changes can commit.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Works while there are faults.

@@ -1,5 +1,5 @@
 //! Increments that fire triggers, which write audit rows and notify. Increments conflict, so the
-//! engine often runs them again.
+//! engine often replays them.
 //!
 //! ```text
 //! in every snapshot: for the immediate and the deferred trigger, the audit rows are 1 … n

@@ -58,12 +58,12 @@ async fn add(session: &mut Session, rng: &mut StdRng, amount: i64) -> SqlResult<
 
 /// Sometimes longer than the retention, and rarely so long that the transaction is suspended.
 async fn linger(rng: &mut StdRng) {
-    let most_ms = match rng.random_range(0..40) {
+    let max_ms = match rng.random_range(0..40) {
         0 => 7_000,
         1..3 => 3_000,
         _ => 80,
     };
-    sleep(Duration::from_millis(rng.random_range(most_ms * 3 / 4..most_ms))).await;
+    sleep(Duration::from_millis(rng.random_range(max_ms * 3 / 4..max_ms))).await;
 }
 
 /// A large transaction: takes 1 from many lots, and adds that to one.

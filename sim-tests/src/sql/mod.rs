@@ -4,39 +4,40 @@
 //! Sessions keep one snapshot for each transaction. Some workloads also have sessions in READ
 //! COMMITTED, on the same tables.
 //!
-//! Each workload has a rule that holds in every snapshot. An auditor checks the rules while the
-//! clients work, and again at the end, together with what the clients were told.
+//! Each workload has an invariant that holds in every snapshot. An auditor checks the invariants
+//! while the clients work, and again at the end, together with what the clients were told.
 //!
-//! | module | its rule |
+//! | module | its invariant |
 //! |---|---|
 //! | `transfers` | the sum of all accounts is constant, and none is overdrawn |
 //! | `names` | no two people have the same name |
 //! | `families` | every child has its parent |
-//! | `counters` | every increment counts once, and none has to be tried again by its client |
+//! | `counters` | every increment counts once, and none has to be retried by its client |
 //! | `crowd` | a read sees every increment that was acknowledged before it |
 //! | `forms` | all rows fit the present schema, and none went into a table that was gone |
-//! | `loads` | the rows of one COPY are seen together or not at all |
-//! | `piles` | a large load into an empty table loses no row of others |
+//! | `loads` | the rows of one COPY become visible atomically |
+//! | `piles` | a bulk load into an empty table loses no row of others |
 //! | `rooms` | holders of a lock never book a room beyond its capacity |
 //! | `payments` | migrations lose no row of others |
 //! | `jobs` | every job is done once |
 //! | `desks` | row, table and advisory locks exclude each other, shared ones too |
 //! | `stock` | additions count once, keep their bounds, and serve as a mutex |
-//! | `lots` | large transactions are seen as a whole, and long ones read one snapshot |
+//! | `lots` | large transactions are visible atomically, and long ones read one snapshot |
 //! | `gauges` | triggers fire once, and notifications arrive once and in order |
 //! | `seats` | deferred and exclusion constraints hold |
 //!
 //! | module | what it does |
 //! |---|---|
 //! | `changes` | changes the schema of all these tables |
-//! | `auditor` | creates the tables, and checks the rules |
+//! | `auditor` | creates the tables, and checks the invariants |
 //! | `borders` | finds keys inside the tables, where the operator splits |
 //! | `upkeep` | background tasks, and processes that die during large commits |
 //! | `session` | runs statements like the server of PostgreSQL's protocol |
 //! | `notes` | what the clients tell each other without the cluster |
 //!
-//! The rules hold under all faults, although a lost lock may cause 40001. 40P01 is allowed only on
-//! tables that sessions in READ COMMITTED use, and 55P03 only after `NOWAIT` or `lock_timeout`.
+//! The invariants hold under all faults, although a lost lock may cause 40001. 40P01 is allowed
+//! only on tables that sessions in READ COMMITTED use, and 55P03 only after `NOWAIT` or
+//! `lock_timeout`.
 //!
 //! One seed in 16 is *quiet*: it has no faults, and neither ranges nor the schema change. There,
 //! READ COMMITTED and autocommit statements never fail with 40001, and no job is granted twice.
@@ -98,7 +99,7 @@ const EPOCH_S: i64 = 946_684_800;
 
 const LOCK_NOT_AVAILABLE: &str = "55P03";
 
-/// From how many rows on a COPY is a large load.
+/// The number of rows from which a COPY is a bulk load.
 const LOAD_ROWS: usize = 5;
 
 /// How long after the faults the sessions of `lots` compete before they yield to a starved one.
@@ -159,7 +160,7 @@ impl Work {
     /// Those that run code or checks at their commit.
     pub const DEFERRING: [Self; 2] = [Self::Gauges, Self::Seats];
 
-    /// Those that keep their rule in READ COMMITTED too.
+    /// Those that keep their invariant in READ COMMITTED too.
     pub const READ_COMMITTED: [Self; 10] = [
         Self::Transfers,
         Self::Names,
@@ -225,7 +226,7 @@ impl Work {
         }
     }
 
-    /// The pause after a commit when all clients must get on. Loads empty a table that other
+    /// The pause after a commit when all clients must make progress. Loads empty a table that other
     /// processes load too, and a process far from its range needs longer than the others.
     const fn rest(self) -> Duration {
         match self {

@@ -1,5 +1,5 @@
-//! What the SQL clients of a run tell each other without the cluster, and the first rule that they
-//! saw broken.
+//! What the SQL clients of a run tell each other without the cluster, and the first invariant that
+//! they saw broken.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +54,7 @@ impl Notes {
         self.is_audited.get() && self.listeners.get() == 0
     }
 
-    /// The first rule that was broken.
+    /// The first invariant that was broken.
     pub fn violation(&self) -> Option<Violation> {
         self.violation.borrow().clone()
     }

@@ -1,4 +1,4 @@
-//! Single rows and large loads into a table that is often empty. Each transaction also counts its
+//! Single rows and bulk loads into a table that is often empty. Each transaction also counts its
 //! rows, in a row of its own, so that only the table itself can cause conflicts.
 //!
 //! ```text
@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 
 use super::session::{Session, integer};
 
-/// How many rows a load has: more than the engine takes for a small one.
+/// How many rows a load has: enough for a bulk load.
 const ROWS: u32 = 8;
 
 pub(super) const SETUP: &str = "

@@ -19,7 +19,7 @@ pub(super) type Row = Vec<Datum>;
 /// The share of statements that their client cancels.
 const CANCELLED: f64 = 0.01;
 
-/// The longest time for which a client thinks within a transaction.
+/// The maximum think time within a transaction.
 const THINK: Duration = Duration::from_millis(40);
 
 /// The default isolation level of a session.
@@ -46,7 +46,7 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(name: &str, engine: &Arc<Engine>, level: Level, rng: StdRng) -> SqlResult<Self> {
-        // The tables are too small for the optimizer to choose it.
+        // The tables are too small for the optimizer to choose pushdown.
         let mut settings = vec![("meridian.pushdown".to_owned(), "always".to_owned())];
         if level == Level::ReadCommitted {
             settings.push(("meridian.read_committed".to_owned(), "on".to_owned()));

@@ -2,7 +2,7 @@
 //! that serves as a mutex for two lamps.
 //!
 //! ```text
-//! in every snapshot: 0 ≤ n ≤ MOST, and a lamp is on
+//! in every snapshot: 0 ≤ n ≤ LIMIT, and a lamp is on
 //! at the end: n = the additions whose clients were told "committed", plus some of those in doubt
 //! ```
 
@@ -16,7 +16,7 @@ use super::notes::Notes;
 use super::session::{Session, integer};
 
 /// The upper bound in the CHECK constraint.
-const MOST: i64 = 5;
+const LIMIT: i64 = 5;
 
 pub(super) const RULE: &str = "SQL: additions count once, within their bounds and their mutex";
 
@@ -74,7 +74,7 @@ pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
     let rows = session.run(text).await?;
     Ok(match (integer(&rows, 0), integer(&rows, 1)) {
         (_, 0) => Some("both lamps are off".to_owned()),
-        (0..=MOST, _) => None,
+        (0..=LIMIT, _) => None,
         (n, _) => Some(format!("the stock is {n}")),
     })
 }

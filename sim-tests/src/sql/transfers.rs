@@ -49,7 +49,7 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes)
                 notes.report("SQL: a statement sees one snapshot and its own writes", what);
             }
         }
-        // The client computes the balances. If the transaction runs again on others, it must not
+        // The client computes the balances. If the transaction is replayed on others, it must not
         // commit.
         _ => {
             let is_locking = session.level == Level::ReadCommitted || rng.random_bool(0.3);
@@ -76,7 +76,7 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes)
 }
 
 pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
-    // The condition lets the second query use the index on balances, if there is one.
+    // The predicate lets the second query use the index on balances, if there is one.
     for filter in ["", "WHERE balance >= 0"] {
         let text = format!("SELECT count(*), sum(balance)::bigint FROM account {filter}");
         let rows = session.run(&text).await?;

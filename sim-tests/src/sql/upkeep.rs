@@ -1,5 +1,5 @@
-//! What runs beside large transactions: the background tasks of an SQL node, and nodes that die
-//! in the middle of a commit and leave their layers behind.
+//! What runs concurrently with large transactions: the background tasks of an SQL node, and nodes
+//! that die in the middle of a commit and leave their layers behind.
 
 use std::sync::Arc;
 use std::time::Duration;

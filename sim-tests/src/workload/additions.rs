@@ -1,6 +1,6 @@
-//! Clients that change three numbers with `add`, `min` and `max`, beside ordinary writers of the
-//! sum. Owners repeat such operations on newer values (R26), so no client knows what it wrote, and
-//! they are not part of the history.
+//! Clients that change three numbers with `add`, `min` and `max`, concurrently with ordinary
+//! writers of the sum. Owners repeat such operations on newer values (R26), so no client knows what
+//! it wrote, and they are not part of the history.
 //!
 //! ```text
 //! for every read, and at the end: the number lies between the result of the operations that were
@@ -143,9 +143,9 @@ impl Adder {
 
     /// Returns whether the change has committed.
     async fn change(&mut self) -> bool {
-        let place = self.all.sent.borrow().len();
+        let index = self.all.sent.borrow().len();
         // Later operands are mostly more extreme, so that minimum and maximum keep changing.
-        let far = i64::try_from(place).unwrap_or_default() + self.rng.random_range(1..10);
+        let far = i64::try_from(index).unwrap_or_default() + self.rng.random_range(1..10);
         let (operation, operand) = match self.rng.random_range(0..6) {
             0 => (Min, -far),
             1 => (Max, far),
@@ -161,7 +161,7 @@ impl Adder {
             Err(error) if error.is_definite() => Some(false),
             Err(error) => self.outcome(&error).await,
         };
-        if let Some(sent) = self.all.sent.borrow_mut().get_mut(place) {
+        if let Some(sent) = self.all.sent.borrow_mut().get_mut(index) {
             sent.is_committed = is_committed;
         }
         is_committed == Some(true)

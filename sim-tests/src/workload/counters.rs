@@ -50,7 +50,7 @@ pub async fn step(recorder: &mut Recorder, rng: &mut StdRng, number: u64) {
 }
 
 async fn increment(txn: &Handle, key: &str, who: &str) -> Result<(), Error> {
-    // Holders of the lock, beside writers that take none.
+    // Holders of the lock, concurrent with writers that take none.
     let present = match txn.id.is_multiple_of(3) {
         true => txn.get_for_update(key).await?,
         false => txn.get(key).await?,
@@ -63,7 +63,7 @@ fn one_more(present: Option<&str>, who: &str) -> String {
     format!("{} {who}", before + 1)
 }
 
-/// Reads in one call, and writes in another if the version is still the same.
+/// Compare-and-set: reads in one call, and writes in another if the version is still the same.
 async fn compare_and_set(recorder: &mut Recorder, key: &str, who: &str) {
     let Some(executed) = recorder.execute(Call::new().get(key)).await else {
         return;

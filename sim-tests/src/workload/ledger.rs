@@ -12,10 +12,10 @@ use crate::history::Mode;
 pub async fn step(recorder: &mut Recorder, rng: &mut StdRng, number: u64) {
     let name = recorder.name.clone();
     let count = rng.random_range(1..=3);
-    let entry = |place: u32| {
+    let entry = |index: u32| {
         (
-            format!("{LEDGER}{name}/{number:05}/{place}"),
-            format!("{number}.{place}"),
+            format!("{LEDGER}{name}/{number:05}/{index}"),
+            format!("{number}.{index}"),
         )
     };
     let entries: Vec<(String, String)> = (0..count).map(entry).collect();

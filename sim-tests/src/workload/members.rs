@@ -93,7 +93,7 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>, joins: Joins) -> turm
     }
 }
 
-/// Whether every stream would keep a majority without another journal node.
+/// Whether every stream would keep a quorum without another journal node.
 fn may_abandon(shared: &Shared) -> bool {
     let abandoned = shared.members.abandoned.borrow();
     shared.plan.growth.is_some_and(|growth| growth.abandons)

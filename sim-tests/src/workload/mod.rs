@@ -254,12 +254,12 @@ impl Workload {
             sim.client(resends::RESENDER, run);
         }
         additions::start(sim, shared, &self.control, &self.additions);
-        for (place, (name, host)) in shared.plan.coordination.named_hosts().enumerate() {
+        for (index, (name, host)) in shared.plan.coordination.named_hosts().enumerate() {
             let connector = Connector::new(&name, shared, host);
             let (control, notes) = (self.control.clone(), self.coordination.clone());
             sim.client(name, async move {
                 let client = connector.client()?;
-                coordination::run(place, &client, &control, &notes).await;
+                coordination::run(index, &client, &control, &notes).await;
                 Ok(())
             });
         }

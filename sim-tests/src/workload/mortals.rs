@@ -73,12 +73,12 @@ pub async fn step(recorder: &mut Recorder, rng: &mut StdRng, connector: &dyn Con
 }
 
 async fn touch(txn: &Handle, rng: &mut StdRng, who: &str) -> Result<(), Error> {
-    for place in 0..rng.random_range(1..=3) {
+    for index in 0..rng.random_range(1..=3) {
         let key = format!("{MORTALS}{}", rng.random_range(0..KEYS));
         if rng.random_bool(0.5) {
             txn.get(&key).await?;
         }
-        txn.put(&key, format!("{who}.{place}")).await?;
+        txn.put(&key, format!("{who}.{index}")).await?;
     }
     // Send what is queued before the client crashes.
     txn.get(&format!("{MORTALS}{}", rng.random_range(0..KEYS)))

@@ -1,5 +1,5 @@
-//! Long scans beside writers, with pauses between pages, repeated within a transaction and in every
-//! form that a scan has. All of them must show one snapshot. Some read the past.
+//! Long scans concurrent with writers, with pauses between pages, repeated within a transaction and
+//! in every form that a scan has. All of them must show one snapshot. Some read the past.
 
 use std::time::Duration;
 
@@ -42,14 +42,14 @@ async fn change(txn: &Handle, rng: &mut StdRng, who: &str) -> Result<(), Error> 
         let tens = rng.random_range(0..KEYS / 10);
         txn.clear(&format!("{PAGES}{tens}")).await?;
     }
-    for place in 0..rng.random_range(1..=6) {
+    for index in 0..rng.random_range(1..=6) {
         let key = format!("{PAGES}{:02}", rng.random_range(0..KEYS));
         if rng.random_bool(0.2) {
             txn.delete(&key).await?;
         } else {
             // Every third key can be found by its value.
-            let word = ["red", "green", "blue"][place % 3];
-            txn.put(&key, format!("{who}.{place} {word} {FILLING}")).await?;
+            let word = ["red", "green", "blue"][index % 3];
+            txn.put(&key, format!("{who}.{index} {word} {FILLING}")).await?;
         }
     }
     Ok(())

@@ -34,7 +34,7 @@ pub struct Recorder {
 /// When a client asks for the outcome after a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AskOutcome {
-    /// At once if the outcome is unknown, while the commit may still run.
+    /// Immediately if the outcome is unknown, while the commit may still run.
     Now,
     /// At the end of the run.
     Later,
@@ -57,7 +57,7 @@ impl Recorder {
         }
     }
 
-    /// Continues with a new instance of the library. The old one is gone at once, with its open
+    /// Continues with a new instance of the library. The old one is gone immediately, with its open
     /// transactions.
     pub fn reborn(&mut self, client: Client) {
         self.client = client;

@@ -1,5 +1,5 @@
-//! Registers: reads, scans, writes after reads, and writes without reads, some of them
-//! serializable. All values are unique.
+//! Registers: reads, scans, writes after reads, and blind writes, some of them serializable. All
+//! values are unique.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -20,7 +20,7 @@ pub async fn step(recorder: &mut Recorder, rng: &mut StdRng, plan: &Plan, number
     }
 }
 
-/// Runs again after a conflict, and then reads ahead. Each write is read back.
+/// Retries after a conflict, and then prefetches. Each write is read back.
 async fn repeated(recorder: &mut Recorder, rng: &mut StdRng, plan: &Plan, number: u64) {
     let mode = Mode {
         serializable: rng.random_bool(0.3),
@@ -35,8 +35,8 @@ async fn repeated(recorder: &mut Recorder, rng: &mut StdRng, plan: &Plan, number
     }
     let (name, steps) = (&recorder.name.clone(), &steps);
     let work = |txn: Handle, run| async move {
-        for (place, (key, is_write, is_blind, for_update)) in steps.iter().enumerate() {
-            let value = is_write.then(|| format!("{name}.{number}.{place}.{run}"));
+        for (index, (key, is_write, is_blind, for_update)) in steps.iter().enumerate() {
+            let value = is_write.then(|| format!("{name}.{number}.{index}.{run}"));
             touch(&txn, key, value, *is_blind, *for_update).await?;
             if *is_write {
                 txn.get(key).await?;
@@ -52,11 +52,11 @@ fn call(name: &str, rng: &mut StdRng, plan: &Plan, number: u64) -> Call {
         true => Call::new().serializable(),
         false => Call::new(),
     };
-    for place in 0..rng.random_range(1..=4) {
+    for index in 0..rng.random_range(1..=4) {
         let key = format!("{REGISTERS}{:02}", rng.random_range(0..plan.keys));
         call = match rng.random_bool(0.5) {
             true => call.get(&key),
-            false => call.put(&key, format!("{name}.{number}.{place}")),
+            false => call.put(&key, format!("{name}.{number}.{index}")),
         };
     }
     call
@@ -78,16 +78,16 @@ async fn transaction(recorder: &mut Recorder, rng: &mut StdRng, plan: &Plan, num
             let for_update = !is_read_only && rng.random_bool(0.5);
             txn.scan(REGISTERS, for_update).await.map(|_| ())
         }
-        1 => at_once(&txn, plan).await,
+        1 => read_concurrently(&txn, plan).await,
         _ => Ok(()),
     };
     if let Err(error) = first {
         txn.give_up(&error);
         return;
     }
-    for place in 0..rng.random_range(1..=4) {
+    for index in 0..rng.random_range(1..=4) {
         let key = format!("{REGISTERS}{:02}", rng.random_range(0..plan.keys));
-        let value = (!is_read_only && rng.random_bool(0.5)).then(|| format!("{name}.{number}.{place}"));
+        let value = (!is_read_only && rng.random_bool(0.5)).then(|| format!("{name}.{number}.{index}"));
         let is_blind = value.is_some() && rng.random_bool(0.5);
         let for_update = !is_read_only && rng.random_bool(0.2);
         if let Err(error) = touch(&txn, &key, value, is_blind, for_update).await {
@@ -98,10 +98,10 @@ async fn transaction(recorder: &mut Recorder, rng: &mut StdRng, plan: &Plan, num
     txn.commit().await;
 }
 
-/// Runs several reads of one transaction at the same time.
-async fn at_once(txn: &Handle, plan: &Plan) -> Result<(), meridian_client::Error> {
+/// Runs several reads of one transaction concurrently.
+async fn read_concurrently(txn: &Handle, plan: &Plan) -> Result<(), meridian_client::Error> {
     let keys: Vec<String> = (0..plan.keys.min(5))
-        .map(|place| format!("{REGISTERS}{place:02}"))
+        .map(|index| format!("{REGISTERS}{index:02}"))
         .collect();
     let reads = keys.iter().map(|key| txn.get(key));
     futures::future::try_join_all(reads).await.map(|_| ())

@@ -1,6 +1,6 @@
 //! A client without the library, which sends each `Execute` several times under one id: through
-//! different query processors, at once or after pauses in which ranges may change. It must be
-//! applied once, and `Outcome` must say so for the token of every copy (R22, I9).
+//! different query processors, concurrently or after pauses in which ranges may change. It must be
+//! applied exactly once, and `Outcome` must say so for the token of every copy (R22, I9).
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::seams::derive;
 
 /// The name of the client and of its host.
 pub const RESENDER: &str = "resender-1";
-/// Its keys lie before, among and behind those of the other workloads, so any border divides them.
+/// Its keys lie before, among and behind those of the other workloads, so any range boundary
+/// divides them.
 const PREFIXES: [&str; 3] = ["!resent/", "m/resent/", "~resent/"];
 
 /// Sends transactions until the run ends.

@@ -31,10 +31,10 @@ pub async fn step(recorder: &mut Recorder, rng: &mut StdRng, number: u64) {
 async fn zigzag(txn: &Handle, rng: &mut StdRng, who: &str) -> Result<(), Error> {
     // A rollback to an unknown savepoint would end the transaction.
     let mut open: Vec<&str> = Vec::new();
-    for place in 0..rng.random_range(4..=12) {
+    for index in 0..rng.random_range(4..=12) {
         let key = format!("{SAVEPOINTS}{}", rng.random_range(0..KEYS));
         match rng.random_range(0..10) {
-            0..4 => txn.put(&key, format!("{who}.{place}")).await?,
+            0..4 => txn.put(&key, format!("{who}.{index}")).await?,
             4 => txn.delete(&key).await?,
             5 | 6 => {
                 let name = NAMES[rng.random_range(0..NAMES.len())];

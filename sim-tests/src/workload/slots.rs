@@ -13,7 +13,7 @@ use super::recorder::Recorder;
 use super::{Guard, SLOTS};
 use crate::plan::Plan;
 
-/// The most items on a shelf.
+/// The capacity of a shelf.
 pub const ROOM: usize = 2;
 const GUARDS: [Guard; 3] = [Guard::None, Guard::Range, Guard::Serializable];
 
@@ -30,15 +30,15 @@ pub async fn step(recorder: &mut Recorder, rng: &mut StdRng, plan: &Plan, number
         return;
     };
     let pause = plan.think.mul_f64(rng.random_range(0.0..1.0));
-    let all_at_once = rng.random_bool(0.5);
-    let done = fill(&txn, guard, all_at_once, pause, &who).await;
+    let deletes_range = rng.random_bool(0.5);
+    let done = fill(&txn, guard, deletes_range, pause, &who).await;
     txn.finish(done).await;
 }
 
 async fn fill(
     txn: &Handle,
     guard: Guard,
-    all_at_once: bool,
+    deletes_range: bool,
     pause: Duration,
     who: &str,
 ) -> Result<(), Error> {
@@ -48,7 +48,7 @@ async fn fill(
     if rows.len() < ROOM {
         return txn.put(&format!("{shelf}{who}"), who.to_owned()).await;
     }
-    if all_at_once {
+    if deletes_range {
         return txn.clear(&shelf).await;
     }
     for (key, _) in rows {

@@ -1,4 +1,4 @@
-//! Undoes mistakes: forks, single prefixes and single tables.
+//! Point-in-time recovery: forks, single prefixes and single tables.
 
 use super::*;
 

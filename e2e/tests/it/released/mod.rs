@@ -23,7 +23,7 @@
 //! `crates/types`, raise `SUPPORTED`, and use the feature only while `RangeMap::cluster_version`
 //! has reached it. Every service has the map; clients find the version in the status of the nodes.
 //!
-//! A **new version** is the last resort. For messages it also prevents upgrading node by node, as
+//! A **new version** is the last resort. For messages it also prevents rolling upgrades, as
 //! nodes accept only their own version. To add one:
 //!
 //! 1. Keep the code that reads the old version. Raise the constant: `SEGMENT_FORMAT`, `MARK_FORMAT`

@@ -1,4 +1,4 @@
-//! Upgrades clusters of released versions to this one, node by node: under load, after which they
+//! Rolling upgrades of clusters from released versions to this one: under load, after which they
 //! grow (`growth`), and with SQL data and an archive (`data`).
 //!
 //! `cargo test -p meridian-e2e --test end_to_end released::upgrade -- --ignored`. The first run
@@ -90,7 +90,7 @@ async fn clears_a_range(cluster: &Cluster) -> bool {
     cleared.is_ok()
 }
 
-/// Starts the node with the older program, which must end at once. Returns what it has printed.
+/// Starts the node with the older program, which must end immediately. Returns what it has printed.
 async fn refusal(program: &Path, config: &Path, node: &str) -> String {
     let mut serve = tokio::process::Command::new(program);
     serve

@@ -1,4 +1,4 @@
-//! Nobody can read along.
+//! TLS prevents eavesdropping.
 
 use meridian_client::KeyRange;
 use meridian_e2e::{Cluster, Layout, Tap};

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::verify;
 use crate::large_transactions::{SqlCluster, rows};
 
-/// The numbers of indexes in keys.
+/// The IDs of indexes in keys.
 const ROWS: u32 = 1;
 const SECOND: u32 = 2;
 const LARGE_VALUES: u32 = u32::MAX - 1;
@@ -152,7 +152,7 @@ impl Store {
         }
     }
 
-    /// Makes it look as if a builder had passed two of the four rows, without writing an entry.
+    /// Makes it look as if a backfill had passed two of the four rows, without writing an entry.
     async fn unbuild(&self, table: u32, index: u32) {
         self.delete(&self.entries(table, SECOND).await).await;
         let position = self.entries(table, ROWS).await.remove(1).key.0.to_vec();

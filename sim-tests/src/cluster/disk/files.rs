@@ -12,7 +12,7 @@ use meridian_journal::files::{File, Files, MemoryFiles};
 pub(super) struct DiskFaults {
     /// A sync does nothing, and reports success.
     lies: bool,
-    /// The delay of each group of records.
+    /// The delay of each group commit.
     pub delay: Duration,
     /// How many bytes all files together may hold.
     pub capacity: Option<u64>,

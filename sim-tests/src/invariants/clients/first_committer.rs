@@ -1,5 +1,6 @@
-//! I2. For all committed T1, T2 that wrote the same key: T1.commit <= T2.start or T2.commit <=
-//! T1.start. A transaction that read nothing counts as begun just before its commit.
+//! I2, first committer wins. For all committed T1, T2 that wrote the same key:
+//! T1.commit <= T2.start or T2.commit <= T1.start. A transaction that read nothing counts as begun
+//! just before its commit.
 
 use std::collections::BTreeMap;
 

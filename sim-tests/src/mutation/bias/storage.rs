@@ -107,7 +107,7 @@ pub(super) fn lost_regions(plan: &mut Plan) {
 
 /// Few keys are overwritten often, and a lost store is restored from the checkpoint of another.
 pub(super) fn thin_checkpoints(plan: &mut Plan) {
-    sweeping(plan);
+    frequent_gc(plan);
     trimming(plan);
     plan.checkpoints = (plan.retention() * 3 / 2, 1_000);
     plan.keys = 3;
@@ -118,7 +118,7 @@ pub(super) fn thin_checkpoints(plan: &mut Plan) {
 /// Keys are written through several streams. Those of a ledger are never written again, so the loss
 /// of any version shows.
 pub(super) fn increments(plan: &mut Plan) {
-    sweeping(plan);
+    frequent_gc(plan);
     (plan.has_locks, plan.keys, plan.engine) = (true, 20, None);
     plan.ranges = Ranges::crossing(&plan.clients, plan.keys);
     for (number, host) in (1..).zip(&mut plan.clients.hosts) {
@@ -141,7 +141,7 @@ pub(super) fn increments(plan: &mut Plan) {
     };
 }
 
-pub(super) fn sweeping(plan: &mut Plan) {
+pub(super) fn frequent_gc(plan: &mut Plan) {
     plan.clients = Clients::paging();
     (plan.sql, plan.clocks_beyond_bound) = (None, false);
     plan.latency = (Duration::ZERO, Duration::from_millis(5));
@@ -154,7 +154,7 @@ pub(super) fn sweeping(plan: &mut Plan) {
 
 /// The cache of newest versions would hide the engine.
 pub(super) fn compacting(plan: &mut Plan) {
-    sweeping(plan);
+    frequent_gc(plan);
     (plan.engine, plan.newest_cache_bytes) = (Some(Engine::Fjall), 0);
     plan.period = Duration::from_secs(3);
 }
@@ -180,9 +180,9 @@ pub(super) fn shared_keys(plan: &mut Plan) {
     plan.shards = Shards::divided(rng, &plan.node_counts, &plan.regions, &plan.clients, plan.keys);
 }
 
-/// Clients delete ranges across the borders of storage nodes.
+/// Clients delete ranges across the shard boundaries.
 pub(super) fn filtering(plan: &mut Plan) {
-    sweeping(plan);
+    frequent_gc(plan);
     shared_keys(plan);
     plan.shards.move_borders("page/15".into());
     (plan.has_locks, plan.changes, plan.placing) = (true, None, None);

@@ -1,5 +1,5 @@
 //! Uses the tables of the migrations with sqlx. Its macros ask the server at DATABASE_URL about
-//! each statement while this is compiled: checked URL
+//! each statement at compile time: checked URL
 #![forbid(unsafe_code)]
 
 use chrono::{DateTime, Utc};
@@ -27,7 +27,7 @@ struct Customer {
     made_at: DateTime<Utc>,
 }
 
-/// The types of the results say what the macros found out: NOT NULL columns are no Options, and
+/// The types of the results say what the macros inferred: NOT NULL columns are no Options, and
 /// those of outer joins are.
 async fn use_macros(pool: &PgPool) -> Result<(), sqlx::Error> {
     let (token, tags) = (Uuid::new_v4(), vec!["a".to_owned(), "b c".to_owned()]);

@@ -102,7 +102,7 @@ fn bytes(text: &'static [u8]) -> std::io::Cursor<&'static [u8]> {
 }
 
 async fn use_pipeline(client: &Client) -> Result<(), Box<dyn Error>> {
-    // All are sent before the first answer arrives.
+    // Pipelining: all are sent before the first answer arrives.
     let query = async |n: i32| client.query_one("SELECT t FROM driver.line WHERE n = $1", &[&n]).await;
     let found = futures::future::try_join_all((1..6).map(query)).await?;
     assert_eq!(found[4].get::<_, &str>(0), "line 5");

@@ -1,5 +1,5 @@
-//! Runs the migrations of a program that uses sqlx, from several processes at once, as instances of
-//! a service do when they start: migrate URL
+//! Runs the migrations of a program that uses sqlx, from several processes concurrently, as
+//! instances of a service do when they start: migrate URL
 #![forbid(unsafe_code)]
 
 use sqlx::postgres::PgPoolOptions;
@@ -12,7 +12,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         sqlx::migrate!().run(&pool).await?;
         Ok(())
     };
-    // They take turns with an advisory lock.
+    // An advisory lock serializes them.
     futures::future::try_join_all((0..3).map(|_| run())).await?;
     let pool = PgPoolOptions::new().connect(&url).await?;
     let done: i64 = sqlx::query_scalar("SELECT count(*) FROM _sqlx_migrations WHERE success")

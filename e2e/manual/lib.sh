@@ -20,7 +20,7 @@ fail() {
 # Runs the blocks of a mark in this shell: printed NAME [OLD NEW]...
 printed() {
     python3 "$manual/pages.py" script "$@" >"$dir/$1.sh"
-    echo "--- $1"
+    echo "--- $1 (after $SECONDS s)"
     source "$dir/$1.sh"
     place=
 }
@@ -58,6 +58,14 @@ expect() {
     [[ $output == "$1" ]] || fail "'${*:2}' has printed '$output' instead of '$1'"
 }
 
+# Succeeds if a command fails with these words: refused WORDS COMMAND...
+refused() {
+    local output status=0
+    output=$("${@:2}" 2>&1) || status=$?
+    echo "exit code $status: $output"
+    [[ $status != 0 && $output == *"$1"* ]]
+}
+
 # Repeats a command until it succeeds.
 eventually() {
     local deadline=$((SECONDS + 60))
@@ -77,6 +85,8 @@ for port in sys.argv[1:]:
 
 # Starts a cluster in one process, and sets `server` to its id: serve DATA OPTION...
 serve() {
+    # The lines of an earlier one must not count.
+    rm -f "$dir/dev.log"
     kv-cli dev --no-shell --data "$@" &>"$dir/dev.log" &
     server=$!
     eventually grep 'PostgreSQL clients' "$dir/dev.log"

@@ -1,5 +1,5 @@
 # A mistake deletes keys, and every way of archive.md brings them back.
-need_ports 7601 7602 7603
+need_ports 7601 7602 7603 7604
 export MERIDIAN_ENDPOINT=127.0.0.1:7601
 serve data/live --listen "$MERIDIAN_ENDPOINT" --postgres 127.0.0.1:7602
 database=postgres://127.0.0.1:7602/meridian
@@ -35,11 +35,37 @@ printed fork '2026-12-24 18:00' "$moment"
 printed export-changes '2026-12-19 14:00' "$moment"
 [[ $(head -c 4 changes.parquet) == PAR1 ]] || fail "the export is no Parquet file"
 
-# The copies need no cluster.
+live=$server
+statements <<<'drop table orders'
+serve data/yesterday --postgres 127.0.0.1:7604
+FORK_URL=postgres://127.0.0.1:7604/meridian CLUSTER_URL=$database
+printed copy-table
+expect 1 psql "$database" -Atc 'table orders'
 kill "$server"
 wait "$server"
+
+# The copies need no cluster.
+kill "$live"
+wait "$live"
 in_copy() { kv-cli dev --data "$1" --postgres 127.0.0.1:0 -e "$2"; }
 expect apples in_copy data/yesterday 'get orders/1 --format raw'
 expect $'0\n1' in_copy data/new 'count orders/; count late'
 serve data/part --postgres 127.0.0.1:7602
 expect '1|0' psql "$database" -Atc 'select (select id from orders), (select count(*) from other)'
+kill "$server"
+wait "$server"
+
+# The only checkpoint is damaged. Afterwards the archive must suffice when the cluster is lost.
+serve data/live --listen "$MERIDIAN_ENDPOINT" --postgres 127.0.0.1:7602
+# The archiver looks for faults every ten intervals.
+kv-cli archive start "$dir/backup" --interval 100ms
+FILE=$(find "$dir/backup/checkpoint" -type f)
+echo damaged >"$FILE"
+refused "${FILE##*/}" kv-cli archive verify
+printed damaged-archive
+kv-cli archive verify
+kill -9 "$server"
+wait "$server" || true
+rm -r data/live
+kv-cli archive restore --archive "$dir/backup" --at latest --data data/last
+expect 1 in_copy data/last 'get late --format raw'

@@ -75,6 +75,14 @@ printed replace-store /var/lib/meridian "$var/storage-north"
 check
 kv-cli verify
 
+# A storage node repairs a damaged store by itself.
+storage=$var/storage-north/storage
+systemctl kill meridian@storage-north
+find "$storage" -path '*/fjall/*' -type f -size +0 -exec shred --iterations 0 --zero --size 64 {} +
+systemctl start meridian@storage-north
+check
+find "$storage" -name aside-1 | grep .
+
 # All journal nodes come back with older disks, from before some changes of the ranges.
 systemctl kill 'meridian@*'
 mkdir older

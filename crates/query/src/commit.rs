@@ -263,7 +263,7 @@ impl Processor {
             .get(first_of_tables)
             .is_some_and(|key| is_table_key(key.as_ref()));
         if (writes_tables || deletes_tables(&deleted)) && !txn.options.changes_tables {
-            reads.push(Box::pin(self.check_tables(start, deadline, &span)).await?);
+            reads.extend(Box::pin(self.check_tables(start, deadline, &span)).await?);
         }
         options.complete(txn, work.earlier, work.additions)?;
         options.fit(&write_set, &reads)?;

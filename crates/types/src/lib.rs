@@ -43,6 +43,8 @@ pub use range_map::{
     Reshaping, RetiredStream, StreamEnd, StreamOrigin, candidates,
 };
 pub use role::Role;
-pub use tables::{KnownKeys, Mirror, NumberedKey, TABLES_CATALOG, TABLES_PREFIX, TableKey, is_table_key};
+pub use tables::{
+    KnownKeys, Mirror, NumberedKey, TABLES_CATALOG, TABLES_MARKERS, TABLES_PREFIX, TableKey, is_table_key,
+};
 pub use time::{Interval, Timestamp, TimestampOverflow};
 pub use watch::{RESERVED_KEYS, table_keys, watched_spans};

@@ -9,8 +9,12 @@ pub use mirror::{KnownKeys, Mirror};
 /// All keys with this prefix belong to SQL, once it has been used.
 pub const TABLES_PREFIX: &[u8] = b"\xffS";
 
-/// Exists as soon as SQL has been used. Before, programs may use the prefix like any other.
+/// The catalog version of the first database, which exists once that database has an object.
 pub const TABLES_CATALOG: &[u8] = b"\xffSc";
+
+/// One of these exists as soon as SQL has been used: the counter of `CREATE DATABASE`, or
+/// [`TABLES_CATALOG`]. Before, programs may use the prefix like any other.
+pub const TABLES_MARKERS: [&[u8]; 2] = [b"\xffSb", TABLES_CATALOG];
 
 /// What follows the beginning of a table in its fence.
 const FENCE: &[u8] = &[0, 0];

@@ -8,14 +8,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_client::{Client, Execute, Key};
-use meridian_types::{TABLES_CATALOG, TABLES_PREFIX, is_table_key};
+use meridian_types::{TABLES_MARKERS, TABLES_PREFIX, is_table_key};
 
 use super::Record;
 use crate::failure::{Code, Failure};
 use crate::text::grouped;
 
-/// Exists as soon as a cluster has had a further database, which needs no catalogue in the first.
-const NEXT_DATABASE: &[u8] = b"\xffSb";
 /// A transaction of the last keys ends with so many of them, or so many bytes.
 const BATCH: usize = 5_000;
 const BATCH_BYTES: usize = 4 << 20;
@@ -55,9 +53,11 @@ impl Tables {
             return Ok(None);
         }
         if self.is_occupied.is_none() {
-            let catalog = client.get(Key::from_static(TABLES_CATALOG)).await?;
-            let databases = client.get(Key::from_static(NEXT_DATABASE)).await?;
-            self.is_occupied = Some(catalog.or(databases).is_some());
+            let mut is_occupied = false;
+            for marker in TABLES_MARKERS {
+                is_occupied |= client.get(Key::from_static(marker)).await?.is_some();
+            }
+            self.is_occupied = Some(is_occupied);
         }
         if self.is_occupied == Some(true) {
             self.left_out += 1;
@@ -74,7 +74,7 @@ impl Tables {
         let mut last: Vec<_> = std::mem::take(&mut self.last).into_iter().collect();
         // Batches are filled from the end, so that the last transaction is a full one. It has the
         // keys that end further attempts.
-        last.sort_by_key(|(key, _)| [TABLES_CATALOG, NEXT_DATABASE].contains(&key.as_ref()));
+        last.sort_by_key(|(key, _)| TABLES_MARKERS.contains(&key.as_ref()));
         let mut batches = Vec::new();
         while !last.is_empty() {
             let (mut execute, mut count, mut bytes) = (Execute::new(), 0, 0);

@@ -54,6 +54,20 @@ async fn every_region_serves_the_same_tables() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_further_database_is_protected_although_the_first_has_no_table() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options::new(dir.path()).postgres(ANY_PORT);
+    let cluster = Cluster::start(options).await.unwrap();
+    let (_, address) = cluster.postgres_addresses().remove(0);
+    let session = connect(address).await;
+    session.batch_execute("CREATE DATABASE shop").await.unwrap();
+    let key = meridian_client::Key::from(&b"\xffSd\0\0\0\x01c"[..]);
+    let error = cluster.client().unwrap().put(key, "x").await.unwrap_err();
+    assert!(error.to_string().contains("change them with SQL"), "{error}");
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_server_of_a_cut_or_killed_region_does_not_answer_the_others() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options::new(dir.path()).regions(3).postgres(ANY_PORT);

@@ -220,13 +220,19 @@ impl LockTable {
             }
             LockAction::Take(wait) => {
                 requester.is_patient = wait == LockWait::Patiently;
-                let at_once = if wait == LockWait::Together {
+                let chunk_len = if wait == LockWait::Together {
                     locks.len().max(1)
                 } else {
                     1
                 };
-                let mut parts = locks.chunks(at_once);
+                let mut parts = locks.chunks(chunk_len);
                 step = parts.find_map(|part| self.take(requester, part)).unwrap_or(step);
+                if matches!(step, LockStep::Queued(_)) && !requester.is_patient {
+                    // Their timers start now, or the request would wait a second for each key.
+                    parts
+                        .flatten()
+                        .for_each(|lock| _ = self.meet_holders(locker, lock));
+                }
             }
             LockAction::Renew => {
                 requester.goes_ahead = true;

@@ -88,6 +88,15 @@ impl LockTable {
         locker.is_some_and(|locker| locker.held.contains(lock))
     }
 
+    /// A brief wait meets the holders that conflict with the lock. Returns when the last yields.
+    pub(super) fn meet_holders(&mut self, locker: LockerId, lock: &Lock) -> Option<Duration> {
+        let now = self.now;
+        let holders = self.holders.get_mut(&lock.key)?;
+        let conflicting = holders.of_mut(|mode| mode.conflicts_with(lock.mode));
+        let others = conflicting.filter(|hold| obstructs(hold.locker, locker));
+        others.map(|hold| hold.meet(now)).max()
+    }
+
     /// Records a new lock, if there is room.
     pub(super) fn hold(&mut self, requester: Requester, lock: &Lock) {
         if self.has_room(requester.locker, std::slice::from_ref(lock)) {

@@ -120,14 +120,14 @@ impl LockTable {
         lock: &Lock,
     ) -> Option<Duration> {
         let now = self.now;
-        if let Some(holders) = self.holders.get_mut(&lock.key)
+        if let Some(holders) = self.holders.get(&lock.key)
             && !is_broken(Rule::LockExclusion)
         {
-            let conflicting = holders.of_mut(|mode| mode.conflicts_with(lock.mode));
-            let mut others = conflicting.filter(|hold| obstructs(hold.locker, requester.locker));
             let until = match requester.is_patient {
-                true => others.next().map(|_| Duration::MAX),
-                false => others.map(|hold| hold.meet(now)).max(),
+                true => (holders.of(|mode| mode.conflicts_with(lock.mode)))
+                    .any(|(_, hold)| obstructs(hold.locker, requester.locker))
+                    .then_some(Duration::MAX),
+                false => self.meet_holders(requester.locker, lock),
             };
             if until.is_some_and(|until| until > now) {
                 return until;

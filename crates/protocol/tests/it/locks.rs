@@ -211,6 +211,17 @@ fn a_lock_that_is_not_firm_yields_only_to_brief_waits_and_commits() {
 }
 
 #[test]
+fn a_brief_wait_for_many_keys_lasts_no_longer_than_that_for_one() {
+    let mut range = Range::new();
+    range.is_firm = false;
+    assert!(range.gets(1, Briefly, "abcd", ForUpdate));
+    assert!(!range.gets(2, Briefly, "abc", ForUpdate));
+    range.pass(LOCK_YIELDS_AFTER);
+    assert!(range.gets(2, Briefly, "abc", ForUpdate));
+    assert!(!range.may_write(None, "d"), "nobody has asked for this key");
+}
+
+#[test]
 fn brief_waits_are_a_deadlock_only_if_no_lock_of_the_cycle_yields() {
     for is_firm in [false, true] {
         let mut range = Range::new();

@@ -1,4 +1,4 @@
--- TPC-C's conditions of consistency, on tpcc.sql. Each query counts the rows that break one.
+-- TPC-C's consistency conditions, on tpcc.sql. Each query counts the rows that break one.
 
 -- a warehouse was paid what its districts were
 select count(*) from warehouse w left join (select warehouse, sum(paid) as paid from district group by 1) d on d.warehouse = w.id

@@ -117,7 +117,7 @@ fn absent(found: &mut Findings, nodes: &[NodeStatus]) {
             Severity::Note,
             "no-archive",
             format!("archive lag (RPO): {}", without_archive(nodes)),
-            "replicas repeat a mistake at once; for point-in-time recovery, run: kv-cli archive start URL",
+            "replication is no backup; for point-in-time recovery, run: kv-cli archive start URL",
         ),
     }
 }

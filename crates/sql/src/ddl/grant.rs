@@ -213,7 +213,7 @@ impl Ddl<'_> {
                     self.require_kind(oid, &name.name, kind)?;
                 }
                 match oid.0 < FIRST_OID {
-                    true => Err(SqlError::unsupported("privileges for system relations")),
+                    true => Err(SqlError::unsupported("GRANT or REVOKE on a system relation")),
                     false => Ok(oid),
                 }
             }

@@ -3,7 +3,8 @@
 # image is pulled.
 #
 #   deploy/image/build.sh [TAG]                   TAG: by default meridian:VERSION and meridian:latest
-#   MERIDIAN_BIN=FILE deploy/image/build.sh     uses this static binary instead of building one
+#   CARGO_PROFILE=release deploy/image/build.sh   builds sooner than with `dist`, and runs slower
+#   MERIDIAN_BIN=FILE deploy/image/build.sh       uses this static binary instead of building one
 #
 # Needs cargo, a C compiler with the static C library (glibc's libc.a, in libc6-dev or
 # glibc-static), and docker.
@@ -27,9 +28,11 @@ if [[ -z $binary ]]; then
     # CARGO_ENCODED_RUSTFLAGS replaces both, so set all flags here. With an explicit target, build
     # scripts and macros, which cannot be static, are built without them.
     unset CARGO_ENCODED_RUSTFLAGS
+    profile=${CARGO_PROFILE:-dist}
+    [[ $profile == dist || $profile == release ]] || fail "CARGO_PROFILE is '$profile': choose dist or release"
     RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" \
-        cargo build --locked --profile dist --target "$target" -p meridian
-    binary=${CARGO_TARGET_DIR:-target}/$target/dist/meridian
+        cargo build --locked --profile "$profile" --target "$target" -p meridian
+    binary=${CARGO_TARGET_DIR:-target}/$target/$profile/meridian
 fi
 [[ -x $binary ]] || fail "$binary does not exist or is not executable"
 # A dynamically linked program would not start in an image without a loader.

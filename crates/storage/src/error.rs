@@ -7,6 +7,9 @@ use meridian_types::{ClusterId, Position, StreamId};
 
 use crate::store::Engine;
 
+/// All else must stay: `checkpoint` and `replicas` may hold the only copy of their keys.
+const ENGINE_FILES: &str = "the engine's files (`fjall`, or sled's `db`, `conf`, `blobs` and `snap.*`)";
+
 /// Why the store cannot be used. No message advises to delete anything: the journal is trimmed, so
 /// a store and its checkpoint may be the only copy.
 #[derive(Debug, thiserror::Error)]
@@ -38,8 +41,8 @@ pub enum StoreError {
     /// The format is unknown to this program.
     #[error(
         "the versions in {} have format {found}, this node understands {ours}. Nothing was changed: start \
-         the version of Meridian that wrote them, or move everything in the directory except `checkpoint` \
-         elsewhere and start this one: it restores its store from the checkpoint and the journal",
+         the version of Meridian that wrote them, or move only {ENGINE_FILES} elsewhere and start this \
+         one: it restores its store from the checkpoint and the journal",
         .dir.display()
     )]
     UnknownFormat {
@@ -53,9 +56,8 @@ pub enum StoreError {
     /// The files belong to another engine than the configured one.
     #[error(
         "the versions in {} are kept by {found}, the configuration asks for {wanted}. Nothing was changed: \
-         set `engine = \"{found}\"` in [node.settings.storage] to continue with them, or move everything in \
-         the directory except `checkpoint` elsewhere: {wanted} is then filled from the checkpoint and the \
-         journal",
+         set `engine = \"{found}\"` in [node.settings.storage] to continue with them, or move only \
+         {ENGINE_FILES} elsewhere: {wanted} is then filled from the checkpoint and the journal",
         .dir.display()
     )]
     OtherEngine {

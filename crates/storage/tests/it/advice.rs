@@ -162,7 +162,7 @@ async fn repeated_damage_does_not_fill_the_disk() {
 }
 
 #[tokio::test]
-async fn a_store_of_another_format_can_be_moved_away_except_its_checkpoint() {
+async fn a_store_of_another_format_can_be_moved_away() {
     let alone = Alone::new(Engine::Fjall).await;
     let version = alone.path().join("fjall/version");
     let ours = fs::read(&version).unwrap();
@@ -170,9 +170,9 @@ async fn a_store_of_another_format_can_be_moved_away_except_its_checkpoint() {
     let mut older = ours.clone();
     *older.last_mut().unwrap() = 2;
     fs::write(&version, older).unwrap();
-    let advice = "move everything in the directory except `checkpoint` elsewhere";
+    let advice = "move only the engine's files (`fjall`, ";
     alone.refused(alone.config.clone(), advice).await;
-    alone.move_elsewhere(|name| name != "checkpoint");
+    alone.move_elsewhere(|name| name == "fjall");
     alone.has_everything(alone.config.clone()).await;
 }
 
@@ -185,10 +185,20 @@ async fn a_store_of_another_engine_can_be_used_or_moved_away() {
     };
     alone.refused(sled.clone(), "set `engine = \"fjall\"`").await;
     alone.has_everything(alone.config.clone()).await;
-    let advice = "move everything in the directory except `checkpoint` elsewhere";
+    let advice = "move only the engine's files (`fjall`, ";
     alone.refused(sled.clone(), advice).await;
-    alone.move_elsewhere(|name| name != "checkpoint");
+    alone.move_elsewhere(|name| name == "fjall");
     alone.has_everything(sled).await;
+
+    let fjall = Config {
+        engine: Some(Engine::Fjall),
+        ..alone.config.clone()
+    };
+    alone
+        .refused(fjall.clone(), "sled's `db`, `conf`, `blobs` and `snap.*`")
+        .await;
+    alone.move_elsewhere(|name| ["db", "conf", "blobs"].contains(&name) || name.starts_with("snap."));
+    alone.has_everything(fjall).await;
 }
 
 #[tokio::test]

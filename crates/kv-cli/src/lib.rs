@@ -254,9 +254,17 @@ async fn connect_with(
         match failure.code {
             Code::Unavailable => {
                 let start = address::start_command(global.endpoint.first().map_or("", String::as_str));
-                Failure::new(Code::Unavailable, failure.what)
-                    .advise("is the cluster running, and is --endpoint or MERIDIAN_ENDPOINT its address?")
-                    .advise(format!("to start one on this machine: {start}"))
+                let failure = Failure::new(Code::Unavailable, failure.what)
+                    .advise("is the cluster running, and is --endpoint or MERIDIAN_ENDPOINT its address?");
+                // With TLS 1.3 a refused certificate often looks like a broken connection.
+                failure.advise(match &credentials.certificate {
+                    Some((certificate, _)) => format!(
+                        "if so, it may have refused {}: use a certificate of its current authority that has \
+                         not expired",
+                        certificate.display()
+                    ),
+                    None => format!("to start one on this machine: {start}"),
+                })
             }
             _ => failure,
         }

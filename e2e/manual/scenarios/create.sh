@@ -82,7 +82,7 @@ expect 1 value --certs old a
 printed drop-authority
 for node in 1 2; do
     eventually refused 'unknown ca' psql "${database//certs\//old/} port=762$node" -c 'select 1'
-    refused error kv-cli --endpoint "127.0.0.1:760$node" --certs old get a
+    refused 'a certificate of its current authority' kv-cli --endpoint "127.0.0.1:760$node" --certs old get a
 done
 
 # The copy's south is on another machine: its directory is not there at first.

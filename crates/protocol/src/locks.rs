@@ -229,9 +229,11 @@ impl LockTable {
                 step = parts.find_map(|part| self.take(requester, part)).unwrap_or(step);
                 if matches!(step, LockStep::Queued(_)) && !requester.is_patient {
                     // Their timers start now, or the request would wait a second for each key.
-                    parts
-                        .flatten()
-                        .for_each(|lock| _ = self.meet_holders(locker, lock));
+                    for lock in parts.flatten() {
+                        if !self.holds(locker, lock) {
+                            self.meet_holders(locker, lock);
+                        }
+                    }
                 }
             }
             LockAction::Renew => {

@@ -12,7 +12,7 @@ pub const TABLES_PREFIX: &[u8] = b"\xffS";
 /// The catalog version of the first database, which exists once that database has an object.
 pub const TABLES_CATALOG: &[u8] = b"\xffSc";
 
-/// One of these exists as soon as SQL has been used: the counter of `CREATE DATABASE`, or
+/// One of these exists once SQL has created an object: the counter of `CREATE DATABASE`, or
 /// [`TABLES_CATALOG`]. Before, programs may use the prefix like any other.
 pub const TABLES_MARKERS: [&[u8]; 2] = [b"\xffSb", TABLES_CATALOG];
 

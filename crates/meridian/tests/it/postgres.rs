@@ -60,9 +60,18 @@ async fn a_further_database_is_protected_although_the_first_has_no_table() {
     let cluster = Cluster::start(options).await.unwrap();
     let (_, address) = cluster.postgres_addresses().remove(0);
     let session = connect(address).await;
+    let (client, own) = (
+        cluster.client().unwrap(),
+        meridian_client::Key::from(&b"\xffSx"[..]),
+    );
+    client.put(own.clone(), "of an older program").await.unwrap();
+    let error = session.batch_execute("CREATE DATABASE shop").await.unwrap_err();
+    let hint = error.as_db_error().unwrap().hint().unwrap();
+    assert!(hint.contains("delete them here"), "{hint}");
+    client.delete(own).await.unwrap();
     session.batch_execute("CREATE DATABASE shop").await.unwrap();
     let key = meridian_client::Key::from(&b"\xffSd\0\0\0\x01c"[..]);
-    let error = cluster.client().unwrap().put(key, "x").await.unwrap_err();
+    let error = client.put(key, "x").await.unwrap_err();
     assert!(error.to_string().contains("change them with SQL"), "{error}");
     cluster.shutdown().await;
 }

@@ -253,7 +253,11 @@ impl Database {
         }
         let counter = txn.get(vec![keys::next_database()], true).await?.pop().flatten();
         let number = match counter {
-            None => 1,
+            None => {
+                // Once the counter exists, such keys could not be deleted any more.
+                super::load::check_unused(txn).await?;
+                1
+            }
             Some(bytes) => bytes
                 .as_ref()
                 .try_into()

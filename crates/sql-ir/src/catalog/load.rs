@@ -125,7 +125,7 @@ pub async fn take_numbers(txn: &dyn Transaction, count: u32, least: u32) -> SqlR
 }
 
 /// Refuses to begin in a cluster whose programs have used the prefix for keys of their own.
-async fn check_unused(txn: &dyn Transaction) -> SqlResult<()> {
+pub(super) async fn check_unused(txn: &dyn Transaction) -> SqlResult<()> {
     for (start, end) in keys::unused() {
         let scan = Scan {
             start,

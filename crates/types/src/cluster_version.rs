@@ -31,8 +31,10 @@ impl ClusterVersion {
     /// Streams move between journal groups, shards between storage nodes, and tables span ranges.
     /// Checkpoints are incremental. Keys can expire.
     pub const ELASTIC: Self = Self(8);
+    /// All members know the formats and messages of release 0.1.16, which docs/storage.md lists.
+    pub const V9: Self = Self(9);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::ELASTIC;
+    pub const SUPPORTED: Self = Self::V9;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

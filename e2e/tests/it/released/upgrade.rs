@@ -191,7 +191,7 @@ async fn upgrade_under_load(commit: &str, version: u32) -> (Cluster, String) {
     let reason = if version == 1 {
         "unknown field `version`"
     } else {
-        "version 8"
+        "version 9"
     };
     for node in nodes_in_order(&cluster) {
         let said = refusal(&released(commit), cluster.config(), &node).await;

@@ -25,6 +25,8 @@ const OLDEST: &str = "52514a6dff796f4bfcb9b646c847dd3583f286b5";
 const UNVERSIONED: &str = "892bf714a8a4525e76702629c29220073676edf8";
 /// Release 0.1.12, the last one with cluster version 7.
 const UNGROUPED: &str = "0936a62ab9cddabb4d6c36ad4652b48037521c52";
+/// Release 0.1.15, the last one with cluster version 8.
+const ELASTIC: &str = "e7cd7c388716c1cc41f2202520a0626e99cf662c";
 const SUPPORTED: u32 = ClusterVersion::SUPPORTED.0;
 const RANGES: usize = 4;
 const STEADY: Duration = Duration::from_secs(1);
@@ -35,7 +37,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// build moves this version's program aside.
 fn released(commit: &str) -> PathBuf {
     static BUILT: LazyLock<BTreeMap<&str, PathBuf>> = LazyLock::new(|| {
-        [OLDEST, UNVERSIONED, UNGROUPED]
+        [OLDEST, UNVERSIONED, UNGROUPED, ELASTIC]
             .map(|commit| (commit, build(commit)))
             .into()
     });
@@ -136,6 +138,12 @@ async fn a_cluster_without_journal_groups_is_upgraded_under_load() {
     upgrade_under_load(UNGROUPED, 7).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds the released versions first, and needs git: .ci/run upgrade"]
+async fn a_cluster_with_journal_groups_is_upgraded_under_load() {
+    upgrade_under_load(ELASTIC, 8).await;
+}
+
 /// Upgrades a cluster of this commit and cluster version, and lets it grow. Returns it, and the
 /// configuration that the older program has written.
 async fn upgrade_under_load(commit: &str, version: u32) -> (Cluster, String) {
@@ -191,7 +199,7 @@ async fn upgrade_under_load(commit: &str, version: u32) -> (Cluster, String) {
     let reason = if version == 1 {
         "unknown field `version`"
     } else {
-        "version 9"
+        &format!("version {SUPPORTED}")
     };
     for node in nodes_in_order(&cluster) {
         let said = refusal(&released(commit), cluster.config(), &node).await;

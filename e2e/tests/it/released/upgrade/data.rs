@@ -12,7 +12,7 @@ use meridian::embedded::{self, Options};
 use meridian_client::Timestamp;
 use meridian_e2e::{Cluster, Layout};
 
-use super::{POLL, TIMEOUT, UNVERSIONED, released};
+use super::{ELASTIC, POLL, SUPPORTED, TIMEOUT, UNVERSIONED, released};
 use crate::large_transactions::{SUMMARY, TABLE, UPDATE, summary};
 
 const SCHEMA: &str = "
@@ -168,8 +168,18 @@ async fn archived_moment(cluster: &Cluster, archive: &str) -> Timestamp {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 #[ignore = "builds the released versions first, and needs git and psql: .ci/run upgrade"]
-async fn tables_privileges_and_the_archive_of_a_released_version_survive_an_upgrade() {
-    let program = released(UNVERSIONED);
+async fn tables_privileges_and_the_archive_of_the_first_sql_release_survive_an_upgrade() {
+    upgrade_with_data(UNVERSIONED).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+#[ignore = "builds the released versions first, and needs git and psql: .ci/run upgrade"]
+async fn tables_privileges_and_the_archive_of_cluster_version_8_survive_an_upgrade() {
+    upgrade_with_data(ELASTIC).await;
+}
+
+async fn upgrade_with_data(commit: &str) {
+    let program = released(commit);
     let mut cluster = Cluster::start_secure_with(Layout::one_of_each(), program.clone()).await;
     let server = add_sql_node(&mut cluster, "sql-1", &program).await;
     let archive = cluster.directory().join("archive").display().to_string();
@@ -202,7 +212,10 @@ async fn tables_privileges_and_the_archive_of_a_released_version_survive_an_upgr
     );
 
     upgrade(&mut cluster, &["sql-1"]).await;
-    assert_eq!(cluster.kv_cli("", &["raise-version"]).trim(), "8");
+    assert_eq!(
+        cluster.kv_cli("", &["raise-version"]).trim(),
+        SUPPORTED.to_string()
+    );
     server.run("admin", TABLE);
     server.run("admin", UPDATE);
     assert_eq!(server.run("admin", SUMMARY), summary(1));

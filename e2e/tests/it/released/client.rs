@@ -1,10 +1,8 @@
-//! A program that uses every public item of the client library, as users do. It is compiled but
-//! never run: as long as it compiles unchanged, so do the programs of users. Where the library
-//! allows it, structs are destructured completely and enums are matched without a catch-all arm,
-//! because a new field or variant breaks such programs too. `interfaces.rs` checks that no public
-//! item is missing here.
+//! A program that uses the client library as users do. It is compiled but never run. `exports.txt`
+//! guards the signatures; this program also notices what they do not show, such as a future that is
+//! no longer `Send`, or a type that can no longer be inferred.
 //!
-//! Add new items here. Change existing lines only if a promise is broken on purpose.
+//! Change existing lines only if a promise is broken on purpose.
 #![allow(dead_code, clippy::unwrap_used)]
 
 use std::time::Duration;

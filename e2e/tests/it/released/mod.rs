@@ -3,8 +3,9 @@
 //! | module | files | checks |
 //! |---|---|---|
 //! | `data` | `VERSION/*.tar.gz`: data directories, packed by `make.sh` with that version's programs | they open completely |
-//! | `interfaces` | `protos.txt`, `client.txt`: interfaces that other versions rely on | none is removed or changed |
-//! | `client` | a program that uses the whole client library | it compiles |
+//! | `interfaces` | `protos.txt`: interfaces that other versions rely on | none is removed or changed |
+//! | `.ci/run exports` | `exports.txt`: all that `meridian` and `meridian-client` export | none is removed or changed |
+//! | `client` | a program that uses the client library | it compiles |
 //! | `operators` | `VERSION/cluster.toml` with every setting; `flags.txt` | the file is accepted, and no flag is removed |
 //! | `upgrade` | | nodes of an older version and of this one work together |
 //!
@@ -12,7 +13,8 @@
 //!
 //! **Add a protobuf field** if you can. Messages, and the payloads of journal entries, are
 //! protobuf: older programs skip unknown fields, and no version changes. The test `interfaces` adds
-//! the field to `protos.txt`; commit it.
+//! the field to `protos.txt`; commit it. The messages of `meridian.v1` are an exception: the client
+//! exports them as structs that users can write out, so add a new message and call instead.
 //!
 //! If an older program must **not** skip a new field, make it refuse the message. A write set with
 //! deleted ranges begins with a zero byte, which no protobuf message does; requests that delete

@@ -32,6 +32,26 @@ tests:
         eval_time: 60m
         exp_samples: []
 
+  - name: a forgotten slot warns before it is lost
+    interval: 1m
+    input_series:
+      - series: 'meridian_journal_slot_limit_bytes{node="j1"}'
+        values: '100x30'
+      - series: 'meridian_journal_slot_held_bytes{node="j1"}'
+        values: '0+5x20 0x9'
+      - series: 'meridian_journal_lost_slots{node="j1"}'
+        values: '0x20 1x9'
+    promql_expr_test:
+      - expr: *ever
+        eval_time: 9m
+        exp_samples: []
+      - expr: &names 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="MeridianSlotHold"}', value: 1}]
+      - expr: *names
+        eval_time: 25m
+        exp_samples: [{labels: '{alertname="MeridianSlotLost"}', value: 1}]
+
   - name: the only journal node is not at risk
     interval: 1m
     input_series:

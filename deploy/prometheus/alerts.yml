@@ -355,6 +355,21 @@ groups:
           summary: '{{ $labels.node }} has little room left for temporary files'
           cause: 'Large sorts, joins or transactions run concurrently.'
           remedy: 'Set meridian.user_temp_file_limit, or raise settings.sql_temp_bytes.'
+      - alert: MeridianSlotHold
+        expr: 'max(meridian_journal_slot_held_bytes / meridian_journal_slot_limit_bytes) >= 0.5'
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a replication slot holds {{ $value | humanizePercentage }} of slot_hold_bytes'
+          cause: 'Its consumer is slow or gone. Beyond the limit, the slot is lost.'
+          remedy: 'kv-cli doctor names it. Let its consumer catch up, drop it, or raise slot_hold_bytes.'
+      - alert: MeridianSlotLost
+        expr: 'max(meridian_journal_lost_slots) > 0'
+        labels: {severity: critical}
+        annotations:
+          summary: 'a replication slot is lost'
+          cause: 'It has exceeded slot_hold_bytes, or the cluster was restored or forked.'
+          remedy: 'kv-cli doctor names it. Drop it; its consumer needs a new slot and a new copy of the tables.'
       - alert: MeridianSqlSubscriptionFails
         # Any node may run the next attempt. A restart of the publisher passes sooner.
         expr: 'sum(increase(meridian_sql_subscription_errors_total[5m])) > 0'

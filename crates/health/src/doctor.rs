@@ -15,6 +15,7 @@ pub mod archive;
 mod clocks;
 pub(crate) mod journal;
 pub mod members;
+mod replication;
 mod shards;
 mod sql;
 mod tls;
@@ -92,6 +93,7 @@ pub fn examine(nodes: &[NodeStatus]) -> Vec<Finding> {
     storage(&mut found, nodes);
     shards::examine(&mut found, nodes);
     sql::examine(&mut found, nodes);
+    replication::examine(&mut found, nodes);
     archive::examine(&mut found, nodes);
     verify::examine(&mut found, nodes);
     found.0.sort_by_key(|finding| Reverse(finding.severity));

@@ -16,7 +16,7 @@ mod commits;
 mod complete;
 mod fetch;
 mod members;
-mod slots;
+pub(crate) mod slots;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -31,7 +31,7 @@ use meridian_clock::SharedClock;
 use meridian_metrics::{Counter, names};
 use meridian_protocol::fencing::ReplicaLog;
 use meridian_rpc::KvError;
-use meridian_rpc::internal::{AppendReply, AppendReplyBatch, FenceResponse, SlotHoldRequest};
+use meridian_rpc::internal::{AppendReply, AppendReplyBatch, FenceResponse};
 use meridian_types::{Epoch, Lsn, NodeName, Position, StreamId, Timestamp};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -93,8 +93,7 @@ struct JournalState {
     commits: CommittedStreams,
     checkpoints: Checkpoints,
     holds: archive::Holds,
-    /// The latest report on the replication slots since the node started.
-    slots: Option<SlotHoldRequest>,
+    slots: slots::SlotHolds,
     members: members::KnownMembers,
     /// The segment that is being written.
     active_segment: u32,
@@ -197,7 +196,7 @@ impl Journal {
                 commits,
                 checkpoints: Checkpoints::new(&config.storage_nodes),
                 holds: archive::Holds::default(),
-                slots: None,
+                slots: slots::SlotHolds::default(),
                 members: members::KnownMembers::default(),
                 active_segment,
                 phase: Phase::Serving,

@@ -14,8 +14,9 @@ use meridian_rpc::internal::commit_log_server::{CommitLog, CommitLogServer};
 use meridian_rpc::internal::journal_server::{Journal as JournalRpc, JournalServer};
 use meridian_rpc::internal::{
     AppendBatch, AppendReplyBatch, CheckpointedRequest, CheckpointedResponse, FeedBatch, FeedRequest,
-    FenceRequest, FenceResponse, FetchRequest, FetchResponse, HoldRequest, HoldResponse, ReadRequest,
-    ReadResponse, SlotHoldRequest, StateRequest, StateResponse, WatchBatch, WatchRequest,
+    FenceRequest, FenceResponse, FetchRequest, FetchResponse, HoldRequest, HoldResponse, MeasureHoldsRequest,
+    MeasureHoldsResponse, ReadRequest, ReadResponse, SlotHoldRequest, StateRequest, StateResponse,
+    WatchBatch, WatchRequest,
 };
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::{KvError, Service};
@@ -147,6 +148,14 @@ impl CommitLog for JournalService {
     async fn hold(&self, request: Request<HoldRequest>) -> Result<Response<HoldResponse>, Status> {
         self.journal.hold(request.into_inner())?;
         Ok(Response::new(HoldResponse {}))
+    }
+
+    async fn measure_holds(
+        &self,
+        request: Request<MeasureHoldsRequest>,
+    ) -> Result<Response<MeasureHoldsResponse>, Status> {
+        let holds = self.journal.measure_holds(&request.get_ref().needed_from);
+        Ok(Response::new(holds))
     }
 
     async fn hold_for_slots(

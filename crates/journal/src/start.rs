@@ -18,6 +18,7 @@ use crate::config::{Config, Writer};
 use crate::disk::{self, DiskIdentity};
 use crate::error::StartError;
 use crate::files::Files;
+use crate::journal::slots::SqlNodes;
 use crate::journal::{Journal, JournalParts};
 use crate::service::JournalService;
 use crate::stream::Stream;
@@ -37,10 +38,33 @@ pub fn start(
     files: Arc<dyn Files>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<Started, StartError>> {
-    Box::pin(launch(config, env, identity, replicas, files, shutdown))
+    start_with_sql(
+        SqlNodes::default(),
+        config,
+        env,
+        identity,
+        replicas,
+        files,
+        shutdown,
+    )
+}
+
+/// Like [`start`], for a node that trims nothing until an SQL node has reported on the replication
+/// slots, if there is such a node.
+pub fn start_with_sql(
+    sql: SqlNodes,
+    config: Config,
+    env: Env,
+    identity: DiskIdentity,
+    replicas: Vec<NodeName>,
+    files: Arc<dyn Files>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, Result<Started, StartError>> {
+    Box::pin(launch(sql, config, env, identity, replicas, files, shutdown))
 }
 
 async fn launch(
+    sql: SqlNodes,
     config: Config,
     env: Env,
     identity: DiskIdentity,
@@ -68,6 +92,7 @@ async fn launch(
     };
     let journal = Arc::new(Journal::new(parts, streams));
     journal.recover_committed();
+    journal.expect_slot_reports(sql);
     let writer = LogWriter::new(journal.clone(), wal, lock.clone()).with_env(env.clone());
     let trimmer = Trimmer::new(journal.clone(), env, files, label, unread, lock);
     let stopped = tokio::spawn(supervise(journal.clone(), writer, trimmer.run(), shutdown));

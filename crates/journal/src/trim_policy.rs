@@ -13,8 +13,9 @@
 //!    lease counts too. A new owner reads the outcomes of transactions from the log.
 //! 3. It lies before the newest committed `Opened` or `Lease` record, and before `Sealed`.
 //! 4. It is archived, if there is an archive, or the log exceeds `archive_hold_bytes`. After a
-//!    restart, the node waits for an archiver to say so.
-//! 5. Every replication slot has confirmed it, or the log exceeds `slot_hold_bytes`.
+//!    restart, the node waits for the archivers to say so.
+//! 5. Every replication slot has confirmed it, or the log exceeds `slot_hold_bytes` even without
+//!    the earlier segments. In a cluster with SQL nodes, one of them must have said so.
 //!
 //! The meta stream is trimmed up to its newest committed range map instead.
 //!
@@ -99,6 +100,16 @@ impl TrimCandidates {
                 break;
             }
         }
+    }
+
+    /// Leaves only the oldest segments as candidates: as many as it takes to free these bytes.
+    pub fn limit_to(&mut self, bytes: u64) {
+        let mut freed = 0;
+        self.sizes.retain(|_, size| {
+            let is_candidate = freed < bytes;
+            freed += *size;
+            is_candidate
+        });
     }
 
     /// The first segment that certainly stays, because too much would have to be copied before it.

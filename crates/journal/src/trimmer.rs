@@ -36,7 +36,7 @@ const COPY_BATCH_ENTRIES: usize = 256;
 /// The bytes that one pass verifies, about.
 const VERIFIED_BYTES: u64 = 512 << 20;
 /// An empty file that exists while the cluster has replication slots. After a restart, the node
-/// then trims nothing until an SQL node has reported on them.
+/// then trims nothing until an SQL node has reported on them, even if it knows of no such node.
 const SLOTS_FILE: &str = "SLOTS";
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
@@ -183,17 +183,25 @@ impl Trimmer {
         let had_slots = names.iter().any(|name| name == SLOTS_FILE);
         self.record_slots(had_slots);
         let mut segments = self.measure_segments(names)?;
+        self.journal.measure_slots(segments.base_bytes, &segments.sizes);
         self.verify_unread()?;
         if segments.sizes.is_empty() {
             return Err(TrimError::NothingToDo);
         }
         self.journal.learn_members();
         let config = self.journal.config();
-        let horizon = self
+        let mut horizon = self
             .journal
             .old_before(Duration::from_millis(config.trim_min_age_ms))
-            .min(self.journal.held_from())
-            .min(self.journal.held_for_slots(had_slots));
+            .min(self.journal.held_from());
+        let held = self.journal.held_for_slots(had_slots);
+        if held < horizon {
+            match self.journal.excess_for_slots() {
+                0 => horizon = held,
+                // The slowest slot must not take those with it that are within the limit.
+                excess => segments.limit_to(excess),
+            }
+        }
         let ids = self.journal.stream_ids();
         let candidate = |id| (id, self.journal.add_trim_candidates(id, horizon, &mut segments));
         let plan: TrimPlan = ids.into_iter().map(candidate).collect();

@@ -93,7 +93,11 @@ async fn journal(
     config.storage_nodes = node.file.with_role(Role::Storage);
     config.archivers = node.file.archivers();
     let replicas = node.file.founders();
-    let started = meridian_journal::start(config, common.env.clone(), identity, replicas, files, shutdown);
+    let mut sql = meridian_journal::SqlNodes::default();
+    sql.names = node.file.with_role(Role::Sql);
+    sql.version = Some(common.map.borrow().cluster_version);
+    let env = common.env.clone();
+    let started = meridian_journal::start_with_sql(sql, config, env, identity, replicas, files, shutdown);
     Ok(started.await.map_err(ServiceFailure::from)?)
 }
 

@@ -330,6 +330,12 @@ families! {
         "Segments of the write-ahead log that were trimmed.";
     JOURNAL_TRIMMED_BYTES: COUNTER "meridian_journal_trimmed_bytes_total" [] JOURNAL ALWAYS,
         "Size of the trimmed segments.";
+    JOURNAL_SLOT_HELD: GAUGE "meridian_journal_slot_held_bytes" [] JOURNAL ALWAYS,
+        "The log that the slowest replication slot needs. `kv-cli doctor` names slots that near the limit.";
+    JOURNAL_SLOT_LIMIT: GAUGE "meridian_journal_slot_limit_bytes" [] JOURNAL ALWAYS,
+        "`slot_hold_bytes`: a slot that needs more is lost.";
+    JOURNAL_SLOTS_LOST: GAUGE "meridian_journal_lost_slots" [] JOURNAL ALWAYS,
+        "Replication slots of the cluster that are lost, and not dropped yet.";
     JOURNAL_LOG: GAUGE "meridian_journal_log_bytes" [] JOURNAL ALWAYS,
         "Size of the write-ahead log, including the base file. It grows without limit while a storage node writes \
          no checkpoints.";

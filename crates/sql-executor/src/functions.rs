@@ -124,7 +124,7 @@ impl Run {
             held.add(size::rows_of(function.name, arg))?;
         }
         let results: Results = match function.implementation {
-            Implementation::WaitingSet(fetch) if !args.iter().any(Datum::is_null) => {
+            Implementation::WaitingSet(fetch) if !function.is_strict || !args.iter().any(Datum::is_null) => {
                 let rows = fetch(self, env, &args).await?;
                 held.add_rows(&rows)?;
                 Box::new(rows.into_iter().map(Ok))

@@ -123,6 +123,7 @@ impl TransactionScope {
 pub struct Effects {
     sequences: Vec<SequenceCall>,
     advisory: Vec<AdvisoryCall>,
+    consumed: crate::slots::Consumed,
     commands: Vec<Command>,
 }
 
@@ -131,6 +132,7 @@ impl Effects {
     pub fn append(&mut self, mut later: Self) {
         self.sequences.append(&mut later.sequences);
         self.advisory.append(&mut later.advisory);
+        self.consumed.append(later.consumed);
         self.commands.append(&mut later.commands);
     }
 }
@@ -143,6 +145,7 @@ pub(crate) struct StatementScope {
     pub(crate) next_row: AtomicU32,
     /// What it has done with the advisory locks of its session.
     pub(crate) advisory_calls: Mutex<AdvisoryCalls>,
+    pub(crate) consumed: Mutex<crate::slots::Consumed>,
     pub(crate) commands: Mutex<Commands>,
     pub(crate) statistics: Mutex<StatisticsSnapshot>,
     pub(crate) write_locks: Mutex<WriteLocks>,
@@ -218,6 +221,7 @@ impl Run {
             sequence_calls: Mutex::new(SequenceCalls::after(earlier.sequences)),
             next_row: AtomicU32::new(0),
             advisory_calls: Mutex::new(AdvisoryCalls::after(earlier.advisory)),
+            consumed: Mutex::new(earlier.consumed),
             commands: Mutex::new(Commands {
                 earlier: earlier.commands.into(),
                 made: Vec::new(),
@@ -314,6 +318,7 @@ impl Run {
         Effects {
             sequences: std::mem::take(&mut self.sequence_calls().made),
             advisory: std::mem::take(&mut lock(&self.statement.advisory_calls).made),
+            consumed: lock(&self.statement.consumed).take(),
             commands: std::mem::take(&mut lock(&self.statement.commands).made),
         }
     }

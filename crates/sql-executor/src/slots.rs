@@ -6,29 +6,38 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `wal` | gives positions to the row events |
+//! | `head` | finds the current position |
 //! | `record` | the stored format |
 //! | `stored` | reads and changes records |
+//! | `consumed` | keeps consumed changes for the next run of a statement |
 //! | `functions` | the functions of SQL, and `pg_replication_slots` |
 
+mod consumed;
 mod functions;
+mod head;
 mod record;
 mod stored;
+mod wal;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::{Locker, Store};
+use meridian_sql_ir::store::{Locker, Store, Transaction};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, SqlError, SqlResult, random};
 use meridian_types::{Key, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
 
+pub(crate) use self::consumed::Consumed;
 pub(crate) use self::functions::FUNCTIONS;
+pub use self::head::advance_head;
 pub use self::record::Slot;
-pub use self::stored::{Listing, current_position, present, system_identifier};
-use self::stored::{change, too_early};
+pub use self::stored::{Listing, present, system_identifier};
+use self::stored::{change, insert, too_early};
+pub use self::wal::{Anchor, Commit, Trail, WalReader};
 use crate::run::lock;
 
 /// The only output plugin.
@@ -48,6 +57,11 @@ pub fn require_walsender(context: &Context) -> SqlResult<()> {
     require_replication(context, context.login_user(), "start walsender")
 }
 
+/// Fails unless the current user may call the functions for slots.
+pub fn require_slot_user(context: &Context) -> SqlResult<()> {
+    require_replication(context, &context.user, "use replication slots")
+}
+
 fn require_replication(context: &Context, user: &str, purpose: &str) -> SqlResult<()> {
     if may_replicate(&context.roles, user) {
         return Ok(());
@@ -59,7 +73,7 @@ fn require_replication(context: &Context, user: &str, purpose: &str) -> SqlResul
 }
 
 /// The error of a slot whose transactions are gone.
-pub fn lost(name: &str) -> SqlError {
+fn lost(name: &str) -> SqlError {
     let what = format!("cannot read from logical replication slot \"{name}\"");
     SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
         .detail(
@@ -98,8 +112,17 @@ pub struct NewSlot<'a> {
     pub database: u32,
     /// Whether it ends with the session.
     pub is_temporary: bool,
-    /// Its first position, which must be of the present.
-    pub position: u64,
+}
+
+/// A slot that is being created. Unless it is [completed](Slots::complete), it ends when this is
+/// dropped.
+pub struct Reserved {
+    /// Where it begins.
+    pub start: Anchor,
+    /// Keeps the snapshot that has exactly the commits before that.
+    pub pin: Arc<dyn Transaction>,
+    active: ActiveSlot,
+    is_temporary: bool,
 }
 
 /// The slots as one session uses them.
@@ -108,6 +131,8 @@ pub struct Slots {
     session: u64,
     /// The locks of its temporary slots.
     temporary: Mutex<BTreeMap<String, Arc<dyn Locker>>>,
+    /// The stored anchor from which it has last counted, and what it has found.
+    located: Mutex<Option<(Anchor, Anchor)>>,
 }
 
 /// A slot that a session has acquired. Dropping it releases the slot.
@@ -115,7 +140,7 @@ pub struct ActiveSlot {
     /// The record when it was acquired.
     pub slot: Slot,
     store: Arc<dyn Store>,
-    _lock: Arc<dyn Locker>,
+    lock: Arc<dyn Locker>,
 }
 
 impl Slots {
@@ -124,11 +149,13 @@ impl Slots {
             store,
             session,
             temporary: Mutex::default(),
+            located: Mutex::default(),
         }
     }
 
-    /// Creates a slot.
-    pub async fn create(&self, new: NewSlot<'_>, context: &Context) -> SqlResult<()> {
+    /// Begins to create a slot. Its record is written before its start is chosen, so whoever does
+    /// not see the record in a snapshot knows that it needs nothing up to there.
+    pub async fn reserve(&self, new: NewSlot<'_>, context: &Context) -> SqlResult<Reserved> {
         let name = new.name;
         check_name(name)?;
         if new.plugin != PLUGIN {
@@ -151,27 +178,57 @@ impl Slots {
             return Err(error.hint("Drop one: pg_replication_slots lists them."));
         }
         let held = self.try_lock(name, false).await?.ok_or_else(duplicate)?;
-        let slot = Slot {
-            name: name.to_owned(),
-            database: new.database,
-            confirmed: new.position,
-            generation: random::identifier(),
-            owner: new.is_temporary.then_some(self.session),
-            is_lost: false,
-        };
-        let is_orphan = |old: &Slot| listing.slots.contains(old) && listing.database(old).is_none();
-        let decide = |old: Option<Slot>| -> SqlResult<Option<Slot>> {
-            match old {
-                Some(old) if self.is_alive(&old) && !is_orphan(&old) => Err(duplicate()),
-                _ => Ok(Some(slot.clone())),
-            }
-        };
-        change(&*self.store, name, &decide).await?;
-        if new.is_temporary {
-            lock(&self.temporary).insert(name.to_owned(), held);
+        if listing.valid().next().is_some() {
+            // After a restore, this finds the others lost, so that the new one does not join them.
+            self.current().await?;
         }
-        context.changed(&format!("CREATE_REPLICATION_SLOT {name}"));
-        Ok(())
+        let is_orphan = |old: &Slot| {
+            let is_listed = listing.slots.iter().any(|slot| slot.generation == old.generation);
+            is_listed && listing.database(old).is_none()
+        };
+        let decide = |old: Option<&Slot>, restart: Anchor| -> SqlResult<Slot> {
+            if old.is_some_and(|old| self.is_alive(old) && !is_orphan(old)) {
+                return Err(duplicate());
+            }
+            Ok(Slot {
+                name: name.to_owned(),
+                database: new.database,
+                confirmed: restart.position(),
+                restart,
+                generation: random::identifier(),
+                owner: Some(self.session),
+                is_lost: false,
+            })
+        };
+        let active = ActiveSlot {
+            slot: insert(&*self.store, name, &decide).await?,
+            store: self.store.clone(),
+            lock: held,
+        };
+        let (pin, start) = self.locate().await?;
+        Ok(Reserved {
+            start,
+            pin: pin.into(),
+            active,
+            is_temporary: new.is_temporary,
+        })
+    }
+
+    /// Completes the creation of a slot, and returns its position.
+    pub async fn complete(&self, reserved: Reserved, context: &Context) -> SqlResult<u64> {
+        let Reserved {
+            start,
+            active,
+            is_temporary,
+            ..
+        } = reserved;
+        let owner = active.slot.owner.filter(|_| is_temporary);
+        let position = active.update(start.position(), start, owner).await?;
+        context.changed(&format!("CREATE_REPLICATION_SLOT {}", active.slot.name));
+        if is_temporary {
+            lock(&self.temporary).insert(active.slot.name, active.lock);
+        }
+        Ok(position)
     }
 
     /// Drops a slot. `waits`: until no other session has it.
@@ -208,7 +265,7 @@ impl Slots {
         Ok(ActiveSlot {
             slot: slot.ok_or_else(|| unknown(name))?,
             store: self.store.clone(),
-            _lock: held,
+            lock: held,
         })
     }
 
@@ -273,8 +330,21 @@ impl Slots {
 
 impl ActiveSlot {
     /// Stores that the transactions before a position are no longer needed. Returns the slot's
-    /// position, which may be later.
-    pub async fn confirm(&self, position: u64) -> SqlResult<u64> {
+    /// position, which may be later. `restart`: an anchor that is not after `position`.
+    pub async fn confirm(&self, position: u64, restart: Anchor) -> SqlResult<u64> {
+        self.update(position, restart, self.slot.owner).await
+    }
+
+    /// The error for a failed read of its changes. Marks it as lost if they are gone.
+    pub async fn read_failed(&self, error: SqlError) -> SqlError {
+        if error.code != state::SNAPSHOT_TOO_OLD {
+            return error;
+        }
+        let marked = self.slot.mark_lost(&*self.store, u64::MAX).await;
+        marked.err().unwrap_or_else(|| lost(&self.slot.name))
+    }
+
+    async fn update(&self, position: u64, restart: Anchor, owner: Option<u64>) -> SqlResult<u64> {
         let name = self.slot.name.as_str();
         let decide = |old: Option<Slot>| -> SqlResult<Option<Slot>> {
             match old {
@@ -286,6 +356,8 @@ impl ActiveSlot {
                 Some(old) if old.is_lost => Err(lost(name)),
                 Some(old) => Ok(Some(Slot {
                     confirmed: old.confirmed.max(position),
+                    restart: old.restart.max(restart),
+                    owner,
                     ..old
                 })),
             }

@@ -6,28 +6,36 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use meridian_client::{Client, Error, KeyRange, Timestamp, Watch, WatchEvent, WatchOptions};
-use meridian_rpc::internal::SlotHoldRequest;
+use meridian_client::{Client, Error, Key, KeyRange, Timestamp, Watch, WatchEvent, WatchOptions};
+use meridian_rpc::Transport;
 use meridian_rpc::internal::commit_log_client::CommitLogClient;
+use meridian_rpc::internal::{MeasureHoldsRequest, SlotHoldRequest};
 use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::network::Network;
 use meridian_sql::SqlResult;
+use meridian_sql::catalog::keys;
 use meridian_sql::engine::SlotHold;
-use meridian_sql::store::Committed;
+use meridian_sql::store::{Committed, LogHold};
 use meridian_types::NodeName;
 use tokio::time::timeout;
 
 use crate::store::read_error;
 
-/// How often the position of an idle feed advances.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+/// A journal node that is down delays `pg_replication_slots` by at most this.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(1);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// See [`meridian_sql::store::Store::changes`].
-pub(crate) fn follow(client: Client, keys: KeyRange, after: u64) -> BoxStream<'static, SqlResult<Committed>> {
+pub(crate) fn follow(
+    client: Client,
+    after: u64,
+    progress: Duration,
+) -> BoxStream<'static, SqlResult<Committed>> {
+    let (start, end) = keys::wal();
+    let keys = KeyRange::new(Key(start), Key(end));
     let options = WatchOptions::after(Timestamp(after))
         .with_tables()
-        .progress_every(PROGRESS_INTERVAL);
+        .progress_every(progress);
     stream::once(async move { client.watch(keys, options).await })
         .map_ok(|watch| stream::try_unfold(watch, next_event))
         .try_flatten()
@@ -40,10 +48,16 @@ pub(crate) fn follow(client: Client, keys: KeyRange, after: u64) -> BoxStream<'s
 async fn next_event(mut watch: Watch) -> Result<Option<(Vec<Committed>, Watch)>, Error> {
     let items = match watch.next().await? {
         WatchEvent::Transaction(transaction) => {
-            let values = transaction.writes.iter().filter_map(|write| write.value.clone());
-            values
-                .map(|value| Committed::Value(transaction.commit.0, value))
-                .collect()
+            let commit = transaction.commit.0;
+            let head = keys::wal_head();
+            let items = transaction.writes.iter().filter_map(|write| {
+                let value = write.value.as_ref()?;
+                match keys::outbox_database(&write.key.0) {
+                    Some(database) => Some(Committed::Events(commit, database, value.clone())),
+                    None => (write.key.0 == head).then_some(Committed::Head(commit)),
+                }
+            });
+            items.collect()
         }
         WatchEvent::Progress(through) => vec![Committed::Through(through.0)],
         _ => Vec::new(),
@@ -65,21 +79,54 @@ impl fmt::Debug for Journals {
 }
 
 impl Journals {
-    /// Tells all of them. One that misses it goes by an earlier report.
-    pub(crate) async fn report(&self, hold: SlotHold) {
-        let SlotHold { snapshot, confirmed } = hold;
+    fn clients(&self) -> Vec<CommitLogClient<Transport>> {
         let map = self.network.map().borrow().clone();
         let nodes = JournalNodes::new(&self.network, self.founders.clone()).all(&map);
+        let transports = nodes.iter().map(|node| self.network.transport(node));
+        transports.map(CommitLogClient::new).collect()
+    }
+
+    /// Tells all of them. One that misses it goes by an earlier report.
+    pub(crate) async fn report(&self, hold: SlotHold) {
+        let report = SlotHoldRequest {
+            snapshot: hold.snapshot,
+            confirmed: hold.valid_slots.values().min().map(|from| from.saturating_sub(1)),
+            valid_slots: hold.valid_slots.into_iter().collect(),
+            lost_slots: hold.lost_slots,
+            failing_subscriptions: hold.failing_subscriptions,
+        };
         let mut reports = Vec::new();
-        for node in &nodes {
-            let mut client = CommitLogClient::new(self.network.transport(node));
-            let report = SlotHoldRequest { snapshot, confirmed };
-            reports.push(async move {
-                timeout(REPORT_TIMEOUT, client.hold_for_slots(report))
-                    .await
-                    .is_ok()
-            });
+        for mut client in self.clients() {
+            let report = report.clone();
+            reports.push(timeout(REPORT_TIMEOUT, async move {
+                client.hold_for_slots(report).await
+            }));
         }
         join_all(reports).await;
+    }
+
+    /// See [`meridian_sql::store::Store::log_holds`].
+    pub(crate) async fn holds(&self, needed_from: Vec<u64>) -> Vec<LogHold> {
+        let request = MeasureHoldsRequest { needed_from };
+        let mut calls = Vec::new();
+        for mut client in self.clients() {
+            let request = request.clone();
+            calls.push(timeout(MEASURE_TIMEOUT, async move {
+                client.measure_holds(request).await
+            }));
+        }
+        let answers = Vec::from_iter(join_all(calls).await.into_iter().flatten().flatten());
+        let tightest = |slot: usize| {
+            let holds = answers.iter().filter_map(|answer| {
+                let held_bytes = *answer.get_ref().held_bytes.get(slot)?;
+                let safe_bytes = answer.get_ref().limit_bytes.saturating_sub(held_bytes);
+                Some(LogHold {
+                    held_bytes,
+                    safe_bytes,
+                })
+            });
+            holds.min_by_key(|hold| hold.safe_bytes)
+        };
+        (0..request.needed_from.len()).map_while(tightest).collect()
     }
 }

@@ -242,7 +242,7 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
         entrance,
         settings,
         temp_space,
-        journals: _,
+        journals,
         subscriber,
         peers,
         responder,
@@ -250,7 +250,7 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
     } = options;
     let users = SharedDirectory(Arc::new(Users::new(access.cloned())));
     let engines = Arc::new(Engines::new(Engine::with_budget(
-        Arc::new(ClientStore::new(client)),
+        Arc::new(ClientStore::new(client).with_journals(journals)),
         clock,
         engine::Options {
             memory: budget.statement_limit(),

@@ -9,13 +9,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use meridian_client::{
-    Client, Error, Key, KeyRange, KvError, Lock, LockEntry, LockOutcome, LockRequest, Locker, LockerId,
-    Timestamp,
+    Client, Error, Key, KvError, Lock, LockEntry, LockOutcome, LockRequest, Locker, LockerId, Timestamp,
 };
 use meridian_sql::error::{ErrorNames, state};
-use meridian_sql::store::{self, Begin, Committed, Outcome, Store, Transaction};
+use meridian_sql::store::{self, Begin, Committed, LogHold, Outcome, Store, Transaction};
 use meridian_sql::{SqlError, SqlResult};
 
+use crate::changes::Journals;
 use crate::shared_reads::SharedReads;
 use crate::token::{parse_token, token_text};
 use crate::transaction::ClientTransaction;
@@ -27,13 +27,23 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub struct ClientStore {
     client: Client,
     reads: SharedReads,
+    journals: Option<Journals>,
 }
 
 impl ClientStore {
     /// The cluster that this client uses.
     pub fn new(client: Client) -> Self {
         let reads = SharedReads::new(client.clone());
-        Self { client, reads }
+        Self {
+            client,
+            reads,
+            journals: None,
+        }
+    }
+
+    /// It asks these nodes how much of their logs replication slots hold.
+    pub(crate) fn with_journals(self, journals: Option<Journals>) -> Self {
+        Self { journals, ..self }
     }
 }
 
@@ -62,8 +72,15 @@ impl Store for ClientStore {
         async move { self.client.locks().await.map_err(error) }.boxed()
     }
 
-    fn changes(&self, (start, end): (Bytes, Bytes), after: u64) -> BoxStream<'static, SqlResult<Committed>> {
-        crate::changes::follow(self.client.clone(), KeyRange::new(Key(start), Key(end)), after)
+    fn log_holds(&self, needed_from: Vec<u64>) -> BoxFuture<'_, Vec<LogHold>> {
+        match &self.journals {
+            Some(journals) if !needed_from.is_empty() => journals.holds(needed_from).boxed(),
+            _ => async { Vec::new() }.boxed(),
+        }
+    }
+
+    fn changes(&self, after: u64, progress: Duration) -> BoxStream<'static, SqlResult<Committed>> {
+        crate::changes::follow(self.client.clone(), after, progress)
     }
 
     fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {

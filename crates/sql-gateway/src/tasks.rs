@@ -26,7 +26,8 @@ enum Task {
     Removals,
     /// Reads the roles of a cluster without TLS, where nothing else does.
     Roles,
-    /// Tells the journal what replication slots need, and finds those that have ended or are lost.
+    /// Tells the journal what replication slots need, finds those that have ended or are lost, and
+    /// stores the current LSN.
     Slots,
     /// Exchanges statistics with other nodes, and samples tables that have changed.
     Statistics,
@@ -118,16 +119,22 @@ impl Tasks {
     }
 
     async fn keep_slots(&self) -> SqlResult<()> {
-        if let Some(journals) = &self.journals
-            && let Some(hold) = self.engines.needed_by_slots().await?
-        {
+        // The check may read the journal, so only every sixth run does it.
+        let is_check_due = self.began.elapsed().as_secs() / 10 % 6 == 5;
+        let Some(hold) = self.engines.needed_by_slots().await? else {
+            return Ok(());
+        };
+        let has_slots = !hold.valid_slots.is_empty();
+        if let Some(journals) = &self.journals {
             journals.report(hold).await;
         }
-        // The check may read the journal, so only every sixth run does it.
-        match self.began.elapsed().as_secs() / 10 % 6 {
-            5 => self.engines.check_slots().await,
-            _ => Ok(()),
+        if is_check_due {
+            self.engines.check_slots().await?;
         }
+        if has_slots {
+            self.engines.advance_wal_head().await?;
+        }
+        Ok(())
     }
 
     /// Returns whether there was no error.

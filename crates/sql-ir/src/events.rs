@@ -31,9 +31,13 @@ mod encode;
 #[cfg(test)]
 mod tests;
 
-pub use self::decode::{Attribute, Change, Decoder, Relation, Step, Value};
+pub use self::decode::{Attribute, Change, Decoder, Relation, Step, Value, size_bytes};
 pub use self::encode::{Published, PublishedColumn, RowEvent, outbox_value, truncate_record};
 use crate::catalog::Event;
+
+/// The most bytes of events in a commit itself, and in each staged part. LSNs are computed from it,
+/// so it belongs to the format.
+pub const PART_BYTES: usize = 512 << 10;
 
 const FORMAT: u8 = 1;
 /// The flags of a column. With the second, the schema and the name of its type follow.

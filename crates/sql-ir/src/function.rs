@@ -50,7 +50,7 @@ pub enum Implementation {
     Set(&'static SetFunction),
     /// A set-returning function that reads the catalog.
     CatalogSet(CatalogSetCall),
-    /// A strict set-returning function that waits, for example for other nodes.
+    /// A set-returning function that waits, for example for other nodes.
     WaitingSet(WaitingSetCall),
     /// An aggregate.
     Aggregate(&'static Aggregate),

@@ -323,10 +323,21 @@ pub trait Locker: Send + Sync {
 /// An item of [`Store::changes`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Committed {
-    /// A commit timestamp, and a value that was written then.
-    Value(u64, Bytes),
-    /// All values up to this timestamp have been given.
+    /// A commit timestamp, the number of a database, and a value that its outbox got then.
+    Events(u64, u32, Bytes),
+    /// A commit with this timestamp has written [`wal_head`](crate::catalog::keys::wal_head).
+    Head(u64),
+    /// All items up to this timestamp have been given.
     Through(u64),
+}
+
+/// How much of a journal node's log a replication slot holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogHold {
+    /// The size of the log that it needs.
+    pub held_bytes: u64,
+    /// How much the log may grow before the slot is in danger.
+    pub safe_bytes: u64,
 }
 
 /// A store.
@@ -346,9 +357,14 @@ pub trait Store: Send + Sync {
     fn locks(&self) -> BoxFuture<'_, SqlResult<Vec<LockEntry>>> {
         Box::pin(async { Ok(Vec::new()) })
     }
-    /// The values that commits after a timestamp have put into a range, in commit order and for
-    /// ever. Fails with SNAPSHOT_TOO_OLD where some are gone.
-    fn changes(&self, _range: (Bytes, Bytes), _after: u64) -> BoxStream<'static, SqlResult<Committed>> {
+    /// For slots that need the commits from these timestamps on, their holds on the journal node
+    /// with the least room for each. Empty if that is not known.
+    fn log_holds(&self, _needed_from: Vec<u64>) -> BoxFuture<'_, Vec<LogHold>> {
+        Box::pin(async { Vec::new() })
+    }
+    /// The row events of all databases after a timestamp, in commit order and for ever. Fails with
+    /// SNAPSHOT_TOO_OLD where some are gone. `progress`: how often an idle feed advances.
+    fn changes(&self, _after: u64, _progress: Duration) -> BoxStream<'static, SqlResult<Committed>> {
         let error = SqlError::unsupported("a change feed of this store");
         Box::pin(futures::stream::iter([Err(error)]))
     }

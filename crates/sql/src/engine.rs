@@ -117,6 +117,7 @@ use monitor::Monitor;
 use removals::Removals;
 pub(crate) use removals::stored_time as applied_removals;
 pub use replication::SlotHold;
+pub(crate) use replication::slot_functions;
 pub(crate) use set::{setting_text, zone_of_interval};
 pub use subscriptions::DueSubscription;
 

@@ -144,6 +144,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         .flatten()
         .copied()
         .chain(inquiries::functions())
+        .chain(crate::engine::slot_functions())
         .chain(monitor::statements::set_functions())
         .chain(types::send_functions())
 }

@@ -266,6 +266,7 @@ fn every_finding_is_in_docs_alarms() {
         include_str!("journal.rs"),
         include_str!("members.rs"),
         include_str!("../../../kv-cli/src/doctor/probe.rs"),
+        include_str!("replication.rs"),
         include_str!("shards.rs"),
         include_str!("sql.rs"),
         include_str!("tls.rs"),

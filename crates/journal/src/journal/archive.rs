@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meridian_rpc::KvError;
 use meridian_rpc::internal::{FetchRequest, FetchResponse, HoldRequest};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Lsn, NodeName, StreamId, Timestamp};
+use meridian_types::{Lsn, NodeName, Role, StreamId, Timestamp};
 
 use super::{Fetched, Journal};
 
@@ -100,10 +100,22 @@ impl Journal {
         if self.config.archivers.is_empty() || is_full || is_broken(Rule::ArchiveHold) {
             return Timestamp::MAX;
         }
-        match state.holds.0.is_empty() {
-            // Since this node started, no archiver has said whether there is an archive.
-            true => Timestamp::ZERO,
-            false => state.holds.archived().unwrap_or(Timestamp::MAX),
+        if let Some(archived) = state.holds.archived() {
+            return archived;
+        }
+        // An archiver that has just joined says that there is no archive, until another one tells
+        // it. Storage nodes without replicas may be down for good, so they are not awaited.
+        let members = state.members.members.stored();
+        let is_spare = |node: &NodeName| {
+            members.is_some_and(|members| {
+                members.archiving_role() == Role::Storage && members.replicas_of(node).is_empty()
+            })
+        };
+        let has_answered = |node: &NodeName| state.holds.0.contains_key(node) || is_spare(node);
+        if !state.holds.0.is_empty() && self.archivers(&state).iter().all(has_answered) {
+            Timestamp::MAX
+        } else {
+            Timestamp::ZERO
         }
     }
 }

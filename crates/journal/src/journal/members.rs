@@ -79,6 +79,7 @@ impl JournalState {
             self.holds
                 .forget(|node| stored.state(node) == Some(MemberState::Removed));
         }
+        self.slots.version = Some(map.cluster_version);
         self.members = KnownMembers {
             record: Some(record),
             map_version: map.version,

@@ -166,6 +166,7 @@ impl Journal {
         let silences = state.checkpoints.silences(Instant::now());
         let silences =
             silences.map(|(node, silence)| (format!("silent_ms_{node}"), silence.as_millis() as u64));
+        let counted = counted.chain(state.slots.figures(self.config.slot_hold_bytes));
         let informed = state.holds.informed();
         let counted = counted.chain(informed.map(|node| (format!("archive_known_to_{node}"), 1)));
         ServiceStatus {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_clock::ManualClock;
 use meridian_journal::files::{Files, MemoryFiles};
-use meridian_journal::{Config, DiskIdentity, StartError, Writer, disk, start};
+use meridian_journal::{Config, DiskIdentity, SqlNodes, StartError, Writer, disk, start_with_sql};
 use meridian_rpc::guard::{Identity, guarded};
 use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::entry::Kind;
@@ -70,6 +70,7 @@ pub fn registered(node: &str, disk: u128) -> MemoryFiles {
 #[derive(Clone, Default)]
 pub struct World {
     pub local: LocalNodes,
+    pub sql: SqlNodes,
 }
 
 pub struct Node {
@@ -98,7 +99,16 @@ impl World {
     ) -> Result<Node, StartError> {
         let shutdown = CancellationToken::new();
         let found = disk::load_from(&*files)?;
-        let started = start(config, self.env(node), found, names(), files, shutdown.clone()).await?;
+        let started = start_with_sql(
+            self.sql.clone(),
+            config,
+            self.env(node),
+            found,
+            names(),
+            files,
+            shutdown.clone(),
+        )
+        .await?;
         let mut routes = RoutesBuilder::default();
         started.service.register(&mut routes);
         let identity = Identity {

@@ -12,9 +12,9 @@ use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::feed_event::Event;
 use meridian_rpc::internal::{
     AppendRequest, CheckpointedRequest, CommittedPosition, Entry, FeedRequest, FeedStart, FetchRequest,
-    HoldRequest, LogBase, ReadRequest, ReadResponse, SlotHoldRequest,
+    HoldRequest, LogBase, MeasureHoldsRequest, ReadRequest, ReadResponse, SlotHoldRequest,
 };
-use meridian_types::{KeyRange, Member, MemberState, Members, RangeMap, Role};
+use meridian_types::{ClusterVersion, KeyRange, Member, MemberState, Members, RangeMap, Role};
 use tonic::Code;
 
 use crate::support::*;
@@ -702,7 +702,11 @@ async fn commits_stay_for_the_archive_until_the_log_reaches_its_limit() {
 
 async fn hold_for_slots(world: &World, snapshot: u64, confirmed: Option<u64>) {
     let mut client = CommitLogClient::new(world.env("s1").network.transport(&"j1".into()));
-    let report = SlotHoldRequest { snapshot, confirmed };
+    let report = SlotHoldRequest {
+        snapshot,
+        confirmed,
+        ..SlotHoldRequest::default()
+    };
     client.hold_for_slots(report).await.unwrap();
 }
 
@@ -741,6 +745,75 @@ async fn commits_stay_for_slots_also_after_a_restart_until_the_log_reaches_its_l
     hold_for_slots(&world, 1, Some(confirmed)).await;
     report_all(&world).await;
     assert!(trimmed(&world).await.last_commit > confirmed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_disk_trims_only_up_to_what_an_sql_node_has_seen() {
+    let with_sql = |version| {
+        let mut world = World::default();
+        world.sql.names = vec!["q1".into()];
+        world.sql.version = Some(version);
+        world
+    };
+    let world = with_sql(ClusterVersion::ELASTIC);
+    let _node = checkpointed(&world, config(), log()).await;
+    assert_untrimmed(&world).await;
+    let snapshot = NOW - AGE + 25;
+    hold_for_slots(&world, snapshot, None).await;
+    assert!(trimmed(&world).await.last_commit <= snapshot);
+
+    // Without slots in the cluster's version, no report comes.
+    let world = with_sql(ClusterVersion::FIRST);
+    let _node = checkpointed(&world, config(), log()).await;
+    assert!(trimmed(&world).await.last_commit > snapshot);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_archiver_that_knows_of_no_archive_does_not_speak_for_the_others() {
+    let world = World::default();
+    let config = Config {
+        archivers: vec!["s1".into(), "s2".into()],
+        ..config()
+    };
+    let _node = checkpointed(&world, config, log()).await;
+    let mut client = CommitLogClient::new(world.env("s1").network.transport(&"j1".into()));
+    for node in ["s2", "s1"] {
+        assert_untrimmed(&world).await;
+        let request = HoldRequest {
+            node: node.to_owned(),
+            ..HoldRequest::default()
+        };
+        client.hold(request).await.unwrap();
+    }
+    trimmed(&world).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slot_beyond_the_limit_does_not_take_one_within_it_along() {
+    let world = World::default();
+    let config = Config {
+        slot_hold_bytes: 60 << 10,
+        ..config()
+    };
+    let _node = checkpointed(&world, config, log_to(200)).await;
+    let [slow, later] = [5, 160].map(|lsn| NOW - AGE + lsn);
+    hold_for_slots(&world, NOW, Some(slow)).await;
+    trimmed(&world).await;
+    assert!((slow..later).contains(&trimmed(&world).await.last_commit));
+
+    let mut client = CommitLogClient::new(world.env("s1").network.transport(&"j1".into()));
+    let needed_from = vec![slow, later, NOW];
+    let holds = client
+        .measure_holds(MeasureHoldsRequest { needed_from })
+        .await
+        .unwrap()
+        .into_inner();
+    assert!(holds.held_bytes[0] >= holds.limit_bytes);
+    assert!(
+        (36 * 500..holds.limit_bytes).contains(&holds.held_bytes[1]),
+        "{holds:?}"
+    );
+    assert_eq!(holds.held_bytes[2], 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -153,6 +153,7 @@ async fn exchange(
                         // A position from another server must not make the slot skip transactions.
                         at.flushed = at.flushed.max(status.flushed.min(at.sent));
                         (shown.status, shown.heard_at) = (Some(status), clock.clock_time());
+                        shown.times = Some(status.positions().map(&replication.time_of));
                     }
                     if feedback.wants_reply && !is_full {
                         io.responses.copy_data(standby::keepalive(at.sent, clock.clock_time(), false))?;

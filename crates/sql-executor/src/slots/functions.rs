@@ -1,20 +1,27 @@
 //! The functions of SQL for slots and positions, and `pg_replication_slots`.
 
 use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::store::LogHold;
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
 use meridian_sql_types::value::Record;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use super::{Listing, NewSlot, PLUGIN, Slot, current_position, require_replication};
+use super::{Listing, NewSlot, PLUGIN, Slot, WalReader, require_slot_user};
 use crate::Run;
 use crate::waiting::{WaitingFunction, declare, void};
+
+/// Until positions are counted, the changes of a transaction lie before its timestamp, and so
+/// perhaps before a confirmed position. Debezium refuses to resume before `restart_lsn`.
+const TIMED_RESTART_MARGIN: u64 = 1_000_000_000;
 
 /// Every commit is durable, so there is only one position.
 const fn position(name: &'static str) -> WaitingFunction {
     WaitingFunction {
         descriptor: declare(name, &[], Oid::PG_LSN),
-        call: |run, _, _| Box::pin(async move { current_position(&*run.session.store).await.map(lsn) }),
+        call: |run, _, _| {
+            Box::pin(async move { Ok(lsn(run.session.locks.slots.current().await?.position())) })
+        },
     }
 }
 
@@ -49,10 +56,6 @@ pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
     },
 ];
 
-fn require_right(env: &Env) -> SqlResult<()> {
-    require_replication(&env.context, &env.context.user, "use replication slots")
-}
-
 fn lsn(position: u64) -> Datum {
     Datum::Opaque(Oid::PG_LSN, position.to_be_bytes().into())
 }
@@ -70,32 +73,33 @@ fn slot_at(name: &str, field: &str, position: u64) -> Datum {
 }
 
 async fn create(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    require_right(env)?;
+    require_slot_user(&env.context)?;
     let is_true = |index: usize| matches!(args.get(index), Some(Datum::Bool(true)));
     if is_true(3) {
         return Err(SqlError::unsupported("two-phase decoding"));
     }
-    let (name, position) = (text(args, 0), current_position(&*run.session.store).await?);
+    let name = text(args, 0);
     let new = NewSlot {
         name,
         plugin: text(args, 1),
         database: env.catalog.database.number,
         is_temporary: is_true(2),
-        position,
     };
-    run.session.locks.slots.create(new, &env.context).await?;
+    let slots = &run.session.locks.slots;
+    let reserved = slots.reserve(new, &env.context).await?;
+    let position = slots.complete(reserved, &env.context).await?;
     Ok(slot_at(name, "lsn", position))
 }
 
 async fn remove(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    require_right(env)?;
+    require_slot_user(&env.context)?;
     let slots = &run.session.locks.slots;
     slots.remove(text(args, 0), false, &env.context).await?;
     Ok(void())
 }
 
 async fn advance(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
-    require_right(env)?;
+    require_slot_user(&env.context)?;
     let wanted = match args.get(1) {
         Some(Datum::Opaque(_, bytes)) => bytes.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)),
         _ => 0,
@@ -107,8 +111,16 @@ async fn advance(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
             .hint("The minimum is its confirmed_flush_lsn."));
     }
-    let position = wanted.min(current_position(&*run.session.store).await?);
-    Ok(slot_at(name, "end_lsn", active.confirm(position).await?))
+    let mut restart = slots.current().await?;
+    let position = wanted.min(restart.position());
+    if position < restart.position() {
+        let mut reader = WalReader::new(&*run.session.store, active.slot.restart);
+        restart = match reader.anchor_before(position).await {
+            Ok(anchor) => anchor,
+            Err(error) => return Err(active.read_failed(error).await),
+        };
+    }
+    Ok(slot_at(name, "end_lsn", active.confirm(position, restart).await?))
 }
 
 impl Run {
@@ -117,17 +129,30 @@ impl Run {
         let Some(listing) = Listing::with_users(&*self.session.store).await? else {
             return Ok(Vec::new());
         };
-        let slots = listing.slots.iter().filter(|slot| listing.exists(slot));
-        Ok(slots.filter_map(|slot| row(&listing, slot)).collect())
+        let slots = Vec::from_iter(listing.slots.iter().filter(|slot| listing.exists(slot)));
+        let needed_from = slots.iter().map(|slot| slot.restart.at).collect();
+        let mut holds = self.session.store.log_holds(needed_from).await.into_iter();
+        let rows = slots.iter().filter_map(|slot| row(&listing, slot, holds.next()));
+        Ok(rows.collect())
     }
 }
 
-fn row(listing: &Listing, slot: &Slot) -> Option<Row> {
+fn row(listing: &Listing, slot: &Slot, hold: Option<LogHold>) -> Option<Row> {
     let (database, user) = (listing.database(slot)?, listing.user(&slot.name));
-    let (restart, status) = match slot.is_lost {
-        true => (Datum::Null, "lost"),
-        false => (lsn(slot.confirmed), "reserved"),
+    let status = match hold {
+        _ if slot.is_lost => "lost",
+        Some(hold) if hold.safe_bytes == 0 => "unreserved",
+        Some(hold) if hold.safe_bytes <= hold.held_bytes => "extended",
+        _ => "reserved",
     };
+    let restart = match slot.restart.counted {
+        _ if slot.is_lost => Datum::Null,
+        Some(position) => lsn(position),
+        None => lsn(slot.restart.at.saturating_sub(TIMED_RESTART_MARGIN)),
+    };
+    let safe_bytes = hold
+        .filter(|_| !slot.is_lost)
+        .and_then(|hold| i64::try_from(hold.safe_bytes).ok());
     Some(vec![
         Datum::text(slot.name.as_str()),
         Datum::text(PLUGIN),
@@ -143,7 +168,7 @@ fn row(listing: &Listing, slot: &Slot) -> Option<Row> {
         restart,
         lsn(slot.confirmed),
         Datum::text(status),
-        Datum::Null,
+        safe_bytes.map_or(Datum::Null, Datum::Int8),
         Datum::Bool(false),
     ])
 }

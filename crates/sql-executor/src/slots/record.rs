@@ -1,13 +1,18 @@
 //! The stored record of a replication slot.
 //!
 //! It has the format (1), the database (4 bytes), the confirmed position, the generation and the
-//! owner (8 each), and whether the slot is lost (1). Numbers are big-endian.
+//! owner (8 each), and whether the slot is lost (1). Format 2 adds the anchor at which it
+//! restarts; in format 1, that is the confirmed position as a timestamp. Numbers are big-endian.
 
 use bytes::{Buf, BufMut, Bytes};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
-const FORMAT: u8 = 1;
+use super::Anchor;
+
+const TIMED_FORMAT: u8 = 1;
+/// Needed only when positions are counted, so from cluster version 9 on.
+const FORMAT: u8 = 2;
 
 /// A replication slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,8 +21,10 @@ pub struct Slot {
     pub name: String,
     /// The number of its database.
     pub database: u32,
-    /// The transactions from this commit timestamp on are still needed. Never decreases.
+    /// The transactions that end after this position are still needed. Never decreases.
     pub confirmed: u64,
+    /// Where reading begins. Its position is at most `confirmed`.
+    pub restart: Anchor,
     /// A random number, which each consumer replaces. It fences the earlier ones.
     pub generation: u64,
     /// The session with which a temporary slot ends.
@@ -28,25 +35,36 @@ pub struct Slot {
 
 impl Slot {
     pub(super) fn encode(&self) -> Bytes {
-        let mut out = vec![FORMAT];
+        let is_timed = self.restart == Anchor::timed(self.confirmed);
+        let mut out = vec![if is_timed { TIMED_FORMAT } else { FORMAT }];
         out.put_u32(self.database);
         for number in [self.confirmed, self.generation, self.owner.unwrap_or(0)] {
             out.put_u64(number);
         }
         out.put_u8(self.is_lost.into());
+        if !is_timed {
+            self.restart.encode(&mut out);
+        }
         out.into()
     }
 
     pub(super) fn decode(name: &str, value: &[u8]) -> SqlResult<Self> {
         let read = |mut value: &[u8]| {
-            value.try_get_u8().ok().filter(|format| *format == FORMAT)?;
+            let format = value.try_get_u8().ok()?;
+            let database = value.try_get_u32().ok()?;
+            let confirmed = value.try_get_u64().ok()?;
             Some(Self {
                 name: name.to_owned(),
-                database: value.try_get_u32().ok()?,
-                confirmed: value.try_get_u64().ok()?,
+                database,
+                confirmed,
                 generation: value.try_get_u64().ok()?,
                 owner: Some(value.try_get_u64().ok()?).filter(|session| *session != 0),
                 is_lost: value.try_get_u8().ok()? != 0,
+                restart: match format {
+                    TIMED_FORMAT => Anchor::timed(confirmed),
+                    FORMAT => Anchor::decode(value)?,
+                    _ => return None,
+                },
             })
         };
         read(value).ok_or_else(|| {
@@ -69,6 +87,7 @@ mod tests {
             name: "s".to_owned(),
             database: 2,
             confirmed: 256,
+            restart: Anchor::timed(256),
             generation: 4,
             owner: Some(5),
             is_lost: true,

@@ -9,7 +9,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult, random};
 use meridian_types::{ClusterVersion, LockEntry};
 
-use super::Slot;
+use super::{Anchor, Slot, head};
 
 /// How often a change is tried under conflicts on the same key.
 const ATTEMPTS: usize = 100;
@@ -24,13 +24,6 @@ pub async fn present(store: &dyn Store) -> SqlResult<(Box<dyn Transaction>, u64)
     txn.get(vec![keys::catalog_version()], false).await?;
     let snapshot = txn.validation().and_then(|validation| validation.snapshot());
     Ok((txn, snapshot.ok_or_else(too_early)?))
-}
-
-/// The position after all acknowledged commits.
-pub async fn current_position(store: &dyn Store) -> SqlResult<u64> {
-    let (txn, snapshot) = present(store).await?;
-    txn.rollback().await;
-    Ok(snapshot + 1)
 }
 
 pub(super) fn too_early() -> SqlError {
@@ -50,7 +43,11 @@ pub async fn system_identifier(store: &dyn Store) -> SqlResult<String> {
 /// Gives the new state for the old one. `None`: it does not exist.
 type Decide<'a, T> = &'a (dyn Fn(Option<T>) -> SqlResult<Option<T>> + Sync);
 
-async fn change_key(store: &dyn Store, key: Bytes, decide: Decide<'_, Bytes>) -> SqlResult<Option<Bytes>> {
+pub(super) async fn change_key(
+    store: &dyn Store,
+    key: Bytes,
+    decide: Decide<'_, Bytes>,
+) -> SqlResult<Option<Bytes>> {
     let mut attempts = 1;
     loop {
         // Dropping it rolls it back.
@@ -82,19 +79,40 @@ pub(super) async fn change(
     decode(change_key(store, keys::slot(name), &on_bytes).await?)
 }
 
+/// Writes the record of a new slot, which `decide` makes from the old one and its first anchor.
+pub(super) async fn insert(
+    store: &dyn Store,
+    name: &str,
+    decide: &(dyn Fn(Option<&Slot>, Anchor) -> SqlResult<Slot> + Sync),
+) -> SqlResult<Slot> {
+    let mut attempts = 1;
+    loop {
+        let txn = store.begin(Begin::default()).await?;
+        let listing = Listing::read(&*txn).await?;
+        let anchor = listing.admit(&*txn).await?;
+        let slot = decide(listing.slots.iter().find(|slot| slot.name == name), anchor)?;
+        txn.put(keys::slot(name), slot.encode()).await?;
+        match txn.commit().await {
+            Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => attempts += 1,
+            result => return result.map(|()| slot),
+        }
+    }
+}
+
 impl Slot {
-    /// Deletes the record, unless it has changed.
+    /// Deletes the record, unless the slot has another consumer or owner by now.
     pub async fn remove(&self, store: &dyn Store) -> SqlResult<()> {
-        let decide = |old: Option<Self>| -> SqlResult<Option<Self>> { Ok(old.filter(|old| old != self)) };
+        let is_other = |old: &Self| (old.generation, old.owner) != (self.generation, self.owner);
+        let decide = |old: Option<Self>| -> SqlResult<Option<Self>> { Ok(old.filter(is_other)) };
         change(store, &self.name, &decide).await.map(drop)
     }
 
     /// Records that transactions are gone, unless the slot has another consumer by now, or has
-    /// advanced beyond this position.
-    pub async fn mark_lost(&self, store: &dyn Store, position: u64) -> SqlResult<()> {
+    /// advanced beyond this timestamp.
+    pub async fn mark_lost(&self, store: &dyn Store, at: u64) -> SqlResult<()> {
         let decide = |mut old: Option<Self>| -> SqlResult<Option<Self>> {
             if let Some(old) = &mut old {
-                old.is_lost |= old.generation == self.generation && old.confirmed <= position;
+                old.is_lost |= old.generation == self.generation && old.restart.at <= at;
             }
             Ok(old)
         };
@@ -108,15 +126,42 @@ pub struct Listing {
     pub snapshot: u64,
     /// All records, also those of slots that have [ended](Self::exists).
     pub slots: Vec<Slot>,
+    pub(super) head: Option<Anchor>,
+    /// Whether all nodes understand positions that count bytes.
+    pub(super) may_count: bool,
     databases: Vec<Database>,
     /// Empty without slots.
     locks: Vec<LockEntry>,
 }
 
 impl Listing {
+    /// Reads the records and the head, without the databases.
+    pub(super) async fn read(txn: &dyn Transaction) -> SqlResult<Self> {
+        let prefix = keys::slot("");
+        let head_key = keys::wal_head();
+        let mut slots = Vec::new();
+        let mut head = None;
+        for (key, value) in read_range(txn, (prefix.clone(), keys::prefix_end(&head_key))).await? {
+            if let Some(name) = key.strip_prefix(&*prefix) {
+                slots.push(Slot::decode(&String::from_utf8_lossy(name), &value)?);
+            } else if key == head_key {
+                head = Some(head::decode(&value)?);
+            }
+        }
+        let validation = txn.validation().ok_or_else(too_early)?;
+        Ok(Self {
+            snapshot: validation.snapshot().ok_or_else(too_early)?,
+            slots,
+            head,
+            may_count: validation.cluster_version() >= ClusterVersion::V9,
+            databases: Vec::new(),
+            locks: Vec::new(),
+        })
+    }
+
     /// Reads the records. `None`: the cluster version has no slots.
     pub async fn records(store: &dyn Store) -> SqlResult<Option<Self>> {
-        let (txn, snapshot) = match present(store).await {
+        let (txn, _) = match present(store).await {
             Err(error) if error.code == state::FEATURE_NOT_SUPPORTED => return Ok(None),
             present => present?,
         };
@@ -124,22 +169,15 @@ impl Listing {
         if version < Some(ClusterVersion::ELASTIC) {
             return Ok(None);
         }
-        let (prefix, mut slots, mut databases) = (keys::slot(""), Vec::new(), Vec::new());
-        for (key, value) in read_range(&*txn, (prefix.clone(), keys::prefix_end(&prefix))).await? {
-            let name = String::from_utf8_lossy(key.get(prefix.len()..).unwrap_or_default());
-            slots.push(Slot::decode(&name, &value)?);
-        }
-        if !slots.is_empty() {
-            databases = Database::load_all(&*txn).await?;
-            databases.extend(Database::named(&*txn, FIRST, false).await?);
+        let mut listing = Self::read(&*txn).await?;
+        if !listing.slots.is_empty() {
+            listing.databases = Database::load_all(&*txn).await?;
+            listing
+                .databases
+                .extend(Database::named(&*txn, FIRST, false).await?);
         }
         txn.rollback().await;
-        Ok(Some(Self {
-            snapshot,
-            slots,
-            databases,
-            locks: Vec::new(),
-        }))
+        Ok(Some(listing))
     }
 
     /// The same, with the sessions that use them.
@@ -171,13 +209,8 @@ impl Listing {
         self.database(slot).is_some() && (slot.owner.is_none() || slot.owner == self.user(&slot.name))
     }
 
-    /// The lowest confirmed position of the slots that are not lost, of one database or of all.
-    pub fn oldest(&self, database: Option<u32>) -> Option<u64> {
-        let is_meant = |slot: &&Slot| database.is_none_or(|number| number == slot.database);
-        let slots = self.slots.iter().filter(is_meant);
-        slots
-            .filter(|slot| !slot.is_lost)
-            .map(|slot| slot.confirmed)
-            .min()
+    /// The slots that are not lost.
+    pub fn valid(&self) -> impl Iterator<Item = &Slot> {
+        self.slots.iter().filter(|slot| !slot.is_lost)
     }
 }

@@ -1,5 +1,7 @@
 //! Replication slots whose lock or whose changes are gone.
 
+mod positions;
+
 use std::sync::Arc;
 
 use meridian_client::Builder;
@@ -41,16 +43,18 @@ async fn a_consumer_that_has_lost_its_lock_to_another_confirms_nothing() {
         plugin: PLUGIN,
         database: 0,
         is_temporary: false,
-        position: 10,
     };
-    a.slots.create(new, &Context::default()).await.unwrap();
+    let context = Context::default();
+    let reserved = a.slots.reserve(new, &context).await.unwrap();
+    let anchor = reserved.start;
+    let start = a.slots.complete(reserved, &context).await.unwrap();
     let first = a.slots.acquire("s", 0).await.unwrap();
-    assert_eq!(first.confirm(20).await.unwrap(), 20);
+    assert_eq!(first.confirm(start + 20, anchor).await.unwrap(), start + 20);
 
     cluster.forget_locks();
     let second = b.slots.acquire("s", 0).await.unwrap();
-    assert_eq!(first.confirm(30).await.unwrap_err().code, "55006");
-    assert_eq!(second.confirm(15).await.unwrap(), 20);
+    assert_eq!(first.confirm(start + 30, anchor).await.unwrap_err().code, "55006");
+    assert_eq!(second.confirm(start + 15, anchor).await.unwrap(), start + 20);
 }
 
 #[tokio::test]

@@ -16,6 +16,7 @@
 //! PREFIX 'd' 0xfffffffd 0 name            a replication slot
 //! PREFIX 'd' 0xfffffffd 1 name            never written: locked while that slot is active
 //! PREFIX 'd' 0xfffffffd 2                 the identifier that replication connections are told
+//! PREFIX 'd' 0xfffffffd 3                 a recent timestamp with its LSN
 //! PREFIX 'd' 0xfffffffe name 0 process    how many sessions a role has there, under a connection limit
 //! PREFIX 'd' 0xffffffff name              the settings of a role; without a name, those of all roles
 //! PREFIX 'n'                              the next number for an object
@@ -64,8 +65,9 @@ use bytes::{BufMut, Bytes};
 use meridian_sql_types::Oid;
 
 pub use replication::{
-    slot, slot_lock, subscription, subscription_copies, subscription_copy, subscription_position,
-    subscription_positions, subscription_status, subscriptions, system_identifier,
+    outbox_database, slot, slot_lock, subscription, subscription_copies, subscription_copy,
+    subscription_position, subscription_positions, subscription_status, subscriptions, system_identifier,
+    wal, wal_head,
 };
 
 /// The number of an advisory lock. Locks with one number differ from those with two.

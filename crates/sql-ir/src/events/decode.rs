@@ -8,8 +8,11 @@ use bytes::{Buf, Bytes, BytesMut};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::{CASCADE, FORMAT, HAS_USER_TYPE, IS_KEY, RESTART_IDENTITY, flag};
+use super::{CASCADE, FORMAT, HAS_USER_TYPE, IS_KEY, PART_BYTES, RESTART_IDENTITY, flag};
 use crate::catalog::{Event, keys};
+
+/// The format, the number of the staged parts, and their count.
+const HEADER_BYTES: u64 = 9;
 
 /// A table as it was when its rows were changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,6 +116,14 @@ pub struct Decoder {
     buffer: BytesMut,
     /// The table of the next rows, and the flags of the commands that are wanted for it.
     current: Option<(Arc<Relation>, u8)>,
+    /// Where the record that was read last lies among the transaction's events.
+    record: Range<u64>,
+}
+
+/// The size of the events of a transaction with this value in the outbox, with its staged parts.
+pub fn size_bytes(value: &[u8]) -> u64 {
+    let parts = value.get(5..).and_then(|mut rest| rest.try_get_u32().ok());
+    u64::from(parts.unwrap_or(0)) * PART_BYTES as u64 + value.len() as u64
 }
 
 fn damaged() -> SqlError {
@@ -183,7 +194,14 @@ impl Decoder {
             last: Some(value),
             buffer: BytesMut::new(),
             current: None,
+            record: 0..HEADER_BYTES,
         })
+    }
+
+    /// Where the last change begins, whatever the publications. Offsets are at least five bytes
+    /// from each other, from 0 and from [`size_bytes`].
+    pub fn offset(&self) -> u64 {
+        self.record.start
     }
 
     /// The next change, or what it needs first. [`Step::Read`] is repeated until [`Self::feed`].
@@ -226,6 +244,7 @@ impl Decoder {
             return None;
         }
         self.buffer.advance(4);
+        self.record = self.record.end..self.record.end + 4 + length as u64;
         Some(self.buffer.split_to(length).freeze())
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::events::outbox_value;
+use meridian_sql_ir::events::{PART_BYTES, outbox_value};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::random::identifier;
 
@@ -12,9 +12,6 @@ use crate::block::Version;
 use crate::layer::Stager;
 use crate::overlay::Writes;
 use crate::workspace::{LAST, Size};
-
-/// The commit itself takes at most so many bytes of events, and so does each staged part.
-const PART_BYTES: usize = 512 << 10;
 
 /// What events add to a commit: their key, and the two marks of their staged parts.
 pub(crate) const OUTBOX: Size = Size {

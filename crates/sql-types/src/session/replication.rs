@@ -1,6 +1,6 @@
 //! What a session answers to the commands of a replication connection.
 //!
-//! Positions are LSNs: a transaction has its commit timestamp, and ends one later.
+//! Positions are LSNs.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -23,7 +23,8 @@ pub enum Reply {
 /// A step of a replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wal {
-    /// With this step, all transactions that committed before this position have been given.
+    /// With this step, all transactions that committed before this position have been given. 0 for
+    /// a message that only describes a relation or a type.
     pub position: u64,
     /// A message of the output plugin. `None`: only the position has advanced.
     pub data: Option<Bytes>,
@@ -37,6 +38,8 @@ pub struct Replication {
     pub steps: BoxStream<'static, SqlResult<Wal>>,
     /// Stores that the consumer no longer needs the transactions before a position.
     pub confirm: Confirm,
+    /// The last timestamp at which a position that was sent is known to have been the current one.
+    pub time_of: Box<dyn Fn(u64) -> u64 + Send + Sync>,
 }
 
 /// See [`Replication::confirm`].
@@ -55,6 +58,9 @@ pub struct WalSender {
     pub status: Option<StandbyStatus>,
     /// When that arrived: microseconds since 2000-01-01 UTC.
     pub heard_at: i64,
+    /// [`Replication::time_of`] for its [positions](StandbyStatus::positions). `None` from nodes up
+    /// to 0.1.15, whose positions are timestamps.
+    pub times: Option<[u64; 3]>,
 }
 
 /// A consumer's standby status update. A position is 0 if it does not say.
@@ -69,4 +75,11 @@ pub struct StandbyStatus {
     pub applied: u64,
     /// Its time: microseconds since 2000-01-01 UTC.
     pub sent_at: i64,
+}
+
+impl StandbyStatus {
+    /// What it has written, flushed and applied.
+    pub fn positions(&self) -> [u64; 3] {
+        [self.written, self.flushed, self.applied]
+    }
 }

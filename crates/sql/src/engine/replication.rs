@@ -1,7 +1,6 @@
 //! Replication connections, through which subscribers get the changes of published tables.
 //!
-//! A transaction's LSN is its commit timestamp, and its end LSN is one more. So a position means
-//! the same on every node, and a snapshot at `t` is followed by the position `t + 1`.
+//! Positions come from [`slots::WalReader`], and mean the same on every node.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -9,35 +8,38 @@
 //! | `options` | the options of `pgoutput` |
 //! | `sender` | reads the row events of committed transactions |
 //! | `pgoutput` | encodes them |
+//! | `polling` | the functions of SQL that return the same messages |
 //! | `upkeep` | deletes ended slots, finds lost ones, and says what the others need |
 
 mod command;
 mod options;
 mod pgoutput;
+mod polling;
 mod sender;
 mod upkeep;
 
 use std::sync::Arc;
 
-use futures::FutureExt;
 use meridian_sql_executor::ExportedSnapshot;
 use meridian_sql_executor::slots::{self, NewSlot, PLUGIN, require_walsender};
 use meridian_sql_ir::store::{Locker, Transaction};
 use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{Replication, Reply, ResultColumn, TransactionStatus};
+use meridian_sql_types::session::{Reply, ResultColumn, TransactionStatus};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, random};
 use meridian_types::{LockRequest, LockWait, LockerId};
 
 pub(super) use self::command::is_command;
 use self::command::{Command, Snapshot};
+use self::options::Output;
+pub(crate) use self::polling::slot_functions;
 use self::sender::Sender;
 pub use self::upkeep::SlotHold;
 use super::client::EngineSession;
 
 /// Keeps a snapshot that CREATE_REPLICATION_SLOT has exported, and the proof of that.
 pub(super) struct Export {
-    _pin: Box<dyn Transaction>,
+    _pin: Arc<dyn Transaction>,
     _proof: Arc<dyn Locker>,
 }
 
@@ -95,8 +97,7 @@ impl EngineSession {
                 Ok(Reply::Done("DROP_REPLICATION_SLOT"))
             }
             Command::Start { name, from, options } => {
-                let publications = options::publications(&options)?;
-                self.start_replication(&name, from, publications).await
+                self.start_replication(&name, from, Output::of(&options)?).await
             }
         }
     }
@@ -104,7 +105,7 @@ impl EngineSession {
     async fn identify_system(&mut self) -> SqlResult<Reply> {
         let store = self.engine.store.clone();
         let system = slots::system_identifier(&*store).await?;
-        let position = slots::current_position(&*store).await?;
+        let position = self.locks.clone().slots.current().await?.position();
         let fields = [
             ("systemid", Oid::TEXT, Datum::text(system)),
             ("timeline", Oid::INT4, Datum::Int4(1)),
@@ -144,7 +145,14 @@ impl EngineSession {
             self.locks.clone(),
             self.context.clone(),
         );
-        let (txn, at) = slots::present(&*store).await?;
+        let new = NewSlot {
+            name,
+            plugin,
+            database: self.engine.known_catalog().database.number,
+            is_temporary,
+        };
+        let reserved = locks.slots.reserve(new, &context).await?;
+        let at = reserved.start.at - 1;
         let (mut exported, mut export) = (Datum::Null, None);
         match snapshot {
             Snapshot::Nothing => {}
@@ -167,35 +175,23 @@ impl EngineSession {
                 locker.lock(request).await?;
                 exported = Datum::text(identifier);
                 export = Some(Export {
-                    _pin: txn,
+                    _pin: reserved.pin.clone(),
                     _proof: locker,
                 });
             }
         }
-        let new = NewSlot {
-            name,
-            plugin,
-            database: self.engine.known_catalog().database.number,
-            is_temporary,
-            position: at + 1,
-        };
-        locks.slots.create(new, &context).await?;
+        let position = locks.slots.complete(reserved, &context).await?;
         self.export = export;
         let fields = [
             ("slot_name", Oid::TEXT, Datum::text(name)),
-            ("consistent_point", Oid::TEXT, lsn_text(at + 1)),
+            ("consistent_point", Oid::TEXT, lsn_text(position)),
             ("snapshot_name", Oid::TEXT, exported),
             ("output_plugin", Oid::TEXT, Datum::text(PLUGIN)),
         ];
         Ok(one_row("CREATE_REPLICATION_SLOT", fields))
     }
 
-    async fn start_replication(
-        &mut self,
-        name: &str,
-        from: u64,
-        publications: Vec<String>,
-    ) -> SqlResult<Reply> {
+    async fn start_replication(&mut self, name: &str, from: u64, output: Output) -> SqlResult<Reply> {
         if self.status != TransactionStatus::Idle {
             let what = "START_REPLICATION cannot run inside a transaction block";
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
@@ -204,28 +200,8 @@ impl EngineSession {
         let (txn, _) = slots::present(&*engine.store).await?;
         let catalog = engine.load_catalog(&*txn, &engine.known_catalog()).await?;
         txn.rollback().await;
-        let active = Arc::new(locks.slots.acquire(name, catalog.database.number).await?);
-        if let Some(name) = publications
-            .iter()
-            .find(|name| catalog.publication(name).is_none())
-        {
-            let what = format!("publication \"{name}\" does not exist");
-            return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
-        }
-        let sender = Sender::new(
-            engine.store.clone(),
-            context,
-            active.slot.clone(),
-            from,
-            publications,
-        );
-        Ok(Reply::Stream(Replication {
-            confirmed: active.slot.confirmed,
-            steps: sender.into_stream(),
-            confirm: Box::new(move |position| {
-                let active = active.clone();
-                async move { active.confirm(position).await.map(drop) }.boxed()
-            }),
-        }))
+        let active = locks.slots.acquire(name, catalog.database.number).await?;
+        let sender = Sender::new(engine.store.clone(), context, catalog, active, from, output)?;
+        Ok(Reply::Stream(sender.into_replication()))
     }
 }

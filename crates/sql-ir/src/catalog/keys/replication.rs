@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes};
 
 use meridian_sql_types::Oid;
 
-use super::{prefix_end, within_database};
+use super::{PREFIX, is_outbox, outbox, prefix_end, within_database};
 
 fn replication(kind: u8, name: &str) -> Bytes {
     let mut key = within_database(u32::MAX - 2);
@@ -26,6 +26,30 @@ pub fn slot_lock(name: &str) -> Bytes {
 /// The identifier of the cluster in IDENTIFY_SYSTEM.
 pub fn system_identifier() -> Bytes {
     replication(2, "")
+}
+
+/// A recent timestamp with its LSN, from which later LSNs are counted.
+pub fn wal_head() -> Bytes {
+    replication(3, "")
+}
+
+/// The range of the whole store that has [`wal_head`] and the outboxes of all databases.
+pub fn wal() -> (Bytes, Bytes) {
+    (within_database(1).into(), prefix_end(&outbox()))
+}
+
+/// The number of the database whose outbox has this key of the whole store.
+pub fn outbox_database(key: &[u8]) -> Option<u32> {
+    if is_outbox(key) {
+        return Some(0);
+    }
+    let (number, rest) = key
+        .strip_prefix(PREFIX)?
+        .strip_prefix(b"d")?
+        .split_first_chunk()?;
+    let number = u32::from_be_bytes(*number);
+    // The names of roles follow the two highest numbers.
+    (number < u32::MAX - 1 && rest.starts_with(&outbox()[PREFIX.len()..])).then_some(number)
 }
 
 fn of_subscriptions(kind: u8, numbers: &[u32]) -> Vec<u8> {

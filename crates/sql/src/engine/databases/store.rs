@@ -11,8 +11,8 @@ use futures::stream::BoxStream;
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::store::{
-    Begin, CommitOptions, Committed, Hop, KeyValue, Locker, Outcome, Pages, ProgramPage, ProgramPages,
-    ProgramScan, Scan, Store, Transaction, Validation,
+    Begin, CommitOptions, Committed, Hop, KeyValue, Locker, LogHold, Outcome, Pages, ProgramPage,
+    ProgramPages, ProgramScan, Scan, Store, Transaction, Validation,
 };
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, Key, KeyRange, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
@@ -48,9 +48,12 @@ impl Store for DatabaseStore {
         self.inner.locks()
     }
 
-    fn changes(&self, (start, end): (Bytes, Bytes), after: u64) -> BoxStream<'static, SqlResult<Committed>> {
-        let range = keys::outer_range(self.database.number, &start, &end);
-        self.inner.changes(range, after)
+    fn log_holds(&self, needed_from: Vec<u64>) -> BoxFuture<'_, Vec<LogHold>> {
+        self.inner.log_holds(needed_from)
+    }
+
+    fn changes(&self, after: u64, progress: Duration) -> BoxStream<'static, SqlResult<Committed>> {
+        self.inner.changes(after, progress)
     }
 
     fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{Answers, Monitor, Question, ask};
 use crate::system::declare::{NULL, relation};
 
-/// The microseconds from 1970, where positions begin, to 2000.
+/// The microseconds from 1970, where timestamps begin, to 2000.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 
 /// Asks a node for its replication connections.
@@ -75,9 +75,9 @@ pub(crate) static RELATIONS: &[Relation] = &[relation! {
     write_lsn: pg_lsn = lsn(status(sender).written),
     flush_lsn: pg_lsn = lsn(status(sender).flushed),
     replay_lsn: pg_lsn = lsn(status(sender).applied),
-    write_lag: interval = lag(sender, status(sender).written),
-    flush_lag: interval = lag(sender, status(sender).flushed),
-    replay_lag: interval = lag(sender, status(sender).applied),
+    write_lag: interval = lags(sender)[0],
+    flush_lag: interval = lags(sender)[1],
+    replay_lag: interval = lags(sender)[2],
     sync_priority: int4 = sender.map(|_| 0_i32),
     sync_state: text = sender.map(|_| "async"),
     reply_time: timestamptz = sender.and_then(|it| it.status).map(|it| Datum::TimestampTz(it.sent_at)),
@@ -108,13 +108,18 @@ fn lsn(position: u64) -> Option<Datum> {
     (position > 0).then(|| Datum::Opaque(Oid::PG_LSN, position.to_be_bytes().into()))
 }
 
-/// How old a position was when the consumer reported it. A position is a time, in nanoseconds.
-fn lag(sender: Option<&WalSender>, position: u64) -> Option<Interval> {
-    let at = i64::try_from(position / 1_000).ok().filter(|_| position > 0)? - EPOCH_MICROS;
-    Some(Interval {
-        months: 0,
-        days: 0,
-        micros: sender?.heard_at.saturating_sub(at).max(0),
+/// For how long each position had been outdated when the consumer reported it.
+fn lags(sender: Option<&WalSender>) -> [Option<Interval>; 3] {
+    let positions = status(sender).positions();
+    std::array::from_fn(|index| {
+        let sender = sender.filter(|_| positions[index] > 0)?;
+        let nanos = sender.times.unwrap_or(positions)[index];
+        let at = (nanos / 1_000).cast_signed() - EPOCH_MICROS;
+        Some(Interval {
+            months: 0,
+            days: 0,
+            micros: sender.heard_at.saturating_sub(at).max(0),
+        })
     })
 }
 
@@ -124,13 +129,18 @@ mod tests {
 
     #[test]
     fn the_lag_is_the_age_of_the_reported_position() {
-        let sender = WalSender {
+        let mut sender = WalSender {
             heard_at: 5_000_000,
+            status: Some(StandbyStatus {
+                written: u64::MAX,
+                flushed: 946_684_803_000_000_000,
+                ..StandbyStatus::default()
+            }),
             ..WalSender::default()
         };
-        let micros = |position| lag(Some(&sender), position).map(|lag| lag.micros);
-        assert_eq!(micros(946_684_803_000_000_000), Some(2_000_000));
-        assert_eq!(micros(u64::MAX), Some(0));
-        assert_eq!(micros(0), None);
+        let micros = |sender: WalSender| lags(Some(&sender)).map(|lag| lag.map(|lag| lag.micros));
+        assert_eq!(micros(sender), [Some(0), Some(2_000_000), None]);
+        sender.times = Some([946_684_804_000_000_000; 3]);
+        assert_eq!(micros(sender), [Some(1_000_000), Some(1_000_000), None]);
     }
 }

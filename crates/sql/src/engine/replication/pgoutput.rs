@@ -1,16 +1,18 @@
 //! Encodes row events as the messages of `pgoutput`, version 1. No I/O.
 //!
-//! Transactions with the same commit timestamp become one: they share an LSN, so a consumer could
-//! not confirm one without the other.
+//! BEGIN, each change and COMMIT have ascending positions of their own: Debezium resumes after the
+//! last message that has its stored position. As in PostgreSQL, descriptions have none.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::BufMut;
-use meridian_sql_ir::events::{Change, Relation, Value};
+use bytes::{Buf, BufMut};
+use meridian_sql_executor::slots::Commit;
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::events::{Attribute, Change, Relation, Value};
 use meridian_sql_types::charset::{Charset, utf8};
 use meridian_sql_types::session::Wal;
-use meridian_sql_types::{Oid, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlResult, Type};
 
 /// The microseconds from 1970 to 2000.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
@@ -21,8 +23,10 @@ const MAX_DESCRIBED: usize = 10_000;
 
 pub(super) struct Encoder {
     charset: Charset,
-    /// The commit timestamp of the transaction that has begun.
-    open: Option<u64>,
+    /// For the option `binary`: what it takes to read the recorded texts.
+    binary: Option<(Arc<Catalog>, Context)>,
+    /// Whether a transaction has begun.
+    is_open: bool,
     /// The relations as the consumer knows them.
     described: BTreeMap<Oid, Arc<Relation>>,
     steps: VecDeque<Wal>,
@@ -32,11 +36,20 @@ fn micros(commit: u64) -> i64 {
     (commit / 1_000).cast_signed() - EPOCH_MICROS
 }
 
+/// The commit LSN and the transaction id, if the message is a BEGIN.
+pub(super) fn read_begin(message: &[u8]) -> Option<(u64, u32)> {
+    let mut body = message.strip_prefix(b"B")?;
+    let last = body.try_get_u64().ok()?;
+    Some((last, body.get(8..)?.try_get_u32().ok()?))
+}
+
 impl Encoder {
-    pub(super) fn new(charset: Charset) -> Self {
+    /// `binary`: send values in the binary form of the types in this catalog.
+    pub(super) fn new(charset: Charset, binary: Option<Arc<Catalog>>) -> Self {
         Self {
             charset,
-            open: None,
+            binary: binary.map(|catalog| (catalog, Context::default())),
+            is_open: false,
             described: BTreeMap::new(),
             steps: VecDeque::new(),
         }
@@ -47,21 +60,14 @@ impl Encoder {
         self.steps.pop_front()
     }
 
-    /// All changes up to this commit timestamp have been added.
-    pub(super) fn progress(&mut self, through: u64) {
-        if self.open.is_some_and(|commit| commit <= through) {
-            self.end();
-        }
-        self.steps.push_back(Wal {
-            position: through + 1,
-            data: None,
-        });
+    /// All commits up to this position have ended.
+    pub(super) fn progress(&mut self, position: u64) {
+        self.steps.push_back(Wal { position, data: None });
     }
 
-    /// Adds the next change. Commit timestamps do not decrease.
-    pub(super) fn change(&mut self, commit: u64, change: &Change) -> SqlResult<()> {
-        if self.open != Some(commit) {
-            self.end();
+    /// Adds the next change of a commit.
+    pub(super) fn change(&mut self, commit: &Commit, position: u64, change: &Change) -> SqlResult<()> {
+        if !self.is_open {
             self.begin(commit);
         }
         let (kind, relation, old, new) = match change {
@@ -74,21 +80,21 @@ impl Encoder {
                 restart_identity,
             } => {
                 let flags = u8::from(*cascade) + 2 * u8::from(*restart_identity);
-                return self.truncate(commit, relations, flags);
+                return self.truncate(position, relations, flags);
             }
         };
-        self.describe(commit, relation)?;
+        self.describe(relation)?;
         let mut out = vec![kind];
         out.put_u32(relation.oid.0);
         if let Some(old) = old {
             out.put_u8(if relation.identity == b'f' { b'O' } else { b'K' });
-            self.put_tuple(&mut out, old)?;
+            self.put_tuple(&mut out, relation, old)?;
         }
         if let Some(new) = new {
             out.put_u8(b'N');
-            self.put_tuple(&mut out, new)?;
+            self.put_tuple(&mut out, relation, new)?;
         }
-        self.push(commit, out);
+        self.push(position, out);
         Ok(())
     }
 
@@ -97,39 +103,43 @@ impl Encoder {
         self.steps.push_back(Wal { position, data });
     }
 
-    fn begin(&mut self, commit: u64) {
+    fn begin(&mut self, commit: &Commit) {
         let mut out = vec![b'B'];
-        out.put_u64(commit);
-        out.put_i64(micros(commit));
+        out.put_u64(commit.end - 1);
+        out.put_i64(micros(commit.timestamp));
         // There are no transaction ids, and consumers only show this one.
-        out.put_u32(((commit / 1_000) as u32).max(FIRST_XID));
-        self.push(commit, out);
-        self.open = Some(commit);
+        out.put_u32(((commit.timestamp / 1_000) as u32).max(FIRST_XID));
+        // The previous COMMIT may have the position `start`.
+        self.push(commit.start + 1, out);
+        self.is_open = true;
     }
 
-    fn end(&mut self) {
-        let Some(commit) = self.open.take() else { return };
-        let mut out = vec![b'C', 0];
-        out.put_u64(commit);
-        out.put_u64(commit + 1);
-        out.put_i64(micros(commit));
-        self.push(commit + 1, out);
+    /// The commit has no further change.
+    pub(super) fn end(&mut self, commit: &Commit) {
+        if std::mem::take(&mut self.is_open) {
+            let mut out = vec![b'C', 0];
+            out.put_u64(commit.end - 1);
+            out.put_u64(commit.end);
+            out.put_i64(micros(commit.timestamp));
+            self.push(commit.end, out);
+        }
+        self.progress(commit.end);
     }
 
-    fn truncate(&mut self, commit: u64, relations: &[Arc<Relation>], flags: u8) -> SqlResult<()> {
+    fn truncate(&mut self, position: u64, relations: &[Arc<Relation>], flags: u8) -> SqlResult<()> {
         let mut out = vec![b'T'];
         out.put_u32(relations.len() as u32);
         out.put_u8(flags);
         for relation in relations {
-            self.describe(commit, relation)?;
+            self.describe(relation)?;
             out.put_u32(relation.oid.0);
         }
-        self.push(commit, out);
+        self.push(position, out);
         Ok(())
     }
 
     /// Sends a relation and its user-defined types, unless the consumer knows them.
-    fn describe(&mut self, commit: u64, relation: &Arc<Relation>) -> SqlResult<()> {
+    fn describe(&mut self, relation: &Arc<Relation>) -> SqlResult<()> {
         let known = self.described.get(&relation.oid);
         if known.is_some_and(|known| Arc::ptr_eq(known, relation)) {
             return Ok(());
@@ -152,10 +162,10 @@ impl Encoder {
             if let Some((schema, name)) = &column.user_type {
                 let mut ty = vec![b'Y'];
                 self.put_object(&mut ty, column.ty, schema, name)?;
-                self.push(commit, ty);
+                self.push(0, ty);
             }
         }
-        self.push(commit, out);
+        self.push(0, out);
         Ok(())
     }
 
@@ -171,17 +181,38 @@ impl Encoder {
         Ok(())
     }
 
-    fn put_tuple(&self, out: &mut Vec<u8>, values: &[Value]) -> SqlResult<()> {
+    /// `None`: the value is sent as text. The protocol allows that for each value, and it is needed
+    /// if its type has no binary form, or has changed.
+    fn binary_form(&self, text: &str, column: &Attribute) -> Option<Vec<u8>> {
+        let (catalog, context) = self.binary.as_ref()?;
+        let ty = catalog.base_type(Type {
+            oid: column.ty,
+            modifier: column.modifier,
+        });
+        if ty.oid.element().unwrap_or(ty.oid) == Oid::ACLITEM {
+            return None;
+        }
+        let value = catalog.read_text(text, ty, context).ok()?;
+        let mut out = Vec::new();
+        self.charset.write_binary(&value, ty, context, &mut out).ok()?;
+        Some(out)
+    }
+
+    fn put_tuple(&self, out: &mut Vec<u8>, relation: &Relation, values: &[Value]) -> SqlResult<()> {
         out.put_u16(values.len() as u16);
-        for value in values {
+        for (value, column) in values.iter().zip(&relation.columns) {
             match value {
                 Value::Null => out.put_u8(b'n'),
                 Value::Unchanged => out.put_u8(b'u'),
                 Value::Text(text) => {
-                    let text = self.charset.encode(utf8(text)?)?;
-                    out.put_u8(b't');
-                    out.put_u32(text.len() as u32);
-                    out.put_slice(&text);
+                    let text = utf8(text)?;
+                    let (kind, bytes) = match self.binary_form(text, column) {
+                        Some(bytes) => (b'b', bytes.into()),
+                        None => (b't', self.charset.encode(text)?),
+                    };
+                    out.put_u8(kind);
+                    out.put_u32(bytes.len() as u32);
+                    out.put_slice(&bytes);
                 }
             }
         }
@@ -191,8 +222,6 @@ impl Encoder {
 
 #[cfg(test)]
 mod tests {
-    use meridian_sql_ir::events::Attribute;
-
     use super::*;
 
     fn insert(column: &str) -> Change {
@@ -213,30 +242,39 @@ mod tests {
         Change::Insert { relation, new }
     }
 
+    fn commit(start: u64) -> Commit {
+        Commit {
+            timestamp: 5,
+            start,
+            end: start + 30,
+            events: VecDeque::new(),
+        }
+    }
+
     fn steps(encoder: &mut Encoder) -> Vec<Wal> {
         std::iter::from_fn(|| encoder.pop()).collect()
     }
 
     #[test]
-    fn transactions_with_one_timestamp_become_one_and_end_before_the_position_passes_them() {
-        let mut encoder = Encoder::new(Charset::UTF8);
-        for (commit, column) in [(5, "a"), (5, "a"), (8, "b")] {
-            encoder.change(commit, &insert(column)).unwrap();
+    fn changed_relations_are_described_again_and_commits_without_changes_only_advance() {
+        let mut encoder = Encoder::new(Charset::UTF8, None);
+        for (position, column) in [(10, "a"), (15, "a"), (20, "b")] {
+            encoder.change(&commit(0), position, &insert(column)).unwrap();
         }
-        encoder.progress(7);
-        encoder.progress(9);
+        encoder.end(&commit(0));
+        encoder.end(&commit(30));
         let shown = |step: &Wal| {
             let kind = step.data.as_ref().map_or('-', |data| char::from(data[0]));
             format!("{kind}@{}", step.position)
         };
         let shown: Vec<String> = steps(&mut encoder).iter().map(shown).collect();
-        assert_eq!(shown.join(" "), "B@5 R@5 I@5 I@5 C@6 B@8 R@8 I@8 -@8 C@9 -@10");
+        assert_eq!(shown.join(" "), "B@1 R@0 I@10 I@15 R@0 I@20 C@30 -@30 -@60");
     }
 
     #[test]
     fn messages_have_the_bytes_of_postgresql_in_the_encoding_of_the_client() {
-        let mut encoder = Encoder::new(Charset::named("LATIN1").unwrap());
-        encoder.change(5, &insert("a")).unwrap();
+        let mut encoder = Encoder::new(Charset::named("LATIN1").unwrap(), None);
+        encoder.change(&commit(0), 10, &insert("a")).unwrap();
         let messages: Vec<_> = steps(&mut encoder)
             .into_iter()
             .filter_map(|step| step.data)

@@ -1,36 +1,50 @@
 //! Reads the row events of committed transactions for a slot. It holds one part of a transaction at
 //! a time, however large that is.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use futures::StreamExt;
-use futures::stream::{BoxStream, try_unfold};
-use meridian_sql_executor::slots::{Slot, lost, may_replicate, present};
-use meridian_sql_ir::catalog::keys;
+use futures::future::BoxFuture;
+use futures::stream::try_unfold;
+use futures::{FutureExt, StreamExt};
+use meridian_sql_executor::slots::{ActiveSlot, Commit, Trail, WalReader, may_replicate, present};
+use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::events::{Decoder, Step};
-use meridian_sql_ir::store::{Committed, Store};
+use meridian_sql_ir::store::Store;
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::Wal;
+use meridian_sql_types::session::{Replication, Wal};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
+use super::options::Output;
 use super::pgoutput::Encoder;
+use crate::engine::lock;
 
-/// The events that a slot has not confirmed.
-pub(super) fn unconfirmed(store: &dyn Store, slot: &Slot) -> BoxStream<'static, SqlResult<Committed>> {
-    let prefix = keys::outbox();
-    let end = keys::prefix_end(&prefix);
-    store.changes((prefix, end), slot.confirmed.saturating_sub(1))
+/// A slot, and the anchors to which it may advance.
+pub(super) struct Progress {
+    active: ActiveSlot,
+    trail: Mutex<Trail>,
+}
+
+impl Progress {
+    /// Stores a position that was sent, and is not before the confirmed one.
+    pub(super) fn confirm(self: Arc<Self>, position: u64) -> BoxFuture<'static, SqlResult<()>> {
+        let restart = lock(&self.trail).confirm(position);
+        async move { self.active.confirm(position, restart).await.map(drop) }.boxed()
+    }
 }
 
 pub(super) struct Sender {
     store: Arc<dyn Store>,
     context: Arc<Context>,
-    slot: Slot,
-    /// The consumer has the transactions before this position.
+    pub(super) progress: Arc<Progress>,
+    /// The position at which the consumer resumes.
     from: u64,
+    /// No commit before the one that is being read ends after this position.
+    passed: u64,
     publications: Vec<String>,
-    feed: BoxStream<'static, SqlResult<Committed>>,
-    /// The transaction that is being read, with its commit timestamp.
+    reader: WalReader,
+    /// The commit that is being read, with the events that are left.
+    commit: Option<Commit>,
+    /// The events that are being read, and where they start.
     decoding: Option<(u64, Decoder)>,
     encoder: Encoder,
 }
@@ -39,39 +53,89 @@ impl Sender {
     pub(super) fn new(
         store: Arc<dyn Store>,
         context: Arc<Context>,
-        slot: Slot,
+        catalog: Arc<Catalog>,
+        active: ActiveSlot,
         from: u64,
-        publications: Vec<String>,
-    ) -> Self {
-        Self {
-            // Not from `from`: after a restore, that would hide that the slot is lost.
-            feed: unconfirmed(&*store, &slot),
-            encoder: Encoder::new(context.client_encoding),
+        output: Output,
+    ) -> SqlResult<Self> {
+        let publications = output.publications;
+        if let Some(name) = publications
+            .iter()
+            .find(|name| catalog.publication(name).is_none())
+        {
+            let what = format!("publication \"{name}\" does not exist");
+            return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
+        }
+        let restart = active.slot.restart;
+        let trail = Mutex::new(Trail::new(restart));
+        Ok(Self {
+            reader: WalReader::following(&*store, restart),
+            encoder: Encoder::new(context.client_encoding, output.is_binary.then_some(catalog)),
+            progress: Arc::new(Progress { active, trail }),
+            passed: restart.position(),
+            commit: None,
             decoding: None,
             store,
             context,
-            slot,
             from,
             publications,
+        })
+    }
+
+    pub(super) fn into_replication(self) -> Replication {
+        let confirming = self.progress.clone();
+        let shown = self.progress.clone();
+        Replication {
+            confirmed: shown.active.slot.confirmed,
+            steps: try_unfold(self, Self::streamed).boxed(),
+            confirm: Box::new(move |position| confirming.clone().confirm(position)),
+            time_of: Box::new(move |position| lock(&shown.trail).find(position).at),
         }
     }
 
-    pub(super) fn into_stream(self) -> BoxStream<'static, SqlResult<Wal>> {
-        try_unfold(self, Self::step).boxed()
+    /// The next step of a stream, which ends between two commits if its user loses the right.
+    async fn streamed(mut self) -> SqlResult<Option<(Wal, Self)>> {
+        let is_between = self.commit.is_none();
+        let step = self.step().await?;
+        let user = self.context.login_user();
+        if is_between && !may_replicate(&self.context.directory.0.roles(), user) {
+            let what = format!("role \"{user}\" has lost the right REPLICATION");
+            return Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, what));
+        }
+        Ok(Some((step, self)))
     }
 
-    async fn step(mut self) -> SqlResult<Option<(Wal, Self)>> {
+    /// The next step. One without data follows each commit, and none lies within one.
+    pub(super) async fn step(&mut self) -> SqlResult<Wal> {
         loop {
             if let Some(step) = self.encoder.pop() {
-                return Ok(Some((step, self)));
+                return Ok(step);
             }
-            let Some((commit, decoder)) = &mut self.decoding else {
-                self.read_feed().await?;
+            let Some(commit) = &mut self.commit else {
+                self.read().await?;
+                continue;
+            };
+            let Some((start, decoder)) = &mut self.decoding else {
+                if let Some((start, _, events)) = commit.events.pop_front() {
+                    self.decoding = Some((start, Decoder::new(events, &self.publications)?));
+                } else {
+                    self.encoder.end(commit);
+                    self.passed = commit.end;
+                    self.commit = None;
+                }
                 continue;
             };
             let step = decoder.step()?;
             match step {
-                Step::Change(change) => self.encoder.change(*commit, &change)?,
+                Step::Change(change) => {
+                    let mut position = *start + decoder.offset();
+                    // Until positions are counted, commits can overlap. A consumer that has its
+                    // position from an earlier one would skip this one's changes up to here.
+                    if position == self.from && position <= self.passed {
+                        position -= 1;
+                    }
+                    self.encoder.change(commit, position, &change)?;
+                }
                 Step::Read(key) => {
                     let (txn, _) = present(&*self.store).await?;
                     let part = txn.get(vec![key], false).await?.pop().flatten();
@@ -83,24 +147,19 @@ impl Sender {
         }
     }
 
-    async fn read_feed(&mut self) -> SqlResult<()> {
-        let next = self.feed.next().await;
-        let user = self.context.login_user();
-        if !may_replicate(&self.context.directory.0.roles(), user) {
-            let what = format!("role \"{user}\" has lost the right REPLICATION");
-            return Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, what));
-        }
-        match next.ok_or_else(|| SqlError::internal("the change feed has ended"))? {
-            Ok(Committed::Value(commit, _)) if commit < self.from => {}
-            Ok(Committed::Value(commit, events)) => {
-                self.decoding = Some((commit, Decoder::new(events, &self.publications)?));
-            }
-            Ok(Committed::Through(through)) => self.encoder.progress(through),
-            Err(error) if error.code == state::SNAPSHOT_TOO_OLD => {
-                self.slot.mark_lost(&*self.store, u64::MAX).await?;
-                return Err(lost(&self.slot.name));
-            }
-            Err(error) => return Err(error),
+    async fn read(&mut self) -> SqlResult<()> {
+        let Progress { active, trail } = &*self.progress;
+        self.commit = match self.reader.step().await {
+            Ok(commit) => commit,
+            Err(error) => return Err(active.read_failed(error).await),
+        };
+        lock(trail).push(self.reader.anchor);
+        match &mut self.commit {
+            None => self.encoder.progress(self.reader.anchor.position()),
+            Some(commit) if commit.end <= self.from.max(active.slot.confirmed) => commit.events.clear(),
+            Some(commit) => commit
+                .events
+                .retain(|(_, database, _)| *database == active.slot.database),
         }
         Ok(())
     }

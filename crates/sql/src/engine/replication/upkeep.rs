@@ -1,13 +1,16 @@
 //! The background work for replication slots.
 
-use futures::StreamExt;
+use std::collections::BTreeMap;
+use std::pin::pin;
+
 use futures::future::{BoxFuture, Either, select};
-use meridian_sql_executor::slots::{Listing, Slot};
-use meridian_sql_ir::store::{Committed, Store};
+use meridian_sql_executor::slots::{Listing, Slot, WalReader, advance_head};
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::subscriptions::{Status, Subscription, load, load_range};
+use meridian_sql_ir::store::{Begin, Store};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 
-use super::sender::unconfirmed;
 use crate::engine::{Engine, Engines};
 
 /// After a takeover, the session of a temporary slot has restored its lock within this time.
@@ -16,13 +19,17 @@ const RENEWAL_MS: u64 = 5_000;
 const BEHIND_NANOS: u64 = 30_000_000_000;
 const PROBE_TIMEOUT_MS: u64 = 10_000;
 
-/// What the replication slots of all databases need.
-#[derive(Clone, Copy, Debug)]
+/// What the replication slots of all databases need, and what operators are told of replication.
+#[derive(Clone, Debug)]
 pub struct SlotHold {
     /// The snapshot in which they were read.
     pub snapshot: u64,
-    /// The commits after this timestamp. `None`: there is no slot that is not lost.
-    pub confirmed: Option<u64>,
+    /// For each slot that is not lost, the timestamp from which it needs the commits.
+    pub valid_slots: BTreeMap<String, u64>,
+    /// The names of the others.
+    pub lost_slots: Vec<String>,
+    /// The subscriptions that have not got past their last error.
+    pub failing_subscriptions: Vec<String>,
 }
 
 impl Engine {
@@ -30,9 +37,11 @@ impl Engine {
     pub(in crate::engine) async fn oldest_slot(&self) -> SqlResult<Option<u64>> {
         let database = self.known_catalog().database.number;
         // A node that has just started may not know the cluster version yet.
-        let listing = Listing::records(&*self.store).await?;
-        let oldest = listing.map_or(Some(0), |listing| listing.oldest(Some(database)));
-        Ok(oldest.map(|position| position.saturating_sub(1)))
+        let Some(listing) = Listing::records(&*self.store).await? else {
+            return Ok(Some(0));
+        };
+        let own = listing.valid().filter(|slot| slot.database == database);
+        Ok(own.map(|slot| slot.restart.at.saturating_sub(1)).min())
     }
 }
 
@@ -43,11 +52,24 @@ impl Engines {
             let Some(listing) = Listing::records(&*self.first.store).await? else {
                 return Ok(None);
             };
+            // The hold must not depend on subscriptions, whose supervisor logs such an error.
+            let failing = failing_subscriptions(&*self.first.store).await;
+            let lost = listing.slots.iter().filter(|slot| slot.is_lost);
             Ok(Some(SlotHold {
                 snapshot: listing.snapshot,
-                confirmed: listing.oldest(None).map(|position| position.saturating_sub(1)),
+                valid_slots: listing
+                    .valid()
+                    .map(|slot| (slot.name.clone(), slot.restart.at))
+                    .collect(),
+                lost_slots: lost.map(|slot| slot.name.clone()).collect(),
+                failing_subscriptions: failing.unwrap_or_default(),
             }))
         })
+    }
+
+    /// Stores the current LSN. Must be called every few seconds while there are slots.
+    pub fn advance_wal_head(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(advance_head(&*self.first.store))
     }
 
     /// Deletes the records of slots that have ended, and marks those whose changes are gone, so
@@ -62,19 +84,33 @@ impl Engines {
             let (mut existing, ended): (Vec<Slot>, Vec<Slot>) = slots.partition(|slot| listing.exists(slot));
             remove_ended(store, ended).await?;
             existing.retain(|slot| {
-                !slot.is_lost && slot.confirmed.saturating_add(BEHIND_NANOS) < listing.snapshot
+                !slot.is_lost && slot.restart.at.saturating_add(BEHIND_NANOS) < listing.snapshot
             });
-            existing.sort_by_key(|slot| slot.confirmed);
+            existing.sort_by_key(|slot| slot.restart.at);
             for slot in existing {
                 // All databases share the journal, so the later slots are complete too.
                 if !is_trimmed(store, &slot).await? {
                     break;
                 }
-                slot.mark_lost(store, slot.confirmed).await?;
+                slot.mark_lost(store, slot.restart.at).await?;
             }
             Ok(())
         })
     }
+}
+
+async fn failing_subscriptions(store: &dyn Store) -> SqlResult<Vec<String>> {
+    let txn = store.begin(Begin::default()).await?;
+    let mut names = Vec::new();
+    for subscription in load_range::<Subscription>(&*txn, keys::subscriptions(None)).await? {
+        let status: Option<Status> = load(&*txn, keys::subscription_status(subscription.oid)).await?;
+        let is_wanted = subscription.is_enabled || subscription.disables_on_error;
+        if is_wanted && status.is_some_and(|status| status.failure.is_some()) {
+            names.push(subscription.name);
+        }
+    }
+    txn.rollback().await;
+    Ok(names)
 }
 
 async fn remove_ended(store: &dyn Store, ended: Vec<Slot>) -> SqlResult<()> {
@@ -95,13 +131,11 @@ async fn remove_ended(store: &dyn Store, ended: Vec<Slot>) -> SqlResult<()> {
 
 /// Reads the beginning of a slot's changes. Without an answer, it is not known to be trimmed.
 async fn is_trimmed(store: &dyn Store, slot: &Slot) -> SqlResult<bool> {
-    let (mut feed, mut timeout) = (unconfirmed(store, slot), store.sleep(PROBE_TIMEOUT_MS));
-    loop {
-        match select(feed.next(), &mut timeout).await {
-            Either::Left((Some(Ok(Committed::Through(through))), _)) if through < slot.confirmed => {}
-            Either::Left((Some(Err(error)), _)) if error.code == state::SNAPSHOT_TOO_OLD => return Ok(true),
-            Either::Left((Some(Err(error)), _)) => return Err(error),
-            Either::Left(_) | Either::Right(_) => return Ok(false),
-        }
+    let mut reader = WalReader::new(store, slot.restart);
+    let reading = pin!(reader.anchor_at(slot.restart.at + 1));
+    match select(reading, store.sleep(PROBE_TIMEOUT_MS)).await {
+        Either::Left((Err(error), _)) if error.code == state::SNAPSHOT_TOO_OLD => Ok(true),
+        Either::Left((Err(error), _)) => Err(error),
+        Either::Left(_) | Either::Right(_) => Ok(false),
     }
 }

@@ -1,0 +1,72 @@
+//! The changes that a statement has consumed from slots. No rollback brings them back, so a restart
+//! or a replay of the statement gets them from here.
+
+use std::sync::Arc;
+
+use meridian_sql_ir::expr::Row;
+use meridian_sql_types::error::state;
+use meridian_sql_types::memory::Held;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use crate::Run;
+use crate::run::lock;
+
+#[derive(Debug)]
+struct Call {
+    slot: String,
+    rows: Vec<Row>,
+    _memory: Held,
+}
+
+/// The calls of all runs of a statement.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Consumed {
+    calls: Vec<Arc<Call>>,
+    /// How many of them this run has made or repeated.
+    done: usize,
+}
+
+impl Consumed {
+    /// The calls, for the next run.
+    pub(crate) fn take(&mut self) -> Self {
+        Self {
+            done: 0,
+            ..std::mem::take(self)
+        }
+    }
+
+    pub(crate) fn append(&mut self, later: Self) {
+        self.calls.extend(later.calls);
+    }
+}
+
+impl Run {
+    /// What this call has consumed in an earlier run. `None`: it is a new call.
+    pub fn consumed_earlier(&self, slot: &str) -> SqlResult<Option<Vec<Row>>> {
+        let consumed = &mut *lock(&self.statement.consumed);
+        match consumed.calls.get(consumed.done) {
+            Some(call) if call.slot == slot => {
+                consumed.done += 1;
+                Ok(Some(call.rows.clone()))
+            }
+            None if !self.is_repeated => Ok(None),
+            _ => {
+                let what = "after a conflict, the statement would consume other changes of replication slots";
+                Err(SqlError::new(state::SERIALIZATION_FAILURE, what).hint(
+                    "Use pg_logical_slot_peek_binary_changes, and pg_replication_slot_advance after the commit.",
+                ))
+            }
+        }
+    }
+
+    /// Keeps what a new call has consumed. `memory` counts the rows.
+    pub fn keep_consumed(&self, slot: &str, rows: Vec<Row>, memory: Held) {
+        let mut consumed = lock(&self.statement.consumed);
+        consumed.calls.push(Arc::new(Call {
+            slot: slot.to_owned(),
+            rows,
+            _memory: memory,
+        }));
+        consumed.done += 1;
+    }
+}

@@ -17,6 +17,7 @@ PAGES = {
     "contention": "Contention",
     "tables": "Tables",
     "jobs": "Jobs",
+    "replication": "Replication",
     "sql": "SQL",
 }
 

@@ -80,6 +80,21 @@ class Console(unittest.TestCase):
             with self.assertRaises(psycopg.OperationalError):
                 connection.execute("SELECT 1")
 
+    def test_slots_and_subscriptions_are_shown(self):
+        self.tab.log_in("operator")
+        with cluster.connect("a") as connection:
+            connection.execute("SELECT pg_create_logical_replication_slot('outward', 'pgoutput')")
+            connection.execute(
+                "CREATE SUBSCRIPTION inward CONNECTION 'host=127.0.0.1 user=app' PUBLICATION stock"
+                " WITH (connect = false, slot_name = NONE)"
+            )
+            self.tab.open("replication")
+            expect(self.tab.row("outward")).to_contain_text("reserved")
+            expect(self.tab.row("inward")).to_contain_text("disabled")
+            expect(self.tab.details("inward")).to_contain_text("stock")
+            connection.execute("SELECT pg_drop_replication_slot('outward')")
+            connection.execute("DROP SUBSCRIPTION inward")
+
     def test_stored_text_stays_text(self):
         tab, page = self.tab, self.page
         tab.log_in("operator")

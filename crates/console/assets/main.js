@@ -9,6 +9,7 @@ import { logIn, loginForm } from "./login.js";
 import { stopWatching, verdict, watch } from "./monitor.js";
 import * as overview from "./overview.js";
 import * as ranges from "./ranges.js";
+import * as replication from "./replication.js";
 import * as sessions from "./sessions.js";
 import * as sql from "./sql.js";
 import * as statements from "./statements.js";
@@ -20,7 +21,9 @@ import { empty, explain, icon, loading, notice, overlays, pill } from "./widgets
  * `tools()` beside its title, and a `mark()` in the navigation.
  */
 const PAGES = new Map(
-  Object.entries({ overview, ranges, statements, sessions, contention, tables, jobs, sql }),
+  Object.entries({
+    overview, ranges, statements, sessions, contention, tables, jobs, replication, sql,
+  }),
 );
 
 /** The page that is shown, or null while nobody is logged in. */

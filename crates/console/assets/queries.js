@@ -91,3 +91,18 @@ export const JOBS = `
 export const PROGRESS = `
   SELECT pid, usename, command, relname, phase, done, total, ${epoch("elapsed")} AS elapsed_ms
   FROM sys.progress`;
+
+export const SLOTS = `
+  SELECT slot_name, database, wal_status AS status, active_pid, safe_wal_size,
+    CASE WHEN wal_status <> 'lost' THEN greatest(wal.lsn - confirmed_flush_lsn, 0) END AS lag_bytes
+  FROM pg_current_wal_lsn() AS wal (lsn), pg_replication_slots`;
+
+export const SUBSCRIPTIONS = `
+  SELECT w.subid, w.subname, d.datname, w.last_error, w.latest_end_lsn,
+    array_to_string(s.subpublications, ', ') AS publications,
+    ${since("w.last_msg_receipt_time")} AS heard_ms,
+    CASE WHEN NOT s.subenabled THEN 'disabled' WHEN w.last_error IS NOT NULL THEN 'failing'
+      WHEN w.pid IS NULL THEN 'starting' WHEN w.relid IS NOT NULL THEN 'copying'
+      ELSE 'streaming' END AS status
+  FROM pg_stat_subscription w JOIN pg_subscription s ON s.oid = w.subid
+    LEFT JOIN pg_database d ON d.oid = s.subdbid`;

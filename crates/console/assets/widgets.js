@@ -13,6 +13,7 @@ const ICONS = {
   contention: "M3.5 7h9v6.5h-9zM5.5 7V5a2.5 2.5 0 0 1 5 0v2",
   tables: "M2 3h12v10H2zM2 6.5h12M6.5 6.5V13",
   jobs: "M8 2a6 6 0 1 0 0 12A6 6 0 1 0 8 2M8 5v3.2l2 1.3",
+  replication: "M2.5 5h11M11 2.5L13.5 5 11 7.5M13.5 11h-11M5 8.5L2.5 11 5 13.5",
   sql: "M3 4l4 4-4 4M9 12h4",
   theme: "M8 2a6 6 0 1 0 0 12A6 6 0 1 0 8 2v12M8 5l3-2M8 8l5-3M8 11l6-3.5",
   logout: "M6.5 2.5h-4v11h4M6.5 8H14M11 5l3 3-3 3",

@@ -10,8 +10,8 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files! {
     "api.js" "chart.js" "console.css" "contention.js" "databases.js" "dom.js" "format.js"
     "icon.svg" "index.html" "jobs.js" "login.js" "main.js" "monitor.js" "overview.js" "poll.js"
-    "queries.js" "ranges.js" "rates.js" "regions.js" "sessions.js" "sql.js" "statements.js"
-    "table.js" "tables.js" "theme.js" "waterfall.js" "widgets.js"
+    "queries.js" "ranges.js" "rates.js" "regions.js" "replication.js" "sessions.js" "sql.js"
+    "statements.js" "table.js" "tables.js" "theme.js" "waterfall.js" "widgets.js"
 };
 
 /// The media type and the text of the file at this path.

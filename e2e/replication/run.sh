@@ -198,6 +198,8 @@ part_types() {
     nothing_is_left
     expect "$through" "SELECT nextval('sample_id_seq'), nextval('countdown'), nextval('unused'), seats(), n
         FROM crowd" '7|-2|1|3|3'
+    sql "$to" -c 'ALTER SUBSCRIPTION back SET (binary = true)'
+    drain "$through" "$to"
     sql "$through" --set n=2 --file "$here/changes.sql" >/dev/null
     drain "$through" "$to"
     same "$through" "$to"

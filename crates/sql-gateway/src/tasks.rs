@@ -121,13 +121,38 @@ impl Tasks {
     async fn keep_slots(&self) -> SqlResult<()> {
         // The check may read the journal, so only every sixth run does it.
         let is_check_due = self.began.elapsed().as_secs() / 10 % 6 == 5;
-        let Some(hold) = self.engines.needed_by_slots().await? else {
+        let Some(has_slots) = self.report_slots().await? else {
             return Ok(());
+        };
+        // Reading the journal can take a minute. A new journal node that does not know of this
+        // server waits less than that for a report.
+        tokio::select! {
+            biased;
+            result = self.update_slots(is_check_due, has_slots) => result,
+            result = self.repeat_slot_reports() => result,
+        }
+    }
+
+    /// Returns whether there is a valid slot. `None`: the cluster version has no slots.
+    async fn report_slots(&self) -> SqlResult<Option<bool>> {
+        let Some(hold) = self.engines.needed_by_slots().await? else {
+            return Ok(None);
         };
         let has_slots = !hold.valid_slots.is_empty();
         if let Some(journals) = &self.journals {
             journals.report(hold).await;
         }
+        Ok(Some(has_slots))
+    }
+
+    async fn repeat_slot_reports(&self) -> SqlResult<()> {
+        loop {
+            sleep(Task::Slots.interval()).await;
+            self.report_slots().await?;
+        }
+    }
+
+    async fn update_slots(&self, is_check_due: bool, has_slots: bool) -> SqlResult<()> {
         if is_check_due {
             self.engines.check_slots().await?;
         }

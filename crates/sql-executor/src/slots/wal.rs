@@ -209,7 +209,7 @@ impl Trail {
         Self([first].into())
     }
 
-    /// Adds the next one. A full trail gets a gap, so a slot restarts earlier than it would have to.
+    /// Adds the next one. A full trail gets a gap, so a slot restarts earlier than necessary.
     pub fn push(&mut self, anchor: Anchor) {
         if self.0.len() >= MAX_ANCHORS || self.0.back().is_some_and(|last| last.counted == anchor.counted) {
             self.0.pop_back();

@@ -1,4 +1,4 @@
-//! COPY reads and writes data as PostgreSQL does. All tests pass there, too.
+//! COPY reads and writes data as PostgreSQL does. All tests but the last two pass there, too.
 
 use std::pin::pin;
 
@@ -71,6 +71,12 @@ const READ: &[(&str, &[u8], &str)] = &[
     ("csv encoding 'latin9'", b"a,\xa4\n", "a|\u{20ac}"),
     ("csv encoding 'win1252'", b"a,\x81\n", "error 22P05"),
     ("csv", b"a,\xe4\n", "error 22021"),
+    // UTF-16 with and without a byte order mark, and what psql leaves of the former.
+    ("csv header", b"\xff\xfek\0,\0v\0\r\0\n\0", "error 22021"),
+    ("csv header", b"k\0,\0v\0", "error 22021"),
+    ("csv header", b"\xff\xfek", "error 22021"),
+    ("(header)", b"\xfe\xff", "error 22021"),
+    ("csv header", b"\xe4,v\na,1\n", "error 22021"),
     ("csv where v::int > 1", b"a,1\nb,2\n", "b|2"),
     (
         "binary",
@@ -228,4 +234,42 @@ async fn copy_is_one_statement_for_triggers() {
         assert_eq!(copied.unwrap(), count);
     }
     nodes.run("b: SELECT n FROM counts ORDER BY n => 0 5250").await;
+}
+
+/// PostgreSQL reports `COPY 0` for the first two, and refuses the third.
+#[tokio::test]
+async fn a_header_hides_no_rows() {
+    let nodes = Nodes::open().await;
+    nodes.run("a: CREATE TABLE t (k text, v text)").await;
+    for (options, data, expected) in [
+        ("csv header encoding 'win1252'", &b"\xff\xfek"[..], "error 22021"),
+        ("csv header", &b"k,5\" disks\na,1\n"[..], "error 22P04"),
+        ("(format csv, header match)", &b"\xef\xbb\xbfk,v\na,1\n"[..], "1"),
+    ] {
+        let copied = copy_in(&nodes.a, &format!("COPY t FROM STDIN {options}"), data, 1).await;
+        assert_eq!(
+            copied.map_or_else(|error| code(&error), |count| count.to_string()),
+            expected
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_error_names_the_delimiter_that_works() {
+    let nodes = Nodes::open().await;
+    nodes.run("a: CREATE TABLE t (k int, v text)").await;
+    for (options, data) in [("csv", b"1;a\n"), ("csv", b"1\ta\n"), ("", b"1,a\n")] {
+        let error = copy_in(&nodes.a, &format!("COPY t FROM STDIN {options}"), data, 9)
+            .await
+            .unwrap_err();
+        let (_, advice) = error
+            .as_db_error()
+            .unwrap()
+            .hint()
+            .unwrap()
+            .split_once("use ")
+            .unwrap();
+        let advised = format!("COPY t FROM STDIN {}", advice.trim_end_matches('.'));
+        assert_eq!(copy_in(&nodes.a, &advised, data, 9).await.unwrap(), 1);
+    }
 }

@@ -1,5 +1,6 @@
 //! COPY.
 
+mod encoding;
 mod fields;
 mod format;
 mod input;
@@ -19,6 +20,7 @@ use meridian_sql_types::progress::{Activity, Shown};
 use meridian_sql_types::session::{CopyFormat, Execution, Portal, Prepared};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
+use self::encoding::Decoder;
 use self::format::{Columns, Format, FormatKind};
 pub(super) use self::input::CopyIn;
 use self::input::CopyTable;
@@ -322,7 +324,7 @@ impl EngineSession {
             names,
             table: name.name.clone(),
             buffer: Vec::new(),
-            undecoded: Vec::new(),
+            decoder: Decoder::default(),
             lines: Lines::default(),
             rows: Vec::new(),
             bytes: 0,

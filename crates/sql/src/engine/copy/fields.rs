@@ -24,6 +24,19 @@ pub(super) fn split(line: &[u8], format: &Format) -> SqlResult<Vec<Option<String
     }
 }
 
+/// Advice for a line that has one field in place of several.
+pub(super) fn why_single(line: &[u8]) -> Option<&'static str> {
+    if line.trim_ascii().is_empty() {
+        return Some("A blank line counts as a row. Remove it.");
+    }
+    line.iter().find_map(|byte| match byte {
+        b';' => Some("If semicolons separate the fields, use (FORMAT csv, DELIMITER ';')."),
+        b'\t' => Some(r"If tabs separate the fields, use (FORMAT csv, DELIMITER E'\t')."),
+        b',' => Some("If commas separate the fields, use (FORMAT csv)."),
+        _ => None,
+    })
+}
+
 /// Applies FORCE_NOT_NULL and FORCE_NULL.
 pub(super) fn force(fields: &mut [Option<String>], format: &Format) {
     for (position, field) in fields.iter_mut().enumerate() {
@@ -102,6 +115,6 @@ fn utf8(bytes: Vec<u8>) -> SqlResult<String> {
     String::from_utf8(bytes).map_err(|_| {
         let what = "invalid byte sequence for encoding \"UTF8\"";
         SqlError::new(state::CHARACTER_NOT_IN_REPERTOIRE, what)
-            .hint("If the file has another encoding, name it: COPY … (ENCODING 'WIN1252').")
+            .hint("The bytes that backslash sequences stand for must be UTF-8.")
     })
 }

@@ -13,8 +13,10 @@ use meridian_sql_parser::ast::Expr;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::progress::Shown;
+use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
 
+use super::encoding::{self, BYTE_ORDER_MARK, Decoder};
 use super::fields;
 use super::format::{Format, FormatKind, Header, SIGNATURE, malformed};
 use super::lines::{Found, Lines};
@@ -44,8 +46,7 @@ pub(in crate::engine) struct CopyIn {
     pub(super) table: String,
     /// Data that is not a whole row yet.
     pub(super) buffer: Vec<u8>,
-    /// The bytes of a character that is not whole yet.
-    pub(super) undecoded: Vec<u8>,
+    pub(super) decoder: Decoder,
     pub(super) lines: Lines,
     /// The rows that are not written yet, and the size of their data.
     pub(super) rows: Vec<Row>,
@@ -108,17 +109,8 @@ impl CopyIn {
         match self.format.kind {
             FormatKind::Binary => buffer.extend_from_slice(data),
             _ if self.has_ended => return Ok(()),
-            _ if charset.is_plain() => buffer.extend_from_slice(data),
             // First, because the second byte of a character may look like a backslash.
-            _ => {
-                self.undecoded.extend_from_slice(data);
-                let whole = match is_last {
-                    true => self.undecoded.len(),
-                    false => charset.whole_length(&self.undecoded),
-                };
-                let whole = self.undecoded.drain(..whole);
-                buffer.extend_from_slice(charset.decode(whole.as_slice())?.as_bytes());
-            }
+            _ => self.decoder.decode(charset, data, is_last, &mut buffer)?,
         }
         let used = match self.format.kind {
             FormatKind::Binary => self.read_binary(&buffer, is_last)?,
@@ -162,14 +154,26 @@ impl CopyIn {
             };
             start += next;
             let line = rest.get(..length).unwrap_or_default();
+            encoding::validate(line)?;
             if self.line == 0 && self.format.header != Header::Absent {
-                self.check_header(line)?;
+                self.warn(self.decoder.truncation_warning());
+                self.check_header(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line))?;
             } else if length > 0 || !self.has_ended {
+                if self.line == 0 {
+                    self.warn(encoding::mark_warning(line));
+                }
                 self.rows.push(self.row(line)?);
             }
             self.line += 1;
         }
         Ok(start)
+    }
+
+    fn warn(&self, warning: Option<SqlError>) {
+        if let Some(error) = warning {
+            let severity = "WARNING";
+            self.frame.env.context.objects.notify(Notice { severity, error });
+        }
     }
 
     fn at(&self, error: SqlError) -> SqlError {
@@ -183,6 +187,10 @@ impl CopyIn {
 
     fn check_header(&self, line: &[u8]) -> SqlResult<()> {
         if self.format.header != Header::Match {
+            // An unclosed quote would make all rows a part of the header.
+            if self.format.kind == FormatKind::Csv {
+                fields::split(line, &self.format)?;
+            }
             return Ok(());
         }
         let fields = fields::split(line, &self.format)?;
@@ -215,18 +223,20 @@ impl CopyIn {
         if fields.len() > self.types.len() {
             return Err(malformed("extra data after last expected column"));
         }
+        let cause = (fields.len() == 1 && self.types.len() > 1).then(|| fields::why_single(line));
         fields::force(&mut fields, &self.format);
         let value = |(field, ty): (Option<String>, &Type)| match field {
             None => Ok(Datum::Null),
             Some(field) => self.value(&field, *ty),
         };
-        let row: Row = fields
-            .into_iter()
-            .zip(&self.types)
-            .map(value)
-            .collect::<SqlResult<_>>()?;
+        let explain = |error: SqlError| match cause.flatten() {
+            Some(cause) => error.hint(cause),
+            None => error,
+        };
+        let values = fields.into_iter().zip(&self.types).map(value);
+        let row: Row = values.collect::<SqlResult<_>>().map_err(explain)?;
         match self.names.get(row.len()) {
-            Some(name) => Err(malformed(format!("missing data for column \"{name}\""))),
+            Some(name) => Err(explain(malformed(format!("missing data for column \"{name}\"")))),
             None => Ok(row),
         }
     }

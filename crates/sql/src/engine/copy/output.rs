@@ -9,6 +9,9 @@ use meridian_sql_types::{Context, Datum, SqlResult, Type};
 
 use super::format::{Format, FormatKind, Header, SIGNATURE};
 
+/// The field count that ends the binary format.
+const TRAILER: i16 = -1;
+
 /// COPY … TO STDOUT.
 pub(in crate::engine) struct CopyOut {
     pub(super) format: Format,
@@ -21,28 +24,25 @@ pub(in crate::engine) struct CopyOut {
 }
 
 impl CopyOut {
-    /// The next data, and at the end the tag.
+    /// The next CopyData messages, and at the end the tag.
     pub(super) async fn next(&mut self, context: &Context) -> SqlResult<(Vec<Bytes>, Option<String>)> {
         let (mut out, is_binary) = (Vec::new(), self.format.kind == FormatKind::Binary);
-        if !std::mem::replace(&mut self.has_begun, true) {
-            if is_binary {
-                out.push(Bytes::from([SIGNATURE, &[0; 8]].concat()));
-            } else if self.format.header != Header::Absent {
-                let names: Vec<Option<String>> = self.names.iter().cloned().map(Some).collect();
-                out.push(self.line(&names, true)?);
-            }
+        let is_first = !std::mem::replace(&mut self.has_begun, true);
+        if is_first && !is_binary && self.format.header != Header::Absent {
+            let names: Vec<Option<String>> = self.names.iter().cloned().map(Some).collect();
+            out.push(self.line(&names, true)?);
         }
         let Some(batch) = self.rows.try_next().await? else {
-            out.extend(is_binary.then_some(Bytes::from_static(&[0xff, 0xff])));
+            out.extend(is_binary.then(|| Bytes::from(self.binary_message(TRAILER))));
             return Ok((out, Some(format!("COPY {}", self.count))));
         };
         for row in batch {
-            self.count += 1;
             out.push(if is_binary {
                 self.binary_row(&row, context)?
             } else {
                 self.text_row(&row, context)?
             });
+            self.count += 1;
         }
         context.progress.update(|shown| {
             (shown.done, shown.copied) = (self.count, self.count);
@@ -51,9 +51,21 @@ impl CopyOut {
         Ok((out, None))
     }
 
-    fn binary_row(&self, row: &[Datum], context: &Context) -> SqlResult<Bytes> {
+    /// Begins a message of the binary format. Drivers expect a row or the trailer in each, so the
+    /// header is a part of the first one.
+    fn binary_message(&self, field_count: i16) -> Vec<u8> {
         let mut bytes = Vec::new();
-        bytes.put_i16(row.len().try_into().unwrap_or(i16::MAX));
+        if self.count == 0 {
+            bytes.put_slice(SIGNATURE);
+            // No flags, and no header extension.
+            bytes.put_u64(0);
+        }
+        bytes.put_i16(field_count);
+        bytes
+    }
+
+    fn binary_row(&self, row: &[Datum], context: &Context) -> SqlResult<Bytes> {
+        let mut bytes = self.binary_message(row.len().try_into().unwrap_or(i16::MAX));
         for (value, ty) in row.iter().zip(&self.types) {
             if value.is_null() {
                 bytes.put_i32(-1);

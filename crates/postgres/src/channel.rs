@@ -109,8 +109,8 @@ impl Channel {
         }
     }
 
-    /// The formats in which the simple query protocol returns the columns of a cursor.
-    fn cursor_formats(&self, name: &str, columns: usize) -> Vec<Format> {
+    /// The formats of the columns of a cursor, unless a Bind message chooses others.
+    pub(crate) fn cursor_formats(&self, name: &str, columns: usize) -> Vec<Format> {
         match self.session.context().objects.cursors().get(name) {
             Some(cursor) if cursor.is_binary => vec![Format::Binary; columns],
             _ => Vec::new(),

@@ -219,10 +219,14 @@ pub trait Session: Send {
     /// least one, unless they have ended.
     fn fetch(&mut self, portal: Portal, limit: usize) -> BoxFuture<'_, SqlResult<Batch>>;
 
-    /// The columns of a cursor that DECLARE has opened. Clients may describe it like a portal.
-    fn cursor(&self, _name: &str) -> Option<&[ResultColumn]> {
+    /// The columns of a cursor that DECLARE or a routine has opened. Clients may use it as a
+    /// portal.
+    fn cursor(&self, _name: &str) -> Option<Vec<ResultColumn>> {
         None
     }
+
+    /// Closes such a cursor, if there is one with this name.
+    fn discard_cursor(&mut self, _name: &str) {}
 
     /// Closes a portal.
     fn close(&mut self, portal: Portal);

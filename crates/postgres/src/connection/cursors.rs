@@ -1,8 +1,10 @@
-//! FETCH, MOVE and CLOSE for portals that the client has bound by name: they are cursors, too.
+//! Portals and cursors share their names. So FETCH, MOVE and CLOSE work for a portal that the
+//! client has bound, and the messages Describe, Execute and Close for a cursor of the session.
 
 use std::sync::Arc;
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::keywords::quote_identifier;
 use meridian_sql_types::session::{Execution, Portal, Statement, StatementKind};
 
 use super::Connection;
@@ -11,6 +13,43 @@ use crate::statements::Progress;
 use crate::stop::Stop;
 
 impl Connection {
+    /// Whether the name of a portal means a cursor of the session.
+    pub(super) fn is_cursor(&mut self, name: &str) -> bool {
+        !name.is_empty() && self.named.portal(name).is_err() && self.channel.session.cursor(name).is_some()
+    }
+
+    pub(super) fn describe_cursor(&mut self, name: &str) -> Result<(), Stop> {
+        let columns = self.channel.session.cursor(name).unwrap_or_default();
+        let formats = self.channel.cursor_formats(name, columns.len());
+        self.channel
+            .io
+            .responses
+            .columns(&columns, &formats)
+            .map_err(Stop::Refused)
+    }
+
+    /// Sends the next rows of a cursor. They come from a FETCH, so that a replay repeats the step.
+    pub(super) async fn execute_cursor(&mut self, name: &str, limit: usize) -> Result<(), Stop> {
+        let count = if limit == 0 {
+            "ALL".to_owned()
+        } else {
+            limit.to_string()
+        };
+        let text = format!("FETCH {count} FROM {}", quote_identifier(name));
+        for fetch in self.channel.session.parse(&text)? {
+            let prepared = self.channel.prepare(&fetch, &[]).await?;
+            let formats = self
+                .channel
+                .cursor_formats(name, prepared.columns.as_ref().map_or(0, Vec::len));
+            let (_, tag) = self.start(&prepared, Vec::new(), &formats, 0).await?;
+            match tag.as_deref().and_then(|tag| tag.strip_prefix("FETCH ")) {
+                Some(sent) if sent != count => self.completed = Some(format!("SELECT {sent}")),
+                _ => self.channel.io.responses.suspended(),
+            }
+        }
+        Ok(())
+    }
+
     /// Runs CLOSE for a portal, and returns the tag. `None`: it is another statement, or the
     /// session has the cursor.
     pub(super) fn close_portal(&mut self, statement: &Statement) -> Option<String> {

@@ -20,12 +20,19 @@ impl Connection {
         match request {
             Request::Parse { name, text, types } => self.parse(name, &text, types).await,
             Request::Bind(bind) => self.bind(bind),
+            Request::Describe(Target::Portal(name)) if self.is_cursor(&name) => self.describe_cursor(&name),
             Request::Describe(target) => self.describe(target),
+            Request::Execute { portal, limit } if self.is_cursor(&portal) => {
+                Box::pin(self.execute_cursor(&portal, limit)).await
+            }
             Request::Execute { portal, limit } => self.execute(&portal, limit).await,
             Request::Close(target) => {
                 match target {
                     Target::Statement(name) => {
                         self.named.remove_statement(&name, self.channel.session.context());
+                    }
+                    Target::Portal(name) if self.is_cursor(&name) => {
+                        self.channel.session.discard_cursor(&name)
                     }
                     Target::Portal(name) => {
                         self.named.remove_portal(&name, self.channel.session.as_mut());
@@ -93,7 +100,6 @@ impl Connection {
 
     fn describe(&mut self, target: Target) -> Result<(), Stop> {
         let responses = &mut self.channel.io.responses;
-        let bound;
         let (prepared, formats) = match target {
             Target::Statement(name) => {
                 let prepared = self.named.statement(&name, self.channel.session.context())?;
@@ -103,17 +109,10 @@ impl Connection {
                 // The formats are not known yet.
                 (prepared, [].as_slice())
             }
-            Target::Portal(name) => match self.named.portal(&name) {
-                Ok(found) => {
-                    bound = found;
-                    (bound.prepared.clone(), bound.formats.as_slice())
-                }
-                // DECLARE has opened it.
-                Err(unknown) => {
-                    let columns = self.channel.session.cursor(&name).ok_or(unknown)?;
-                    return responses.columns(columns, &[]).map_err(Stop::Refused);
-                }
-            },
+            Target::Portal(name) => {
+                let bound = self.named.portal(&name)?;
+                (bound.prepared.clone(), bound.formats.as_slice())
+            }
         };
         match &prepared.columns {
             Some(columns) => responses.columns(columns, formats).map_err(Stop::Refused),
@@ -173,7 +172,7 @@ impl Connection {
     }
 
     /// Runs a portal for the first time. Returns its progress, and its tag if it has ended.
-    async fn start(
+    pub(super) async fn start(
         &mut self,
         prepared: &Arc<Prepared>,
         parameters: Vec<meridian_sql_types::Datum>,

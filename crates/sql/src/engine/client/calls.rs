@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_sql_executor::slots::require_walsender;
+use meridian_sql_parser::ast::Ident;
 use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Login;
@@ -130,8 +131,18 @@ impl Session for EngineSession {
         .boxed()
     }
 
-    fn cursor(&self, name: &str) -> Option<&[ResultColumn]> {
-        self.cursors.get(name).map(|cursor| cursor.columns.as_slice())
+    fn cursor(&self, name: &str) -> Option<Vec<ResultColumn>> {
+        let declared = self.cursors.get(name).map(|cursor| cursor.columns.clone());
+        declared.or_else(|| self.routine_cursor_columns(name))
+    }
+
+    fn discard_cursor(&mut self, name: &str) {
+        // A replay repeats only statements, so it would leave the cursor open.
+        if self.close_cursor(Some(&Ident::new(name))).is_ok()
+            && let Some(open) = &mut self.open
+        {
+            open.is_replayable = false;
+        }
     }
 
     fn close(&mut self, portal: Portal) {

@@ -102,10 +102,18 @@ impl Registry {
 
     /// The function behind an operator.
     pub fn function_of(&self, operator: &Descriptor) -> Option<&Descriptor> {
-        self.exact(
-            self.functions.get(&(operator.name, operator.args))?,
-            operator.args,
-        )
+        let name = self.functions.get(&(operator.name, operator.args))?;
+        let function = self.exact(name, operator.args)?;
+        self.variadic_form(function).or(Some(function))
+    }
+
+    /// The overload that takes the elements of this function's last argument one by one. To
+    /// `pg_proc` both are one function.
+    pub fn variadic_form(&self, function: &Descriptor) -> Option<&Descriptor> {
+        let (array, others) = function.args.split_last()?;
+        let element = array.element()?;
+        let mut overloads = self.named(function.name).iter();
+        overloads.find(|found| found.is_variadic && found.args.split_last() == Some((&element, others)))
     }
 
     /// The one with this id.

@@ -13,7 +13,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::system::access_methods::{HEAP, method_oid};
 use crate::system::arguments::{int_at, is_true_at, oid_at, text_or_null};
-use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::declare::{NO_OID, NO_XID, NULL, relation};
 use crate::system::keys;
 use crate::system::roles::shown_owner;
 use crate::system::{acl, builtins, dependencies, names, shown_indexes, views};
@@ -59,8 +59,8 @@ pub(super) static RELATIONS: &[Relation] = &[
             class.table().map_or('n', |table| table.replica_identity.unwrap_or('d')).to_string(),
         relispartition: bool = false,
         relrewrite: oid = NO_OID,
-        relfrozenxid: text = NULL,
-        relminmxid: text = NULL,
+        relfrozenxid: xid = NO_XID,
+        relminmxid: xid = NO_XID,
         relacl: aclitem_array = env.catalog.object(class.oid)
             .filter(|object| object.as_type().is_none())
             .and_then(|object| acl::of_object(env, object)),
@@ -109,7 +109,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         ev_enabled: char = "O",
         is_instead: bool = true,
         ev_qual: text = "<>",
-        ev_action: text = NULL,
+        ev_action: text = views::query_tree(env, &view),
     },
 ];
 

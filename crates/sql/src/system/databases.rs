@@ -9,7 +9,7 @@ use meridian_sql_ir::system::{Needs, Relation};
 use meridian_sql_types::Oid;
 
 use crate::system::acl;
-use crate::system::declare::{NO_OID, NULL, relation};
+use crate::system::declare::{NO_OID, NO_XID, NULL, relation};
 use crate::system::roles::shown_owner;
 
 pub(super) static RELATIONS: &[Relation] = &[
@@ -24,8 +24,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         datistemplate: bool = database.properties.is_template,
         datallowconn: bool = database.allows_connections,
         datconnlimit: int4 = database.connection_limit.map_or(-1, i64::from),
-        datfrozenxid: text = NULL,
-        datminmxid: text = NULL,
+        datfrozenxid: xid = NO_XID,
+        datminmxid: xid = NO_XID,
         dattablespace: oid = DEFAULT_TABLESPACE,
         datcollate: text = database.properties.collate.as_deref().unwrap_or("C"),
         datctype: text = database.properties.ctype.as_deref().unwrap_or("C.UTF-8"),

@@ -134,6 +134,8 @@ pub(crate) fn run_of(run: &AnyRun) -> SqlResult<&Run> {
 pub(crate) const NULL: Datum = Datum::Null;
 /// The OID that refers to no object.
 pub(crate) const NO_OID: Oid = Oid(0);
+/// The invalid transaction ID, which PostgreSQL shows where there is nothing to freeze.
+pub(crate) const NO_XID: Oid = Oid(0);
 
 /// A Rust value that fits columns of a kind.
 pub(crate) trait Value<Kind>: Sized {
@@ -176,7 +178,7 @@ pub(crate) mod column {
         bool 16 bool, bytea 17 Datum, char 18 String, name 19 String, int8 20 i64, int2 21 i16,
         int4 23 i32, regproc 24 Oid, text 25 String, oid 26 Oid, float4 700 f32, float8 701 f64,
         inet 869 Datum, varchar 1043 String, yes_or_no 1043 YesOrNo, timestamptz 1184 Datum,
-        interval 1186 Interval, regtype 2206 Oid, pg_lsn 3220 Datum,
+        interval 1186 Interval, regtype 2206 Oid, pg_lsn 3220 Datum, xid 28 Oid,
         int2vector 22 List<i16, 21, 0>, oidvector 30 List<Oid, 26, 0>,
         char_array 1002 List<String, 18, 1>, name_array 1003 List<String, 19, 1>,
         int2_array 1005 List<i16, 21, 1>, text_array 1009 List<String, 25, 1>,

@@ -187,6 +187,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Descriptor> {
             .is_none_or(|(_, is_always_there)| is_always_there)
     });
     let listed = listed.filter(|found| !found.name.ends_with("send"));
+    let listed = listed.filter(|found| builtins().functions.variadic_form(found).is_none());
     super::types::IO_FUNCTIONS.iter().chain(listed)
 }
 

@@ -1,5 +1,6 @@
 //! Types, and the labels of enums.
 
+mod array_names;
 mod io;
 
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
@@ -10,7 +11,6 @@ use meridian_sql_ir::privileges::Class;
 use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
 use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::collation::Collation;
-use meridian_sql_types::types::text::truncate_name;
 use meridian_sql_types::types::{BUILT_IN, Category, TypeKind};
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
@@ -204,20 +204,11 @@ impl<'a> Entry<'a> {
         let is_array = element.is_some() && oid.built_in().is_none();
         let base = element.filter(|_| is_array).unwrap_or(oid);
         let (schema, name) = catalog.type_name(base)?;
-        let mut name = name.to_owned();
-        let is_taken = |name: &str| {
-            catalog
-                .type_in(schema, name)
-                .or(catalog.relation_in(schema, name))
-                .is_some()
+        let name = if is_array {
+            array_names::of(catalog, schema, name)
+        } else {
+            name.to_owned()
         };
-        if is_array {
-            name.insert(0, '_');
-            while is_taken(&name) {
-                name.insert(0, '_');
-            }
-            name.truncate(truncate_name(&name).len());
-        }
         let category = match found.category {
             _ if base == Oid::RECORD => "P",
             _ if matches!(oid, Oid::CHAR | Oid::PG_NODE_TREE) => "Z",

@@ -1,7 +1,7 @@
 //! The two sides of a foreign key may have different types. Values are compared in those of the
 //! referenced columns.
 
-use meridian_sql_ir::catalog::{ForeignKey, Table};
+use meridian_sql_ir::catalog::{ForeignKey, KeyForm, Table};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_types::types::cast::cast;
 use meridian_sql_types::types::order;
@@ -9,13 +9,17 @@ use meridian_sql_types::{Context, Datum, Oid, SqlResult, Type};
 
 use super::rows::as_stored;
 
-/// For each column of a foreign key, the referencing type and the referenced one.
-pub(super) struct KeyTypes(Vec<(Type, Type)>);
+/// For each column of a foreign key, the referencing type, the referenced one, and the form of
+/// the referenced key.
+pub(super) struct KeyTypes(Vec<(Type, Type, KeyForm)>);
 
 impl KeyTypes {
     pub(super) fn new(child: &Table, parent: &Table, key: &ForeignKey) -> Self {
         let pairs = key.columns.iter().zip(&key.to_columns);
-        let types = pairs.filter_map(|(from, to)| Some((child.column(*from)?.ty, parent.column(*to)?.ty)));
+        let types = pairs.filter_map(|(from, to)| {
+            let form = form_of(parent, key, *to).cloned().unwrap_or_default();
+            Some((child.column(*from)?.ty, parent.column(*to)?.ty, form))
+        });
         Self(types.collect())
     }
 
@@ -24,14 +28,27 @@ impl KeyTypes {
     pub(super) fn is_alike(&self, position: usize) -> bool {
         self.0
             .get(position)
-            .is_some_and(|(from, to)| are_alike(*from, *to))
+            .is_some_and(|(from, to, _)| are_alike(*from, *to))
     }
 
-    /// The referenced values that equal these referencing ones. NULL where none can.
+    /// Whether the referenced key leaves out trailing spaces at this position.
+    pub(super) fn ignores_padding(&self, position: usize) -> bool {
+        self.0
+            .get(position)
+            .is_some_and(|(.., form)| form.ignores_padding())
+    }
+
+    /// The [unpadded](unpad) referenced values that equal these referencing ones. NULL where none
+    /// can.
     pub(super) fn referenced(&self, values: &[Datum], context: &Context) -> Row {
-        let convert = |(value, (from, to)): (&Datum, &(Type, Type))| match are_alike(*from, *to) {
-            true => value.clone(),
-            false => equal_value(value, *from, *to, context).unwrap_or_default(),
+        let convert = |(value, (from, to, form)): (&Datum, &(Type, Type, KeyForm))| {
+            let mut value = if are_alike(*from, *to) {
+                value.clone()
+            } else {
+                equal_value(value, *from, *to, context).unwrap_or_default()
+            };
+            form.unpad(&mut value);
+            value
         };
         values.iter().zip(&self.0).map(convert).collect()
     }
@@ -40,9 +57,23 @@ impl KeyTypes {
     pub(super) fn referring(&self, values: &[Datum], context: &Context) -> SqlResult<Row> {
         let pairs = values.iter().zip(&self.0);
         pairs
-            .map(|(value, (to, from))| cast(value.clone(), *from, *to, false, context))
+            .map(|(value, (to, from, _))| cast(value.clone(), *from, *to, false, context))
             .collect()
     }
+}
+
+/// Removes the trailing spaces from referenced values that do not count in their key.
+pub(super) fn unpad(parent: &Table, key: &ForeignKey, values: &mut Row) {
+    for (value, id) in values.iter_mut().zip(&key.to_columns) {
+        if let Some(form) = form_of(parent, key, *id) {
+            form.unpad(value);
+        }
+    }
+}
+
+fn form_of<'t>(parent: &'t Table, key: &ForeignKey, column: u32) -> Option<&'t KeyForm> {
+    let index = parent.indexes.get(parent.unique_over(&key.to_columns)?)?;
+    Some(&index.columns.iter().find(|part| part.column == column)?.form)
 }
 
 fn are_alike(a: Type, b: Type) -> bool {

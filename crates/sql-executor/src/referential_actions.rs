@@ -13,7 +13,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 use super::checks::CHUNK_CHECKS;
 use super::foreign_keys::{PendingCheck, positions, resolve, values};
-use super::key_types::KeyTypes;
+use super::key_types::{KeyTypes, unpad};
 use super::pause;
 use super::referring::{Search, Source};
 use super::rows::encode_value;
@@ -100,8 +100,9 @@ impl Writer<'_> {
         if changed.peek().is_none() || !self.enforces(key) {
             return Ok(());
         }
-        let (kind, table, key) = (kind_of(key, is_update), child.oid, key.oid);
-        for (values, new) in changed {
+        for (mut values, new) in changed {
+            unpad(&self.table, key, &mut values);
+            let (kind, table, key) = (kind_of(key, is_update), child.oid, key.oid);
             if !matches!(kind, Action::Restrict | Action::NoAction) {
                 self.add_action(
                     (table, key),

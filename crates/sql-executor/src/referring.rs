@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_ir::RowDecoder;
-use meridian_sql_ir::catalog::{ForeignKey, Table, keys};
+use meridian_sql_ir::catalog::{ForeignKey, IndexColumn, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::{KeyValue, Pages, Scan, Transaction};
 use meridian_sql_types::encoding::row::large::has_references;
@@ -75,6 +75,16 @@ impl<'a> Search<'a> {
             .filter(|(at, _)| is_searchable(*at))
             .map(|(_, id)| *id)
             .collect()
+    }
+
+    /// False for a column of an old index that has the padding which the parent's key ignores.
+    fn finds_all_in(&self, part: &IndexColumn) -> bool {
+        let position = self.key.columns.iter().position(|id| *id == part.column);
+        part.form.ignores_padding()
+            || !self
+                .types
+                .zip(position)
+                .is_some_and(|(types, at)| types.ignores_padding(at))
     }
 
     /// The wanted values that a row would have to have.

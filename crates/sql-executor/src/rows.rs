@@ -11,7 +11,7 @@ use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Catalog, Index, Table, covering_value, keys};
 use meridian_sql_ir::expr::{Env, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
-use meridian_sql_types::encoding::{key, row};
+use meridian_sql_types::encoding::row;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::items::index_entries;
@@ -38,7 +38,7 @@ pub(crate) fn append(out: &mut Vec<u8>, table: &Table, index: usize, values: &[D
         .map(|index| index.columns.as_slice())
         .unwrap_or_default();
     for (value, column) in values.iter().zip(columns) {
-        key::append(value, column.is_descending, out);
+        column.append(value, out);
     }
 }
 
@@ -157,7 +157,7 @@ pub(crate) fn entry(
     for (expr, column) in columns.iter().zip(&index.columns) {
         let value = expr.eval(values, env)?;
         has_null |= value.is_null();
-        key::append(&value, column.is_descending, &mut key);
+        column.append(&value, &mut key);
     }
     // NULLs differ from each other, unless the index says otherwise.
     let is_unique = index.is_unique && (index.nulls_not_distinct || !has_null);

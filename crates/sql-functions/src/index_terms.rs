@@ -10,6 +10,12 @@ use meridian_sql_types::types::hstore;
 use meridian_sql_types::types::text_search::query::{Connective, Node, Query, Tree};
 use meridian_sql_types::types::text_search::vector::entries;
 use meridian_sql_types::{Context, Datum, SqlResult};
+use sha2::{Digest, Sha256};
+
+/// What a hash index stores for a long value.
+pub fn digest(encoded: &[u8]) -> [u8; 32] {
+    Sha256::digest(encoded).into()
+}
 
 /// The terms that every matching row has.
 #[derive(Clone, Debug, PartialEq, Eq)]

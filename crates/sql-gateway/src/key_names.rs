@@ -134,7 +134,11 @@ pub fn full_name(catalog: &Catalog, table: &Table) -> String {
 /// The columns at the beginning of a key with their values, and what cannot be read in hexadecimal.
 fn values(catalog: &Catalog, table: &Table, index: &Index, mut rest: &[u8]) -> String {
     let (context, mut names, mut values) = (Context::default(), Vec::new(), Vec::new());
-    for part in index.columns.iter().take_while(|_| !index.is_inverted()) {
+    for part in index
+        .columns
+        .iter()
+        .take_while(|part| !index.is_inverted() && !part.form.is_hashed)
+    {
         let column = table.column(part.column);
         let Some(column) = column.filter(|column| is_readable(column.ty.oid)) else {
             break;

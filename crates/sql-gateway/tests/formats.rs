@@ -228,17 +228,81 @@ async fn entries_get_included_columns_only_with_the_cluster_version_and_a_reinde
     old.disable_locks();
     rows(&old, INCLUDING).await;
     check_including(&old).await;
+    let raised = with_raised_version(&old).await;
+    rows(&raised, "UPDATE t SET c = c + 1; UPDATE t SET c = c - 1").await;
+    assert_eq!(copies(&raised).await, 1);
+    rows(&raised, "REINDEX INDEX t_a").await;
+    assert_eq!(copies(&raised).await, 2);
+    check_including(&raised).await;
+}
+
+/// A cluster of the newest version with the same data.
+async fn with_raised_version(old: &FakeCluster) -> FakeCluster {
     let raised = FakeCluster::new();
     let (from, to) = (old.client(), raised.client());
     let all = from.scan(KeyRange::prefix(PREFIX.to_vec().into()), ScanOptions::default());
     for row in all.await.unwrap() {
         to.put(row.key, row.value).await.unwrap();
     }
-    rows(&raised, "UPDATE t SET c = c + 1; UPDATE t SET c = c - 1").await;
-    assert_eq!(copies(&raised).await, 1);
-    rows(&raised, "REINDEX INDEX t_a").await;
-    assert_eq!(copies(&raised).await, 2);
-    check_including(&raised).await;
+    raised
+}
+
+/// Keys that are unpadded or hashed from cluster version 9 on.
+const KEY_FORMS: &str = "
+    CREATE TABLE code (c bpchar PRIMARY KEY, url text); CREATE INDEX code_url ON code USING hash (url);
+    CREATE TABLE item (c bpchar REFERENCES code); CREATE INDEX ON item (c);
+    INSERT INTO code VALUES ('a ', 'short'), ('b', repeat('long', 10)); INSERT INTO item VALUES ('a ');
+";
+const LONG_URL: &str = "INSERT INTO code VALUES ('c', repeat('long', 2000))";
+
+async fn check_key_forms(cluster: &FakeCluster) {
+    for (url, code) in [("'short'", "a "), ("repeat('long', 10)", "b")] {
+        let query = format!("SELECT c FROM code WHERE url = {url}");
+        assert_eq!(rows(cluster, &query).await, [code]);
+        assert!(
+            rows(cluster, &format!("EXPLAIN {query}"))
+                .await
+                .concat()
+                .contains("code_url")
+        );
+    }
+    assert_eq!(
+        error_code(cluster, "INSERT INTO code VALUES ('a ')").await,
+        "23505"
+    );
+    assert_eq!(error_code(cluster, "DELETE FROM code").await, "23503");
+}
+
+#[tokio::test]
+async fn unpadded_and_hashed_keys_are_read() {
+    if is_to_be_written("key-forms") {
+        let cluster = FakeCluster::new();
+        rows(&cluster, KEY_FORMS).await;
+        write_fixture("key-forms", &cluster, Vec::new()).await;
+    }
+    check_key_forms(&load("key-forms").await.0).await;
+}
+
+#[tokio::test]
+async fn keys_change_their_form_only_with_the_cluster_version_and_a_reindex() {
+    let old = FakeCluster::new();
+    old.disable_locks();
+    rows(&old, &format!("{KEY_FORMS} INSERT INTO code VALUES ('b ')")).await;
+    let raised = with_raised_version(&old).await;
+    check_key_forms(&raised).await;
+    assert_eq!(error_code(&raised, LONG_URL).await, "54000");
+    rows(&raised, "REINDEX INDEX code_url").await;
+    rows(&raised, LONG_URL).await;
+    check_key_forms(&raised).await;
+    assert_eq!(error_code(&raised, "REINDEX TABLE code").await, "23505");
+    rows(&raised, "DELETE FROM code WHERE url IS NULL").await;
+    rows(&raised, "REINDEX TABLE code").await;
+    assert_eq!(
+        error_code(&raised, "INSERT INTO code VALUES ('b ')").await,
+        "23505"
+    );
+    // The index of the referencing table still has its padding.
+    check_key_forms(&raised).await;
 }
 
 #[tokio::test]

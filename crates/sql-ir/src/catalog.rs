@@ -11,6 +11,7 @@ mod definitions;
 mod enums;
 mod index;
 mod jobs;
+mod key_form;
 pub mod keys;
 mod load;
 mod materialized;
@@ -45,6 +46,7 @@ pub use definitions::*;
 pub(crate) use index::split_covering;
 pub use index::{Index, IndexColumn, InvertedMethod, covering_value};
 pub use jobs::{Job, JobState};
+pub use key_form::KeyForm;
 pub use load::{
     Loaded, decode_descriptor, is_current, load, store, take_numbers, touch, touch_at, version_record,
 };
@@ -57,6 +59,7 @@ pub use routine::Routine;
 pub use sequence::Sequence;
 pub use table::{PartComment, StorageParameters, Table};
 pub use trigger::{Enabled, Event, Timing, Trigger, TriggerConstraint, TriggerFunction};
+pub use types::FieldPath;
 pub use user_type::{Composite, Domain, DomainCheck, RangeType, TypeDefinition, UserType};
 pub use values::Completion;
 pub use view::View;

@@ -204,14 +204,14 @@ fn is_restorable(ty: Type) -> bool {
     key::is_exact(ty.oid) || ty.oid == Oid::NUMERIC && precision_and_scale(ty.modifier).is_some()
 }
 
-/// The position, type and direction of an index's columns before its first expression or
-/// composite value. Without the type of that, the rest of the key cannot be found.
+/// The position, type and direction of an index's columns before the first one that cannot be
+/// decoded, such as an expression or a composite value. The rest of the key cannot be found.
 fn readable<'a>(table: &'a Table, index: Option<&'a Index>) -> impl Iterator<Item = (usize, Type, bool)> {
     let parts = index.into_iter().flat_map(|index| &index.columns);
     parts.map_while(|part| {
         let position = table.position(part.column)?;
         let ty = table.columns.get(position)?.ty;
-        key::is_readable(ty.oid).then_some((position, ty, part.is_descending))
+        (key::is_readable(ty.oid) && part.form.is_plain()).then_some((position, ty, part.is_descending))
     })
 }
 

@@ -88,6 +88,7 @@ pub(crate) fn provided(
             let moves_nulls =
                 wanted.nulls_first != wanted.is_descending && key.is_nullable && may_be_null(&wanted.expr);
             if !key.is(&wanted.expr)
+                || key.is_hashed
                 || direction.is_some_and(|known| known != is_reverse)
                 || moves_nulls && position != prefix
             {

@@ -1,10 +1,9 @@
 //! Chooses the index in which referencing rows are looked for, and its ranges.
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{Index, Table, keys};
+use meridian_sql_ir::catalog::{Index, IndexColumn, Table, keys};
 use meridian_sql_ir::expr::{Expr, Kind, Row};
 use meridian_sql_ir::plan::TableRules;
-use meridian_sql_types::encoding::key;
 use meridian_sql_types::{Datum, SqlResult};
 
 use super::Search;
@@ -39,7 +38,8 @@ impl Access {
         );
         for (position, index) in search.child.indexes.iter().enumerate() {
             let mut ids = index.column_ids();
-            ids.truncate(ids.iter().take_while(|id| searchable.contains(id)).count());
+            let serves = |part: &&IndexColumn| searchable.contains(&part.column) && search.finds_all_in(part);
+            ids.truncate(index.columns.iter().take_while(serves).count());
             let found = search.key.columns.iter().filter(|id| ids.contains(id)).count();
             if found <= best_matched || index.is_building || index.is_inverted() {
                 continue;
@@ -109,7 +109,7 @@ impl Access {
                 .transpose()?
                 .flatten()
             {
-                Some(value) => key::append(&value, part.is_descending, &mut start),
+                Some(value) => part.append(&value, &mut start),
                 None => return Ok(None),
             }
         }

@@ -5,7 +5,6 @@ use meridian_sql_ir::catalog::IndexColumn;
 use meridian_sql_ir::catalog::keys::{self, prefix_end};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::{KeyBound, KeyMatch, KeyRange, TableScan};
-use meridian_sql_types::encoding::key;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::rows::as_stored;
@@ -112,10 +111,16 @@ impl Encoder<'_> {
         }
     }
 
+    fn append(&self, position: usize, value: &Datum, key: &mut Vec<u8>) {
+        if let Some(part) = self.part(position) {
+            part.append(value, key);
+        }
+    }
+
     fn appended(&self, prefix: &[u8], position: usize, value: &Datum) -> Vec<u8> {
         let mut longer = Vec::with_capacity(prefix.len() + 16);
         longer.extend_from_slice(prefix);
-        key::append(value, self.is_descending(position), &mut longer);
+        self.append(position, value, &mut longer);
         longer
     }
 
@@ -146,7 +151,7 @@ impl Encoder<'_> {
         match single {
             Some(value) => prefixes
                 .iter_mut()
-                .for_each(|prefix| key::append(&value, self.is_descending(position), prefix)),
+                .for_each(|prefix| self.append(position, &value, prefix)),
             None => prefixes.clear(),
         }
         Ok(())
@@ -228,7 +233,7 @@ impl Encoder<'_> {
                         true,
                     )));
                 }
-                None if !value.is_null() => key::append(&value, self.is_descending(position), &mut edge),
+                None if !value.is_null() => self.append(position, &value, &mut edge),
                 // After the first key, the filter decides among the entries that are equal so far.
                 None => return Ok((position > first).then(|| (under(edge), true))),
             }

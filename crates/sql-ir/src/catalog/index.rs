@@ -5,7 +5,7 @@ use meridian_sql_types::{Datum, Oid};
 use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
-use super::{StorageParameters, is_legacy_definition};
+use super::{KeyForm, StorageParameters, is_legacy_definition};
 use crate::inverted::ItemKind;
 
 /// An index.
@@ -53,7 +53,7 @@ pub struct Index {
     /// INITIALLY DEFERRED.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_deferred: bool,
-    /// USING hash. Its entries are ordered all the same.
+    /// USING hash. The [`KeyForm`] of its column says whether its entries are hashed.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_hash: bool,
     /// The access method, if it has an entry for each [item](crate::inverted) of a row.
@@ -87,7 +87,7 @@ pub enum InvertedMethod {
     Brin,
 }
 
-/// A column of an index. Of its options, only `is_descending` changes the order of the entries:
+/// A column of an index. Of its options, only `is_descending` and `form` change the entries:
 /// texts are in byte order, and NULL is the largest value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct IndexColumn {
@@ -117,6 +117,9 @@ pub struct IndexColumn {
     /// SET STATISTICS, for an expression.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statistics_target: Option<i32>,
+    /// How its values are encoded, unless the index is inverted.
+    #[serde(default, skip_serializing_if = "KeyForm::is_plain")]
+    pub form: KeyForm,
 }
 
 impl Index {

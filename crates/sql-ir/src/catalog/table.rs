@@ -190,17 +190,6 @@ impl Table {
         constraints.map(|(position, index)| (index, position == 0 || index.is_primary))
     }
 
-    /// Says that all indexes are complete: the rows are rewritten, or there are none.
-    /// `may_include`: whether entries may hold included columns.
-    pub fn set_built(&mut self, may_include: bool) {
-        self.indexes.retain(|index| index.replaces.is_none());
-        for (position, index) in self.indexes.iter_mut().enumerate() {
-            index.is_building = false;
-            index.stores_included =
-                may_include && position > 0 && !index.included.is_empty() && !index.is_inverted();
-        }
-    }
-
     /// Says that an index is complete. One that was built for another one gives it its entries, and
     /// is gone. Returns the index id whose entries nothing needs any more.
     pub fn complete(&mut self, index: Oid) -> Option<u32> {
@@ -214,6 +203,9 @@ impl Table {
         match self.indexes.iter_mut().find(|known| known.id == replaced) {
             Some(old) => {
                 old.stores_included = new.stores_included;
+                for (column, built) in old.columns.iter_mut().zip(new.columns) {
+                    column.form = built.form;
+                }
                 Some(std::mem::replace(&mut old.id, new.id))
             }
             // It was dropped meanwhile.

@@ -2,10 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::{BUILT_IN, TypeDescriptor, TypeKind};
-use meridian_sql_types::{Oid, Type};
+use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 use super::{Catalog, Column, Domain, Extension, FIRST_OID, Object, PG_CATALOG, Table, UserType};
+
+/// Leads to a part of a value: the position of a field at each level of nested composite types.
+/// An array on the way stands for each of its elements.
+pub type FieldPath = Vec<usize>;
+
+/// Nested composite types can have exponentially many fields.
+const MAX_NESTED_FIELDS: usize = 20_000;
 
 impl Object {
     /// The type that it defines: for a table or view, that of its rows.
@@ -222,6 +230,42 @@ impl Catalog {
             }
         }
         found
+    }
+
+    /// The wanted attributes at any depth of a composite type, or of an array of one.
+    pub fn nested_fields(
+        &self,
+        ty: Oid,
+        is_wanted: &dyn Fn(&Column) -> bool,
+    ) -> SqlResult<Vec<(FieldPath, &Column)>> {
+        let has_wanted = |ty: Oid| {
+            let nested = self.nested_types([ty]).into_iter();
+            nested
+                .filter_map(|ty| self.attributes(ty))
+                .flatten()
+                .any(is_wanted)
+        };
+        let mut found = Vec::new();
+        let mut pending = Vec::from_iter(has_wanted(ty).then(|| (FieldPath::new(), ty)));
+        let mut count = 0;
+        while let Some((outer, ty)) = pending.pop() {
+            let attributes = self.attributes(ty.element().unwrap_or(ty));
+            for (position, attribute) in attributes.into_iter().flatten().enumerate() {
+                let path = [&outer[..], &[position]].concat();
+                if is_wanted(attribute) {
+                    found.push((path, attribute));
+                } else if has_wanted(attribute.ty.oid) {
+                    pending.push((path, attribute.ty.oid));
+                }
+                count += 1;
+            }
+            if count > MAX_NESTED_FIELDS {
+                let what = format!("a key can have at most {MAX_NESTED_FIELDS} nested fields");
+                return Err(SqlError::new(state::STATEMENT_TOO_COMPLEX, what)
+                    .hint("Sort or index by some of its fields."));
+            }
+        }
+        Ok(found)
     }
 
     /// A composite type within these types whose values had other fields in an earlier catalog.

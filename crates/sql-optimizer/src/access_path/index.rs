@@ -121,7 +121,7 @@ impl Planner<'_> {
             let own = self
                 .restrictions
                 .iter()
-                .filter(|found| key.is(&found.key) && is_kind(&found.test));
+                .filter(|found| !key.is_hashed && key.is(&found.key) && is_kind(&found.test));
             let selectivity = |found: &Restriction| self.estimator.restricted(&[found]);
             // Of a row comparison and its first key, the former comes later.
             own.rev().min_by(|a, b| selectivity(a).total_cmp(&selectivity(b)))

@@ -60,6 +60,8 @@ pub(crate) struct IndexKey {
     pub(crate) expr: Option<Expr>,
     pub(crate) is_descending: bool,
     pub(crate) is_nullable: bool,
+    /// Whether it serves only equality, and neither ranges nor an order.
+    pub(crate) is_hashed: bool,
 }
 
 impl IndexKey {
@@ -68,6 +70,7 @@ impl IndexKey {
             expr: (!has_uneven_padding(column.ty)).then(|| Expr::var(id, column.ty)),
             is_descending: part.is_descending,
             is_nullable: !column.not_null,
+            is_hashed: part.form.is_hashed,
         }
     }
 
@@ -200,6 +203,7 @@ impl Estimator<'_> {
                 expr: expr.filter(|key| key.ty.oid != Oid::BPCHAR),
                 is_descending: part.is_descending,
                 is_nullable: true,
+                is_hashed: part.form.is_hashed,
             }
         };
         let primary = scan.table.primary().filter(|_| position > 0);

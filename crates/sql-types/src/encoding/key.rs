@@ -24,7 +24,7 @@
 //!
 //! Integers are big-endian. Descending values have all bits inverted, so that NULL comes first.
 //!
-//! Caveats: values of char(n) must be padded to the length of the column. What equal values do not
+//! Caveats: values of char(n) must all be padded alike, or not at all. What equal values do not
 //! share is lost: see [`is_exact`].
 
 mod json;

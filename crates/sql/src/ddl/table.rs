@@ -11,6 +11,7 @@ mod columns;
 mod constraints;
 mod create;
 mod create_as;
+mod entry_format;
 mod exclusion;
 mod foreign_keys;
 mod hints;

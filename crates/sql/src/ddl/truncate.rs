@@ -51,7 +51,7 @@ impl Ddl<'_> {
             published.extend(Published::of(&self.catalog, &table)?);
             self.discard(table.storage).await?;
             table.storage = self.oid().await?.0;
-            table.set_built(self.may_include());
+            self.renew_indexes(&mut table)?;
             self.put(Object::Table(table));
         }
         published.retain(|table: &Published| table.includes(Event::Truncate));

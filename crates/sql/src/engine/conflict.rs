@@ -116,7 +116,7 @@ pub(super) fn row(table: &Table, key: &[u8], env: &Env) -> Option<String> {
 pub(super) fn key_values(table: &Table, key: &[u8], env: &Env) -> Option<String> {
     let index = table.indexes.iter().find(|index| {
         let prefix = keys::index(table.storage, index.id);
-        key.starts_with(&prefix) && !index.is_inverted()
+        key.starts_with(&prefix) && !index.is_inverted() && !index.is_hash
     })?;
     let mut rest = key.get(keys::index(table.storage, index.id).len()..)?;
     let (mut names, mut values) = (Vec::new(), Vec::new());

@@ -225,7 +225,7 @@ impl Ddl<'_> {
         for column in &mut new.columns {
             column.missing = None;
         }
-        new.set_built(self.may_include());
+        self.renew_indexes(new)?;
         let changed = self.copy_rows(source, new, values).await?;
         self.discard(old.storage).await?;
         // Nobody knows the new storage yet, but the key must exist for those who will check it.

@@ -5,7 +5,6 @@ use meridian_sql_ir::inverted::ItemKind;
 use meridian_sql_parser::ast::{self, Ident};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
-use meridian_types::ClusterVersion;
 
 use super::constraints::Attributes;
 use super::hints::check_tablespace;
@@ -111,9 +110,9 @@ impl Ddl<'_> {
         }
         let oid = self.oid().await?;
         (index.oid, index.id) = (oid, next_index_id(table));
-        index.stores_included =
-            !index.included.is_empty() && !holds_rows(&index) && !index.is_inverted() && self.may_include();
-        if holds_rows(&index) {
+        let holds_rows = holds_rows(&index);
+        self.choose_format(table, &mut index, holds_rows)?;
+        if holds_rows {
             remove_hidden_key(table);
             // The position says so.
             index.is_primary = false;
@@ -122,12 +121,6 @@ impl Ddl<'_> {
             table.indexes.push(index);
         }
         Ok(oid)
-    }
-
-    /// Whether new entries may hold included columns, which older nodes would misread.
-    pub(in crate::ddl) fn may_include(&self) -> bool {
-        let validation = self.run.txn.validation();
-        validation.is_none_or(|cluster| cluster.cluster_version() >= ClusterVersion::INCLUDED_COLUMNS)
     }
 
     /// Gives a table a hidden column under which its rows are stored.
@@ -227,11 +220,7 @@ impl Ddl<'_> {
             format!("index \"{name}\" contains expressions")
         } else if index.predicate.is_some() {
             format!("\"{name}\" is a partial index")
-        } else if let Some(position) = index
-            .columns
-            .iter()
-            .position(|key| *key != IndexColumn::new(key.column))
-        {
+        } else if let Some(position) = index.columns.iter().position(has_options) {
             format!(
                 "index \"{name}\" column number {} does not have default sorting behavior",
                 position + 1
@@ -242,6 +231,15 @@ impl Ddl<'_> {
         Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
             .detail("Cannot create a primary key or unique constraint using such an index."))
     }
+}
+
+/// Whether CREATE INDEX has said more about a column than its name.
+fn has_options(key: &IndexColumn) -> bool {
+    let bare = IndexColumn {
+        form: key.form.clone(),
+        ..IndexColumn::new(key.column)
+    };
+    *key != bare
 }
 
 fn next_index_id(table: &mut Table) -> u32 {

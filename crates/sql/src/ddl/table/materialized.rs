@@ -99,7 +99,7 @@ impl Ddl<'_> {
         }
         self.discard(table.storage).await?;
         table.storage = self.oid().await?.0;
-        table.set_built(self.may_include());
+        self.renew_indexes(&mut table)?;
         if let Some(view) = &mut table.materialized {
             view.is_populated = *with_data;
         }

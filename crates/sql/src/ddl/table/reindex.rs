@@ -2,7 +2,7 @@
 //!
 //! A new index is built beside the old one, as for CREATE INDEX. When it is complete, the old one
 //! takes over its entries, and keeps its name, OID and constraint. The index that holds the rows
-//! has nothing to build.
+//! has nothing to build, unless its keys have an outdated format: then the table is rewritten.
 
 use meridian_sql_binder::Found;
 use meridian_sql_ir::catalog::{Index, Table};
@@ -126,7 +126,9 @@ impl Ddl<'_> {
             only.is_none_or(|only| index.oid == only) && !index.is_building && !is_replaced(index.id)
         };
         let wanted: Vec<_> = old.indexes.iter().skip(1).filter(is_wanted).collect();
-        if wanted.is_empty() {
+        let primary = old.primary().filter(is_wanted);
+        let moves_rows = primary.map_or(Ok(false), |primary| self.is_outdated(&old, primary))?;
+        if wanted.is_empty() && !moves_rows {
             return Ok(());
         }
         for index in wanted.iter().filter(|_| is_verbose) {
@@ -136,7 +138,7 @@ impl Ddl<'_> {
             ));
         }
         let mut table = old.clone();
-        if self.may_build {
+        if self.may_build && !moves_rows {
             for index in wanted {
                 let replacement = Index {
                     name: names::generate(&index.name, "", "ccnew", &|name| self.has_relation(&table, name)),

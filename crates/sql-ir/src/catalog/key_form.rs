@@ -1,0 +1,89 @@
+//! How the values of an index's column become a part of its keys.
+
+use meridian_sql_functions::index_terms::digest;
+use meridian_sql_types::Datum;
+use meridian_sql_types::encoding::key;
+use meridian_sql_types::stack::with_stack;
+use serde::{Deserialize, Serialize};
+
+use super::stored::is_false;
+use super::{FieldPath, IndexColumn};
+
+/// In a hash index, this byte precedes the encoding of a short value.
+const SHORT: u8 = 1;
+/// In a hash index, this byte precedes the digest of a longer encoding.
+const DIGEST: u8 = 2;
+const MAX_SHORT_BYTES: usize = 32;
+
+/// How a key differs from the plain [encoding](key) of its value. It is chosen when the entries of
+/// the index are built, and is always plain before cluster version 9.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyForm {
+    /// The parts of type `character` whose trailing spaces are left out, so that equal values have
+    /// equal keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unpadded: Vec<FieldPath>,
+    /// Whether the SHA-256 digest stands for a long value. Such keys serve only equality, but need
+    /// no recheck.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_hashed: bool,
+}
+
+impl KeyForm {
+    /// Whether the key is the encoding of the value, and so can be decoded.
+    pub fn is_plain(&self) -> bool {
+        !self.is_hashed && !self.ignores_padding()
+    }
+
+    /// Whether values that differ in trailing spaces can have one key.
+    pub fn ignores_padding(&self) -> bool {
+        !self.unpadded.is_empty()
+    }
+
+    /// Removes the spaces that the key leaves out.
+    pub fn unpad(&self, value: &mut Datum) {
+        self.unpadded.iter().for_each(|path| unpad(value, path));
+    }
+}
+
+fn unpad(value: &mut Datum, path: &[usize]) {
+    match (value, path) {
+        (Datum::Text(text), []) if text.ends_with(' ') => *text = text.trim_end_matches(' ').into(),
+        (Datum::Array(array), _) => {
+            let elements = &mut std::sync::Arc::make_mut(array).values;
+            elements.iter_mut().for_each(|element| unpad(element, path));
+        }
+        (Datum::Record(record), [position, rest @ ..]) => {
+            let mut fields = record.to_vec();
+            if let Some(field) = fields.get_mut(*position) {
+                with_stack(|| unpad(field, rest));
+            }
+            *record = record.with_values(fields);
+        }
+        _ => {}
+    }
+}
+
+impl IndexColumn {
+    /// Appends a value of this column to a key.
+    #[inline]
+    pub fn append(&self, value: &Datum, out: &mut Vec<u8>) {
+        if self.form.is_plain() {
+            return key::append(value, self.is_descending, out);
+        }
+        let mut value = value.clone();
+        self.form.unpad(&mut value);
+        if !self.form.is_hashed {
+            return key::append(&value, self.is_descending, out);
+        }
+        let mut encoded = Vec::new();
+        key::append(&value, false, &mut encoded);
+        if encoded.len() <= MAX_SHORT_BYTES {
+            out.push(SHORT);
+            out.extend(encoded);
+        } else {
+            out.push(DIGEST);
+            out.extend(digest(&encoded));
+        }
+    }
+}

@@ -3,7 +3,6 @@
 //! A function cannot yield, so nothing outside can interrupt it. It counts its steps instead.
 
 use std::cell::Cell;
-use std::sync::atomic::Ordering;
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Scratch;
@@ -50,22 +49,7 @@ impl<'a> Effort<'a> {
 
     #[cold]
     fn check(&self) -> SqlResult<()> {
-        if self.context.is_cancelled.load(Ordering::Relaxed) {
-            return Err(SqlError::new(
-                state::QUERY_CANCELED,
-                "canceling statement due to user request",
-            ));
-        }
-        let timeout_ms = self.context.settings.integer("statement_timeout");
-        let elapsed_ms = self
-            .context
-            .clock_time()
-            .saturating_sub(self.context.statement_time)
-            / 1_000;
-        if timeout_ms > 0 && elapsed_ms >= timeout_ms {
-            let message = "canceling statement due to statement timeout";
-            return Err(SqlError::new(state::QUERY_CANCELED, message));
-        }
+        self.context.check_interrupts()?;
         if self.steps.get() > MAX_STEPS {
             let message = format!("{} needs too many steps", self.what);
             return Err(SqlError::new(state::STATEMENT_TOO_COMPLEX, message)

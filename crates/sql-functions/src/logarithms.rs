@@ -289,7 +289,7 @@ fn whole(number: &Digits) -> Option<BigInt> {
 }
 
 /// A number to a power that fits an integer.
-fn whole_power(base: &Digits, exponent: i32, scale: i64) -> SqlResult<Digits> {
+fn whole_power(base: &Digits, exponent: i32, scale: i64, effort: &Effort<'_>) -> SqlResult<Digits> {
     match exponent {
         0 => return Ok(Digits::from(1).round(scale)),
         1 => return Ok(base.round(scale)),
@@ -329,6 +329,7 @@ fn whole_power(base: &Digits, exponent: i32, scale: i64) -> SqlResult<Digits> {
     let mut square = shorten(base.value.clone(), base.scale);
     let mut result = (BigInt::one(), 0);
     loop {
+        effort.spend(steps(&square.0) * 64)?;
         if remaining & 1 == 1 {
             result = shorten(&result.0 * &square.0, result.1 + square.1);
         }
@@ -358,7 +359,7 @@ fn finite_power(base: &Digits, exponent: &Digits, effort: &Effort<'_>) -> SqlRes
     let whole_exponent = whole(exponent);
     if let Some(exponent) = whole_exponent.as_ref().and_then(ToPrimitive::to_i32) {
         let scale = SIGNIFICANT_DIGITS.max(base.scale).min(MAX_DISPLAY_SCALE);
-        return whole_power(base, exponent, scale);
+        return whole_power(base, exponent, scale, effort);
     }
     if base.value.is_zero() {
         return Ok(Digits::from(0).round(SIGNIFICANT_DIGITS));
@@ -448,7 +449,7 @@ pub fn power(base: &Numeric, exponent: &Numeric, effort: &Effort<'_>) -> SqlResu
 }
 
 /// `factorial(value)`
-pub fn factorial(value: i64) -> SqlResult<Numeric> {
+pub fn factorial(value: i64, effort: &Effort<'_>) -> SqlResult<Numeric> {
     if value < 0 {
         return Err(SqlError::new(
             state::NUMERIC_VALUE_OUT_OF_RANGE,
@@ -458,9 +459,12 @@ pub fn factorial(value: i64) -> SqlResult<Numeric> {
     if value > 32177 {
         return Err(overflow());
     }
-    Ok(from_int(
-        (2..=value).fold(BigInt::one(), |product, factor| product * factor),
-    ))
+    let mut product = BigInt::one();
+    for factor in 2..=value {
+        effort.spend(steps(&product) / 16)?;
+        product *= factor;
+    }
+    Ok(from_int(product))
 }
 
 /// `gcd(a, b)`

@@ -460,8 +460,8 @@ const NUMERIC_FUNCTIONS: &[Function] = &[
     iterating!("lcm", NUMERICS, 0 1, logarithms::lcm),
     Function::new("power", NUMERICS, Oid::NUMERIC, numeric_power),
     Function::new("pow", NUMERICS, Oid::NUMERIC, numeric_power),
-    Function::new("factorial", &[Oid::INT8], Oid::NUMERIC, |_, args| {
-        logarithms::factorial(int(args, 0)?).map(Datum::Numeric)
+    Function::new("factorial", &[Oid::INT8], Oid::NUMERIC, |context, args| {
+        logarithms::factorial(int(args, 0)?, &effort(context)).map(Datum::Numeric)
     }),
     Function::new("scale", NUMERIC, Oid::INT4, |_, args| {
         scale_of(args, |number| number.scale)

@@ -341,7 +341,12 @@ impl Descriptor {
     pub fn invoke(&self, args: &[Datum], env: &Env) -> SqlResult<Datum> {
         match self.implementation {
             _ if self.is_strict && args.iter().any(Datum::is_null) => Ok(Datum::Null),
-            Implementation::Pure(call) => call(&env.context, args),
+            Implementation::Pure(call) => {
+                if args.iter().any(Datum::is_huge_numeric) {
+                    env.context.check_interrupts()?;
+                }
+                call(&env.context, args)
+            }
             Implementation::Catalog(call) => call(env, args),
             _ => Err(SqlError::unsupported(format!(
                 "calling {} in this context",

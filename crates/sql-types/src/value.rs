@@ -257,6 +257,17 @@ impl Array {
 }
 
 impl Datum {
+    /// Whether it is a numeric of about 10,000 digits or more. The work on one is not linear, so
+    /// it is too much to do for a whole batch of rows without a check for interrupts.
+    #[inline]
+    pub fn is_huge_numeric(&self) -> bool {
+        let Self::Numeric(Numeric::Finite(number)) = self else {
+            return false;
+        };
+        let (digits, scale) = number.as_bigint_and_scale();
+        digits.bits() > 1 << 15 || scale.unsigned_abs() > 10_000
+    }
+
     /// A text.
     pub fn text(text: impl Into<Arc<str>>) -> Self {
         Self::Text(text.into())

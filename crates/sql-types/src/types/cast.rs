@@ -49,11 +49,15 @@ pub fn cast(value: Datum, from: Type, to: Type, is_explicit: bool, context: &Con
         };
         return Ok(Datum::Array(array.into()));
     }
+    let was_huge = value.is_huge_numeric();
     let value = if from.oid == to.oid {
         value
     } else {
         convert(value, from.oid, to, context)?
     };
+    if was_huge || value.is_huge_numeric() {
+        context.check_interrupts()?;
+    }
     apply_modifier(value, to, is_explicit)
 }
 

@@ -91,8 +91,9 @@ impl Definition<'_> {
         self.marked(self.deparser(self.names))
     }
 
-    /// The text to store in a later catalog, where objects may have other names and tables other
-    /// columns. `fields`: the old and new names of the fields that `(row).field` selects.
+    /// The text to store in a later catalog, where objects may have other names, and tables and
+    /// composite types other columns. `fields`: the old and new names of the fields that
+    /// `(row).field` selects.
     pub fn renamed(&self, catalog: &Catalog, fields: &[(&str, &str)]) -> String {
         let mut deparser = self.deparser(Names {
             catalog,
@@ -100,6 +101,7 @@ impl Definition<'_> {
         });
         deparser.renames_columns = true;
         deparser.renamed_fields = fields;
+        deparser.reshapes_from = Some(self.names.catalog);
         self.marked(deparser)
     }
 

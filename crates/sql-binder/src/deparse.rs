@@ -17,6 +17,7 @@ mod operators;
 mod precedence;
 mod predicates;
 mod query;
+mod reshaped;
 mod routines;
 mod select;
 mod user_types;
@@ -57,6 +58,8 @@ pub(crate) struct Deparser<'a> {
     pub(crate) renames_columns: bool,
     /// The old and new names of fields of rows.
     pub(crate) renamed_fields: &'a [(&'a str, &'a str)],
+    /// The catalog of the binding, if composite values get the attributes of a later one.
+    pub(crate) reshapes_from: Option<&'a meridian_sql_ir::catalog::Catalog>,
     /// The objects and columns that were printed.
     pub(crate) dependencies: BTreeSet<(Oid, u32)>,
     pub(crate) system_columns: Vec<String>,
@@ -84,6 +87,7 @@ impl<'a> Deparser<'a> {
             routine: None,
             renames_columns: false,
             renamed_fields: &[],
+            reshapes_from: None,
             dependencies: BTreeSet::new(),
             system_columns: Vec::new(),
             range_names: HashMap::new(),

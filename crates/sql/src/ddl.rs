@@ -219,7 +219,6 @@ impl<'a> Ddl<'a> {
         if self.changed.is_empty() {
             return Ok(());
         }
-        self.rewrite_definitions()?;
         self.has_stored = true;
         self.touch().await?;
         for oid in std::mem::take(&mut self.changed) {

@@ -79,6 +79,8 @@ impl Deparser<'_> {
         let Some(value) = value_of(typed) else {
             return written.to_owned();
         };
+        let reshaped = self.reshaped_value(value, oid);
+        let value = reshaped.as_ref().unwrap_or(value);
         let element = oid.element().unwrap_or(oid);
         self.depend_on_value(value, element);
         let is_rewritten = match has_style(oid) {
@@ -161,7 +163,9 @@ impl Deparser<'_> {
             _ if from == Some(ty) => return self.expr(operand),
             _ => {}
         }
-        let operand = self.expr(operand);
+        let operand = self
+            .reshaped(operand, ty.oid)
+            .unwrap_or_else(|| self.expr(operand));
         let is_through_text = from.is_some_and(|from| from.oid.is_text()) && !ty.oid.is_text();
         let is_enclosed = is_through_text && matches!(operand.class, Class::Operator | Class::Concatenation);
         Fragment::new(
@@ -198,6 +202,9 @@ impl Deparser<'_> {
 
     /// An operand that its context converts to this type without being told to.
     pub(super) fn coerced(&mut self, expr: &ast::Expr, ty: Option<Oid>) -> Fragment {
+        if let Some(reshaped) = ty.and_then(|ty| self.reshaped(expr, ty)) {
+            return reshaped;
+        }
         let from = self.type_of(expr).map(|ty| ty.oid);
         let Some(ty) =
             ty.filter(|ty| !self.is_stored() && *ty != Oid::RECORD && from.is_some_and(|from| from != *ty))

@@ -245,13 +245,14 @@ impl Ddl<'_> {
             return Ok(());
         };
         let (mut new, inputs) = ((**current).clone(), Inputs::declared(old));
-        for text in new
-            .parameters
-            .iter_mut()
-            .filter_map(|found| found.default.as_mut())
-        {
+        for parameter in &mut new.parameters {
+            let Some(text) = &mut parameter.default else {
+                continue;
+            };
+            // Only the parameter tells which attributes a ROW(…) must follow.
+            let ty = Some(self.before.base_type(parameter.ty.into())).filter(|ty| ty.oid.is_composite());
             if let Ok((definition, _)) =
-                inspector(&self.before, self.context, &[]).expression_definition(text, None, None)
+                inspector(&self.before, self.context, &[]).expression_definition(text, None, ty)
             {
                 *text = definition.renamed(&self.catalog, &[]);
             }

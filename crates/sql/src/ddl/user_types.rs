@@ -99,8 +99,8 @@ impl Ddl<'_> {
         }
     }
 
-    /// Ends every statement: checks the types that its objects use, and brings stored values in
-    /// line with the attributes that it has changed.
+    /// Ends every statement: checks the types that its objects use, and brings stored definitions
+    /// and values in line with the names and attributes that it has changed.
     pub(super) async fn follow_types(&mut self) -> SqlResult<()> {
         let changed = self.changed.iter().filter_map(|oid| self.catalog.object(*oid));
         for object in changed {
@@ -124,6 +124,7 @@ impl Ddl<'_> {
             }
             self.check_nesting(object)?;
         }
+        self.rewrite_definitions()?;
         self.reshape_values().await
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use meridian_sql_binder::DomainConstraints;
-use meridian_sql_ir::catalog::{Catalog, Column, Object, Table};
+use meridian_sql_ir::catalog::{Catalog, Column, Index, Object, Table};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::plan::TableScan;
 use meridian_sql_optimizer::optimize_expr;
@@ -85,7 +85,9 @@ impl Ddl<'_> {
             self.refuse_retyped_fields(*oid)?;
             if let Some((old, new)) = before.object(*oid).zip(self.catalog.object(*oid))
                 && !old.columns().map(shape).eq(new.columns().map(shape))
-                && (new.as_type().is_some() || self.catalog.is_used_as_type(*oid))
+                && (new.as_type().is_some()
+                    || self.catalog.is_used_as_type(*oid)
+                    || self.may_be_in_index(new))
             {
                 self.check_reshaping(old, new)?;
                 reshaped.insert(oid.row_type());
@@ -102,7 +104,7 @@ impl Ddl<'_> {
                 let value = converted(Expr::column(position, column.ty), catalogs, &reshaped);
                 values.extend(value.map(|value| (column.id, value)));
             }
-            if !values.is_empty() {
+            if !values.is_empty() || self.indexes_reshaped(old.oid, &reshaped) {
                 self.refuse_pending_checks(&old, "ALTER TYPE")?;
                 let mut table = old.clone();
                 self.rewrite(&old, &mut table, &values).await?;
@@ -110,6 +112,29 @@ impl Ddl<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether an expression of an index may cast to the row type of a table or view.
+    fn may_be_in_index(&self, relation: &Object) -> bool {
+        let row_type = BTreeSet::from([relation.oid().row_type()]);
+        let mut naming = self
+            .before
+            .objects()
+            .filter(|object| may_name_type(object, relation));
+        naming.any(|object| self.indexes_reshaped(object.oid(), &row_type))
+    }
+
+    /// Whether an index of a table computes with values of these types, so that its entries may
+    /// change with their attributes.
+    fn indexes_reshaped(&self, table: Oid, reshaped: &BTreeSet<Oid>) -> bool {
+        let Some(table) = self.before.table(table) else {
+            return false;
+        };
+        let mut is_reshaped = |part: &Expr| !self.before.nested_types([part.ty.oid]).is_disjoint(reshaped);
+        table.indexes.iter().flat_map(Index::expressions).any(|text| {
+            let bound = inspector(&self.before, self.context, &[]).stored_expression(text, table);
+            bound.is_ok_and(|key| key.any(&mut is_reshaped))
+        })
     }
 
     /// Refuses another type for a field if a constraint or an index casts to the row type. Their
@@ -180,7 +205,7 @@ impl Ddl<'_> {
         }
     }
 
-    /// Refuses to break an expression of a table that lists the fields of a composite value.
+    /// Refuses to break an expression of a table that relies on the fields of a composite value.
     fn require_expressions(&self, table: &Table) -> SqlResult<()> {
         let bind = |catalog: &Catalog, table: &Table| {
             let mut binder = inspector(catalog, self.context, &[]);

@@ -16,6 +16,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{SqlError, SqlResult, Type};
 
+use crate::collation::{RECORDS, with_sort_key, without_sort_key};
 use crate::{Binder, Clause};
 use lookup::Arguments;
 pub(crate) use lookup::{Resolved, is_relocatable};
@@ -339,12 +340,18 @@ impl Binder<'_> {
         if ["cmp", "larger", "smaller"]
             .iter()
             .any(|end| function.name.ends_with(end))
-            && self.sort_collation(&args)?.is_some()
+            && let Some(collation) = self.sort_collation(&args)?
         {
-            return Err(SqlError::unsupported(format!(
-                "{} under a collation",
-                function.name
-            )));
+            // These functions compare whatever they get, so they can take sort keys.
+            let keyed = args
+                .into_iter()
+                .map(|arg| with_sort_key(arg, &collation))
+                .collect();
+            return Ok(if function.name.ends_with("cmp") {
+                Expr::call(function, keyed, ty)
+            } else {
+                without_sort_key(Expr::call(function, keyed, RECORDS), ty)
+            });
         }
         let function = self.collated_variant(function, &args)?;
         Ok(match is_variadic {

@@ -6,20 +6,23 @@
 mod keys;
 mod variants;
 
-use meridian_sql_functions::collation as functions;
-use meridian_sql_ir::catalog::PG_CATALOG;
+use meridian_sql_functions::{collation as functions, hstore};
+use meridian_sql_ir::catalog::{Column, FieldPath, PG_CATALOG};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_parser::ast::{self, Location};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
+use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
-use crate::expr::{Properties, cast_node, text_constant};
-use keys::RECORDS;
+use crate::expr::{Properties, cast_node};
+pub(crate) use keys::RECORDS;
+use keys::SortCollation;
 
 static SORT_KEY: Descriptor = Descriptor::of_function(&functions::SORT_KEY);
+static HSTORE_KEY: Descriptor = Descriptor::of_function(&hstore::SORT_KEY);
 
 /// The collation of an expression, with its derivation. Later variants prevail.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,6 +44,14 @@ impl Derivation {
         collation
             .filter(|found| *found != Collation::DEFAULT)
             .map_or(Self::Default, Self::Implicit)
+    }
+
+    /// The collation, if there is exactly one and it is not the default.
+    pub(crate) fn determined(self) -> Option<Collation> {
+        match self.implicit() {
+            Self::Implicit(collation) => Some(collation),
+            _ => None,
+        }
     }
 
     /// What remains of it outside its query.
@@ -119,13 +130,9 @@ impl Binder<'_> {
 
     /// The collation of a value, if it has one other than the default.
     pub fn collation_of(&self, expr: &Expr) -> SqlResult<Option<Collation>> {
-        match self.properties(expr).collation {
-            Derivation::Implicit(collation) | Derivation::Explicit(collation) => {
-                Ok(Some(collation).filter(|found| *found != Collation::DEFAULT))
-            }
-            Derivation::Default | Derivation::Indeterminate(..) => Ok(None),
-            Derivation::Mismatch(a, b) => Err(self.explicit_mismatch(a, b)),
-        }
+        let derivation = self.properties(expr).collation;
+        self.require_agreement(derivation)?;
+        Ok(derivation.determined())
     }
 
     /// Refuses a node whose inputs have different explicit collations.
@@ -173,49 +180,75 @@ impl Binder<'_> {
         }
     }
 
-    /// The collation that orders these values of one type; `None` if their bytes do.
-    pub(crate) fn sort_collation(&self, values: &[Expr]) -> SqlResult<Option<Collation>> {
-        let Some(ty) = values
-            .first()
-            .map(|value| value.ty.oid)
-            .filter(|ty| ty.is_collatable())
-        else {
+    /// How values of one type are ordered; `None` if their bytes tell.
+    pub(crate) fn sort_collation(&self, values: &[Expr]) -> SqlResult<Option<SortCollation>> {
+        let Some(ty) = values.first().map(|value| value.ty.oid) else {
             return Ok(None);
         };
-        let collation = match self.input_collation(values, "string comparison")? {
+        if ty.element().unwrap_or(ty).is_row() {
+            let fields = self.field_collations(ty, &self.common_properties(values))?;
+            return Ok((!fields.is_empty()).then_some(SortCollation::Fields(fields)));
+        }
+        if !ty.is_collatable() {
+            return Ok(None);
+        }
+        let collation = self.input_collation(values, "string comparison")?;
+        Ok(self.linguistic(ty, Some(collation)).map(SortCollation::Whole))
+    }
+
+    /// The collation that orders a value which has this one, or none. `None`: its bytes do.
+    fn linguistic(&self, ty: Oid, own: Option<Collation>) -> Option<Collation> {
+        let collation = match own.unwrap_or(Collation::DEFAULT) {
             Collation::DEFAULT if ty != Oid::NAME => self.catalog.database.collation(),
             collation => collation,
         };
-        Ok(Some(collation).filter(|collation| !collation.is_bytewise()))
+        (ty.is_collatable() && !collation.is_bytewise()).then_some(collation)
     }
 
     /// What to sort by, so that a value is ordered under its collation.
     pub(crate) fn collated_key(&mut self, value: Expr) -> SqlResult<Expr> {
-        let properties = self.properties(&value);
-        if let Derivation::Indeterminate(a, b) = properties.collation {
+        if let Derivation::Indeterminate(a, b) = self.properties(&value).collation {
             return Err(implicit_mismatch(a, b));
         }
-        if value.ty.oid.is_row() {
-            return Ok(record_key(value, &self.field_collations(&properties)));
-        }
         Ok(match self.sort_collation(std::slice::from_ref(&value))? {
-            Some(collation) => sort_key(value, collation),
+            Some(collation) => sort_key(value, &collation),
+            None if value.ty.oid == Oid::HSTORE => Expr::call(&HSTORE_KEY, vec![value], Oid::BYTEA),
             None => value,
         })
     }
 
-    /// The fields of a record that are not ordered by their bytes, with their collations.
-    pub(crate) fn field_collations(&self, record: &Properties) -> Vec<(usize, Collation)> {
-        let fields = record.fields.as_deref().unwrap_or_default().iter().enumerate();
-        let collations = fields
-            .filter(|(_, field)| field.ty.oid.is_collatable())
-            .map(|(index, field)| match field.properties.collation.implicit() {
-                Derivation::Implicit(collation) => (index, collation),
-                _ => (index, self.catalog.database.collation()),
-            });
-        collations
-            .filter(|(_, collation)| !collation.is_bytewise())
-            .collect()
+    /// The parts of a value, at any depth, that are not ordered by their bytes.
+    fn field_collations(&self, ty: Oid, properties: &Properties) -> SqlResult<Vec<(FieldPath, Collation)>> {
+        if ty.element().unwrap_or(ty).is_composite() {
+            let of = |field: &Column| {
+                self.linguistic(
+                    field.ty.oid,
+                    field.collation.as_deref().and_then(Collation::named),
+                )
+            };
+            let fields = self.catalog.nested_fields(ty, &|field| of(field).is_some())?;
+            return Ok(fields
+                .into_iter()
+                .filter_map(|(path, field)| Some((path, of(field)?)))
+                .collect());
+        }
+        let own = self.linguistic(ty, properties.collation.determined());
+        let mut found = Vec::from_iter(own.map(|collation| (FieldPath::new(), collation)));
+        for (position, field) in properties
+            .fields
+            .as_deref()
+            .unwrap_or_default()
+            .iter()
+            .enumerate()
+        {
+            for (mut path, collation) in
+                with_stack(|| self.field_collations(field.ty.oid, &field.properties))?
+            {
+                path.insert(0, position);
+                found.push((path, collation));
+            }
+        }
+        Ok(found)
     }
 }
 
@@ -233,26 +266,15 @@ pub(crate) fn implicit_mismatch(a: Collation, b: Collation) -> SqlError {
         .hint("You can choose the collation by applying the COLLATE clause to one or both expressions.")
 }
 
-/// Bytes that sort as a string, or an array of strings, does under a collation.
-pub(crate) fn sort_key(value: Expr, collation: Collation) -> Expr {
-    Expr::call(
-        &SORT_KEY,
-        vec![unpadded(value), text_constant(collation.name())],
-        Oid::BYTEA,
-    )
-}
-
-/// A record with sort keys for these of its fields.
-pub(crate) fn record_key(record: Expr, fields: &[(usize, Collation)]) -> Expr {
-    if fields.is_empty() {
-        return record;
-    }
-    let mut args = vec![record];
-    for (index, collation) in fields {
-        args.resize(index + 1, text_constant(""));
-        args.push(text_constant(collation.name()));
-    }
-    Expr::call(&keys::RECORD_KEY, args, Oid::RECORD)
+/// A value that sorts by its bytes as this one does under a collation: a `bytea` for a string or an
+/// array of strings, and for a record one with such keys as its fields.
+pub(crate) fn sort_key(value: Expr, collation: &SortCollation) -> Expr {
+    let (function, ty) = match collation {
+        SortCollation::Whole(_) => (&SORT_KEY, Oid::BYTEA),
+        SortCollation::Fields(_) if value.ty.oid.is_row() => (&keys::RECORD_KEY, Oid::RECORD),
+        SortCollation::Fields(_) => (&keys::RECORD_KEY, RECORDS),
+    };
+    Expr::call(function, vec![unpadded(value), collation.argument()], ty)
 }
 
 /// Trailing spaces of `character(n)` do not count in comparisons.
@@ -268,10 +290,11 @@ pub(crate) fn unpadded(value: Expr) -> Expr {
 }
 
 /// A value behind its sort key, for operations that return the least or the greatest input.
-pub(crate) fn with_sort_key(value: Expr, collation: Collation) -> Expr {
+pub(crate) fn with_sort_key(value: Expr, collation: &SortCollation) -> Expr {
+    let is_padded = Expr::boolean(value.ty.oid == Oid::BPCHAR);
     Expr::call(
         &keys::WITH_SORT_KEY,
-        vec![value, text_constant(collation.name())],
+        vec![value, collation.argument(), is_padded],
         RECORDS,
     )
 }
@@ -282,10 +305,14 @@ pub(crate) fn without_sort_key(keyed: Expr, ty: Type) -> Expr {
 }
 
 /// The sort key of each element of an array.
-pub(crate) fn element_keys(array: Expr, collation: Collation) -> Expr {
-    Expr::call(
-        &keys::ELEMENT_KEYS,
-        vec![array, text_constant(collation.name())],
-        keys::ELEMENT_KEYS.result,
-    )
+pub(crate) fn element_keys(array: Expr, collation: &SortCollation) -> Expr {
+    let function = &keys::ELEMENT_KEYS;
+    match collation {
+        SortCollation::Whole(_) => Expr::call(
+            function,
+            vec![unpadded(array), collation.argument()],
+            function.result,
+        ),
+        SortCollation::Fields(_) => sort_key(array, collation),
+    }
 }

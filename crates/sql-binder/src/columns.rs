@@ -1,22 +1,14 @@
 //! References to columns, to whole rows and to system columns.
 
-use std::fmt::Write;
-
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::function::Descriptor;
 use meridian_sql_parser::ast::{self, ExprKind, Location};
-use meridian_sql_types::encoding::key;
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::Binder;
 use crate::expr::{is_null, null_when, oid_constant};
 use crate::resolve::Resolved;
 use crate::scope::Range;
-
-/// `ctid` is the primary key, as an opaque text in the order of the key. So unlike PostgreSQL's, it
-/// stays the same when the row changes.
-static CTID: Descriptor = Descriptor::pure("ctid", &[Oid::ANY], Oid::TEXT, ctid).variadic();
 
 impl Binder<'_> {
     pub(crate) fn column_reference(&mut self, parts: &[String], location: Location) -> SqlResult<Expr> {
@@ -114,7 +106,7 @@ impl Binder<'_> {
         }
     }
 
-    fn system_column(&self, range: &Range, name: &str) -> SqlResult<Expr> {
+    fn system_column(&mut self, range: &Range, name: &str) -> SqlResult<Expr> {
         self.refuse_unreadable(range.relation.filter(|_| range.has_unreadable))?;
         // Programs tell the inserted rows of an upsert by `xmax = 0`.
         if let ("xmax", Some(is_updated)) = (name, &range.is_updated) {
@@ -124,22 +116,9 @@ impl Binder<'_> {
         }
         match (name, range.relation) {
             ("tableoid", Some(relation)) => Ok(self.unless_missing(range, oid_constant(relation))),
-            ("ctid", _) if !range.key.is_empty() => Ok(Expr::call(&CTID, range.key.clone(), Oid::TEXT)),
+            ("ctid", _) if !range.key.is_empty() => Ok(self.ctid_of(range)),
             _ => Err(SqlError::unsupported(format!("the system column {name}"))
                 .hint("To find out whether a row has changed, keep a version in a column of your own.")),
         }
     }
-}
-
-fn ctid(_: &Context, key: &[Datum]) -> SqlResult<Datum> {
-    let mut bytes = Vec::new();
-    for value in key {
-        key::append(value, false, &mut bytes);
-    }
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        // Writing to a string does not fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    Ok(Datum::text(text))
 }

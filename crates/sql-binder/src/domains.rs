@@ -18,7 +18,7 @@ use crate::collation::Derivation;
 use crate::expr::{Properties, each, is_missing, is_null, let_in, not, oid_constant, or, text_constant};
 use crate::records::field;
 use crate::scope::Range;
-use crate::{BOOL, Binder, Clause};
+use crate::{BOOL, Binder, Clause, names_objects};
 
 /// The checks of nested composite types can grow exponentially with their depth.
 const MAX_CHECKS: usize = 20_000;
@@ -72,8 +72,21 @@ impl Binder<'_> {
         {
             return Err(self.no_cast(from, to.oid, context));
         }
+        self.infer_domain(&expr, to.oid);
         let value = self.convert_to_base(expr, base, context)?;
         self.checked(value, to.oid)
+    }
+
+    /// Gives a parameter without a type the domain, or the array of one, that it is converted to.
+    pub(crate) fn infer_domain(&mut self, value: &Expr, declared: Oid) {
+        if let Kind::Param(index) = value.kind
+            && value.ty.oid == Oid::UNKNOWN
+            && self.base_of(declared) != declared
+            // The names of objects arrive as texts.
+            && !names_objects(self.base_of(declared))
+        {
+            self.set_param(index, declared);
+        }
     }
 
     /// A value of the base type of `declared`, which fails unless it meets all constraints.
@@ -208,7 +221,7 @@ impl Binder<'_> {
         let over = domain.as_domain().map_or(value.ty, |found| found.over);
         let properties = Properties {
             collation: Derivation::of_column(self.domain_collation(over.oid)),
-            fields: None,
+            ..Properties::default()
         };
         let condition = self.with_operand(properties, |binder| {
             binder.with_stored_expression(text, Some(&table), |binder, expr| {

@@ -42,6 +42,8 @@ pub(crate) struct State {
     operand: Properties,
     /// The latest COLLATE clause. Without one, explicit collations cannot conflict.
     pub(crate) last_collate: Option<Location>,
+    /// Whether the statement has used `ctid` so far.
+    pub(crate) has_ctid: bool,
     /// The name of the column of each scalar subquery, by the subquery's offset.
     pub(crate) subquery_names: BTreeMap<u32, String>,
 }

@@ -34,6 +34,7 @@ mod coerce;
 mod collation;
 mod columns;
 mod composites;
+mod ctid;
 pub mod definitions;
 pub mod deparse;
 mod domains;

@@ -8,6 +8,7 @@ mod user;
 
 use std::borrow::Cow;
 
+use meridian_sql_functions::extensions;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Comparison, Descriptor};
 use meridian_sql_parser::ast::{self, ExprKind, Literal};
@@ -16,7 +17,7 @@ use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 pub(crate) use rows::Operand;
 
-use crate::collation::{record_key, sort_key, unpadded};
+use crate::collation::{sort_key, unpadded};
 use crate::expr::{and, is_null, not, or};
 use crate::overloads::{Candidate, NoMatch};
 use crate::{BOOL, Binder};
@@ -54,7 +55,7 @@ impl Binder<'_> {
 
     /// The schema of the created extension that has an operator or the type of an argument.
     pub(crate) fn extension_schema(&self, function: &Descriptor) -> Option<Oid> {
-        let name = meridian_sql_functions::extensions::of_signature(function.name, function.args)?;
+        let name = extensions::of_signature(function.name, function.args)?;
         self.catalog.extension_schema(name)
     }
 
@@ -157,19 +158,17 @@ impl Binder<'_> {
                     self.require_equality(field.ty)?;
                 }
             }
-            if let Some(collation) = self
-                .sort_collation(&operands)?
-                .filter(|_| comparison.is_ordering())
-            {
-                let keys = operands.map(|operand| sort_key(operand, collation));
-                return Ok((self.find_operator(symbol, &[Oid::BYTEA; 2])?, keys));
-            }
-            if operator.left == Oid::RECORD && comparison.is_ordering() {
-                let fields = self.field_collations(&self.common_properties(&operands));
-                return Ok((operator, operands.map(|operand| record_key(operand, &fields))));
-            }
             if operator.function.args.contains(&Oid::ANYARRAY) {
                 self.require_element_operator(operator.left, comparison)?;
+            }
+            self.guard_ctid(&mut operands);
+            // Strings need a determinate collation even for equality.
+            if (comparison.is_ordering() || operator.left.is_collatable())
+                && let Some(collation) = self.sort_collation(&operands)?
+                && comparison.is_ordering()
+            {
+                let keys = operands.map(|operand| sort_key(operand, &collation));
+                return Ok((self.find_operator(symbol, &[keys[0].ty.oid; 2])?, keys));
             }
         } else if operator.function.args.contains(&Oid::ANYNONARRAY) {
             // `||` with something that is no string is as volatile as the cast to text.
@@ -207,9 +206,16 @@ impl Binder<'_> {
         }
     }
 
+    /// The overloads of a symbol that exist in this database. Stored definitions keep theirs.
+    fn built_in_operators(&self, symbol: &str) -> impl Iterator<Item = &'static Descriptor> {
+        self.builtins.functions.named(symbol).iter().filter(|operator| {
+            extensions::required_for(operator.name, operator.args)
+                .is_none_or(|name| self.is_stored() || self.catalog.extension_schema(name).is_some())
+        })
+    }
+
     /// The operator for one operand or two of these types.
     pub(crate) fn find_operator(&self, symbol: &str, given: &[Oid]) -> SqlResult<Resolved> {
-        let overloads = self.builtins.functions.named(symbol);
         let assumed = match *given {
             [Oid::UNKNOWN, known] | [known, Oid::UNKNOWN] => &[known; 2],
             // These stand in for PostgreSQL's operators between different types.
@@ -221,11 +227,14 @@ impl Binder<'_> {
             [Oid::NAME, Oid::VARCHAR] | [Oid::VARCHAR, Oid::NAME] => &[Oid::TEXT; 2],
             _ => given,
         };
-        let function = match overloads.iter().find(|function| function.args == assumed) {
+        let function = match self
+            .built_in_operators(symbol)
+            .find(|function| function.args == assumed)
+        {
             Some(exact) => exact,
             None => {
-                let fitting = overloads
-                    .iter()
+                let fitting = self
+                    .built_in_operators(symbol)
                     .filter(|function| function.args.len() == given.len());
                 let candidates = fitting.map(|function| Candidate {
                     function,

@@ -185,7 +185,7 @@ impl Binder<'_> {
         let name = self.symbol(operator)?;
         self.find_operator(&name, &[value.ty.oid; 2])?;
         match &*name {
-            "<" | ">" => Ok((self.sortable(value)?, name == ">")),
+            "<" | ">" | "#<#" | "#>#" => Ok((self.sortable(value)?, name.contains('>'))),
             // These compare bytes under every collation.
             "~<~" | "~>~" => Ok((value, name == "~>~")),
             _ => Err(SqlError::new(

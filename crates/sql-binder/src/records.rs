@@ -146,8 +146,10 @@ impl Binder<'_> {
 
 /// A field of a record. That of a whole-row reference is just the column.
 pub(crate) fn field(record: Expr, index: usize, ty: Type) -> Expr {
+    // A composite type gives its fields their collations, whatever those of the values were.
+    let is_declared = record.ty.oid.is_composite() && ty.oid.is_collatable();
     match record.kind {
-        Kind::NamedRow(mut fields, _) if index < fields.len() => fields.swap_remove(index),
+        Kind::NamedRow(mut fields, _) if index < fields.len() && !is_declared => fields.swap_remove(index),
         _ => Expr::new(Kind::Field(Box::new(record), index), ty),
     }
 }

@@ -3,9 +3,10 @@
 //! Each one that a statement uses becomes a parameter of its plan.
 
 use meridian_sql_ir::catalog::Routine;
-use meridian_sql_ir::expr::{Expr, Fields, Kind};
+use meridian_sql_ir::expr::{Callee, Expr, Fields, Kind};
 use meridian_sql_ir::logical::QueryColumn;
 use meridian_sql_parser::ast::Location;
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 pub use meridian_sql_types::variables::{Conflict, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
@@ -30,17 +31,20 @@ pub trait Variables: Sync {
 pub struct Inputs<'r> {
     routine: &'r Routine,
     types: Vec<Oid>,
+    collation: Option<Collation>,
     values: Vec<Datum>,
 }
 
 impl<'r> Inputs<'r> {
-    /// `types`: those of all parameters in this call.
-    pub fn new(routine: &'r Routine, types: &[Oid], values: Vec<Datum>) -> Self {
-        let all = routine.parameters.iter().zip(types);
+    /// Those of one call.
+    pub fn new(callee: &'r Callee, values: Vec<Datum>) -> Self {
+        let routine = &*callee.routine;
+        let all = routine.parameters.iter().zip(&callee.parameters);
         let inputs = all.filter(|(parameter, _)| parameter.mode.is_input());
         Self {
             routine,
             types: inputs.map(|(_, ty)| *ty).collect(),
+            collation: callee.collation,
             values,
         }
     }
@@ -50,6 +54,7 @@ impl<'r> Inputs<'r> {
         Self {
             routine,
             types: routine.input_types(),
+            collation: None,
             values: Vec::new(),
         }
     }
@@ -73,7 +78,10 @@ impl Variables for Inputs<'_> {
     }
 
     fn shape(&self, slot: usize) -> Shape {
-        Type::from(self.types.get(slot).copied().unwrap_or(Oid::TEXT)).into()
+        Shape {
+            collation: self.collation,
+            ..Type::from(self.types.get(slot).copied().unwrap_or(Oid::TEXT)).into()
+        }
     }
 
     fn value(&self, slot: usize) -> Datum {
@@ -182,7 +190,10 @@ impl Binder<'_> {
         Shape {
             ty: column.ty,
             collation: None,
-            fields: fields.map(|all| all.iter().map(|field| (field.name.clone(), field.ty)).collect()),
+            fields: fields.map(|all| {
+                Fields::from_iter(all.iter().map(|field| (field.name.clone(), field.ty)))
+                    .with_collations(all.iter().map(|field| field.properties.collation.determined()))
+            }),
         }
     }
 

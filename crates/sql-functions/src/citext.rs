@@ -1,11 +1,13 @@
-//! The pattern matching of the extension `citext`: that of `text`, told to ignore case.
+//! The extension `citext`. Its pattern matching is that of `text`, told to ignore case.
 
 use std::sync::LazyLock;
 
-use meridian_sql_types::types::opaque::citext::as_text;
+use meridian_sql_types::types::opaque::citext::{as_text, sort_key};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-use super::args::text;
+use super::args::{any, int, opaque, text};
+use super::compare::{comparison_function, order};
+use super::hashes::{extended_hash, hash};
 use super::{Call, Function, Operator, Rows, SetFunction};
 
 const C: Oid = Oid::CITEXT;
@@ -109,6 +111,41 @@ pub const FUNCTIONS: &[Function] = &[
     Function::new("replace", &[C, C, C], T, replace),
     Function::new("split_part", &[C, C, Oid::INT4], T, split_part),
     Function::new("translate", &[C, C, T], T, translate),
+];
+
+fn three_way(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    Ok(Datum::Int4(order(args)? as i32))
+}
+
+/// The functions whose names `text` does not have.
+pub const SUPPORT: &[Function] = &[
+    comparison_function!("citext_eq", C, order, is_eq),
+    comparison_function!("citext_ne", C, order, is_ne),
+    comparison_function!("citext_lt", C, order, is_lt),
+    comparison_function!("citext_le", C, order, is_le),
+    comparison_function!("citext_gt", C, order, is_gt),
+    comparison_function!("citext_ge", C, order, is_ge),
+    comparison_function!("citext_pattern_lt", C, order, is_lt),
+    comparison_function!("citext_pattern_le", C, order, is_le),
+    comparison_function!("citext_pattern_gt", C, order, is_gt),
+    comparison_function!("citext_pattern_ge", C, order, is_ge),
+    Function::new("citext_cmp", &[C, C], Oid::INT4, three_way),
+    Function::new("citext_pattern_cmp", &[C, C], Oid::INT4, three_way),
+    Function::new("citext_smaller", &[C, C], C, |_, args| {
+        any(args, order(args)?.is_ge().into()).cloned()
+    }),
+    Function::new("citext_larger", &[C, C], C, |_, args| {
+        any(args, order(args)?.is_le().into()).cloned()
+    }),
+    Function::new("citext_hash", &[C], Oid::INT4, |_, args| {
+        Ok(hash(&sort_key(C, opaque(args, 0)?)))
+    }),
+    Function::new("citext_hash_extended", &[C, Oid::INT8], Oid::INT8, |_, args| {
+        Ok(extended_hash(&sort_key(C, opaque(args, 0)?), int(args, 1)?))
+    }),
+    Function::new("citextsend", &[C], Oid::BYTEA, |_, args| {
+        Ok(Datum::Bytea(opaque(args, 0)?.to_vec().into()))
+    }),
 ];
 
 fn plain_set(name: &str, context: &Context, args: &[Datum]) -> SqlResult<Rows> {

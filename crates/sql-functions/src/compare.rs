@@ -4,11 +4,12 @@ use std::cmp::Ordering;
 
 use super::Operator;
 use super::args::{any, int4, text};
+use super::hstore::order as hstore_order;
 use meridian_sql_types::types::binary;
 use meridian_sql_types::types::order::compare;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-fn order(args: &[Datum]) -> SqlResult<Ordering> {
+pub(crate) fn order(args: &[Datum]) -> SqlResult<Ordering> {
     Ok(compare(any(args, 0)?, any(args, 1)?))
 }
 
@@ -48,6 +49,16 @@ fn image_order(args: &[Datum]) -> SqlResult<Ordering> {
     Ok(images(0)?.cmp(&images(1)?))
 }
 
+/// The function behind a comparison of a type of an extension.
+macro_rules! comparison_function {
+    ($name:literal, $type:ident, $order:ident, $test:ident) => {
+        Function::new($name, &[$type; 2], Oid::BOOL, |_, args| {
+            Ok(Datum::Bool($order(args)?.$test()))
+        })
+    };
+}
+pub(crate) use comparison_function;
+
 macro_rules! comparisons {
     ($($type:ident $order:ident,)*) => {
         &[$(
@@ -66,12 +77,16 @@ macro_rules! comparisons {
     };
 }
 
-/// The comparisons of xid and hstore, which have no order.
+/// The comparisons of xid, which has no order, and of hstore, which has other symbols for it.
 pub const UNORDERED: &[Operator] = &[
     comparisons!("=", XID, order, is_eq),
     comparisons!("<>", XID, order, is_ne),
     comparisons!("=", HSTORE, order, is_eq),
     comparisons!("<>", HSTORE, order, is_ne),
+    comparisons!("#<#", HSTORE, hstore_order, is_lt),
+    comparisons!("#<=#", HSTORE, hstore_order, is_le),
+    comparisons!("#>#", HSTORE, hstore_order, is_gt),
+    comparisons!("#>=#", HSTORE, hstore_order, is_ge),
     Operator::binary("=", Oid::XID, Oid::INT4, Oid::BOOL, |_, args| {
         Ok(Datum::Bool(xid_order(args)?.is_eq()))
     }),
@@ -86,6 +101,10 @@ pub const BYTEWISE: &[Operator] = &[
     comparisons!("~<=~", TEXT, order, is_le),
     comparisons!("~>~", TEXT, order, is_gt),
     comparisons!("~>=~", TEXT, order, is_ge),
+    comparisons!("~<~", CITEXT, order, is_lt),
+    comparisons!("~<=~", CITEXT, order, is_le),
+    comparisons!("~>~", CITEXT, order, is_gt),
+    comparisons!("~>=~", CITEXT, order, is_ge),
     comparisons!("~<~", BPCHAR, padded_order, is_lt),
     comparisons!("~<=~", BPCHAR, padded_order, is_le),
     comparisons!("~>~", BPCHAR, padded_order, is_gt),

@@ -1,12 +1,14 @@
 //! Functions of PostgreSQL's extensions `uuid-ossp` and `pgcrypto`, which schemas use for defaults.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use md5::Md5;
 use sha1::Sha1;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 use uuid::{Builder, Uuid};
 
 use super::args::text;
-use super::{Function, Volatility, hstore, passwords, trigrams, unaccent};
+use super::{Function, Volatility, citext, distances, hstore, passwords, trigrams, unaccent};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -21,13 +23,17 @@ fn uuid(value: Uuid) -> SqlResult<Datum> {
 
 /// A time-based UUID. The rest is random, in place of a MAC address.
 fn timed(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
-    let ticks = context
-        .statement_time
+    let now = context
+        .clock_time()
         .saturating_mul(10)
         .saturating_add(TICKS_UNTIL_2000);
+    // The timestamps of a session ascend, even within one tick of the clock.
+    let next = &context.objects.next_uuid_ticks;
+    next.fetch_max(now, Relaxed);
+    let ticks = next.fetch_add(1, Relaxed);
     let mut node: [u8; 6] = context.random.bytes();
-    // The multicast bit marks it as no real MAC address.
-    node[0] |= 1;
+    // The bits for multicast and for local administration mark it as no real MAC address.
+    node[0] |= 0b11;
     let ticks = u64::try_from(ticks).unwrap_or_default();
     uuid(
         Builder::from_gregorian_timestamp(ticks, u16::from_be_bytes(context.random.bytes()), &node)
@@ -147,6 +153,10 @@ pub fn of_function(name: &str) -> Option<(&'static str, bool)> {
         Some(("pg_stat_statements", true))
     } else if has(hstore::FUNCTIONS) || hstore::SETS.iter().any(|function| function.name == name) {
         Some(("hstore", false))
+    } else if has(citext::SUPPORT) {
+        Some(("citext", false))
+    } else if has(distances::FUNCTIONS) {
+        Some(("btree_gist", false))
     } else if has(trigrams::FUNCTIONS) {
         Some(("pg_trgm", false))
     } else {
@@ -155,13 +165,22 @@ pub fn of_function(name: &str) -> Option<(&'static str, bool)> {
 }
 
 /// The extension that has an operator or a function with these arguments, if one of its types is
-/// among them or it is an operator of `pg_trgm`.
+/// among them or it is an operator of `pg_trgm` or `btree_gist`.
 pub fn of_signature(name: &str, args: &[Oid]) -> Option<&'static str> {
     let compares_texts =
         || args == [Oid::TEXT; 2] && trigrams::OPERATORS.iter().any(|found| found.symbol == name);
     args.iter()
         .find_map(|ty| ty.extension())
         .or_else(|| compares_texts().then_some("pg_trgm"))
+        .or_else(|| required_for(name, args))
+}
+
+/// The extension without which an operator for built-in types does not exist, so that users can
+/// define their own.
+pub fn required_for(symbol: &str, operands: &[Oid]) -> Option<&'static str> {
+    let is_distance =
+        symbol == distances::SYMBOL && distances::FUNCTIONS.iter().any(|found| found.args == operands);
+    is_distance.then_some("btree_gist")
 }
 
 /// The functions of both extensions, as far as they are not built in.

@@ -11,21 +11,27 @@ use super::args::{int, text};
 /// Hash functions of texts.
 pub const FUNCTIONS: &[Function] = &[
     Function::new("hashtext", &[Oid::TEXT], Oid::INT4, |_, args| {
-        let [_, _, low] = lookup3(text(args, 0)?.as_bytes(), 0);
-        Ok(Datum::Int4(low.cast_signed()))
+        Ok(hash(text(args, 0)?.as_bytes()))
     }),
     Function::new(
         "hashtextextended",
         &[Oid::TEXT, Oid::INT8],
         Oid::INT8,
-        |_, args| {
-            let [_, high, low] = lookup3(text(args, 0)?.as_bytes(), int(args, 1)?.cast_unsigned());
-            Ok(Datum::Int8(
-                (u64::from(high) << 32 | u64::from(low)).cast_signed(),
-            ))
-        },
+        |_, args| Ok(extended_hash(text(args, 0)?.as_bytes(), int(args, 1)?)),
     ),
 ];
+
+/// The hash value as an integer.
+pub(crate) fn hash(bytes: &[u8]) -> Datum {
+    let [_, _, low] = lookup3(bytes, 0);
+    Datum::Int4(low.cast_signed())
+}
+
+/// The hash value as a bigint.
+pub(crate) fn extended_hash(bytes: &[u8], seed: i64) -> Datum {
+    let [_, high, low] = lookup3(bytes, seed.cast_unsigned());
+    Datum::Int8((u64::from(high) << 32 | u64::from(low)).cast_signed())
+}
 
 type State = [u32; 3];
 

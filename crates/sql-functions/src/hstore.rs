@@ -1,8 +1,11 @@
 //! The functions and operators of the extension `hstore`.
 
+use std::cmp::Ordering;
 use std::collections::HashMap;
 
-use crate::args::{any, array, opaque, text, texts_of};
+use crate::args::{any, array, int, opaque, text, texts_of};
+use crate::compare::comparison_function;
+use crate::hashes::{extended_hash, hash};
 use crate::{Call, Function, Operator, Rows, SetFunction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::hstore::{self, Pair, datum, key_of};
@@ -198,6 +201,57 @@ fn rows(args: &[Datum], row: fn(Pair<'_>) -> Vec<Datum>) -> SqlResult<Rows> {
     ))
 }
 
+/// PostgreSQL orders and hashes an hstore by its layout: all keys and values in one string, and for
+/// each where it ends and whether it is NULL.
+type Layout = (Vec<u8>, Vec<(u32, bool)>);
+
+fn layout(args: &[Datum], index: usize) -> SqlResult<Layout> {
+    let mut string = Vec::new();
+    let mut ends = Vec::new();
+    for part in pairs(args, index)?.flat_map(|(key, value)| [Some(key), value]) {
+        string.extend(part.unwrap_or_default().as_bytes());
+        ends.push((string.len() as u32, part.is_none()));
+    }
+    Ok((string, ends))
+}
+
+fn sort_key(args: &[Datum], index: usize) -> SqlResult<Vec<u8>> {
+    let (mut key, ends) = layout(args, index)?;
+    key.push(0);
+    key.extend((ends.len() as u32).to_be_bytes());
+    for (end, is_null) in ends {
+        key.extend(end.to_be_bytes());
+        key.push(is_null.into());
+    }
+    Ok(key)
+}
+
+pub(crate) fn order(args: &[Datum]) -> SqlResult<Ordering> {
+    Ok(sort_key(args, 0)?.cmp(&sort_key(args, 1)?))
+}
+
+/// The bytes of the first argument in the memory of a little-endian PostgreSQL.
+fn image(args: &[Datum]) -> SqlResult<Vec<u8>> {
+    let (string, ends) = layout(args, 0)?;
+    let mut words = vec![(ends.len() / 2) as u32];
+    words.extend(
+        ends.into_iter()
+            .map(|(end, is_null)| end | u32::from(is_null) << 30),
+    );
+    // The highest bit marks the number of pairs and the first key.
+    words.iter_mut().take(2).for_each(|word| *word |= 1 << 31);
+    Ok(words
+        .into_iter()
+        .flat_map(u32::to_le_bytes)
+        .chain(string)
+        .collect())
+}
+
+/// Bytes that sort as `#<#` orders the values.
+pub static SORT_KEY: Function = Function::new("sort_key", &[HSTORE], Oid::BYTEA, |_, args| {
+    Ok(Datum::Bytea(sort_key(args, 0)?.into()))
+});
+
 /// `value[key]`
 pub static SUBSCRIPT: Function = Function::new("hstore_subscript", &[HSTORE, TEXT], TEXT, fetch);
 
@@ -260,6 +314,27 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::new("hstore_to_jsonb_loose", &[HSTORE], Oid::JSONB, |_, args| {
         json::parse_jsonb(&loose_json(args)?)
+    }),
+    comparison_function!("hstore_eq", HSTORE, order, is_eq),
+    comparison_function!("hstore_ne", HSTORE, order, is_ne),
+    comparison_function!("hstore_lt", HSTORE, order, is_lt),
+    comparison_function!("hstore_le", HSTORE, order, is_le),
+    comparison_function!("hstore_gt", HSTORE, order, is_gt),
+    comparison_function!("hstore_ge", HSTORE, order, is_ge),
+    Function::new("hstore_cmp", &[HSTORE, HSTORE], Oid::INT4, |_, args| {
+        Ok(Datum::Int4(order(args)? as i32))
+    }),
+    Function::new("hstore_hash", &[HSTORE], Oid::INT4, |_, args| {
+        Ok(hash(&image(args)?))
+    }),
+    Function::new(
+        "hstore_hash_extended",
+        &[HSTORE, Oid::INT8],
+        Oid::INT8,
+        |_, args| Ok(extended_hash(&image(args)?, int(args, 1)?)),
+    ),
+    Function::new("hstore_send", &[HSTORE], Oid::BYTEA, |_, args| {
+        Ok(Datum::Bytea(opaque(args, 0)?.to_vec().into()))
     }),
 ];
 

@@ -20,6 +20,7 @@
 //! | [`text_search`], `trigrams`, `unaccent` | full-text search; `pg_trgm` and `unaccent` |
 //! | [`index_terms`] | what inverted indexes store for them |
 //! | `bits`, [`hstore`], [`passwords`] | bit strings; `hstore`; `crypt` |
+//! | `distances` | `<->` of `btree_gist` |
 //! | `effort` | bounds the steps of a call |
 //! | `network` | addresses of networks |
 //! | [`ranges`], `citext` | ranges and multiranges; the extension `citext` |
@@ -43,6 +44,7 @@ pub mod collation;
 mod collect;
 mod compare;
 mod degrees;
+mod distances;
 mod effort;
 mod exact_sum;
 pub mod extensions;
@@ -356,6 +358,8 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
         ranges::FUNCTIONS,
         ranges::CONSTRUCTORS,
         citext::FUNCTIONS,
+        citext::SUPPORT,
+        distances::FUNCTIONS,
         datetime::FUNCTIONS,
         json::FUNCTIONS,
     ];
@@ -389,6 +393,7 @@ pub fn operators() -> impl Iterator<Item = &'static Operator> {
         ranges::TESTS,
         ranges::OPERATORS,
         citext::OPERATORS,
+        distances::OPERATORS,
         network::TESTS,
         money::OPERATORS,
         money::SCALING,

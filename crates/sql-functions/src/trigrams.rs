@@ -210,7 +210,34 @@ macro_rules! similarity {
     };
 }
 
+/// The function behind an operator.
+const fn behind(name: &'static str, operator: Operator) -> Function {
+    Function::new(name, PAIR, operator.result, operator.call).volatility(operator.volatility)
+}
+
 pub const FUNCTIONS: &[Function] = &[
+    behind("similarity_op", similarity!(test "%" Whole 0)),
+    behind("word_similarity_op", similarity!(test "<%" Word 0)),
+    behind("word_similarity_commutator_op", similarity!(test "%>" Word 1)),
+    behind("strict_word_similarity_op", similarity!(test "<<%" StrictWord 0)),
+    behind(
+        "strict_word_similarity_commutator_op",
+        similarity!(test "%>>" StrictWord 1),
+    ),
+    behind("similarity_dist", similarity!(distance "<->" Whole 0)),
+    behind("word_similarity_dist_op", similarity!(distance "<<->" Word 0)),
+    behind(
+        "word_similarity_dist_commutator_op",
+        similarity!(distance "<->>" Word 1),
+    ),
+    behind(
+        "strict_word_similarity_dist_op",
+        similarity!(distance "<<<->" StrictWord 0),
+    ),
+    behind(
+        "strict_word_similarity_dist_commutator_op",
+        similarity!(distance "<->>>" StrictWord 1),
+    ),
     similarity!(function "similarity" Whole),
     similarity!(function "word_similarity" Word),
     similarity!(function "strict_word_similarity" StrictWord),

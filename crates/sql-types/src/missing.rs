@@ -12,6 +12,14 @@ pub fn is_function(name: &str) -> bool {
         || is_type(name) && BUILT_IN.iter().all(|ty| ty.name != name)
 }
 
+/// The extension that has a function with this name in PostgreSQL, but not here.
+pub fn extension_of(name: &str) -> Option<&'static str> {
+    let mut lines = include_str!("missing/extensions.txt")
+        .lines()
+        .filter_map(|line| line.split_once(':'));
+    lines.find_map(|(extension, names)| lists(names, name).then_some(extension))
+}
+
 /// Whether PostgreSQL has a type, or an array type, with this name.
 pub fn is_type(name: &str) -> bool {
     lists(

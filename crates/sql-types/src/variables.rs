@@ -6,7 +6,47 @@ use crate::collation::Collation;
 use crate::{Oid, Type};
 
 /// The names and types of the fields of a record, or of the columns of a result.
-pub type Fields = Arc<[(String, Type)]>;
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Fields {
+    typed: Arc<[(String, Type)]>,
+    /// By the positions of the fields that have one.
+    collations: Vec<(usize, Collation)>,
+}
+
+impl Fields {
+    /// The same fields with these collations. `None` is the default.
+    #[must_use]
+    pub fn with_collations(mut self, collations: impl Iterator<Item = Option<Collation>>) -> Self {
+        let own = collations
+            .enumerate()
+            .filter_map(|(position, collation)| Some((position, collation?)));
+        self.collations = own.collect();
+        self
+    }
+
+    /// The collation of a field, unless it is the default.
+    pub fn collation(&self, position: usize) -> Option<Collation> {
+        let found = self.collations.iter().find(|(known, _)| *known == position);
+        found.map(|(_, collation)| *collation)
+    }
+}
+
+impl std::ops::Deref for Fields {
+    type Target = [(String, Type)];
+
+    fn deref(&self) -> &Self::Target {
+        &self.typed
+    }
+}
+
+impl FromIterator<(String, Type)> for Fields {
+    fn from_iter<I: IntoIterator<Item = (String, Type)>>(fields: I) -> Self {
+        Self {
+            typed: fields.into_iter().collect(),
+            collations: Vec::new(),
+        }
+    }
+}
 
 /// The type of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +55,7 @@ pub struct Shape {
     pub ty: Type,
     /// The fields of a row, if they are known.
     pub fields: Option<Fields>,
-    /// What a variable is declared with.
+    /// What a variable is declared with, or takes from the arguments of the call.
     pub collation: Option<Collation>,
 }
 

@@ -53,6 +53,7 @@ pub(crate) async fn call(spi: &Spi, callee: &Callee, args: Vec<Datum>, out: &mut
         body::parameters(routine, &callee.parameters, callee.result, catalog)
     })?;
     let (mut locals, mut args) = (Locals::new(spi, &body)?, args.into_iter());
+    locals.inherit_collation(callee.collation);
     let mut outputs = Vec::new();
     for (slot, parameter) in routine.parameters.iter().enumerate() {
         if parameter.mode.is_input() {

@@ -54,7 +54,7 @@ impl Binder<'_> {
             "min" | "max" => self.sort_collation(&call.args)?,
             _ => None,
         };
-        if let Some(collation) = collation {
+        if let Some(collation) = &collation {
             call = self.built_in(
                 name,
                 call.args

@@ -86,7 +86,7 @@ impl Binder<'_> {
                 "WITHIN GROUP",
             )?;
             let collation = self.sort_collation(&pair)?;
-            let mut pair = pair.into_iter().map(|value| match collation {
+            let mut pair = pair.into_iter().map(|value| match &collation {
                 Some(collation) => sort_key(value, collation),
                 None => unpadded(value),
             });

@@ -228,6 +228,13 @@ impl Binder<'_> {
     }
 
     pub(super) fn no_function(&self, name: &str, args: &Arguments<'_>, why: NoMatch) -> SqlError {
+        let unqualified = name.rsplit('.').next().unwrap_or(name);
+        if let Some(extension) = missing::extension_of(unqualified)
+            && self.catalog.extension_schema(extension).is_some()
+            && self.catalog.routines_named(unqualified).next().is_none()
+        {
+            return SqlError::unsupported(format!("the function {unqualified} of {extension}"));
+        }
         let bare = name
             .strip_prefix("pg_catalog.")
             .or(name.strip_prefix("information_schema."))

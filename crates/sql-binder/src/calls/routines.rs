@@ -9,6 +9,7 @@ use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::logical::{FunctionCall, Plan, Query, QueryColumn};
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{self, QualifiedName};
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
@@ -369,7 +370,14 @@ impl Binder<'_> {
             }
         }
         let result = self.instantiate(routine.result, instance)?;
-        let callee = Arc::new(self.callee(routine.clone(), types, result));
+        let default = args
+            .iter()
+            .any(|arg| arg.ty.oid.is_collatable())
+            .then_some(Collation::DEFAULT);
+        let callee = Arc::new(Callee {
+            collation: self.common_properties(&args).collation.determined().or(default),
+            ..self.callee(routine.clone(), types, result)
+        });
         Ok(Expr::new(
             Kind::Routine { callee, args },
             self.catalog.base_type(result.into()),
@@ -408,6 +416,7 @@ impl Binder<'_> {
             parameters,
             result,
             columns,
+            collation: None,
             fold: None,
             detached: self.builtins.call_detached,
         }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use meridian_sql_ir::catalog::routine::{Aggregate, Support};
 use meridian_sql_ir::expr::{Expr, Fold, Kind};
 use meridian_sql_parser::ast::{Location, QualifiedName};
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -45,7 +46,8 @@ impl Binder<'_> {
         };
         // `array_agg` would make one array of several.
         let has_records = !matches!(given.as_slice(), [only] if self.element_of(*only).is_none());
-        let fold = self.nested(|binder| binder.fold(aggregate, state, &given, has_records))?;
+        let fold =
+            self.nested(|binder| binder.fold(aggregate, state, &given, callee.collation, has_records))?;
         Arc::make_mut(callee).fold = Some(fold);
         let values = std::mem::take(args);
         let collected = self.built_in("array_agg", if has_records { vec![row(values)] } else { values })?;
@@ -58,6 +60,7 @@ impl Binder<'_> {
         aggregate: &Aggregate,
         state: Oid,
         given: &[Oid],
+        collation: Option<Collation>,
         has_records: bool,
     ) -> SqlResult<Fold> {
         let Aggregate {
@@ -68,11 +71,15 @@ impl Binder<'_> {
             finish_takes_arguments,
             combine: _,
         } = aggregate;
-        let last = || Expr::column(0, state);
-        let args = given
-            .iter()
-            .zip(1..)
-            .map(|(ty, position)| Expr::column(position, *ty));
+        let input = |position: usize, ty: Oid| {
+            let value = Expr::column(position, ty);
+            match collation.filter(|_| ty.is_collatable()) {
+                Some(collation) => Expr::new(Kind::Collate(Box::new(value), collation), ty),
+                None => value,
+            }
+        };
+        let last = || input(0, state);
+        let args = given.iter().zip(1..).map(|(ty, position)| input(position, *ty));
         let transition = self.support(transition, [last()].into_iter().chain(args).collect())?;
         let nulls = given
             .iter()

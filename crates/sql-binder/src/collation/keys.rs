@@ -1,27 +1,62 @@
-//! Sort keys within records and arrays. The arguments after the first are names of collations.
+//! Sort keys within records and arrays. The second argument of each function is a
+//! [`SortCollation`].
 
 use meridian_sql_functions::collation::SORT_KEY;
+use meridian_sql_ir::catalog::FieldPath;
+use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_types::value::Array;
+use meridian_sql_types::collation::Collation;
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::value::{Array, Record};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// `record[]`. Unlike `record`, it has `min` and `max`.
-pub(super) const RECORDS: Oid = Oid(2287);
+pub(crate) const RECORDS: Oid = Oid(2287);
 /// `bytea[]`
 const KEYS: Oid = Oid(1001);
 
-/// `ARRAY[ROW(key, value)]`
+/// How values are ordered whose bytes do not tell.
+pub(crate) enum SortCollation {
+    /// Of strings, or of arrays of them.
+    Whole(Collation),
+    /// Of records, or of arrays of them.
+    Fields(Vec<(FieldPath, Collation)>),
+}
+
+impl SortCollation {
+    /// The name of the collation, or for each field a record of its path and such a name.
+    pub(super) fn argument(&self) -> Expr {
+        let field = |(path, collation): &(FieldPath, Collation)| {
+            let path = path
+                .iter()
+                .map(|position| Datum::Int4(i32::try_from(*position).unwrap_or(i32::MAX)));
+            Datum::Record(path.chain([Datum::text(collation.name())]).collect())
+        };
+        match self {
+            Self::Whole(collation) => Expr::constant(Datum::text(collation.name()), Oid::TEXT),
+            Self::Fields(fields) => {
+                Expr::constant(Datum::Record(fields.iter().map(field).collect()), Oid::RECORD)
+            }
+        }
+    }
+}
+
+/// `ARRAY[ROW(key, value)]`. The third argument says whether the value is a `character`.
 pub(super) static WITH_SORT_KEY: Descriptor = Descriptor::pure(
     "with_sort_key",
-    &[Oid::ANY, Oid::TEXT],
+    &[Oid::ANY, Oid::ANY, Oid::BOOL],
     RECORDS,
     |context, args| {
-        let [value, collation] = args else {
+        let [value, collation, Datum::Bool(is_padded)] = args else {
             return Err(unexpected());
         };
-        let pair = vec![key(context, value, collation)?, value.clone()];
+        let padded = value.as_text().filter(|_| *is_padded);
+        let trimmed = padded.map(|text| Datum::text(text.trim_end_matches(' ')));
+        let key = key(context, trimmed.as_ref().unwrap_or(value), collation)?;
+        let types = is_padded.then_some([Oid::BYTEA, Oid::BPCHAR]);
+        let pair = Record::from([key, value.clone()]).with_types(types.into_iter().flatten());
         Ok(Datum::Array(
-            Array::new(Oid::RECORD, vec![Datum::Record(pair.into())]).into(),
+            Array::new(Oid::RECORD, vec![Datum::Record(pair)]).into(),
         ))
     },
 );
@@ -48,33 +83,60 @@ pub(super) static ELEMENT_KEYS: Descriptor =
         ))
     });
 
-/// Takes a name for each field. A field whose name is empty or missing stays as it is.
+/// For a record, or an array of records.
 pub(super) static RECORD_KEY: Descriptor = Descriptor::pure(
     "sort_keys",
-    &[Oid::RECORD, Oid::TEXT],
-    Oid::RECORD,
+    &[Oid::ANY, Oid::RECORD],
+    Oid::ANY,
     |context, args| {
-        let [Datum::Record(record), collations @ ..] = args else {
+        let [value, collation] = args else {
             return Err(unexpected());
         };
-        let mut fields = record.to_vec();
-        for (position, (field, collation)) in fields.iter_mut().zip(collations).enumerate() {
-            if let Some(text) = field.as_text().filter(|_| record.is_padded(position)) {
-                *field = Datum::text(text.trim_end_matches(' '));
-            }
-            if collation.as_text() != Some("") {
-                *field = key(context, field, collation)?;
-            }
-        }
-        Ok(Datum::Record(record.with_values(fields)))
+        key(context, value, collation)
     },
-)
-.variadic();
+);
 
 fn key(context: &Context, value: &Datum, collation: &Datum) -> SqlResult<Datum> {
-    match value {
-        Datum::Text(_) | Datum::Array(_) => (SORT_KEY.call)(context, &[value.clone(), collation.clone()]),
-        other => Ok(other.clone()),
+    let Datum::Record(fields) = collation else {
+        return key_at(context, value, &[], collation);
+    };
+    fields.iter().try_fold(value.clone(), |value, field| {
+        let Datum::Record(field) = field else {
+            return Err(unexpected());
+        };
+        let (name, path) = field.split_last().ok_or_else(unexpected)?;
+        key_at(context, &value, path, name)
+    })
+}
+
+/// The value with a sort key in place of the part to which the path leads.
+fn key_at(context: &Context, value: &Datum, path: &[Datum], name: &Datum) -> SqlResult<Datum> {
+    match (value, path) {
+        (Datum::Text(_) | Datum::Array(_), []) => (SORT_KEY.call)(context, &[value.clone(), name.clone()]),
+        (Datum::Array(array), _) => {
+            let keys = array
+                .values
+                .iter()
+                .map(|element| key_at(context, element, path, name));
+            let keys = Array {
+                element: Oid::RECORD,
+                dimensions: array.dimensions.clone(),
+                values: keys.collect::<SqlResult<_>>()?,
+            };
+            Ok(Datum::Array(keys.into()))
+        }
+        (Datum::Record(record), [Datum::Int4(position), rest @ ..]) => {
+            let position = usize::try_from(*position).map_err(|_| unexpected())?;
+            let mut fields = record.to_vec();
+            if let Some(field) = fields.get_mut(position) {
+                if let Some(text) = field.as_text().filter(|_| record.is_padded(position)) {
+                    *field = Datum::text(text.trim_end_matches(' '));
+                }
+                *field = with_stack(|| key_at(context, field, rest, name))?;
+            }
+            Ok(Datum::Record(record.with_values(fields)))
+        }
+        _ => Ok(value.clone()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! What definitions print for the attributes of composite types and the operators of extensions.
 
 use meridian_sql_functions::extensions;
+use meridian_sql_ir::expr::Kind;
 use meridian_sql_parser::ast;
 use meridian_sql_types::Oid;
 
@@ -39,7 +40,14 @@ impl<'a> Deparser<'a> {
         let is_text = |operand: &&ast::Expr| self.type_of(operand).is_some_and(|ty| ty.oid.is_text());
         let of_texts =
             extensions::of_signature(symbol, &[Oid::TEXT; 2]).filter(|_| operands.iter().all(is_text));
-        if let Some(schema) = of_texts.and_then(|extension| self.hidden_schema(extension)) {
+        let required = match self.mentions.operation(parent).map(|bound| &bound.kind) {
+            Some(Kind::Call { function, args: _ }) => extensions::required_for(function.name, function.args),
+            _ => None,
+        };
+        if let Some(schema) = of_texts
+            .or(required)
+            .and_then(|extension| self.hidden_schema(extension))
+        {
             return format!("OPERATOR({schema}.{symbol})");
         }
         if !operands.iter().any(has_extension) {

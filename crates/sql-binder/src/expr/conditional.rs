@@ -82,7 +82,7 @@ impl Binder<'_> {
         };
         let args: Vec<Expr> = args
             .into_iter()
-            .map(|arg| with_sort_key(arg, collation))
+            .map(|arg| with_sort_key(arg, &collation))
             .collect();
         let keyed = args.first().map_or(ty, |arg| arg.ty);
         Ok(without_sort_key(

@@ -12,6 +12,7 @@ use meridian_sql_types::{Oid, Type};
 
 use crate::Binder;
 use crate::collation::Derivation;
+use crate::ctid::CTID;
 use crate::domains::marked_domain;
 
 /// The properties of a value, or of the elements of an array.
@@ -20,6 +21,8 @@ pub(crate) struct Properties {
     pub(crate) collation: Derivation,
     /// `None` if it is no record, or if its fields are known only at run time.
     pub(crate) fields: Option<Arc<[Field]>>,
+    /// Whether it is the `ctid` of a row, or is computed from one.
+    pub(crate) is_ctid: bool,
 }
 
 /// A field of a record.
@@ -43,7 +46,10 @@ impl Binder<'_> {
     pub(crate) fn describe_column(&mut self, id: ColumnId, value: &Expr) {
         let mut properties = self.properties(value);
         properties.collation = properties.collation.implicit();
-        if properties.fields.is_some() || matches!(properties.collation, Derivation::Indeterminate(..)) {
+        if properties.is_ctid
+            || properties.fields.is_some()
+            || matches!(properties.collation, Derivation::Indeterminate(..))
+        {
             self.exprs.columns.insert(id, properties);
         }
     }
@@ -83,8 +89,8 @@ impl Binder<'_> {
                 )),
             };
             return Properties {
-                collation: Derivation::Default,
                 fields: Some(attributes.map(field).collect()),
+                ..Properties::default()
             };
         }
         let has_fields = holds_records(expr.ty.oid);
@@ -97,7 +103,11 @@ impl Binder<'_> {
     }
 
     fn derive_kind(&self, expr: &Expr, operand: &Properties) -> Properties {
-        if let Some(collation) = marked_domain(expr).and_then(|domain| self.domain_collation(domain)) {
+        let declared = match &expr.kind {
+            Kind::Routine { callee, args: _ } if callee.collation.is_none() => Some(callee.result),
+            _ => marked_domain(expr),
+        };
+        if let Some(collation) = declared.and_then(|domain| self.domain_collation(domain)) {
             return collated(Derivation::Implicit(collation));
         }
         match &expr.kind {
@@ -106,6 +116,10 @@ impl Binder<'_> {
                 self.exprs.row_collations.get(*index).copied().flatten(),
             )),
             Kind::Collate(_, collation) => collated(Derivation::Explicit(*collation)),
+            Kind::Call { function, args: _ } if **function == CTID => Properties {
+                is_ctid: true,
+                ..Properties::default()
+            },
             Kind::Operand => operand.clone(),
             Kind::Let { value, body } | Kind::Each { array: value, body } => {
                 self.derive(body, &self.derive(value, operand))
@@ -125,9 +139,14 @@ impl Binder<'_> {
                     .unwrap_or_default()
             }
             Kind::Param(index) => {
-                let variable = self.used_variables.get(*index);
+                let variable = self
+                    .used_variables
+                    .get(*index)
+                    .filter(|_| !holds_records(expr.ty.oid));
+                let collation = variable
+                    .and_then(|(_, shape)| shape.collation.or_else(|| self.domain_collation(shape.ty.oid)));
                 Properties {
-                    collation: Derivation::of_column(variable.and_then(|(_, shape)| shape.collation)),
+                    collation: Derivation::of_column(collation),
                     ..with_fields(self.catalog, self.variable_fields(*index))
                 }
             }
@@ -142,8 +161,8 @@ impl Binder<'_> {
                 };
                 let columns = self.result_columns(function, args).ok();
                 Properties {
-                    collation: Derivation::Default,
                     fields: columns.map(|columns| columns.into_iter().map(field).collect()),
+                    ..Properties::default()
                 }
             }
             _ => self.combine(&mut expr.children().into_iter(), operand),
@@ -165,15 +184,20 @@ impl Binder<'_> {
             properties: self.derive(value, operand),
         };
         Properties {
-            collation: Derivation::Default,
             fields: Some(values.iter().enumerate().map(field).collect()),
+            ..Properties::default()
         }
     }
 
     fn combine(&self, inputs: &mut dyn Iterator<Item = &Expr>, operand: &Properties) -> Properties {
         let (mut result, mut fields_agree) = (Properties::default(), true);
         for input in inputs {
-            let Properties { collation, fields } = self.derive(input, operand);
+            let Properties {
+                collation,
+                fields,
+                is_ctid,
+            } = self.derive(input, operand);
+            result.is_ctid |= is_ctid;
             result.collation = result.collation.merge(collation);
             if let Some(fields) = fields {
                 let known = result.fields.get_or_insert_with(|| fields.clone());
@@ -189,13 +213,15 @@ impl Binder<'_> {
 }
 
 fn with_fields(catalog: &Catalog, fields: Option<&Fields>) -> Properties {
-    let field = |(name, ty): &(String, Type)| Field {
+    let field = |(position, (name, ty)): (usize, &(String, Type))| Field {
         name: name.clone(),
         ty: catalog.base_type(*ty),
-        properties: Properties::default(),
+        properties: collated(Derivation::of_column(
+            fields.and_then(|all| all.collation(position)),
+        )),
     };
     Properties {
-        fields: fields.map(|fields| fields.iter().map(field).collect()),
+        fields: fields.map(|fields| fields.iter().enumerate().map(field).collect()),
         ..Properties::default()
     }
 }
@@ -203,6 +229,6 @@ fn with_fields(catalog: &Catalog, fields: Option<&Fields>) -> Properties {
 fn collated(collation: Derivation) -> Properties {
     Properties {
         collation,
-        fields: None,
+        ..Properties::default()
     }
 }

@@ -152,13 +152,15 @@ impl Binder<'_> {
             self.operand_as(operator.function, left, operator.left)?,
             self.implicitly(array, array_type)?,
         ];
+        if operator.function.comparison.is_some() {
+            self.guard_ctid(&mut operands);
+        }
         if operator.function.comparison.is_some_and(Comparison::is_ordering)
             && let Some(collation) = self.sort_collation(&operands)?
         {
             let [left, array] = operands;
-            let array = self.implicitly(array, self.array_type(Oid::TEXT)?)?;
-            operands = [sort_key(left, collation), element_keys(array, collation)];
-            operator = self.find_operator(symbol, &[Oid::BYTEA; 2])?;
+            operands = [sort_key(left, &collation), element_keys(array, &collation)];
+            operator = self.find_operator(symbol, &[operands[0].ty.oid; 2])?;
         }
         let function = self.collated_variant(operator.function, &operands)?;
         let [left, array] = operands.map(Box::new);

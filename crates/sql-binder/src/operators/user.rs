@@ -46,7 +46,7 @@ impl Binder<'_> {
         };
         for schema in self.operator_schemas(operator)? {
             if schema == PG_CATALOG {
-                let built_in = self.builtins.functions.named(symbol).iter();
+                let built_in = self.built_in_operators(symbol);
                 built_in.for_each(|found| add(None, found.args.to_vec()));
             }
             for found in self

@@ -249,6 +249,7 @@ impl Binder<'_> {
             domain: None,
             collation: None,
         };
+        self.describe_column(column.id, &value);
         *plan = plan.take().project(vec![(column.id, value)]);
         column
     }

@@ -58,6 +58,7 @@ pub static ALL: &[OperatorClass] = &[
     btree(4219, "bpchar_pattern_ops", Oid::BPCHAR, 2097, false),
     btree(10006, "bytea_ops", Oid::BYTEA, 428, true),
     btree(16002, "citext_ops", Oid::CITEXT, 16003, true),
+    btree(16006, "citext_pattern_ops", Oid::CITEXT, 16007, false),
     btree(10007, "char_ops", Oid::CHAR, 429, true),
     btree(10009, "cidr_ops", Oid::INET, 1974, false),
     btree(3122, "date_ops", Oid::DATE, 434, true),

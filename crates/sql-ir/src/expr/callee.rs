@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_types::collation::Collation;
 pub use meridian_sql_types::variables::Fields;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
@@ -22,6 +23,8 @@ pub struct Callee {
     pub result: Oid,
     /// The fields of its result: its outputs, those of a row type, or a column definition list.
     pub columns: Option<Fields>,
+    /// The collation of its arguments, which its variables take. `None`: none can have one.
+    pub collation: Option<Collation>,
     /// For an aggregate. Its only argument is then an array with the arguments of each row.
     pub fold: Option<Fold>,
     /// How [`Expr::eval`] calls it.
@@ -48,6 +51,7 @@ impl PartialEq for Callee {
         self.routine.oid == other.routine.oid
             && self.parameters == other.parameters
             && self.columns == other.columns
+            && self.collation == other.collation
     }
 }
 

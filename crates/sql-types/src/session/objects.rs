@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::{Hop, Inbox, Notice, Prepared, Statement};
@@ -51,6 +52,8 @@ pub struct SessionObjects {
     /// The notices that functions have raised, and their size.
     notices: Mutex<(Vec<Notice>, usize)>,
     last_commit: Mutex<Vec<Hop>>,
+    /// The earliest timestamp that the next UUID of version 1 may have.
+    pub next_uuid_ticks: AtomicI64,
     /// The engine's compiled routines.
     pub routines: OnceLock<Box<dyn Any + Send + Sync>>,
     /// Where the engine counts their statements.

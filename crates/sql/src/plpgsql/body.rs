@@ -264,14 +264,18 @@ impl Types for Declared<'_> {
 
     fn column_of(&self, relation: &ast::QualifiedName, column: &str) -> SqlResult<Shape> {
         let fields = self.row_of(relation)?.fields.unwrap_or_default();
-        let (_, ty) = fields.iter().find(|(name, _)| name == column).ok_or_else(|| {
+        let found = fields.iter().enumerate().find(|(_, (name, _))| name == column);
+        let (position, (_, ty)) = found.ok_or_else(|| {
             let what = format!(
                 "column \"{column}\" of relation \"{}\" does not exist",
                 relation.name
             );
             SqlError::new(state::UNDEFINED_COLUMN, what)
         })?;
-        Ok(shape_of(self.0.catalog, *ty))
+        Ok(Shape {
+            collation: fields.collation(position).or(Some(Collation::DEFAULT)),
+            ..shape_of(self.0.catalog, *ty)
+        })
     }
 
     fn collation(&self, name: &ast::QualifiedName, ty: Oid) -> SqlResult<Collation> {

@@ -5,6 +5,7 @@ use std::sync::PoisonError;
 use meridian_sql_binder::{deparse, names_objects};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Row;
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::text;
 use meridian_sql_types::value::Record;
@@ -18,8 +19,14 @@ const MAX_DEPTH: usize = 200;
 
 /// A type, with its fields if it is composite.
 pub(super) fn shape_of(catalog: &Catalog, ty: Type) -> Shape {
-    let attributes = catalog.attributes(catalog.base_type(ty).oid);
-    let fields = attributes.map(|all| all.map(|field| (field.name.clone(), field.declared())).collect());
+    let attributes = || catalog.attributes(catalog.base_type(ty).oid);
+    let fields = attributes().map(|all| {
+        let collations = attributes()
+            .into_iter()
+            .flatten()
+            .map(|field| Collation::named(field.collation.as_ref()?));
+        Fields::from_iter(all.map(|field| (field.name.clone(), field.declared()))).with_collations(collations)
+    });
     Shape { fields, ..ty.into() }
 }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use meridian_sql_binder::Variables;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::plpgsql::{Scope, Slot, Sql, Variable};
+use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::value::Record;
@@ -63,6 +64,13 @@ impl<'a> Locals<'a> {
         };
         locals.set_found(false)?;
         Ok(locals)
+    }
+
+    /// Gives the collation of the call's arguments to the variables that are declared without one.
+    pub(super) fn inherit_collation(&mut self, collation: Option<Collation>) {
+        for local in &mut self.slots {
+            local.shape.collation = local.shape.collation.or(collation);
+        }
     }
 
     pub(super) fn declared(&self, slot: Slot) -> SqlResult<&'a Variable> {

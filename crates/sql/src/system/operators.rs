@@ -1,5 +1,6 @@
 //! The operators of the registry, and those of users.
 
+use meridian_sql_functions::extensions;
 use meridian_sql_ir::catalog::notation::Operator;
 use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
 use meridian_sql_ir::expr::Env;
@@ -15,7 +16,7 @@ use crate::system::{builtins, names, procedures, search_path};
 
 pub(super) static RELATIONS: &[Relation] = &[relation! {
     PG_CATALOG.pg_operator = 2617;
-    |env| for operator in all().map(Entry::built_in).chain(of_users(env));
+    |env| for operator in all().filter(|it| exists(env, it)).map(Entry::built_in).chain(of_users(env));
     oid: oid = operator.oid,
     oprname: name = operator.name,
     oprnamespace: oid = operator.schema,
@@ -60,6 +61,8 @@ impl Entry<'_> {
             function: builtins()
                 .functions
                 .function_of(operator)
+                // `pg_proc` lacks the functions of extensions.
+                .filter(|found| extensions::of_signature(found.name, found.args).is_none())
                 .map_or(NO_OID, |found| Oid(found.id.0)),
             commutator: partner(operator, COMMUTATORS, &swapped(operator.args)),
             negator: partner(operator, NEGATORS, operator.args),
@@ -67,6 +70,12 @@ impl Entry<'_> {
             merges: is_equality,
         }
     }
+}
+
+/// False for a built-in operator that needs an extension which the database lacks.
+fn exists(env: &Env, operator: &Descriptor) -> bool {
+    extensions::required_for(operator.name, operator.args)
+        .is_none_or(|name| env.catalog.extension_schema(name).is_some())
 }
 
 fn swapped(operands: &[Oid]) -> Vec<Oid> {
@@ -124,7 +133,10 @@ pub(super) fn is_visible(env: &Env, operator: &Routine) -> bool {
     let (path, operands) = (search_path(env), operator.input_types());
     let binder = names::binder(&names::lookup(env, &path));
     let found = binder.exact_operator(&ast::Operator::new(operator.name.as_str()), &operands);
-    builtins().functions.exact(&operator.name, &operands).is_none()
+    builtins()
+        .functions
+        .exact(&operator.name, &operands)
+        .is_none_or(|built_in| !exists(env, built_in))
         && found
             .ok()
             .flatten()

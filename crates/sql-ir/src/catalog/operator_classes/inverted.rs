@@ -82,6 +82,8 @@ pub(super) static ALL: &[OperatorClass] = &[
     btree_gin(8121, "char_ops", Oid::CHAR),
     btree_gin(8122, "name_ops", Oid::NAME),
     btree_gin(8123, "money_ops", Oid::MONEY),
+    btree_gin(8124, "bit_ops", Oid::BIT),
+    btree_gin(8125, "varbit_ops", Oid::VARBIT),
     btree_gin(8130, "cidr_ops", Oid::INET).by_name(),
     btree_gin(8131, "varchar_ops", Oid::TEXT).by_name(),
     btree_gist(8140, "gist_bool_ops", Oid::BOOL),
@@ -106,6 +108,8 @@ pub(super) static ALL: &[OperatorClass] = &[
     btree_gist(8159, "gist_timetz_ops", Oid::TIMETZ),
     btree_gist(8160, "gist_uuid_ops", Oid::UUID),
     btree_gist(8161, "gist_cash_ops", Oid::MONEY),
+    btree_gist(8162, "gist_bit_ops", Oid::BIT),
+    btree_gist(8163, "gist_vbit_ops", Oid::VARBIT),
     btree_gist(8170, "gist_cidr_ops", Oid::INET).by_name(),
 ];
 

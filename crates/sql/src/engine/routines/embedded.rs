@@ -136,6 +136,7 @@ impl Embedded {
             .columns
             .iter()
             .map(|column| (column.name.clone(), column.ty));
+        let collations = statement.columns.iter().map(|column| column.collation);
         let is_query = matches!(body, Plannable::Dml(ast::Dml::Query(_)));
         let context = &frame.env.context;
         let planned = Arc::new(Planned {
@@ -144,7 +145,8 @@ impl Embedded {
             user: context.user.clone(),
             roles: context.roles.clone(),
             settings: context.settings.clone(),
-            columns: (is_query || !statement.columns.is_empty()).then(|| columns.collect()),
+            columns: (is_query || !statement.columns.is_empty())
+                .then(|| Fields::from_iter(columns).with_collations(collations)),
             is_simple: matches!(statement.properties.shown, Shown::Nothing)
                 && only_value(&statement.plan).is_some_and(|value| !value.can_wait()),
             bound,

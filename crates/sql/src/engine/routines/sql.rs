@@ -141,7 +141,7 @@ pub(super) async fn call(
 ) -> SqlResult<()> {
     let routine = &callee.routine;
     let all = spi.compiled(routine, &callee.parameters, || statements(routine))?;
-    let inputs = Inputs::new(routine, &callee.parameters, args);
+    let inputs = Inputs::new(callee, args);
     let is_void = callee.result == Oid::VOID;
     let (others, last) = all.split_at(all.len().saturating_sub(usize::from(!is_void)));
     let place = |number: usize| {

@@ -217,7 +217,7 @@ fn set(frame: &Frame, setting: &ast::Setting, is_local: bool) -> SqlResult<()> {
 
 fn listed(column: &str, ty: Oid, rows: Vec<Row>) -> Opened {
     Opened {
-        columns: Some(Arc::new([(column.to_owned(), ty.into())])),
+        columns: Some([(column.to_owned(), ty.into())].into_iter().collect()),
         rows: stream::iter([Ok(rows)]).boxed(),
         changed: None,
     }

@@ -1,0 +1,67 @@
+//! The system column `ctid`. It is the primary key, as an opaque text in the order of the key. So
+//! unlike PostgreSQL's, it stays the same when the row changes, and names no page.
+
+use std::fmt::Write;
+
+use meridian_sql_ir::expr::Expr;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_types::encoding::key;
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+
+use crate::Binder;
+use crate::scope::Range;
+
+pub(crate) static CTID: Descriptor = Descriptor::pure("ctid", &[Oid::ANY], Oid::TEXT, ctid).variadic();
+
+/// Returns its argument, a text or an array of texts, unless that names a page.
+static AS_CTID: Descriptor = Descriptor::pure("as_ctid", &[Oid::ANY], Oid::ANY, |_, args| {
+    let values = match args {
+        [Datum::Array(array)] => array.values.as_slice(),
+        single => single,
+    };
+    let mut texts = values.iter().filter_map(Datum::as_text).map(str::trim);
+    // `(0,0)` precedes all rows here, too, so a loop over batches may begin with it.
+    match texts.find(|text| text.starts_with('(') && text.replace(' ', "") != "(0,0)") {
+        Some(location) => Err(SqlError::unsupported(format!(
+            "comparing ctid with the physical location {location}"
+        ))
+        .detail("Rows are stored by their primary key, not in pages.")
+        .hint("Use ranges of the primary key, or values of ctid that a query has returned.")),
+        None => Ok(args.first().cloned().unwrap_or_default()),
+    }
+});
+
+impl Binder<'_> {
+    pub(crate) fn ctid_of(&mut self, range: &Range) -> Expr {
+        self.exprs.has_ctid = true;
+        Expr::call(&CTID, range.key.clone(), Oid::TEXT)
+    }
+
+    /// Makes a comparison of a `ctid` fail if the other operand is a physical location, with which
+    /// it would silently select the wrong rows.
+    pub(crate) fn guard_ctid(&self, [left, right]: &mut [Expr; 2]) {
+        if !self.exprs.has_ctid {
+            return;
+        }
+        let other = match (self.properties(left).is_ctid, self.properties(right).is_ctid) {
+            (true, false) => right,
+            (false, true) => left,
+            _ => return,
+        };
+        let ty = other.ty;
+        *other = Expr::call(&AS_CTID, vec![other.take()], ty);
+    }
+}
+
+fn ctid(_: &Context, key: &[Datum]) -> SqlResult<Datum> {
+    let mut bytes = Vec::new();
+    for value in key {
+        key::append(value, false, &mut bytes);
+    }
+    let mut text = String::with_capacity(bytes.len() * 2);
+    for byte in bytes {
+        // Writing to a string does not fail.
+        let _ = write!(text, "{byte:02x}");
+    }
+    Ok(Datum::text(text))
+}

@@ -3,6 +3,7 @@
 
 mod activity;
 mod blocks;
+mod catalog_constraints;
 mod chunks;
 mod cluster_activity;
 mod commits;
@@ -24,6 +25,7 @@ mod large_values;
 mod limits;
 mod locks;
 mod lookups;
+mod messages;
 mod migrations;
 mod nodes;
 mod notifications;
@@ -34,6 +36,7 @@ mod plpgsql;
 mod progress;
 mod publications;
 mod reference;
+mod refusals;
 mod round_trips;
 mod routines;
 mod row_locks;

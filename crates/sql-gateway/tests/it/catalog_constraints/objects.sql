@@ -1,0 +1,30 @@
+-- Objects of every kind, with names that could collide.
+CREATE EXTENSION citext; CREATE EXTENSION hstore; CREATE EXTENSION pg_trgm; CREATE EXTENSION unaccent;
+CREATE EXTENSION btree_gin; CREATE EXTENSION btree_gist; CREATE EXTENSION pgcrypto;
+CREATE EXTENSION "uuid-ossp"; CREATE SCHEMA other; CREATE ROLE reader; CREATE ROLE ann IN ROLE reader;
+ALTER ROLE ann SET work_mem = '1MB'; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO reader;
+ALTER DEFAULT PRIVILEGES GRANT USAGE ON SEQUENCES TO reader;
+ALTER DEFAULT PRIVILEGES IN SCHEMA other GRANT INSERT ON TABLES TO reader;
+CREATE TYPE mood AS ENUM ('sad', 'ok'); CREATE TYPE size AS ENUM ('s', 'm', 'l');
+ALTER TYPE mood ADD VALUE 'calm' BEFORE 'ok';
+CREATE DOMAIN d AS int NOT NULL CHECK (VALUE > 0) CHECK (VALUE < 9); CREATE TYPE c AS (x d, y text);
+CREATE TYPE span AS RANGE (subtype = float8);
+CREATE TABLE t (id serial PRIMARY KEY, m mood DEFAULT 'ok' UNIQUE, gone int, n int DEFAULT 1 CHECK (n > 0),
+    during span, EXCLUDE USING gist (id WITH =, during WITH &&));
+ALTER TABLE t DROP gone; CREATE INDEX ON t ((n + 1), (n + 2), n, n) INCLUDE (m);
+CREATE TABLE _t (a int DEFAULT 1);
+CREATE TABLE a_name_that_is_as_long_as_names_can_be_and_differs_at_its_end_1 ();
+CREATE TABLE a_name_that_is_as_long_as_names_can_be_and_differs_at_its_end_2 ();
+CREATE TABLE other.t (id int GENERATED ALWAYS AS IDENTITY UNIQUE, t int REFERENCES t,
+    twice int GENERATED ALWAYS AS (t * 2) STORED);
+CREATE VIEW v AS SELECT id FROM t; CREATE MATERIALIZED VIEW mv AS SELECT 1 AS one;
+CREATE POLICY p ON t USING (id > 0); CREATE POLICY q ON t TO reader USING (true);
+CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+CREATE TRIGGER g BEFORE INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION f();
+CREATE CONSTRAINT TRIGGER h AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION f();
+CREATE FUNCTION f(mood) RETURNS int RETURN 1; CREATE CAST (mood AS int) WITH FUNCTION f(mood);
+CREATE OPERATOR !! (rightarg = mood, function = f); CREATE AGGREGATE total(int) (sfunc = int4pl, stype = int);
+CREATE PUBLICATION first FOR TABLE t, other.t; CREATE PUBLICATION second FOR TABLE t, TABLES IN SCHEMA other;
+COMMENT ON TABLE t IS 'a'; COMMENT ON COLUMN t.m IS 'b'; COMMENT ON INDEX t_pkey IS 'c';
+COMMENT ON CONSTRAINT t_pkey ON t IS 'd'; COMMENT ON TYPE c IS 'e';
+INSERT INTO t DEFAULT VALUES; ANALYZE t;

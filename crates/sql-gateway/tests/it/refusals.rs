@@ -1,0 +1,65 @@
+//! What cannot get the right answer, or not in time, gets an error that names the cause.
+
+use crate::nodes::{Nodes, code};
+
+#[tokio::test]
+async fn ctid_is_not_compared_with_physical_locations() {
+    let nodes = Nodes::open().await;
+    let script = r#"
+        a: CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)
+        a: CREATE VIEW v AS SELECT ctid AS place FROM t; CREATE TABLE saved AS TABLE v
+        a: SELECT id FROM t WHERE ctid BETWEEN '(0,0)' AND '(9,0)' => error 0A000
+        a: DELETE FROM t WHERE '(0,1)' <> ctid => error 0A000
+        a: SELECT id FROM t WHERE ctid IN ('(0,1)', '(0,2)') => error 0A000
+        a: SELECT id FROM t WHERE ctid = ANY ('{"(0,1)"}') => error 0A000
+        a: SELECT id FROM t WHERE ctid IN (SELECT format('(0,%s)', id) FROM t) => error 0A000
+        a: SELECT id FROM t WHERE (ctid, id) > ('(0,1)', 0) => error 0A000
+        a: SELECT max(ctid) < '(1,0)' FROM t => error 0A000
+        a: SELECT * FROM v WHERE place < '(1,0)' => error 0A000
+        a: WITH w AS (SELECT ctid FROM t) SELECT * FROM w WHERE ctid < '(1,0)' => error 0A000
+        a: SELECT id FROM t WHERE ctid > '(0,0)' ORDER BY ctid LIMIT 2 => 1 2
+        a: SELECT count(*) FROM t WHERE ctid = ANY (ARRAY(SELECT ctid FROM t LIMIT 2)) => 2
+        a: SELECT count(*) FROM t JOIN saved ON t.ctid = place => 3"#;
+    nodes.run(script).await;
+    let first: String = nodes
+        .a
+        .query_one("SELECT min(ctid) FROM t", &[])
+        .await
+        .unwrap()
+        .get(0);
+    let after = "SELECT id FROM t WHERE ctid > $1";
+    assert_eq!(nodes.a.query(after, &[&first]).await.unwrap().len(), 2);
+    assert_eq!(
+        code(&nodes.a.query(after, &[&"(0,1)"]).await.unwrap_err()),
+        "error 0A000"
+    );
+}
+
+#[tokio::test]
+async fn huge_numerics_heed_the_timeout() {
+    let nodes = Nodes::open().await;
+    nodes.run("a: SET statement_timeout = 20").await;
+    for work in [
+        "factorial(30000 + n)",
+        "9::numeric ^ (130000 + n)",
+        "(1e60000 + n) * (1e60000 - n)",
+        "repeat('7', 100000 + n)::numeric",
+    ] {
+        // Fewer rows than an operator takes before it yields.
+        nodes
+            .run(&format!(
+                "a: SELECT count({work}) FROM generate_series(1, 200) n => error 57014"
+            ))
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn missing_functions_of_extensions_are_not_taken_for_misspelt() {
+    let script = "
+        a: SELECT soundex('a') => error 42883
+        a: CREATE EXTENSION pgcrypto; CREATE EXTENSION fuzzystrmatch
+        a: SELECT soundex('a') => error 0A000
+        a: SELECT public.pgp_sym_encrypt('a', 'b') => error 0A000";
+    Nodes::open().await.run(script).await;
+}

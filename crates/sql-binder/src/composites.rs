@@ -99,7 +99,6 @@ impl<'a> Binder<'a> {
                     format!("Cannot cast type {from} to {to} in column {number}."),
                 ));
             }
-            self.infer_domain(&value, attribute.declared().oid);
             fields.push(self.nested(|binder| binder.convert_to_base(value, attribute.ty, context))?);
         }
         Ok(named_row(fields, &attributes, to))

@@ -72,12 +72,13 @@ impl Binder<'_> {
         {
             return Err(self.no_cast(from, to.oid, context));
         }
-        self.infer_domain(&expr, to.oid);
         let value = self.convert_to_base(expr, base, context)?;
         self.checked(value, to.oid)
     }
 
-    /// Gives a parameter without a type the domain, or the array of one, that it is converted to.
+    /// Gives a parameter without a type the domain, or the array of one, that it is cast to.
+    /// Without a written cast it gets the base type, unlike in PostgreSQL: programs rely on that,
+    /// because drivers such as tokio-postgres refuse to send a plain value as a domain.
     pub(crate) fn infer_domain(&mut self, value: &Expr, declared: Oid) {
         if let Kind::Param(index) = value.kind
             && value.ty.oid == Oid::UNKNOWN

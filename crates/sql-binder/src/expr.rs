@@ -229,6 +229,7 @@ impl Binder<'_> {
         {
             return Ok(value);
         }
+        self.infer_domain(&value, ty.oid);
         let value = match operand.kind {
             // The elements have been converted and checked.
             ExprKind::Array(_) if base == ty && value.ty == ty => value,

@@ -240,7 +240,6 @@ impl Binder<'_> {
         }
         let value = if destination.path.is_empty() {
             let from = value.ty.oid;
-            self.infer_domain(&value, destination.stored.declared().oid);
             self.coerce(value, old.ty, CastContext::Assignment)
                 .map_err(|error| match error.code {
                     state::CANNOT_COERCE if error.detail.is_none() => self.at(

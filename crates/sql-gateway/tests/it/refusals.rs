@@ -63,3 +63,18 @@ async fn missing_functions_of_extensions_are_not_taken_for_misspelt() {
         a: SELECT public.pgp_sym_encrypt('a', 'b') => error 0A000";
     Nodes::open().await.run(script).await;
 }
+
+/// PostgreSQL describes these parameters as domains, for which this driver takes no `i32`.
+#[tokio::test]
+async fn parameters_without_a_cast_are_refused_only_by_the_checks_of_their_domain() {
+    let nodes = Nodes::open().await;
+    let script = "
+        a: CREATE DOMAIN age AS int CHECK (VALUE >= 0); CREATE TABLE person (years age)
+        a: CREATE FUNCTION older(age) RETURNS int LANGUAGE sql AS 'SELECT $1 + 1'";
+    nodes.run(script).await;
+    for text in ["INSERT INTO person VALUES ($1)", "UPDATE person SET years = $1", "SELECT older($1)"] {
+        assert_eq!(nodes.a.execute(text, &[&7_i32]).await.unwrap(), 1);
+        let error = nodes.a.execute(text, &[&-1_i32]).await.unwrap_err();
+        assert_eq!(code(&error), "error 23514", "{text}");
+    }
+}

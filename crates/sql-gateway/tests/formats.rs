@@ -413,3 +413,13 @@ async fn expressions_that_are_refused_now_are_still_computed() {
         }
     }
 }
+
+/// In 0.1.15, `btree_gist` had no `<->`.
+#[tokio::test]
+async fn a_users_operator_precedes_that_of_btree_gist() {
+    let cluster = FakeCluster::new();
+    let own = "CREATE OPERATOR <-> (leftarg = int, rightarg = int, function = int4pl)";
+    rows(&cluster, &format!("{own}; CREATE EXTENSION btree_gist")).await;
+    assert_eq!(rows(&cluster, "SELECT 5 <-> 8").await, ["13"]);
+    assert_eq!(rows(&cluster, "SELECT 5::int8 <-> 8::int8").await, ["3"]);
+}

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_functions::extensions;
 use meridian_sql_ir::catalog::{FIRST_OID, PG_CATALOG, Routine};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Volatility;
@@ -39,6 +40,10 @@ impl Binder<'_> {
         let given: Vec<Oid> = operands.iter().map(|operand| operand.ty.oid).collect();
         let mut candidates: Vec<Candidate<Option<Arc<Routine>>>> = Vec::new();
         let mut add = |function: Option<Arc<Routine>>, args: Vec<Oid>| {
+            // A user may have defined an operator of an extension before that was built in.
+            if function.is_some() && extensions::required_for(symbol, &args).is_some() {
+                candidates.retain(|known| known.function.is_some() || *known.args != *args);
+            }
             if args.len() == given.len() && candidates.iter().all(|known| *known.args != *args) {
                 let args = args.into();
                 candidates.push(Candidate { function, args });

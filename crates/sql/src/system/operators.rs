@@ -136,7 +136,7 @@ pub(super) fn is_visible(env: &Env, operator: &Routine) -> bool {
     builtins()
         .functions
         .exact(&operator.name, &operands)
-        .is_none_or(|built_in| !exists(env, built_in))
+        .is_none_or(|built_in| extensions::required_for(built_in.name, built_in.args).is_some())
         && found
             .ok()
             .flatten()

@@ -209,6 +209,9 @@ impl Binder<'_> {
     /// The overloads of a symbol that exist in this database. Stored definitions keep theirs.
     fn built_in_operators(&self, symbol: &str) -> impl Iterator<Item = &'static Descriptor> {
         self.builtins.functions.named(symbol).iter().filter(|operator| {
+            if self.exprs.is_in_old_index && operator.args == [Oid::CITEXT; 2] {
+                return !matches!(operator.name, "~<~" | "~<=~" | "~>~" | "~>=~");
+            }
             extensions::required_for(operator.name, operator.args)
                 .is_none_or(|name| self.is_stored() || self.catalog.extension_schema(name).is_some())
         })

@@ -67,8 +67,21 @@ impl Binder<'_> {
         Ok(Expr::all(conditions).unwrap_or_else(|| Expr::boolean(true)))
     }
 
-    /// The keys of an index, and its predicate.
+    /// The keys of an index and its predicate, with the meaning by which its entries were built.
+    /// Where the same text means something else in a query, the planner finds no match.
     pub fn index_rule(&mut self, table: &Table, index: &Index) -> SqlResult<(Vec<Expr>, Option<Expr>)> {
+        let outer = std::mem::replace(&mut self.exprs.is_in_old_index, !index.passes_collations);
+        let rule = self.index_as_written(table, index);
+        self.exprs.is_in_old_index = outer;
+        rule
+    }
+
+    /// The keys of an index and its predicate, as a statement with the same text binds them.
+    pub(crate) fn index_as_written(
+        &mut self,
+        table: &Table,
+        index: &Index,
+    ) -> SqlResult<(Vec<Expr>, Option<Expr>)> {
         let mut keys = Vec::with_capacity(index.columns.len());
         for part in &index.columns {
             keys.push(match &part.expression {

@@ -423,3 +423,31 @@ async fn a_users_operator_precedes_that_of_btree_gist() {
     assert_eq!(rows(&cluster, "SELECT 5 <-> 8").await, ["13"]);
     assert_eq!(rows(&cluster, "SELECT 5::int8 <-> 8::int8").await, ["3"]);
 }
+
+#[tokio::test]
+async fn expressions_of_indexes_change_their_meaning_only_with_a_reindex() {
+    let old = FakeCluster::new();
+    old.disable_locks();
+    let schema = r#"
+        CREATE EXTENSION citext;
+        CREATE FUNCTION folded(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';
+        CREATE TABLE word (id int PRIMARY KEY, s text COLLATE "C", c citext);
+        CREATE UNIQUE INDEX word_s ON word (folded(s)); CREATE INDEX word_c ON word (id) WHERE c ~<~ 'Y';
+        INSERT INTO word VALUES (1, 'É', 'x')"#;
+    rows(&old, schema).await;
+    let raised = with_raised_version(&old).await;
+    for is_rebuilt in [false, true] {
+        if is_rebuilt {
+            rows(&raised, "REINDEX TABLE word").await;
+        }
+        for (condition, index) in [("folded(s) = 'É'", "word_s"), ("c ~<~ 'Y'", "word_c")] {
+            let query = format!("SELECT id FROM word WHERE {condition}");
+            assert_eq!(rows(&raised, &query).await, ["1"]);
+            let plan = rows(&raised, &format!("EXPLAIN {query}")).await.concat();
+            assert_eq!(plan.contains(index), is_rebuilt, "{plan}");
+        }
+        // Under "C", the two letters differ even in lower case.
+        let insert = "INSERT INTO word VALUES (2, 'é') ON CONFLICT (folded(s)) DO NOTHING RETURNING id";
+        assert_eq!(rows(&raised, insert).await.len(), usize::from(is_rebuilt));
+    }
+}

@@ -374,8 +374,9 @@ impl Binder<'_> {
             .iter()
             .any(|arg| arg.ty.oid.is_collatable())
             .then_some(Collation::DEFAULT);
+        let given = self.common_properties(&args).collation.determined();
         let callee = Arc::new(Callee {
-            collation: self.common_properties(&args).collation.determined().or(default),
+            collation: given.filter(|_| !self.exprs.is_in_old_index).or(default),
             ..self.callee(routine.clone(), types, result)
         });
         Ok(Expr::new(

@@ -104,7 +104,11 @@ impl Binder<'_> {
 
     fn derive_kind(&self, expr: &Expr, operand: &Properties) -> Properties {
         let declared = match &expr.kind {
-            Kind::Routine { callee, args: _ } if callee.collation.is_none() => Some(callee.result),
+            Kind::Routine { callee, args: _ }
+                if callee.collation.is_none() && !self.exprs.is_in_old_index =>
+            {
+                Some(callee.result)
+            }
             _ => marked_domain(expr),
         };
         if let Some(collation) = declared.and_then(|domain| self.domain_collation(domain)) {

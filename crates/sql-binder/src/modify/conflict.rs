@@ -226,7 +226,7 @@ impl Binder<'_> {
         elements: &[Element],
         predicate: Option<&Expr>,
     ) -> SqlResult<bool> {
-        let (keys, condition) = self.index_rule(table, index)?;
+        let (keys, condition) = self.index_as_written(table, index)?;
         let keys: Vec<Expr> = keys.into_iter().map(uncollated).collect();
         let fits = |element: &Element, key: &Expr, part: &IndexColumn| {
             let collation = part

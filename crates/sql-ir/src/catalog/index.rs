@@ -46,6 +46,10 @@ pub struct Index {
     /// the version for that, or if they are the rows.
     #[serde(default, skip_serializing_if = "is_false")]
     pub stores_included: bool,
+    /// Whether its expressions pass collations to routines, and use the pattern comparisons of
+    /// `citext`. Not so if its entries were built before cluster version 9.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub passes_collations: bool,
     /// Whether it belongs to a DEFERRABLE constraint. Duplicates may exist until that is checked,
     /// so its entries are those of a non-unique index.
     #[serde(default, skip_serializing_if = "is_false")]
@@ -139,6 +143,7 @@ impl Index {
             replaces: None,
             included: Vec::new(),
             stores_included: false,
+            passes_collations: false,
             is_deferrable: false,
             is_deferred: false,
             is_hash: false,

@@ -203,6 +203,7 @@ impl Table {
         match self.indexes.iter_mut().find(|known| known.id == replaced) {
             Some(old) => {
                 old.stores_included = new.stores_included;
+                old.passes_collations = new.passes_collations;
                 for (column, built) in old.columns.iter_mut().zip(new.columns) {
                     column.form = built.form;
                 }

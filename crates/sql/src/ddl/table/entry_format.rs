@@ -10,11 +10,13 @@ use crate::system::views::inspector;
 impl Ddl<'_> {
     /// Sets the format of an index whose entries have yet to be written.
     pub(super) fn choose_format(&self, table: &Table, index: &mut Index, holds_rows: bool) -> SqlResult<()> {
+        let validation = self.run.txn.validation();
+        let version = validation.map_or(ClusterVersion::SUPPORTED, |cluster| cluster.cluster_version());
+        let has_expressions = index.expressions().next().is_some();
+        index.passes_collations = has_expressions && version >= ClusterVersion::V9;
         if index.is_inverted() {
             return Ok(());
         }
-        let validation = self.run.txn.validation();
-        let version = validation.map_or(ClusterVersion::SUPPORTED, |cluster| cluster.cluster_version());
         index.stores_included =
             version >= ClusterVersion::INCLUDED_COLUMNS && !holds_rows && !index.included.is_empty();
         for key in &mut index.columns {

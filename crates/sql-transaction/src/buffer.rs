@@ -40,8 +40,11 @@ const PRUNED_VERSIONS: usize = 4;
 type Memtable = BTreeMap<Bytes, SmallVec<[Version; 1]>>;
 pub(crate) type SharedMemtable = Arc<Mutex<Memtable>>;
 
-/// The range of all keys of the engine.
-pub(crate) const ALL: Span = (Bytes::new(), Bytes::from_static(b"\xff\xff"));
+/// The range of all keys of the engine. The record of the roles is among the reserved keys.
+pub(crate) const ALL: Span = (
+    Bytes::new(),
+    Bytes::from_static(&[0xff; meridian_types::RESERVED_KEYS.len() + 1]),
+);
 
 pub(crate) struct Buffer {
     shared: Arc<Transactions>,

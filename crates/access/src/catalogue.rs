@@ -244,7 +244,7 @@ impl Catalogue {
         for stored in &record.users {
             let Some(user) = &stored.user else { continue };
             let inherited = user.roles.iter().filter_map(|role| roles.get(role.as_str()));
-            let inherited = inherited.flat_map(|role| &role.permissions);
+            let inherited = inherited.flat_map(|role| extension.passed_on(role));
             let account = Account {
                 verifier: stored.verifier.clone(),
                 password_version: stored.password_version,

@@ -61,6 +61,10 @@ pub struct Attributes {
     /// The verifier of its password. A user's is stored with the user instead. Empty: none.
     #[prost(string, tag = "11")]
     pub verifier: String,
+    /// Whether its permission `admin` is the attribute SUPERUSER, which members do not inherit.
+    /// Roles of 0.1.15 and earlier lack it, so that their members still administer the cluster.
+    #[prost(bool, tag = "12")]
+    pub keeps_admin: bool,
 }
 
 impl std::fmt::Debug for Attributes {
@@ -110,6 +114,16 @@ impl Definition {
 }
 
 impl Extension {
+    /// The permissions of a role that its members get.
+    pub(super) fn passed_on<'a>(&self, role: &'a Role) -> impl Iterator<Item = &'a Permission> + use<'a> {
+        let keeps_admin = self
+            .attributes
+            .get(&role.name)
+            .is_some_and(|found| found.keeps_admin);
+        let all = role.permissions.iter();
+        all.filter(move |held| !keeps_admin || held.action() != Action::Admin)
+    }
+
     /// Forgets what a change of the users has made void. `removed`: the names that are gone.
     pub(super) fn follow(&mut self, record: &AccessRecord, removed: &[String]) {
         self.attributes.retain(|name, _| !removed.contains(name));
@@ -118,6 +132,11 @@ impl Extension {
             if let Some(attributes) = self.attributes.get_mut(&user.name) {
                 let is_kept = |role: &String| user.roles.contains(role) || !roles.contains(role);
                 attributes.memberships.retain(|of| is_kept(&of.role));
+            }
+        }
+        for role in &record.roles {
+            if let Some(attributes) = self.attributes.get_mut(&role.name) {
+                attributes.keeps_admin &= role.permissions.contains(&permission(Action::Admin));
             }
         }
         for attributes in self.attributes.values_mut() {

@@ -1,6 +1,6 @@
 //! Translates between the users of the cluster and the roles of SQL.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_access::catalogue::{Attributes, Definition, Membership};
 use meridian_access::{ADMINISTRATOR, Catalogue};
@@ -35,18 +35,28 @@ pub(super) fn roles(catalogue: &Catalogue, is_open: bool) -> Roles {
         // It returns whenever there is no other administrator.
         all.entry(ADMINISTRATOR.to_owned()).or_default().can_login = true;
     }
+    // Members do not inherit SUPERUSER, but a role of kv-cli exists to give them its permissions.
+    let groups = all
+        .iter()
+        .filter(|(_, role)| passes_admin(role) && !role.attributes.is_from_sql);
+    let groups: BTreeSet<String> = groups.map(|(name, _)| name.clone()).collect();
     let roles = all.into_iter().map(|(name, definition)| {
-        let account = catalogue.account(&name);
-        // An administrator of the cluster may do everything with its tables, too. So may the users
-        // of kv-cli, as long as they need not log in.
+        let is_admin = catalogue.account(&name).is_some_and(|account| account.is_admin());
+        let mut memberships = definition.attributes.memberships.iter();
+        // The users of kv-cli may do everything as long as they need not log in.
         let is_superuser = definition.is_admin()
-            || account.is_some_and(|account| account.is_admin())
+            || is_admin && (name == ADMINISTRATOR || memberships.any(|of| groups.contains(&of.role)))
             || is_open && definition.can_login && !definition.attributes.is_from_sql;
         role(&name, definition, is_superuser, is_open)
     });
     let removals = catalogue.removals();
     let removals = removals.map(|(name, time)| (shown_name(name, is_open).to_owned(), time.0));
     Roles::stored(roles, is_open, catalogue.version()).with_removals(removals)
+}
+
+/// Whether the members of a role are administrators of the cluster.
+fn passes_admin(role: &Definition) -> bool {
+    !role.can_login && role.is_admin() && !role.attributes.keeps_admin
 }
 
 fn role(name: &str, definition: Definition, is_superuser: bool, is_open: bool) -> Role {
@@ -63,6 +73,7 @@ fn role(name: &str, definition: Definition, is_superuser: bool, is_open: bool) -
         comment,
         memberships,
         verifier,
+        keeps_admin: _,
     } = definition.attributes;
     let administered = memberships.iter().filter(|of| of.has_admin_option);
     let granted = memberships.iter().filter(|of| !of.grantor.is_empty());
@@ -105,6 +116,7 @@ pub(super) fn definitions(
         if known.is_none() && old.get(former) == Some(role) {
             continue;
         }
+        let has_passed_admin = known.as_ref().is_some_and(passes_admin);
         let mut definition = Definition {
             can_login: role.can_login,
             permissions: known.map(|known| known.permissions).unwrap_or_default(),
@@ -114,6 +126,7 @@ pub(super) fn definitions(
             definition.set_admin(role.is_superuser);
             definition.attributes.is_from_sql |= is_open;
         }
+        definition.attributes.keeps_admin = passes_admin(&definition) && !has_passed_admin;
         all.insert(stored_name(&role.name, is_open).to_owned(), definition);
     }
     all
@@ -138,5 +151,6 @@ fn attributes(role: &Role, is_open: bool) -> Attributes {
         comment: role.comment.clone(),
         memberships: role.member_of.iter().map(membership).collect(),
         verifier: role.verifier.clone().map(|found| found.0).unwrap_or_default(),
+        keeps_admin: false,
     }
 }

@@ -205,3 +205,74 @@ async fn concurrent_changes_of_roles_are_combined_or_refused() {
         "f"
     );
 }
+
+#[tokio::test]
+async fn members_inherit_no_attributes() {
+    let cluster = Secured::open(&["dba"]).await;
+    cluster.store_users().await;
+    let admin = cluster.connect(0, "admin").await;
+    let dba = cluster.connect(0, "dba").await;
+    let setup = "CREATE ROLE boss SUPERUSER CREATEDB CREATEROLE BYPASSRLS REPLICATION ROLE dba;
+        CREATE TABLE t AS SELECT 1; ALTER TABLE t ENABLE ROW LEVEL SECURITY; GRANT SELECT ON t TO boss";
+    expect(&[
+        (&admin, setup, ""),
+        (&dba, "SHOW is_superuser; SELECT count(*) FROM t", "off 0"),
+        (&dba, "CREATE ROLE other", "42501"),
+        (&dba, "CREATE DATABASE other", "42501"),
+        (&dba, "SELECT pg_drop_replication_slot('s')", "42501"),
+        (
+            &dba,
+            "SET ROLE boss; SHOW is_superuser; SELECT count(*) FROM t",
+            "on 1",
+        ),
+    ])
+    .await;
+    assert!(!administers(&cluster, "dba"));
+}
+
+fn administers(cluster: &Secured, user: &str) -> bool {
+    let users = cluster.nodes[0].access.catalogue().unwrap();
+    users.account(user).unwrap().is_admin()
+}
+
+#[tokio::test]
+async fn members_of_a_superuser_role_of_an_earlier_release_still_administer_the_cluster() {
+    let cluster = Secured::open(&["dba"]).await;
+    cluster.store_users().await;
+    let admin = cluster.connect(0, "admin").await;
+    expect(&[(&admin, "CREATE ROLE boss ROLE dba", "")]).await;
+    cluster.load_users().await;
+    // This leaves the record that SUPERUSER left in 0.1.15.
+    cluster.change(AccessChange::Grant(Grant {
+        to: Some(grant::To::Role("boss".to_owned())),
+        what: Some(grant::What::Permission(Permission {
+            action: Action::Admin.into(),
+            ..Permission::default()
+        })),
+    }));
+    cluster.store_users().await;
+    let dba = cluster.connect(0, "dba").await;
+    expect(&[
+        (&admin, "ALTER ROLE admin NOSUPERUSER", ""),
+        (&dba, "SHOW is_superuser", "off"),
+    ])
+    .await;
+    assert!(administers(&cluster, "dba"));
+    let promote = "SET ROLE boss; ALTER ROLE dba SUPERUSER; RESET ROLE; SHOW is_superuser";
+    expect(&[(&dba, promote, "on")]).await;
+}
+
+#[tokio::test]
+async fn a_bulk_load_or_a_large_transaction_stores_its_roles_too() {
+    let cluster = Secured::open(&[]).await;
+    cluster.store_users().await;
+    let admin = cluster.connect(0, "admin").await;
+    for (user, rows) in [
+        ("loader", "CREATE TABLE t AS SELECT '' AS s"),
+        ("writer", "INSERT INTO t SELECT '' FROM generate_series(1, 11000)"),
+    ] {
+        expect(&[(&admin, &format!("CREATE USER {user}; {rows}"), "")]).await;
+        // This reads the stored record, while the node's own copy has the user in any case.
+        expect(&[(&admin, &format!("ALTER USER {user} CREATEDB"), "")]).await;
+    }
+}

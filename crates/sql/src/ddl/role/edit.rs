@@ -247,7 +247,7 @@ impl<'a> Edit<'a> {
                 state::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 format!("role \"{name}\" would remain a superuser"),
             )
-            .detail("It is a member of a superuser role, or the last administrator of the cluster.")),
+            .detail("It has the permission admin through a role of kv-cli, or is the last administrator.")),
         }
     }
 }

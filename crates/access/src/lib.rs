@@ -165,26 +165,17 @@ impl Access {
             .map(str::to_owned)
     }
 
-    /// Refuses a login for a while after wrong passwords. For logins that do not end in a token:
-    /// call [`Self::login_ended`] after the password was checked.
-    pub fn check_login(&self, user: &str, address: IpAddr) -> KvResult<()> {
-        self.catalogue()?;
-        self.check_throttle(user, Some(address))
-    }
-
     /// Remembers wrong passwords, and writes the login into the audit log. `how`: `with a
-    /// password`, for example.
-    pub fn login_ended(&self, user: &str, address: IpAddr, how: &str, is_right: bool) {
-        let now = self.0.clock.now().latest;
+    /// password`, for example. Returns for how long to hold back the answer to a password.
+    pub fn login_ended(&self, user: &str, address: IpAddr, how: &str, is_right: bool) -> Duration {
         let shown: String = user.chars().take(64).collect();
         let (event, what) = if is_right {
-            self.0.throttle.succeeded(user, Some(address));
             ("login", format!("{shown} {how}"))
         } else {
-            self.0.throttle.failed(user, Some(address), now);
             ("login refused", format!("{shown}: wrong user or password"))
         };
         self.record(event, &shown, &address.to_string(), &what);
+        self.0.throttle.delay(user, Some(address), is_right, self.now())
     }
 
     /// Writes a line into the audit log. `what` must contain no passwords or values.
@@ -251,15 +242,15 @@ impl Access {
             password.len(),
             MAX_PASSWORD_BYTES,
         )?;
-        let Ok(_waiting) = self.0.waiting_logins.try_acquire() else {
+        let Ok(waiting) = self.0.waiting_logins.try_acquire() else {
             let what = format!("{MAX_WAITING_LOGINS} logins are in progress, the limit of this node");
             return Err(KvError::overloaded(what, Duration::from_millis(500)));
         };
-        self.check_throttle(user, address)?;
+        self.check_flood(user, address)?;
         // The semaphore is never closed.
         let permit = self.0.password_checks.clone().acquire_owned().await.ok();
         // Others may have tried wrong passwords in the meantime.
-        self.check_throttle(user, address)?;
+        self.check_flood(user, address)?;
         let catalogue = self.catalogue()?;
         let account = catalogue.account(user).cloned();
         let verifier = account
@@ -274,22 +265,24 @@ impl Access {
             password::is_right(&password, &verifier)
         });
         let is_right = checked.await.unwrap_or(false);
-        let now = self.0.clock.now().latest;
+        // The delays of one user must not take the places of others.
+        drop(waiting);
+        let delay = self.0.throttle.delay(user, address, is_right, self.now());
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         let Some(account) = account.filter(|_| is_right) else {
-            self.0.throttle.failed(user, address, now);
             return Err(KvError::unauthenticated(format!(
                 "wrong user or password for {user}"
             )));
         };
-        self.0.throttle.succeeded(user, address);
         Ok((catalogue, account))
     }
 
-    fn check_throttle(&self, user: &str, address: Option<IpAddr>) -> KvResult<()> {
-        let now = self.0.clock.now().latest;
-        self.0.throttle.check(user, address, now).map_err(|wait| {
-            KvError::overloaded("too many wrong passwords for this user from this address", wait)
-        })
+    fn check_flood(&self, user: &str, address: Option<IpAddr>) -> KvResult<()> {
+        let what = "too many wrong passwords for this user from this address";
+        let flood = self.0.throttle.flood(user, address, self.now());
+        flood.map_or(Ok(()), |wait| Err(KvError::overloaded(what, wait)))
     }
 
     /// Whether tokens can be signed with a key that nobody has seen who did not need to log in.

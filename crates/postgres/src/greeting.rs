@@ -166,7 +166,11 @@ pub(crate) async fn log_in(
         gate.check_login(&startup.user, address).map_err(Stop::Fatal)?;
         verifier = check_password(io, client.certificate.as_deref(), &startup.user, server).await?;
         let is_right = verifier.is_some();
-        gate.login_ended(&startup.user, address, is_right);
+        // The last message of SCRAM is still in the buffer, so the client cannot tell the outcome.
+        let delay = gate.login_ended(&startup.user, address, is_right);
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         if !is_right {
             return Err(Stop::Fatal(SqlError::new(
                 state::INVALID_PASSWORD,

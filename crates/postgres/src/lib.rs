@@ -43,6 +43,7 @@ mod values;
 mod wire;
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_sql_types::SqlResult;
@@ -64,15 +65,16 @@ pub trait Gate: Send + Sync {
         false
     }
 
-    /// Refuses a login before the password is checked, for example after many wrong ones.
+    /// Refuses a login before the password is checked, for example while the users are unknown.
     fn check_login(&self, user: &str, address: IpAddr) -> SqlResult<()> {
         let _ = (user, address);
         Ok(())
     }
 
-    /// Learns whether the password was right.
-    fn login_ended(&self, user: &str, address: IpAddr, is_right: bool) {
+    /// Learns whether the password was right. Returns for how long to hold back the answer.
+    fn login_ended(&self, user: &str, address: IpAddr, is_right: bool) -> Duration {
         let _ = (user, address, is_right);
+        Duration::ZERO
     }
 
     /// Learns that a client has logged in with a certificate.

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -66,20 +67,18 @@ impl Gate for ClusterGate {
         self.users().is_some()
     }
 
-    fn check_login(&self, user: &str, address: IpAddr) -> SqlResult<()> {
+    fn check_login(&self, _: &str, _: IpAddr) -> SqlResult<()> {
         let access = self.users();
-        access.map_or(Ok(()), |access| {
-            access.check_login(user, address).map_err(not_ready)
-        })
+        access.map_or(Ok(()), |access| access.catalogue().map(drop).map_err(not_ready))
     }
 
-    fn login_ended(&self, user: &str, address: IpAddr, is_right: bool) {
+    fn login_ended(&self, user: &str, address: IpAddr, is_right: bool) -> Duration {
         if !is_right {
             self.engines.count_failed_login();
         }
-        if let Some(access) = self.users() {
-            access.login_ended(user, address, "with a password, for SQL", is_right);
-        }
+        self.users().map_or(Duration::ZERO, |access| {
+            access.login_ended(user, address, "with a password, for SQL", is_right)
+        })
     }
 
     fn certificate_accepted(&self, user: &str, address: IpAddr) {

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, LazyLock, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -60,10 +61,11 @@ impl Gate for FakeGate {
         Err(SqlError::new(state::INVALID_PASSWORD, "too many wrong passwords"))
     }
 
-    fn login_ended(&self, _user: &str, _address: IpAddr, is_right: bool) {
+    fn login_ended(&self, _user: &str, _address: IpAddr, is_right: bool) -> Duration {
         if !is_right {
             self.log.wrong_passwords.fetch_add(1, SeqCst);
         }
+        Duration::ZERO
     }
 
     fn open(
@@ -124,7 +126,7 @@ impl Running {
             if is_done(&self.log) {
                 return;
             }
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
         panic!("it did not happen in time");
     }

@@ -9,6 +9,7 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::expect;
 use crate::secured::{PASSWORD, Secured};
 
 /// Whether dan gets a session if this happens between the two steps of SCRAM.
@@ -47,4 +48,14 @@ async fn a_password_that_is_changed_during_the_login_opens_no_session() {
         }));
     };
     assert!(!gets_session(&cluster, change).await);
+}
+
+#[tokio::test]
+async fn the_right_password_is_accepted_after_wrong_ones() {
+    let cluster = Secured::open(&["ann"]).await;
+    for _ in 0..3 {
+        let refused = cluster.connect_with(0, "ann", "password=old").await.unwrap_err();
+        assert_eq!(refused.code().unwrap().code(), "28P01");
+    }
+    expect(&[(&cluster.connect(0, "ann").await, "SELECT current_user", "ann")]).await;
 }

@@ -83,9 +83,11 @@ async fn users_log_in_only_over_tls_and_are_audited() {
     let alice = browser.log_in(as_alice("secret")).await;
     let who = alice.ok("query", json!({ "sql": "SELECT current_user" })).await;
     assert_eq!(who["rows"], json!([["alice"]]));
-    let unknown = json!({ "user": "nobody", "password": "secret" });
-    let delayed = browser.until("login", unknown, |reply| reply.status != 401).await;
-    delayed.expect(429, "too many wrong passwords");
+    for _ in 0..3 {
+        let wrong = browser.call("login", as_alice("old")).await;
+        wrong.expect(401, "wrong user or password");
+    }
+    browser.log_in(as_alice("secret")).await;
 
     alice
         .call("overview", json!({}))

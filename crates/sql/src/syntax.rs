@@ -114,7 +114,7 @@ pub(crate) fn source(statement: &Statement) -> &str {
     statement.text.get(statement.source.clone()).unwrap_or_default()
 }
 
-/// That text for the audit log: without comments, and without constants that become values of rows.
+/// That text for the audit log: without comments, and without values.
 pub(crate) fn redacted(statement: &Statement) -> String {
     meridian_sql_parser::redact_with(source(statement), options(statement))
 }

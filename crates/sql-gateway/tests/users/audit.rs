@@ -9,7 +9,7 @@ async fn each_change_has_one_line() {
     let admin = cluster.connect(0, "admin").await;
     cluster.take_audit().await;
     for statement in [
-        "create table t (id int primary key, n int check (n > 0))",
+        "create table t (id int primary key, n numeric(9, 2) check (n > id))",
         "create index on t (n)",
         "alter table t rename to u",
         "alter table u owner to bob",
@@ -60,7 +60,7 @@ async fn lines_have_no_values_and_nothing_that_was_rolled_back() {
         "admin bob: grant insert on t to public",
         "admin bob: revoke insert on t from public",
         "admin admin: create schema s",
-        "admin bob: comment on table t is 'mine'",
+        "admin bob: comment on table t is ?",
     ];
     assert_eq!(cluster.take_audit().await, expected);
 }
@@ -103,5 +103,57 @@ async fn each_refusal_has_one_line() {
             lines.len() == 1 && lines.iter().all(is_right),
             "{statement}: {lines:?}"
         );
+    }
+}
+
+#[tokio::test]
+async fn no_kind_of_statement_shows_its_values() {
+    let cluster = Secured::open(&["bob"]).await;
+    cluster.store_users().await;
+    let admin = cluster.connect(0, "admin").await;
+    cluster.take_audit().await;
+    for (line, value) in [
+        ("alter database meridian set app.jwt_secret = ?", "'secret'"),
+        ("alter role bob set app.key to ?", "secret"),
+        ("alter role bob in database meridian set app.pin = -?", "4711"),
+        ("alter role bob set search_path = ?, ?", "\"secret\""),
+        (
+            "alter role bob connection limit 5 valid until 'infinity' password ?",
+            "'secret'",
+        ),
+        ("create domain d as int default ? check (value <> ?)", "4711"),
+        ("create table t (s varchar(9) check (s <> ?))", "'secret'"),
+        ("create index on t (s) where s = ?", "'secret'"),
+        ("create policy p on t using (s = ?)", "'secret'"),
+        ("create view v with (security_invoker = true) as select ?", "true"),
+        (
+            "create function f(a int = ?) returns int set app.pin = ? return ?",
+            "4711",
+        ),
+        (
+            "create function g() returns trigger language plpgsql as ?",
+            "$$begin raise 'secret'; end$$",
+        ),
+        (
+            "create trigger g after insert on t execute function g(?, ?)",
+            "secret",
+        ),
+    ] {
+        expect(&[(&admin, &line.replace('?', value), "")]).await;
+        assert_eq!(cluster.take_audit().await, [format!("admin admin: {line}")]);
+    }
+}
+
+#[tokio::test]
+async fn each_signal_has_one_line() {
+    let cluster = Secured::open(&["bob"]).await;
+    let admin = cluster.connect(0, "admin").await;
+    let bob = cluster.connect(0, "bob").await;
+    let pid = run(&bob, "select pg_backend_pid()").await;
+    cluster.take_audit().await;
+    for function in ["pg_cancel_backend", "pg_terminate_backend"] {
+        expect(&[(&admin, &format!("begin; select {function}({pid}); rollback"), "t")]).await;
+        let line = format!("admin admin: {function}({pid}) -- a session of bob");
+        assert_eq!(cluster.take_audit().await, [line]);
     }
 }

@@ -118,14 +118,14 @@ fn statements_of_missing_features_name_their_objects() {
 #[test]
 fn redacted_statements_stand_alone_and_without_values() {
     let cases = [
-        ("set a = 'ä;\nö' /* ; */", "set a = 'ä;\nö'"),
+        ("set a = 'ä;\nö' /* ; */", "set a = ?"),
         (
             "-- 4711\n grant  select\non \"a\"\"b\" to bob",
             "grant select on \"a\"\"b\" to bob",
         ),
         (
             "create table t (a text default E'x\\'', b varchar(10), c int[] default array[1, 2], check (b > 'a'))",
-            "create table t (a text default ?, b varchar(10), c int[] default array[?, ?], check (b > 'a'))",
+            "create table t (a text default ?, b varchar(10), c int[] default array[?, ?], check (b > ?))",
         ),
         (
             "create table t as values (1, $$x$$), (-2.5e3, U&'y'), (true, x'1f')",
@@ -135,10 +135,7 @@ fn redacted_statements_stand_alone_and_without_values() {
             "alter table t alter a type text using coalesce(b, 'x'), add c char(2) default 'y'",
             "alter table t alter a type text using coalesce(b, ?), add c char(2) default ?",
         ),
-        (
-            "create type mood as enum ('sad')",
-            "create type mood as enum ('sad')",
-        ),
+        ("create type mood as enum ('sad')", "create type mood as enum (?)"),
         ("select 'x' into t", "select ? into t"),
         ("drop database d", "drop database d"),
     ];

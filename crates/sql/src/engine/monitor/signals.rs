@@ -75,6 +75,15 @@ enum Kind {
     Terminate,
 }
 
+impl Kind {
+    fn function(self) -> &'static str {
+        match self {
+            Self::Cancel => "pg_cancel_backend",
+            Self::Terminate => "pg_terminate_backend",
+        }
+    }
+}
+
 /// Tells a node to signal sessions. It answers how many of them it has.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Signal {
@@ -156,10 +165,7 @@ async fn call(run: &Run, env: &Env, kind: Kind, args: &[Datum]) -> SqlResult<Dat
         let what = "\"timeout\" must not be negative";
         return Err(SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, what));
     }
-    let name = match kind {
-        Kind::Cancel => "pg_cancel_backend",
-        Kind::Terminate => "pg_terminate_backend",
-    };
+    let name = kind.function();
     let work = Box::pin(async move { signal(run, env, kind, pid, timeout_ms).await.map(Datum::Bool) });
     run.once(format!("{name}({pid})"), work).await
 }
@@ -192,6 +198,9 @@ async fn signal(run: &Run, env: &Env, kind: Kind, pid: i32, timeout_ms: i64) -> 
     if let Some(what) = obstacle(&env.context, kind, &target.user) {
         return Err(refusal(&env.context, what));
     }
+    // The audit log comes first, because the signal may end this very statement.
+    let line = format!("{}({pid}) -- a session of {}", kind.function(), target.user);
+    env.context.changed(&line);
     let sessions = vec![target.session];
     let sent = asker.send(&Signal { kind, sessions }, vec![peer.clone()]).await?;
     // A session that has signalled itself notices that here.

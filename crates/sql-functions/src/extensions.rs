@@ -60,7 +60,7 @@ fn bytes(value: Option<&Datum>) -> &[u8] {
 /// Calls a function for the digest with this name.
 macro_rules! with_digest {
     ($name:expr, $function:ident($($arg:expr),*)) => {
-        match $name.to_lowercase().as_str() {
+        match $name.to_ascii_lowercase().as_str() {
             "md5" => Ok($function::<Md5>($($arg),*)),
             "sha1" => Ok($function::<Sha1>($($arg),*)),
             "sha224" => Ok($function::<Sha224>($($arg),*)),
@@ -102,7 +102,7 @@ fn digest(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 fn hmac(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let name = text(args, 2)?;
-    let block = match name.to_lowercase().as_str() {
+    let block = match name.to_ascii_lowercase().as_str() {
         "sha384" | "sha512" => 128,
         _ => 64,
     };

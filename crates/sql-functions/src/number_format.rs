@@ -281,7 +281,7 @@ fn write_roman(pattern: &Pattern, number: i64) -> String {
         match token {
             Token::Roman { is_lower } => {
                 let digits = if *is_lower {
-                    digits.to_lowercase()
+                    digits.to_ascii_lowercase()
                 } else {
                     digits.clone()
                 };

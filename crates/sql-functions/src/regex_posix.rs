@@ -1,6 +1,8 @@
 //! The parts of regular expressions that come from POSIX: its two older syntaxes, and the names of
 //! characters.
 
+use meridian_sql_types::unicode;
+
 /// The names of the ASCII characters but the letters, in their order. `/` separates synonyms.
 const NAMES: &str = "\
     NUL SOH STX ETX EOT ENQ ACK BEL/alert BS/backspace HT/tab LF/newline VT/vertical-tab \
@@ -52,7 +54,7 @@ pub fn advanced(pattern: &str, flavor: Flavor) -> String {
                 Some(c @ '1'..='9') if is_basic => out.extend(['\\', c, '(', '?', '#', ')']),
                 Some('<') if is_basic => out.push_str("\\m"),
                 Some('>') if is_basic => out.push_str("\\M"),
-                Some(c) if c.is_alphanumeric() => out.push(c),
+                Some(c) if unicode::is_alphanumeric(c) => out.push(c),
                 escaped => out.extend(['\\'].into_iter().chain(escaped)),
             },
             ('^', true) if was_first => {

@@ -7,7 +7,7 @@
 use super::regex_posix::{self, Flavor};
 use super::regex_tree::{Greed, Node, Translated};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult, unicode};
 
 /// The largest count in a quantifier.
 const MAX_COUNT: u32 = 255;
@@ -569,7 +569,7 @@ fn named_class(name: &str) -> SqlResult<&'static str> {
 
 /// Appends a character so that it has no special meaning between brackets.
 fn push_class(class: &mut String, character: char) {
-    if character.is_alphanumeric() {
+    if unicode::is_alphanumeric(character) {
         class.push(character);
     } else {
         *class += &format!("\\x{{{:x}}}", u32::from(character));

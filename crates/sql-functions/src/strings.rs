@@ -5,26 +5,23 @@ use std::collections::HashMap;
 use super::args::{any, bytea, check_bytes, grow, int, int4, reserve, text};
 use super::{Function, Operator, Volatility};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, types};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, types, unicode};
 
 /// In lower case. Characters whose lower form has several characters stay.
 pub fn lower(text: &str) -> String {
-    map_case(text, char::to_lowercase)
+    map_case(text, unicode::lower)
 }
 
 /// In upper case. Characters whose upper form has several characters stay.
 pub fn upper(text: &str) -> String {
-    map_case(text, char::to_uppercase)
+    map_case(text, unicode::upper)
 }
 
-fn map_case<I: Iterator<Item = char>>(text: &str, map: fn(char) -> I) -> String {
+fn map_case(text: &str, map: impl Fn(char) -> (char, &'static [char])) -> String {
     text.chars()
-        .map(|character| {
-            let mut mapped = map(character);
-            match (mapped.next(), mapped.next()) {
-                (Some(only), None) => only,
-                _ => character,
-            }
+        .map(|character| match map(character) {
+            (only, []) => only,
+            _ => character,
         })
         .collect()
 }
@@ -307,7 +304,7 @@ fn initcap(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         } else {
             upper(character_text)
         };
-        is_in_word = character.is_alphanumeric();
+        is_in_word = unicode::is_alphanumeric(character);
     }
     Ok(Datum::text(result))
 }

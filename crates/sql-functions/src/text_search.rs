@@ -23,7 +23,6 @@ mod rank;
 mod rewrite;
 mod vectors;
 
-pub(crate) use dictionaries::fold_case;
 pub use dictionaries::{has_stop_words, language, mapping};
 pub use documents::Indexer;
 pub use inspection::DEFAULT_PARSER;

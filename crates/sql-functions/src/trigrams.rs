@@ -4,9 +4,10 @@ use std::collections::HashMap;
 
 use crate::args::{float4, text, texts_of};
 use crate::effort::Effort;
-use crate::text_search::{fold_case, is_letter};
+use crate::text_search::is_letter;
 use crate::{Function, Operator, Volatility};
 use meridian_sql_types::types::text_search::checksum;
+use meridian_sql_types::unicode::fold_case;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 /// Three ASCII characters, or three bytes of the checksum of others. Indexes store these.

@@ -270,7 +270,7 @@ impl<'a> Lexer<'a> {
         self.skip_while(continues_name);
         let written = self.since(self.start);
         let folded: Cow<'a, str> = if self.is_legacy {
-            written.to_lowercase().into()
+            meridian_sql_types::unicode::full_lower(written).into()
         } else if written.bytes().any(|byte| byte.is_ascii_uppercase()) {
             written.to_ascii_lowercase().into()
         } else {

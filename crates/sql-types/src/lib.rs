@@ -22,6 +22,7 @@ pub mod stack;
 pub mod tally;
 pub mod tenant;
 pub mod types;
+pub mod unicode;
 pub mod value;
 pub mod variables;
 

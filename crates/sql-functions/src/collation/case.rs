@@ -1,5 +1,7 @@
 //! Case mapping under the collation C and under those of ICU.
 
+use meridian_sql_types::unicode;
+
 const DOT_ABOVE: char = '\u{307}';
 
 /// The case mapping of a collation.
@@ -25,20 +27,21 @@ impl CaseRules {
     pub(super) fn lower(self, text: &str) -> String {
         match self {
             Self::Ascii => text.to_ascii_lowercase(),
-            Self::Full => text.to_lowercase(),
-            Self::Turkic => text
-                .replace(&format!("I{DOT_ABOVE}"), "i")
-                .replace('İ', "i")
-                .replace('I', "ı")
-                .to_lowercase(),
+            Self::Full => unicode::full_lower(text),
+            Self::Turkic => unicode::full_lower(
+                &text
+                    .replace(&format!("I{DOT_ABOVE}"), "i")
+                    .replace('İ', "i")
+                    .replace('I', "ı"),
+            ),
         }
     }
 
     pub(super) fn upper(self, text: &str) -> String {
         match self {
             Self::Ascii => text.to_ascii_uppercase(),
-            Self::Full => text.to_uppercase(),
-            Self::Turkic => text.replace('i', "İ").to_uppercase(),
+            Self::Full => unicode::full_upper(text),
+            Self::Turkic => unicode::full_upper(&text.replace('i', "İ")),
         }
     }
 
@@ -60,7 +63,7 @@ impl CaseRules {
     }
 
     fn is_alphanumeric(self, character: char) -> bool {
-        character.is_alphanumeric() && (self != Self::Ascii || character.is_ascii())
+        unicode::is_alphanumeric(character) && (self != Self::Ascii || character.is_ascii())
     }
 
     /// The bytes of the word with which a text begins. For ICU, some punctuation joins words.
@@ -71,8 +74,10 @@ impl CaseRules {
             let is_between = |test: fn(char) -> bool| test(previous) && test(next);
             let joins = match character {
                 '_' | '\u{ad}' | '\u{300}'..='\u{36f}' => offset > 0,
-                '\'' | '‘' | '’' | '.' => is_between(char::is_alphabetic) || is_between(char::is_numeric),
-                '·' => is_between(char::is_alphabetic),
+                '\'' | '‘' | '’' | '.' => {
+                    is_between(unicode::is_alphabetic) || is_between(unicode::is_numeric)
+                }
+                '·' => is_between(unicode::is_alphabetic),
                 _ => false,
             };
             if !(self.is_alphanumeric(character) || joins && self != Self::Ascii) {
@@ -94,8 +99,8 @@ impl CaseRules {
             '\u{10d0}'..='\u{10ff}' => letter.to_string(),
             _ => {
                 let upper = self.upper(letter.encode_utf8(&mut [0; 4]));
-                let rest = upper.chars().skip(1).flat_map(char::to_lowercase);
-                upper.chars().take(1).chain(rest).collect()
+                let mut rest = upper.chars();
+                String::from_iter(rest.next()) + &unicode::fold_case(rest.as_str())
             }
         }
     }

@@ -13,6 +13,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::types::text_search::MAX_LEXEME_BYTES;
 use meridian_sql_types::types::text_search::configurations::{ENGLISH, LANGUAGES, Language, SIMPLE};
+use meridian_sql_types::unicode::fold_case;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 /// Longer words are no natural language, and are not stemmed.
@@ -67,11 +68,6 @@ fn algorithm(language: &Language) -> Option<Algorithm> {
         "turkish" => Algorithm::Turkish,
         _ => return None,
     })
-}
-
-/// A word in lower case, character by character. Unlike `lower`, it makes `i` of the Turkish `İ`.
-pub fn fold_case(word: &str) -> String {
-    word.chars().filter_map(|c| c.to_lowercase().next()).collect()
 }
 
 /// The lexeme of a word in the dictionary of a language; `None` for a stop word.

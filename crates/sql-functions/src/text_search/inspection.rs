@@ -16,7 +16,9 @@ pub const DEFAULT_PARSER: Oid = Oid(3_722);
 fn check_parser(args: &[Datum]) -> SqlResult<()> {
     let name = match any(args, 0)? {
         Datum::Oid(DEFAULT_PARSER) => return Ok(()),
-        Datum::Text(name) if ["default", "pg_catalog.default"].contains(&name.to_lowercase().as_str()) => {
+        Datum::Text(name)
+            if ["default", "pg_catalog.default"].contains(&name.to_ascii_lowercase().as_str()) =>
+        {
             return Ok(());
         }
         Datum::Text(name) => format!("\"{name}\""),

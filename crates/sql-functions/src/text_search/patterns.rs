@@ -5,6 +5,7 @@
 use icu_normalizer::properties::CanonicalCombiningClassMapBorrowed;
 
 use super::parser::{Kind, token};
+use meridian_sql_types::unicode;
 
 /// How far a host or a path is looked for. Longer tokens give no lexeme anyway.
 pub const MAX_LOOKAHEAD: usize = 2_048;
@@ -13,7 +14,9 @@ const MAX_DEPTH: u8 = 4;
 
 /// Digits other than ASCII count as letters, as they do for the C library.
 pub fn is_letter(c: char) -> bool {
-    c.is_alphabetic() || c > '\u{600}' && c < '\u{2000}' && c.is_numeric() || ('０'..='９').contains(&c)
+    unicode::is_alphabetic(c)
+        || c > '\u{600}' && c < '\u{2000}' && unicode::is_numeric(c)
+        || ('０'..='９').contains(&c)
 }
 
 /// Whether a character combines with the letter before it, and so continues a word.

@@ -11,7 +11,7 @@ use meridian_sql_types::types::text as text_form;
 use meridian_sql_types::types::text_search::configurations::Language;
 use meridian_sql_types::types::text_search::query::{Connective, Lexeme, MAX_DISTANCE, Node, Query, Tree};
 use meridian_sql_types::types::text_search::syntax::{self, OPERATORS};
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, unicode};
 
 /// The lexemes in the text of an operand, as a phrase or joined by `&`.
 fn normalized(
@@ -113,7 +113,7 @@ fn after_or(text: &str) -> Option<&str> {
     let (_, after) = text
         .split_at_checked(2)
         .filter(|(word, _)| word.eq_ignore_ascii_case("or"))?;
-    let more = after.strip_prefix(|c: char| !c.is_alphanumeric() && c != '-' && c != '_')?;
+    let more = after.strip_prefix(|c: char| !unicode::is_alphanumeric(c) && c != '-' && c != '_')?;
     (!more.trim_start().is_empty()).then_some(after)
 }
 

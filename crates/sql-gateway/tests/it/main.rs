@@ -48,6 +48,7 @@ mod subscriptions;
 mod system_keys;
 mod time_zones;
 mod two_nodes;
+mod unicode;
 mod user_types;
 mod waits;
 mod without_locks;

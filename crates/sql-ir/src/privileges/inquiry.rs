@@ -102,7 +102,7 @@ impl<'a> Inquiry<'a> {
         };
         let (mut plain, mut with_grant_option) = (Vec::new(), Vec::new());
         for text in list.split(',').map(str::trim) {
-            let upper = text.to_uppercase();
+            let upper = text.to_ascii_uppercase();
             let (name, asked) = match upper.strip_suffix(" WITH GRANT OPTION") {
                 Some(name) => (name, &mut with_grant_option),
                 None => (upper.as_str(), &mut plain),

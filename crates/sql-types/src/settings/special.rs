@@ -106,7 +106,7 @@ fn is_locale(name: &str) -> bool {
     let name = name.split(['.', '@']).next().unwrap_or_default();
     let parts = name.split_once(['_', '-']);
     ["", "C", "POSIX"].contains(&name)
-        || parts.is_some_and(|(_, territory)| territory.starts_with(char::is_uppercase))
+        || parts.is_some_and(|(_, territory)| territory.starts_with(|c: char| c.is_ascii_uppercase()))
 }
 
 /// The time zone that a text names, and its name.

@@ -17,7 +17,7 @@ pub enum FieldOrder {
 impl FieldOrder {
     /// The order that a word of DateStyle names.
     pub fn named(word: &str) -> Option<Self> {
-        match word.to_uppercase().as_str() {
+        match word.to_ascii_uppercase().as_str() {
             "MDY" | "US" | "NONEURO" | "NONEUROPEAN" => Some(Self::Mdy),
             "DMY" | "EURO" | "EUROPEAN" => Some(Self::Dmy),
             "YMD" => Some(Self::Ymd),

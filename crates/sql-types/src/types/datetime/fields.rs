@@ -14,7 +14,7 @@ const FULL_PRECISION: i32 = 0xffff;
 
 /// The typmod for fields as they are written. `None`: an interval has no such fields.
 pub fn modifier(fields: &str, precision: Option<u64>) -> Option<i32> {
-    let fields = fields.to_lowercase();
+    let fields = fields.to_ascii_lowercase();
     let (first, last) = fields.split_once(" to ").unwrap_or((&fields, &fields));
     let index_of = |wanted: &str| FIELDS.iter().position(|(name, _)| *name == wanted);
     let range = FIELDS

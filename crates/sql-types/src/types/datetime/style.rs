@@ -60,7 +60,7 @@ impl DateStyle {
                 } else {
                     return Err(invalid(format!(
                         "Unrecognized key word: \"{}\".",
-                        word.to_lowercase()
+                        word.to_ascii_lowercase()
                     )));
                 };
             if conflicts {

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use super::Codec;
 use crate::types::text;
-use crate::{Datum, Oid};
+use crate::{Datum, Oid, unicode};
 
 pub(in crate::types) const CODEC: Codec = Codec {
     input: |written| text::parse_string(written, Oid::TEXT.into()).map(|_| written.into()),
@@ -32,8 +32,5 @@ pub fn sort_key(ty: Oid, bytes: &[u8]) -> Cow<'_, [u8]> {
     {
         return Cow::Borrowed(bytes);
     }
-    // One character for each, as `lower` maps them.
-    let lower = |c: char| c.to_lowercase().next().unwrap_or(c);
-    let folded: String = String::from_utf8_lossy(bytes).chars().map(lower).collect();
-    Cow::Owned(folded.into_bytes())
+    Cow::Owned(unicode::fold_case(&String::from_utf8_lossy(bytes)).into_bytes())
 }

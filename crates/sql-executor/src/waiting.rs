@@ -69,7 +69,7 @@ pub(crate) async fn call(index: usize, run: &Run, env: &Env, args: &[Datum]) -> 
         .ok_or_else(|| SqlError::internal("a call of an unknown waiting function"))?;
     match function.descriptor.is_strict && args.iter().any(Datum::is_null) {
         true => Ok(Datum::Null),
-        false => (function.call)(run, env, args).await,
+        false => (function.call)(run, &*env.for_call()?, args).await,
     }
 }
 

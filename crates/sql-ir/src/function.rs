@@ -342,7 +342,7 @@ impl Descriptor {
         match self.implementation {
             _ if self.is_strict && args.iter().any(Datum::is_null) => Ok(Datum::Null),
             Implementation::Pure(call) => call(&env.context, args),
-            Implementation::Catalog(call) => call(env, args),
+            Implementation::Catalog(call) => call(&*env.for_call()?, args),
             _ => Err(SqlError::unsupported(format!(
                 "calling {} in this context",
                 self.name
@@ -355,7 +355,7 @@ impl Descriptor {
         match self.implementation {
             _ if self.is_strict && args.iter().any(Datum::is_null) => Ok(Box::new(std::iter::empty())),
             Implementation::Set(function) => (function.call)(&env.context, args),
-            Implementation::CatalogSet(call) => call(env, args),
+            Implementation::CatalogSet(call) => call(&*env.for_call()?, args),
             _ => Err(SqlError::internal(format!("{} does not return a set", self.name))),
         }
     }

@@ -297,11 +297,15 @@ impl Context {
     pub fn set_config(&self, name: &str, value: Option<&str>, is_local: bool) -> SqlResult<String> {
         let key = name.to_ascii_lowercase();
         let value = self.check_setting(&key, value)?;
+        let ends_role = key == "session_authorization";
         self.request(SettingRequest {
             name: key,
             value,
             is_local,
         });
+        if ends_role {
+            self.set_config("role", Some("none"), is_local)?;
+        }
         self.current_setting(name)
     }
 

@@ -1,5 +1,6 @@
 //! Evaluation of lowered expressions that do not wait.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -29,6 +30,18 @@ pub struct Env {
 }
 
 impl Env {
+    /// The environment of a function that may look at the user or the search path, which
+    /// `set_config()` changes within a statement.
+    pub fn for_call(&self) -> SqlResult<Cow<'_, Self>> {
+        Ok(match self.context.with_requested_user()? {
+            None => Cow::Borrowed(self),
+            Some(context) => Cow::Owned(Self {
+                context: Arc::new(context),
+                ..self.clone()
+            }),
+        })
+    }
+
     /// The environment of a subquery that belongs to this row.
     #[must_use]
     pub fn inside(&self, row: Arc<Row>) -> Self {

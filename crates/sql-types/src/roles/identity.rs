@@ -56,6 +56,23 @@ impl Context {
         self.requests = Arc::new(Mutex::new(requests));
     }
 
+    /// The context with the user and the search path that `set_config()` has chosen earlier in the
+    /// statement. `None`: they are those of this one.
+    pub fn with_requested_user(&self) -> SqlResult<Option<Self>> {
+        let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changed: Option<Self> = None;
+        for request in requests.iter() {
+            let name = request.name.as_str();
+            if [ROLE, AUTHORIZATION, "search_path"].contains(&name)
+                && changed.as_ref().unwrap_or(self).settings.text(name) != request.value
+            {
+                let context = changed.get_or_insert_with(|| self.clone());
+                context.assign_setting(name, &request.value, request.is_local)?;
+            }
+        }
+        Ok(changed)
+    }
+
     /// Refuses a session that acts as a role which is gone, or which it may no longer become.
     pub fn check_identity(&self) -> SqlResult<()> {
         let checked = self.check_user(AUTHORIZATION, self.session_user());

@@ -1,13 +1,13 @@
 //! Checks what the user may do with the relations that a statement names.
 
+mod built_in;
 mod columns;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use meridian_sql_ir::catalog::{Object, View};
-use meridian_sql_ir::privileges::{Privilege, denied, may, refusal, require};
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::privileges::{Privilege, denied, may, require};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -61,22 +61,10 @@ impl Binder<'_> {
         }
         let object = self.catalog.object(oid);
         object.map_or(Ok(()), |object| {
-            require(self.context, self.acting_user(), object, privilege)
+            require(self.context, self.acting_user(), object, privilege)?;
+            self.catalog
+                .require_current(object, &self.context.roles, self.acting_user())
         })
-    }
-
-    /// Refuses a relation of the system that only superusers may read.
-    pub(crate) fn require_readable(&self, relation: &Relation) -> SqlResult<()> {
-        let is_refused = relation.is_restricted
-            && self.checks_privileges()
-            && !self.context.roles.is_superuser(self.acting_user());
-        match is_refused {
-            true => Err(refusal(
-                self.context,
-                format!("permission denied for table {}", relation.name),
-            )),
-            false => Ok(()),
-        }
     }
 
     /// Refuses unless each of the users has the privilege on its relation, or on a column of it.

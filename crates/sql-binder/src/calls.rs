@@ -144,7 +144,9 @@ impl Binder<'_> {
             location,
         ) {
             Ok(call) => self.collect_set_function(call, location).map(Some),
-            Err(error) if error.code == state::GROUPING_ERROR => Err(error),
+            Err(error) if [state::GROUPING_ERROR, state::INSUFFICIENT_PRIVILEGE].contains(&error.code) => {
+                Err(error)
+            }
             Err(_) => Ok(None),
         }
     }
@@ -255,7 +257,14 @@ impl Binder<'_> {
             return Ok(value);
         }
         let resolved = self.resolve_call(&name.dotted(), &overloads, args)?;
-        match (resolved.function.implementation, clauses.over) {
+        let function = resolved.function;
+        if matches!(
+            function.implementation,
+            Implementation::Aggregate(_) | Implementation::Window(_)
+        ) {
+            self.require_function(function)?;
+        }
+        match (function.implementation, clauses.over) {
             (Implementation::Aggregate(_), _) => self.aggregate_call(resolved, clauses, location),
             (Implementation::Window(_), Some(over)) => self.window_call(resolved, clauses, over, location),
             (Implementation::Window(_), None) => Err(wrong_kind(format!(
@@ -266,7 +275,8 @@ impl Binder<'_> {
                 if !self.is_lenient() {
                     clauses.require_none(&name.name)?;
                 }
-                self.plain_call(resolved)
+                let call = self.plain_call(resolved)?;
+                self.permitted(function, call)
             }
         }
     }

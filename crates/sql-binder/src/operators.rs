@@ -111,7 +111,10 @@ impl Binder<'_> {
         let Some(left) = left else {
             let operator = self.find_operator(symbol, &[right.ty.oid])?;
             let operand = self.implicitly(right, operator.right)?;
-            return Ok(Expr::call(operator.function, vec![operand], operator.result));
+            return self.permitted(
+                operator.function,
+                Expr::call(operator.function, vec![operand], operator.result),
+            );
         };
         self.built_in_operator(symbol, left, right)
     }
@@ -128,7 +131,7 @@ impl Binder<'_> {
         let (operator, operands) = self.binary_operands(symbol, left, right)?;
         let call = |operands| Expr::call(operator.function, operands, operator.result);
         match self.dissimilarity(&operands) {
-            None => Ok(call(operands.into())),
+            None => self.permitted(operator.function, call(operands.into())),
             Some(found) => self.sharing(operands.into(), &mut |_, records| {
                 Ok(and(vec![found.guard(records), call(records.to_vec())]))
             }),

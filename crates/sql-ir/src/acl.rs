@@ -43,7 +43,7 @@ pub enum Privilege {
     Temporary,
     /// Connect to a database.
     Connect,
-    /// Call a function or procedure. Everyone may call the built-in ones.
+    /// Call a function or procedure.
     Execute,
 }
 

@@ -18,6 +18,7 @@ mod merge;
 pub mod notation;
 mod object;
 pub mod operator_classes;
+mod overlay;
 pub mod owned;
 mod policy;
 mod protection;
@@ -51,6 +52,7 @@ pub use load::{
 pub use materialized::Materialized;
 pub use merge::{Mentioned, Survey, created_since, merge};
 pub use object::{EnumType, Extension, Object, Schema};
+pub use overlay::NewPrivileges;
 pub use policy::{Policy, PolicyCommand, RowSecurity};
 pub use publication::{Publication, unknown_publication};
 pub use routine::Routine;
@@ -112,6 +114,7 @@ pub struct Catalog {
     parts: BTreeSet<(Oid, Oid)>,
     /// Each table with those whose foreign keys refer to it.
     referrers: BTreeSet<(Oid, Oid)>,
+    overlay: overlay::Overlay,
 }
 
 impl Catalog {
@@ -140,6 +143,7 @@ impl Catalog {
                 default_grants: Vec::new(),
                 extensions: Vec::new(),
                 publications: Vec::new(),
+                built_in_grants: Default::default(),
                 is_dropped: false,
                 comment: Some(comment.to_owned()).filter(|comment| !comment.is_empty()),
             }));
@@ -176,6 +180,7 @@ impl Catalog {
     /// Replaces the record of its database.
     pub fn set_database(&mut self, database: Database) {
         self.database = database;
+        self.overlay.database = None;
         for oid in self.schemas.values() {
             if let Some(Object::Schema(schema)) = self.objects.get_mut(oid).map(Arc::make_mut) {
                 schema.database_owner = self.database.owner_of(*oid);
@@ -261,6 +266,7 @@ impl Catalog {
     /// Removes an object.
     pub fn remove(&mut self, oid: Oid) -> Option<Arc<Object>> {
         let removed = self.objects.remove(&oid)?;
+        self.overlay.covered.remove(&oid);
         parts(&removed).for_each(|part| _ = self.parts.remove(&part));
         references(&removed).for_each(|reference| _ = self.referrers.remove(&reference));
         if let Some(named) = self.routines.get_mut(removed.name()) {

@@ -1,5 +1,6 @@
 //! What a user may do with the objects of the catalog.
 
+pub mod built_in;
 pub mod columns;
 pub mod inquiry;
 

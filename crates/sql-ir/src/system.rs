@@ -40,7 +40,7 @@ pub struct Relation {
     pub name: &'static str,
     /// The names and types of its columns.
     pub columns: &'static [(&'static str, Oid)],
-    /// Whether only superusers may read it.
+    /// Whether reading it needs a GRANT.
     pub is_restricted: bool,
     /// What the executor reads from the store for it.
     pub needs: Needs,

@@ -37,6 +37,7 @@
 //! | `role_sessions` | the connection limits of roles |
 //! | `metrics` | the counters of the node |
 //! | `users`, `removals` | follows the roles of the cluster; takes privileges from removed ones |
+//! | `newest_privileges` | gives open transactions the privileges of the newest catalog |
 //! | `audit` | records committed changes of the schema and of privileges |
 //! | `verify` | compares rows with the entries of indexes, and with constraints |
 
@@ -68,6 +69,7 @@ mod maintenance;
 mod metrics;
 mod modes;
 pub(crate) mod monitor;
+mod newest_privileges;
 mod notifications;
 mod outbox;
 mod plans;
@@ -94,7 +96,7 @@ mod utility;
 pub mod verify;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use futures::future::BoxFuture;
@@ -179,6 +181,8 @@ pub struct Engine {
     removals: Arc<Removals>,
     monitor: Arc<Monitor>,
     catalog: Arc<Mutex<Arc<Catalog>>>,
+    /// The version of that catalog, or a newer one that another node has announced.
+    newest_version: Arc<AtomicU64>,
     statistics: Arc<statistics::Statistics>,
     numbers: Arc<crate::ddl::Numbers>,
     sequences: Arc<Sequences>,
@@ -263,6 +267,7 @@ impl Engine {
             }),
             queue: notifications::Queue::default(),
             hub: notifications::Hub::new(store.clone()),
+            newest_version: monitor.announcements.catalog_version(database),
             removals,
             monitor,
             store,
@@ -365,6 +370,7 @@ impl Engine {
         // Plans belong to one copy of the catalog, so the first one of a version stays.
         if catalog.version > known.version || known.objects().next().is_none() {
             *known = catalog.clone();
+            self.newest_version.fetch_max(catalog.version, Ordering::AcqRel);
         }
     }
 }

@@ -7,6 +7,7 @@ mod access_methods;
 mod acl;
 mod arguments;
 mod attributes;
+mod built_in_acl;
 mod casts;
 mod classes;
 mod collations;
@@ -55,6 +56,7 @@ pub use meridian_sql_ir::system::{Builtins, Relation};
 use meridian_sql_types::Oid;
 
 pub(crate) use self::access_methods::family_name;
+pub(crate) use self::built_in_acl::listed_functions;
 pub(crate) use self::expressions::bound_text;
 pub(crate) use self::sequences::{is_identity_of, named_relations};
 use crate::engine::monitor;
@@ -66,6 +68,7 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         access_methods::RELATIONS,
         acl::RELATIONS,
         attributes::RELATIONS,
+        built_in_acl::RELATIONS,
         casts::RELATIONS,
         classes::RELATIONS,
         collations::RELATIONS,
@@ -115,6 +118,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
     let topics = [
         absent::FUNCTIONS,
         acl::FUNCTIONS,
+        built_in_acl::FUNCTIONS,
         attributes::FUNCTIONS,
         classes::FUNCTIONS,
         comments::FUNCTIONS,

@@ -37,10 +37,13 @@ impl Binder<'_> {
         relation: &Object,
         privilege: Privilege,
     ) -> SqlResult<()> {
-        match !self.checks_privileges() || may_on_any(&self.context.roles, user, relation, privilege) {
-            true => Ok(()),
-            false => Err(denied(self.context, relation, privilege)),
+        if !self.checks_privileges() {
+            return Ok(());
         }
+        if !may_on_any(&self.context.roles, user, relation, privilege) {
+            return Err(denied(self.context, relation, privilege));
+        }
+        self.catalog.require_current(relation, &self.context.roles, user)
     }
 
     /// Refuses a user who may not do this with all columns of these ids.

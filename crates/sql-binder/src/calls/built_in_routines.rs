@@ -7,7 +7,11 @@ use meridian_sql_ir::catalog::routine::{Language, Mode, Parallel, Parameter};
 use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::privileges::inquiry::ADMINISTRATOR;
-use meridian_sql_types::Oid;
+use meridian_sql_types::{Oid, missing};
+
+use super::intrinsics;
+use crate::Binder;
+use crate::composites::JSON_FUNCTIONS;
 
 const REWRITE: &str = "
     DECLARE target pg_catalog.tsquery; substitute pg_catalog.tsquery;
@@ -97,4 +101,14 @@ static ALL: LazyLock<[Arc<Routine>; 3]> = LazyLock::new(|| {
 /// Those with this name.
 pub(super) fn named(name: &str) -> Vec<&Arc<Routine>> {
     ALL.iter().filter(|routine| routine.name == name).collect()
+}
+
+impl Binder<'_> {
+    /// Whether a name that the registry lacks is that of a function which only PostgreSQL has.
+    pub fn is_missing_function(name: &str) -> bool {
+        missing::is_function(name)
+            && named(name).is_empty()
+            && !intrinsics::NAMES.contains(&name)
+            && !JSON_FUNCTIONS.contains(&name)
+    }
 }

@@ -73,7 +73,7 @@ pub(crate) struct Resolved {
 
 impl Binder<'_> {
     /// The overloads of a name.
-    pub(super) fn overloads(&self, name: &QualifiedName) -> SqlResult<Vec<&'static Descriptor>> {
+    pub fn overloads(&self, name: &QualifiedName) -> SqlResult<Vec<&'static Descriptor>> {
         let schema = match name.schema.as_deref() {
             Some(MERIDIAN_ALIAS) => Some(OWN_SCHEMA),
             schema => schema,

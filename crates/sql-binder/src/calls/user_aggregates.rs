@@ -97,7 +97,12 @@ impl Binder<'_> {
 
     pub(crate) fn support(&mut self, support: &Support, args: Vec<Expr>) -> SqlResult<Expr> {
         match support {
-            Support::BuiltIn(name) => self.function(name, args),
+            Support::BuiltIn(name) => {
+                let resolved = self.built_in(name, args)?;
+                let function = resolved.function;
+                let call = self.plain_call(resolved)?;
+                self.permitted(function, call)
+            }
             Support::Routine(oid) => {
                 let routine = self.catalog.routine(*oid);
                 let routine =

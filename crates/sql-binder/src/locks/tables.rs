@@ -56,7 +56,9 @@ impl Binder<'_> {
                 ..error
             })? {
                 // Only schema changes write these, and they conflict with each other anyway.
-                Found::System(_) if mode == LockMode::AccessShare => {}
+                Found::System(relation) if mode == LockMode::AccessShare => {
+                    self.require_readable(relation)?
+                }
                 Found::System(_) if self.context.roles.is_superuser(&self.context.user) => {}
                 Found::System(_) => {
                     return Err(refusal(

@@ -63,6 +63,12 @@ impl Run {
             return rows(self, env, scope).await;
         }
         let mut env = env.clone();
+        // Dumps read the tables, and need one state. Views filter their rows by privileges.
+        if !relation.is_view()
+            && let Some(of_snapshot) = env.catalog.without_overlay()
+        {
+            env.catalog = of_snapshot;
+        }
         match relation.needs {
             Needs::Nothing | Needs::LastValues | Needs::Waiting => {}
             Needs::Locks => return self.lock_view(&self.databases(&env).await?, &env).await,
@@ -137,6 +143,9 @@ impl Run {
                 )
             }
         };
+        // The catalog has the newest privileges for its own database.
+        let own = &env.catalog.database;
+        let found = found.map(|listed| if listed.number == own.number { own } else { listed });
         Ok(inquiry.answer(&env.context, found.map(Protected::database)))
     }
 

@@ -34,8 +34,10 @@ const EACH: [&str; 5] = ["owner", "grantee", "reader", "writer", "stranger"];
 const TEAM: &str = "team";
 /// Values that the scripts store in tables, and name nowhere else.
 const SECRETS: [&str; 2] = ["hidden", "9000"];
-const SCRIPTS: [&str; 5] = [
+const SCRIPTS: [&str; 7] = [
     "statements.txt",
+    "built_in.txt",
+    "newest.txt",
     "grants.txt",
     "databases.txt",
     "views.txt",

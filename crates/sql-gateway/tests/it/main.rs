@@ -3,6 +3,7 @@
 
 mod activity;
 mod blocks;
+mod built_in_privileges;
 mod chunks;
 mod cluster_activity;
 mod commits;
@@ -25,6 +26,7 @@ mod limits;
 mod locks;
 mod lookups;
 mod migrations;
+mod newest_privileges;
 mod nodes;
 mod notifications;
 mod ordered_sequences;

@@ -4,10 +4,13 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use futures::{SinkExt, TryStreamExt};
+use meridian_client::fake::FakeCluster;
+use meridian_sql_gateway::{Options, budget, serve_with};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
+use tokio_util::sync::CancellationToken;
 
-use crate::peers::Pair;
+use crate::peers::{Pair, connect_with_notices};
 use crate::server::{Server, code, error, rows};
 
 const RESET: &str = "SELECT pg_stat_statements_reset()";
@@ -236,9 +239,54 @@ async fn users_see_only_their_own_texts_and_plans() {
     }
     run(&client, &["RESET ROLE"]).await;
     let grant = "GRANT EXECUTE ON FUNCTION pg_stat_statements_reset TO bob";
-    assert_eq!(code(&client, grant).await, SqlState::FEATURE_NOT_SUPPORTED);
-    let max = "SET pg_stat_statements.max = 100";
-    assert_eq!(code(&client, max).await, SqlState::CANT_CHANGE_RUNTIME_PARAM);
+    run(&client, &[grant, "SET ROLE bob", RESET]).await;
+}
+
+#[tokio::test]
+async fn every_user_may_set_what_earlier_releases_accepted() {
+    let server = Server::open().await;
+    let (client, notices) = connect_with_notices(&server).await;
+    let texts = [
+        "CREATE ROLE ann; SET ROLE ann; SET lc_messages = 'en_US.UTF-8'",
+        "SET pg_stat_statements.max = 10000; SET pg_stat_statements.save = on",
+        "SELECT 1 AS one",
+        "SET pg_stat_statements.track_planning = on",
+        "SELECT 1 AS one",
+    ];
+    run(&client, &texts).await;
+    assert_eq!(
+        notices
+            .take()
+            .iter()
+            .filter(|text| text.contains("has no effect"))
+            .count(),
+        2
+    );
+    let counts = "SELECT calls, plans FROM pg_stat_statements WHERE query = 'SELECT $1 AS one'";
+    assert_eq!(rows(&client, counts).await, ["2|1"]);
+}
+
+#[tokio::test]
+async fn the_configuration_limits_the_entries() {
+    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let stop = CancellationToken::new();
+    let server = Server::at(socket.local_addr().unwrap(), FakeCluster::new(), stop.clone());
+    let options = Options::within(budget(None)).settings([("pg_stat_statements.max".into(), "3".into())]);
+    tokio::spawn(serve_with(
+        options,
+        socket,
+        server.cluster.client(),
+        None,
+        None,
+        stop,
+    ));
+    let client = server.connect().await;
+    run(
+        &client,
+        &["SELECT 1 a; SELECT 1 b; SELECT 1 c; SELECT 1 d; SELECT 1 e"],
+    )
+    .await;
+    assert_eq!(entries(&client, "calls").await.len(), 3);
 }
 
 #[tokio::test]

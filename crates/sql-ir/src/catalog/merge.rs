@@ -183,11 +183,16 @@ pub fn merge(
     theirs: &Arc<Catalog>,
     mentioned: Mentioned<'_>,
 ) -> Option<Catalog> {
+    let covered = &base.overlay.covered;
+    let stored = [base, ours].map(Catalog::without_overlay);
+    let base = stored[0].as_deref().unwrap_or(base);
+    let ours = stored[1].as_ref().unwrap_or(ours);
     // What ours has changed and changed back is written all the same. Theirs may be reloaded.
     let own = Side::new(base, ours, Arc::ptr_eq);
     let other = Side::new(base, theirs, |old, new| Arc::ptr_eq(old, new) || old == new);
     let has_changed_database = ours.database != base.database;
     let commutes = own.changed.is_disjoint(&other.changed)
+        && !own.changed.iter().any(|oid| covered.contains_key(oid))
         && (!has_changed_database || theirs.database == base.database)
         && own.new_claims().is_disjoint(&other.new_claims())
         && !own.has_missed(&other)
@@ -213,6 +218,17 @@ pub fn merge(
         }
     }
     Some(merged)
+}
+
+/// Whether `base` has all that an object of `latest` needs, with the same meaning.
+pub(super) fn is_served_by(
+    base: &Catalog,
+    latest: &Arc<Catalog>,
+    object: &Object,
+    mentioned: Mentioned<'_>,
+) -> bool {
+    let mut needed = needs(latest, object, mentioned).into_iter();
+    needed.all(|oid| still_serves(object, oid, latest, base))
 }
 
 /// The objects of `latest` that `base` lacks, as far as they fit into it and into all of `derived`:

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::stored::is_false;
 use super::{Column, FIRST_AHEAD, Publication, Routine, Sequence, Table, TypeDefinition, UserType, View};
 use crate::acl::{Acl, DefaultGrant, Protected};
+use crate::privileges::built_in::BuiltInGrants;
 
 /// An object of the catalog.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -57,6 +58,9 @@ pub struct Schema {
     /// Those of the database, if it is `pg_catalog`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub publications: Vec<Publication>,
+    /// The privileges for built-in objects, if it is `pg_catalog`.
+    #[serde(default, skip_serializing_if = "BuiltInGrants::is_empty")]
+    pub built_in_grants: BuiltInGrants,
     /// Whether this is the tombstone of a built-in schema, which exists unless it has one.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_dropped: bool,
@@ -75,6 +79,7 @@ impl Schema {
             comment: None,
             extensions: Vec::new(),
             publications: Vec::new(),
+            built_in_grants: BuiltInGrants::default(),
             is_dropped: false,
         }
     }

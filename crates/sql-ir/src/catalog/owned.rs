@@ -30,7 +30,7 @@ pub trait Owned: Clone + PartialEq {
     /// Gives those of one role to another, and also its publications.
     fn reassign_extensions(&mut self, from: &str, to: &str);
 
-    /// The roles that its columns, policies and publications name.
+    /// The roles that its columns, policies, publications and built-in objects name.
     fn roles_of_parts(&self) -> Vec<&str> {
         Vec::new()
     }
@@ -127,7 +127,12 @@ impl Owned for Object {
             .into_iter()
             .flat_map(|schema| &schema.publications);
         let named = entries.flat_map(|entry| [&entry.to, &entry.by]);
+        let built_in = self
+            .as_schema()
+            .into_iter()
+            .flat_map(|schema| schema.built_in_grants.roles());
         named
+            .chain(built_in.map(|(role, _)| role))
             .chain(policies.flat_map(|policy| &policy.roles))
             .chain(publications.map(|publication| &publication.owner))
             .map(String::as_str)
@@ -136,6 +141,9 @@ impl Owned for Object {
 
     fn revoke_from_parts(&mut self, role: &str, is_grantor: &dyn Fn(&str) -> bool) {
         self.revoke_from_columns(role, is_grantor);
+        if let Self::Schema(schema) = self {
+            schema.built_in_grants.revoke_all(role, is_grantor);
+        }
         // A role must not free itself from a restrictive policy.
         if let Self::Table(table) = self
             && is_grantor(&table.owner)
@@ -146,6 +154,9 @@ impl Owned for Object {
 
     fn rename_in_parts(&mut self, old: &str, new: &str) {
         self.replace_in_columns(old, new);
+        if let Self::Schema(schema) = self {
+            schema.built_in_grants.rename_role(old, new);
+        }
         if let Self::Table(table) = self {
             let roles = table
                 .row_security

@@ -4,7 +4,8 @@ mod built_in;
 mod columns;
 
 use meridian_sql_ir::catalog::owned::REMOVED_SUFFIX;
-use meridian_sql_ir::catalog::{FIRST_OID, Object, Survey};
+use meridian_sql_ir::catalog::{Object, Survey};
+use meridian_sql_ir::privileges::built_in::BuiltIn;
 use meridian_sql_ir::privileges::{
     Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected,
 };
@@ -14,6 +15,7 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use self::columns::{ColumnChange, column_changes};
 use super::Ddl;
+use crate::system::builtins;
 
 /// What a statement grants or revokes.
 pub(super) struct Change {
@@ -151,6 +153,9 @@ impl Ddl<'_> {
                         .as_routine()
                         .is_some_and(|found| found.notation.is_none() && kind.includes(found.is_procedure))
                 };
+                if kind.includes(false) {
+                    self.change_all_built_in(Class::Function, schemas, &change)?;
+                }
                 for oid in self.all_in_schemas(schemas, is_meant)? {
                     self.change_object(oid, &change, false)?;
                 }
@@ -162,6 +167,7 @@ impl Ddl<'_> {
                 if class != Class::Table {
                     change.asked(class)?;
                 }
+                self.change_all_built_in(class, schemas, &change)?;
                 for oid in objects {
                     self.change_object(oid, &change, false)?;
                 }
@@ -212,10 +218,7 @@ impl Ddl<'_> {
                 if kind == ObjectKind::Sequence || self.catalog.index(oid).is_some() {
                     self.require_kind(oid, &name.name, kind)?;
                 }
-                match oid.0 < FIRST_OID {
-                    true => Err(SqlError::unsupported("GRANT or REVOKE on a system relation")),
-                    false => Ok(oid),
-                }
+                Ok(oid)
             }
             ObjectKind::Index
             | ObjectKind::View
@@ -228,7 +231,10 @@ impl Ddl<'_> {
     /// `as_table`: the statement calls it a table, which it may do with a sequence.
     fn change_object(&mut self, oid: Oid, change: &Change, as_table: bool) -> SqlResult<()> {
         let Some(object) = self.catalog.object(oid).cloned() else {
-            return Ok(());
+            let relation = builtins().relation_by_oid(oid).map(BuiltIn::Relation);
+            let relation =
+                relation.ok_or_else(|| SqlError::unsupported("privileges for this system relation"))?;
+            return self.change_built_in(&[relation], change);
         };
         if !change.columns.is_empty() && change.privileges.is_some_and(|whole| whole.is_empty()) {
             return self.change_columns(oid, change);

@@ -150,6 +150,7 @@ impl Ddl<'_> {
         } = create;
         let schema = self.schema_of_new(name, false).await?;
         let (language, body) = language_and_body(options, standard_body.is_some())?;
+        self.binder().require_language(language)?;
         let mut routine = Routine {
             schema,
             name: name.name.clone(),

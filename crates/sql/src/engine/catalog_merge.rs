@@ -74,7 +74,10 @@ impl TransactionState {
     }
 
     /// Replaces all catalogs of the transaction, or none. Those that were the same remain so.
-    fn replace_catalogs(&mut self, replace: impl Fn(&Arc<Catalog>) -> Option<Arc<Catalog>>) -> bool {
+    pub(super) fn replace_catalogs(
+        &mut self,
+        replace: impl Fn(&Arc<Catalog>) -> Option<Arc<Catalog>>,
+    ) -> bool {
         // In the order of time, in which equal ones are adjacent.
         let saved = self.savepoints.iter_mut().map(|savepoint| &mut savepoint.catalog);
         let mut all = vec![&mut self.before];
@@ -89,12 +92,13 @@ impl TransactionState {
         for (old, new) in all.into_iter().zip(replaced) {
             *old = new;
         }
+        self.followed.version = 0;
         true
     }
 }
 
 /// The objects that the stored definitions of an object name.
-fn mentioned(catalog: &Arc<Catalog>, object: &Object) -> Vec<Oid> {
+pub(super) fn mentioned(catalog: &Arc<Catalog>, object: &Object) -> Vec<Oid> {
     let context = Context {
         database: catalog.database.name.clone(),
         // The definitions of temporary objects bind only in their session.

@@ -263,6 +263,7 @@ impl EngineSession {
                 return Err(error);
             }
         }
+        let announcement = self.open.as_ref().and_then(|open| self.announcement(open));
         if let Some(open) = self.take_ended() {
             self.contention.committed(&open, &self.context, began);
             self.commit_listening(&open);
@@ -277,6 +278,9 @@ impl EngineSession {
         }
         if let Some(stored) = roles {
             Box::pin(self.adopt_roles(stored)).await;
+        }
+        if let Some(announcement) = announcement {
+            Box::pin(self.announce(announcement)).await;
         }
         Ok(None)
     }

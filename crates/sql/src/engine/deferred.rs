@@ -27,6 +27,7 @@ impl EngineSession {
             parameters: Vec::new(),
             columns: None,
         });
+        self.follow_privileges().await?;
         let mut earlier = Effects::default();
         // Otherwise the commit finds the conflict. A restart could replay the transaction, whose
         // log does not have an autocommit statement yet.

@@ -62,6 +62,8 @@ impl EngineSession {
             self.pending_locks.clone_from(&open.steps);
             self.held = Some(open.scope.held.clone());
         }
+        // The process may not have heard of the privileges that have changed since the snapshot.
+        self.engine.read_newest_catalog().await?;
         (self.begin.at, self.has_snapshot) = (Some(at), true);
         self.transaction().await?.is_replayable = false;
         Ok(())

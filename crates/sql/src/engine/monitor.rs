@@ -10,6 +10,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `announcements` | tells all nodes that privileges have changed |
 //! | `contention` | the contended rows and statements; `meridian.last_commit` |
 //! | `gather` | asks all nodes in parallel, and warns of those that do not answer |
 //! | `nodes` | `meridian.sql_nodes` |
@@ -19,6 +20,7 @@
 //! | `statements` | `pg_stat_statements`, `meridian.statement_plans` |
 //! | `tables` | the counts of databases, tables and indexes |
 
+pub(super) mod announcements;
 pub(crate) mod contention;
 mod gather;
 pub(crate) mod nodes;
@@ -41,6 +43,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use self::announcements::{Announcement, Announcements};
 pub(crate) use self::gather::{Answers, ask, tell};
 use super::contended::Contention;
 use super::metrics::Metrics;
@@ -88,6 +91,7 @@ pub(crate) struct Monitor {
     pub(super) metrics: Metrics,
     pub(super) contention: Contention,
     pub(super) role_sessions: RoleSessions,
+    pub(super) announcements: Announcements,
     version: String,
     pub(crate) backends: Arc<Backends>,
     next_pid: AtomicU32,
@@ -105,12 +109,13 @@ impl Monitor {
             metrics: Metrics::default(),
             contention: Contention::default(),
             role_sessions: RoleSessions::default(),
+            announcements: Announcements::default(),
             version: options.version.clone(),
             backends: Arc::default(),
             // So that a restart does not give out the same pids again.
             next_pid: AtomicU32::new(clock() as u32),
             databases: tables::Databases::default(),
-            statements: Arc::new(StatementTable::new(clock())),
+            statements: Arc::new(StatementTable::new(&options.settings, clock())),
         })
     }
 
@@ -143,6 +148,7 @@ impl Monitor {
 
     fn dispatch(&self, Envelope { topic, question }: Envelope) -> Result<Vec<u8>, String> {
         match topic.as_str() {
+            Announcement::TOPIC => self.reply::<Announcement>(question),
             contention::Rows::TOPIC => self.reply::<contention::Rows>(question),
             contention::Statements::TOPIC => self.reply::<contention::Statements>(question),
             contention::Reset::TOPIC => self.reply::<contention::Reset>(question),
@@ -188,9 +194,9 @@ fn unreadable(error: serde_json::Error) -> String {
 
 impl Engines {
     /// Whether a question should not wait behind others. An operator must be able to terminate the
-    /// sessions that flood this node with them.
+    /// sessions that flood this node with them, and to revoke their privileges.
     pub fn is_urgent(question: &[u8]) -> bool {
-        let topics = [signals::Find::TOPIC, signals::Signal::TOPIC];
+        let topics = [signals::Find::TOPIC, signals::Signal::TOPIC, Announcement::TOPIC];
         let envelope = serde_json::from_slice::<Envelope>(question);
         envelope.is_ok_and(|envelope| topics.contains(&envelope.topic.as_str()))
     }
@@ -219,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn only_signals_are_urgent() {
+    fn signals_are_urgent_and_statistics_are_not() {
         let questions = [
             r#"{"topic": "find sessions", "question": {"Pid": 7}}"#,
             r#"{"topic": "signal", "question": {"kind": "Cancel", "sessions": [7]}}"#,

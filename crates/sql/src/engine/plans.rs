@@ -337,8 +337,9 @@ impl EngineSession {
         {
             return Ok(plan.clone());
         }
+        let began = self.tracker.begin_planning(&self.context);
         let plan = Box::pin(frame.plan_prepared(body)).await?;
-        self.tracker.planned(frame.env.catalog.version);
+        self.tracker.planned(&frame.env, began);
         if self.plans.len() >= MAX_PLANS {
             self.plans.retain(|_, cached| cached.prepared.strong_count() > 0);
             if self.plans.len() >= MAX_PLANS {

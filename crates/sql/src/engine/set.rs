@@ -16,6 +16,19 @@ use super::frame::bind_argument;
 use super::modes::{mode_of_setting, setting_of_mode};
 use crate::syntax::quoted;
 
+/// The reason, if a session accepts this value of a setting and will not do what it asks for.
+fn why_without_effect(name: &str, value: &str) -> Option<&'static str> {
+    let is_c_locale = || ["", "C", "POSIX"].contains(&value.split('.').next().unwrap_or_default());
+    match name {
+        "lc_monetary" | "lc_numeric" | "lc_time" if !is_c_locale() => {
+            Some("to_char() and to_number() always use the locale C")
+        }
+        "pg_stat_statements.max" => Some("a node takes it from [cluster.sql] when it starts"),
+        "pg_stat_statements.save" if value == "on" => Some("a node keeps its statistics only in memory"),
+        _ => None,
+    }
+}
+
 impl EngineSession {
     /// Remembers the context with which the transaction began, before anything changes it.
     pub(super) fn keep_settings(&mut self) {
@@ -132,12 +145,8 @@ impl EngineSession {
             value,
             is_local,
         } = request;
-        let is_c_locale = || ["", "C", "POSIX"].contains(&value.split('.').next().unwrap_or_default());
-        if matches!(name.as_str(), "lc_monetary" | "lc_numeric" | "lc_time") && !is_c_locale() {
-            self.warn(
-                state::WARNING,
-                &format!("{name} has no effect: to_char() and to_number() always use the locale C"),
-            );
+        if let Some(why) = why_without_effect(name, value) {
+            self.warn(state::WARNING, &format!("{name} has no effect: {why}"));
         }
         if name == "session_authorization" {
             self.changing_settings()

@@ -40,7 +40,10 @@ impl Engine {
     }
 
     /// The committed catalog of the present, and the timestamp of that snapshot.
-    async fn latest_catalog(&self, likely: &Arc<Catalog>) -> SqlResult<(Arc<Catalog>, Option<u64>)> {
+    pub(super) async fn latest_catalog(
+        &self,
+        likely: &Arc<Catalog>,
+    ) -> SqlResult<(Arc<Catalog>, Option<u64>)> {
         let begin = Begin {
             read_only: true,
             ..Begin::default()
@@ -192,6 +195,8 @@ impl EngineSession {
             state::UNDEFINED_OBJECT,
             state::UNDEFINED_FUNCTION,
             state::INVALID_SCHEMA_NAME,
+            // The newest privileges of an object need its newest definition.
+            state::SERIALIZATION_FAILURE,
         ];
         let may_be_old = |open: &&TransactionState| {
             missing.contains(&error.code) && !open.is_read_committed && open.takes_locks

@@ -89,6 +89,9 @@ impl EngineSession {
         self.has_snapshot |= takes_snapshot(tree);
         if takes_snapshot(tree) || matches!(tree, ast::Statement::Lock(_)) {
             self.before_statement(&prepared.statement).await?;
+        } else if matches!(tree, ast::Statement::Fetch { .. }) {
+            // The cursor was checked when it was opened, but its functions run statements.
+            self.follow_privileges().await?;
         }
         match tree {
             ast::Statement::Dml(dml) => self.run_dml(&prepared, dml, params).await,
@@ -102,7 +105,8 @@ impl EngineSession {
         if let Some(lost) = self.lost.take() {
             Box::pin(self.queue_for_retry(lost, statement)).await;
         }
-        self.next_snapshot().await
+        self.next_snapshot().await?;
+        self.follow_privileges().await
     }
 
     pub(super) fn check_not_failed(&self, statement: &Statement) -> SqlResult<()> {

@@ -31,6 +31,7 @@ mod table;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
 use meridian_sql_types::session::{Batch, Execution, Portal, Prepared, Statement};
 use meridian_sql_types::settings::Settings;
@@ -62,6 +63,7 @@ pub(super) struct Ended {
     sent: Option<Arc<Prepared>>,
     /// The version of the catalog, if it was replanned.
     planned_for: Option<u64>,
+    planning_micros: Option<u64>,
 }
 
 /// How a statement has ended.
@@ -77,6 +79,7 @@ struct Call {
     prepared: Arc<Prepared>,
     sent: Option<Arc<Prepared>>,
     planned_for: Option<u64>,
+    planning_micros: Option<u64>,
     portal: Option<Portal>,
     /// When it began or was resumed.
     since: i64,
@@ -143,10 +146,17 @@ impl Tracker {
         }
     }
 
-    /// The running statement has got a new plan, with this version of the catalog.
-    pub(super) fn planned(&mut self, version: u64) {
+    /// The time at which planning begins, if that is tracked.
+    pub(super) fn begin_planning(&self, context: &Context) -> Option<i64> {
+        self.options.tracks_planning.then(|| context.clock_time())
+    }
+
+    /// The running statement has got a new plan. `began`: from [`Self::begin_planning`].
+    pub(super) fn planned(&mut self, env: &Env, began: Option<i64>) {
         if let Some(call) = &mut self.running {
-            call.planned_for = Some(version);
+            call.planned_for = Some(env.catalog.version);
+            call.planning_micros =
+                began.map(|began| (env.context.clock_time() - began).max(0).unsigned_abs());
         }
     }
 }
@@ -176,6 +186,7 @@ impl EngineSession {
             prepared: prepared.clone(),
             sent: None,
             planned_for: None,
+            planning_micros: None,
             portal: None,
             since: now,
             micros,
@@ -260,6 +271,7 @@ impl EngineSession {
             outcome,
             sent: call.sent,
             planned_for: call.planned_for,
+            planning_micros: call.planning_micros,
         });
     }
 
@@ -304,6 +316,7 @@ impl EngineSession {
             rows: ended.rows,
             at: ended.at,
             planned_for: ended.planned_for,
+            planning_micros: ended.planning_micros,
         };
         let wants_plan = self.tracker.recorder.record(&self.context, statement, &sample);
         if wants_plan && let Some(plan) = self.last_plan(&ended.prepared) {

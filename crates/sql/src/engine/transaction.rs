@@ -18,6 +18,7 @@ use super::block::Savepoint;
 use super::contended::Origins;
 use super::discards::Discardable;
 use super::loaded::Loaded;
+use super::newest_privileges::Followed;
 use super::plans::StoredDefinitions;
 use super::replay::Step;
 use super::retained::StepMemory;
@@ -36,6 +37,7 @@ pub(super) struct TransactionState {
     pub(super) catalog: Arc<Catalog>,
     /// The committed catalog of its snapshot.
     pub(super) before: Arc<Catalog>,
+    pub(super) followed: Followed,
     /// The OIDs for new objects, which the transactions of the process share.
     pub(super) numbers: Arc<crate::ddl::Numbers>,
     /// What its statements share: locks, deferred checks, written tables.
@@ -165,6 +167,7 @@ impl Engine {
             workspace,
             begin,
             before: catalog.clone(),
+            followed: Followed::new(self),
             numbers: self.numbers.clone(),
             catalog,
             scope: Arc::new(TransactionScope::new(held)),

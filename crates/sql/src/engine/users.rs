@@ -1,6 +1,7 @@
 //! Keeps a session in step with the users and roles of the cluster.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::Catalog;
@@ -25,6 +26,15 @@ impl EngineSession {
 
     /// Takes the users and roles as this process knows them. Refuses a login that no longer holds.
     pub(super) async fn follow_roles(&mut self) -> SqlResult<()> {
+        let announced = self
+            .engine
+            .monitor
+            .announcements
+            .roles_version
+            .load(Ordering::Acquire);
+        if announced > 0 {
+            Box::pin(self.engine.read_announced_roles(announced)).await;
+        }
         let roles = self.context.directory.0.roles();
         if Arc::ptr_eq(&roles, &self.context.roles) {
             return Ok(());
@@ -164,6 +174,16 @@ impl TransactionState {
 }
 
 impl Engine {
+    /// Reads the roles if another node has committed a version that this one lacks. If that fails,
+    /// the known ones apply until the background has read them, so that sessions can still end.
+    async fn read_announced_roles(&self, announced: u64) {
+        if self.directory.0.roles().version() < announced {
+            let _ = futures::future::join(self.read_roles(), self.directory.0.refresh()).await;
+        }
+        let pending = &self.monitor.announcements.roles_version;
+        let _ = pending.compare_exchange(announced, 0, Ordering::AcqRel, Ordering::Acquire);
+    }
+
     /// Reads the roles, unless the directory does so itself.
     pub(super) async fn read_roles(&self) -> SqlResult<()> {
         let Some(record) = self.directory.0.record().filter(|record| !record.is_followed()) else {
@@ -196,14 +216,14 @@ impl Engine {
 }
 
 impl Engines {
-    /// Keeps the roles of open sessions current. Must be called every second. `looks_for_first`:
-    /// also if there are none so far.
+    /// Keeps the roles and privileges of open sessions current. Must be called every second.
+    /// `looks_for_first`: also if there are no roles so far.
     pub async fn follow_roles(&self, looks_for_first: bool) -> SqlResult<()> {
         let has_any = self.first.directory.0.roles().version() > 0;
-        match self.open_sessions() > 0 && (has_any || looks_for_first) {
-            true => self.first.read_roles().await,
-            false => Ok(()),
+        if self.open_sessions() > 0 && (has_any || looks_for_first) {
+            self.first.read_roles().await?;
         }
+        self.poll_privileges().await
     }
 
     /// Comes before a login. Makes sure that nothing is left of an earlier user with this name.

@@ -208,6 +208,7 @@ pub(crate) fn anonymous(block: &ast::Do, binder: &Binder<'_>) -> SqlResult<Routi
             return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
         }
     }
+    binder.require_language(Language::PlPgSql)?;
     let routine = Routine::new(Language::PlPgSql, body.clone(), binder.context.user.clone());
     check(&routine, binder).map(|_| routine)
 }

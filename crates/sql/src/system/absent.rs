@@ -50,11 +50,6 @@ pub(super) static RELATIONS: &[Relation] = &[
         inhrelid: oid, inhparent: oid, inhseqno: int4, inhdetachpending: bool,
     },
     relation! {
-        PG_CATALOG.pg_init_privs = 3394;
-        empty;
-        objoid: oid, classoid: oid, objsubid: int4, privtype: char, initprivs: aclitem_array,
-    },
-    relation! {
         PG_CATALOG.pg_largeobject = 2613, is_restricted = true;
         empty;
         loid: oid, pageno: int4, data: bytea,

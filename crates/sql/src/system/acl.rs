@@ -53,7 +53,7 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
 ];
 
 /// The entries of an ACL, with the name under which its owner is shown.
-fn renamed(acl: Acl, owner: &str, shown: &str) -> Vec<Granted> {
+pub(super) fn renamed(acl: Acl, owner: &str, shown: &str) -> Vec<Granted> {
     let mut all = Acl::default();
     for mut entry in acl.0 {
         for name in [&mut entry.to, &mut entry.by] {
@@ -66,7 +66,7 @@ fn renamed(acl: Acl, owner: &str, shown: &str) -> Vec<Granted> {
     all.0
 }
 
-fn items(entries: &[Granted]) -> Vec<String> {
+pub(super) fn items(entries: &[Granted]) -> Vec<String> {
     entries.iter().map(ToString::to_string).collect()
 }
 

@@ -16,7 +16,7 @@ use crate::system::arguments::{int_at, is_true_at, oid_at, text_or_null};
 use crate::system::declare::{NO_OID, NULL, relation};
 use crate::system::keys;
 use crate::system::roles::shown_owner;
-use crate::system::{acl, builtins, dependencies, names, shown_indexes, views};
+use crate::system::{acl, built_in_acl, builtins, dependencies, names, shown_indexes, views};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -25,7 +25,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         oid: oid = schema.oid(),
         nspname: name = schema.name(),
         nspowner: oid = role_oid(&env.context, schema_owner(env, schema)),
-        nspacl: aclitem_array = acl::of_object(env, schema).filter(|_| !is_system(schema)),
+        nspacl: aclitem_array =
+            if is_system(schema) { built_in_acl::of_schema(env, schema) } else { acl::of_object(env, schema) },
     },
     relation! {
         PG_CATALOG.pg_class = 1259, keys = &[keys::oid("oid"), keys::name("relname")];
@@ -63,7 +64,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         relminmxid: text = NULL,
         relacl: aclitem_array = env.catalog.object(class.oid)
             .filter(|object| object.as_type().is_none())
-            .and_then(|object| acl::of_object(env, object)),
+            .map_or_else(|| built_in_acl::of_relation(env, class.oid), |object| acl::of_object(env, object)),
         reloptions: text_array = option_list(class.options()),
         relpartbound: text = NULL,
     },

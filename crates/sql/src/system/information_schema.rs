@@ -10,6 +10,7 @@ pub(super) mod user_types;
 use meridian_sql_ir::catalog::Column;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::Privilege;
+use meridian_sql_ir::privileges::built_in::BuiltIn;
 use meridian_sql_ir::privileges::columns::{for_columns, granted_on};
 use meridian_sql_ir::privileges::{held, owns};
 use meridian_sql_ir::system::Scope;
@@ -43,7 +44,8 @@ fn is_shown_for(env: &Env, oid: Oid, needed: Needed, counts: impl Fn(&Column) ->
                 && !env.catalog.is_of_other_session(object.schema(), &env.context)
         }
         None => builtins().relation_by_oid(oid).is_some_and(|found| {
-            roles.is_superuser(user) || !found.is_restricted && needed(Privilege::Select)
+            roles.is_superuser(user)
+                || needed(Privilege::Select) && BuiltIn::Relation(found).permits(&env.catalog, roles, user)
         }),
     }
 }

@@ -4,12 +4,11 @@ use meridian_sql_ir::catalog::Column;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::CatalogCall;
 use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::privileges::built_in::BuiltIn;
 use meridian_sql_ir::privileges::columns::{for_columns, granted_on};
 use meridian_sql_ir::privileges::inquiry;
 use meridian_sql_ir::privileges::inquiry::{ADMINISTRATOR, Inquiry, SIGNATURES};
-use meridian_sql_ir::privileges::{
-    Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected,
-};
+use meridian_sql_ir::privileges::{Acl, Class, DATABASE_OWNER, Privilege, Privileges, Protected};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -93,6 +92,10 @@ pub(super) fn functions() -> Vec<Descriptor> {
     all
 }
 
+fn of_built_in(env: &Env, inquiry: &Inquiry<'_>, object: BuiltIn<'_>) -> Datum {
+    inquiry.answer(&env.context, Some(object.protected(&object.acl(&env.catalog))))
+}
+
 fn of_relation(env: &Env, args: &[Datum], valid: Privileges) -> SqlResult<Datum> {
     let inquiry = Inquiry::new(&env.context, &env.catalog, args, valid)?;
     let Some(class) = classes::find(env, names::relation_of(env, Some(inquiry.object))?) else {
@@ -104,14 +107,10 @@ fn of_relation(env: &Env, args: &[Datum], valid: Privileges) -> SqlResult<Datum>
             format!("\"{}\" is not a sequence", class.name),
         ));
     }
-    let (owner, mut list) = (class.owner(env), Acl::default());
-    if matches!(class.source, Source::System(relation) if !relation.is_restricted) {
-        list.grant(Granted::new(
-            PUBLIC,
-            owner,
-            [Privilege::Select].into_iter().collect(),
-        ));
+    if let Source::System(relation) = class.source {
+        return Ok(of_built_in(env, &inquiry, BuiltIn::Relation(relation)));
     }
+    let (owner, list) = (class.owner(env), Acl::default());
     let stored = env
         .catalog
         .object(class.oid)
@@ -185,7 +184,7 @@ fn of_schema(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     Ok(inquiry.answer(&env.context, schema.map(|found| Protected::object(found))))
 }
 
-/// For what a value of an object identifier type names. Built-in ones have the default privileges.
+/// For what a value of an object identifier type names. Built-in types are open to everyone.
 fn of_identified(env: &Env, args: &[Datum], class: Class, ty: Oid) -> SqlResult<Datum> {
     let inquiry = Inquiry::new(&env.context, &env.catalog, args, class.all())?;
     let oid = match inquiry.object {
@@ -199,6 +198,12 @@ fn of_identified(env: &Env, args: &[Datum], class: Class, ty: Oid) -> SqlResult<
             0,
         ),
     };
+    if class == Class::Function
+        && env.catalog.object(oid).is_none()
+        && let Some(function) = super::built_in_acl::function(oid)
+    {
+        return Ok(of_built_in(env, &inquiry, function));
+    }
     let list = Acl::default();
     let found = identifiers::name_of(env, oid, ty).map(|_| {
         let object = match ty {
@@ -216,7 +221,7 @@ fn of_identified(env: &Env, args: &[Datum], class: Class, ty: Oid) -> SqlResult<
     Ok(inquiry.answer(&env.context, found))
 }
 
-/// For built-in objects with one privilege. By default, everyone has USAGE and nobody CREATE.
+/// For languages, which have USAGE, and tablespaces, in which nobody has CREATE.
 fn of_listed(
     env: &Env,
     args: &[Datum],
@@ -230,27 +235,24 @@ fn of_listed(
         args,
         [privilege].into_iter().collect(),
     )?;
-    let exists = match inquiry.object.as_text() {
-        Some(name) if all.iter().any(|(_, known)| *known == name) => true,
-        Some(name) => {
-            return Err(SqlError::new(
-                state::UNDEFINED_OBJECT,
-                format!("{kind} \"{name}\" does not exist"),
-            ));
+    let found = all.iter().find(|(oid, name)| match inquiry.object {
+        Datum::Oid(given) => given == oid,
+        other => other.as_text() == Some(*name),
+    });
+    match (found, inquiry.object.as_text()) {
+        (Some((_, name)), _) if privilege == Privilege::Usage => {
+            Ok(of_built_in(env, &inquiry, BuiltIn::Language(name)))
         }
-        None => all
-            .iter()
-            .any(|(oid, _)| matches!(inquiry.object, Datum::Oid(given) if given == oid)),
-    };
-    let class = if privilege == Privilege::Usage {
-        Class::Type
-    } else {
-        Class::Schema
-    };
-    Ok(inquiry.answer(
-        &env.context,
-        exists.then_some(Protected::new(class, ADMINISTRATOR, &Acl::default())),
-    ))
+        (Some(_), _) => Ok(inquiry.answer(
+            &env.context,
+            Some(Protected::new(Class::Schema, ADMINISTRATOR, &Acl::default())),
+        )),
+        (None, Some(name)) => Err(SqlError::new(
+            state::UNDEFINED_OBJECT,
+            format!("{kind} \"{name}\" does not exist"),
+        )),
+        (None, None) => Ok(Datum::Null),
+    }
 }
 
 fn has_role(env: &Env, args: &[Datum]) -> SqlResult<Datum> {

@@ -53,7 +53,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         probin: text = NULL,
         prosqlbody: text = function.routine.and_then(|found| routines::standard_body(env, found)),
         proconfig: text_array = function.routine.and_then(settings),
-        proacl: aclitem_array = function.routine.and_then(|it| acl::of_object(env, env.catalog.object(it.oid)?)),
+        proacl: aclitem_array = function.routine.and_then(|it| acl::of_object(env, env.catalog.object(it.oid)?))
+            .or_else(|| super::built_in_acl::of_function(env, function.built_in)),
     },
     relation! {
         PG_CATALOG.pg_aggregate = 2600;
@@ -84,7 +85,7 @@ pub(super) static RELATIONS: &[Relation] = &[
     },
     relation! {
         PG_CATALOG.pg_language = 2612;
-        |_| for &(oid, name) in LANGUAGES;
+        |env| for &(oid, name) in LANGUAGES;
         oid: oid = oid,
         lanname: name = name,
         lanowner: oid = BOOTSTRAP,
@@ -93,7 +94,7 @@ pub(super) static RELATIONS: &[Relation] = &[
         lanplcallfoid: oid = if oid == PLPGSQL.0 { PLPGSQL_HANDLER } else { NO_OID },
         laninline: oid = NO_OID,
         lanvalidator: oid = NO_OID,
-        lanacl: aclitem_array = NULL,
+        lanacl: aclitem_array = super::built_in_acl::of_language(env, name),
     },
 ];
 

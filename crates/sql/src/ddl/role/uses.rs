@@ -105,6 +105,16 @@ impl Ddl<'_> {
                 .flat_map(|schema| &schema.publications);
             let own = publications.filter(|found| found.owner == name);
             lines.extend(own.map(|found| format!("owner of publication {}", found.name)));
+            let built_in = object
+                .as_schema()
+                .into_iter()
+                .flat_map(|schema| schema.built_in_grants.roles());
+            let granted: BTreeSet<_> = built_in.filter(|(role, _)| *role == name).collect();
+            lines.extend(
+                granted
+                    .iter()
+                    .map(|(_, object)| format!("privileges for {object}")),
+            );
             if lines.len() == count {
                 lines.push(format!("owner of an extension in {described}"));
             }

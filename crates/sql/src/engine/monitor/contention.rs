@@ -10,7 +10,7 @@ use meridian_sql_executor::{Run, WaitingFunction, declare, may_read_columns, voi
 use meridian_sql_ir::catalog::{Database, Index, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::inquiry::role_oid;
-use meridian_sql_ir::privileges::{Privilege, context_may, refusal};
+use meridian_sql_ir::privileges::{Privilege, context_may};
 use meridian_sql_ir::system::{MERIDIAN, Relation};
 use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::{Datum, Oid, SqlResult};
@@ -130,11 +130,6 @@ pub(super) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
 }];
 
 async fn reset(run: &Run, env: &Env) -> SqlResult<Datum> {
-    let context = &env.context;
-    if !context.roles.is_superuser(&context.user) {
-        let what = "permission denied for function reset_contention".to_owned();
-        return Err(refusal(context, what).hint("Only superusers may reset the statistics of contention."));
-    }
     let work = async move { tell(run, env, &Reset {}).await.map(|_| void()) };
     run.once("meridian.reset_contention()".to_owned(), Box::pin(work))
         .await

@@ -80,7 +80,7 @@ pub(crate) async fn tell<Q: Question>(run: &Run, env: &Env, command: &Q) -> SqlR
     answers
 }
 
-fn encode<Q: Question>(question: &Q) -> SqlResult<Bytes> {
+pub(super) fn encode<Q: Question>(question: &Q) -> SqlResult<Bytes> {
     let topic = Q::TOPIC.to_owned();
     let text =
         serde_json::to_value(question).and_then(|question| serde_json::to_vec(&Envelope { topic, question }));

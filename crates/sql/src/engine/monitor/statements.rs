@@ -9,7 +9,6 @@ use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Descriptor, Implementation, WaitingSetCall};
 use meridian_sql_ir::privileges::inquiry::role_oid;
-use meridian_sql_ir::privileges::refusal;
 use meridian_sql_ir::system::{MERIDIAN, Relation, Scope};
 use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::types::numeric;
@@ -35,6 +34,8 @@ pub(super) struct Entries {
 pub(super) struct Entry {
     key: StatementKey,
     counters: CallCounters,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    planning: Option<CallCounters>,
     /// The time of the last removal of a role before it was made.
     last_removal: u64,
     text: Option<String>,
@@ -52,6 +53,7 @@ impl Question for Entries {
             let plan = entry.plan.filter(|_| is_shown && self.has_plans);
             Entry {
                 counters: entry.counters,
+                planning: Some(entry.planning).filter(|planning| planning.calls > 0),
                 last_removal: entry.last_removal,
                 text: (is_shown && self.has_texts).then(|| entry.text.to_string()),
                 plan: plan.map(|(at, plan)| (at, plan.to_string())),
@@ -100,18 +102,18 @@ pub(crate) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_stat_statements = 13_920;
         async |run, env| let answers = ask(run, env, &entries_for(env, false)).await?;
-        for (key, Sum { counters, text, .. }) in sums(&answers, env);
+        for (key, Sum { counters, planning, text, .. }) in sums(&answers, env);
         userid: oid = role_oid(&env.context, &key.user),
         dbid: oid = Oid(key.database),
         toplevel: bool = key.is_top_level,
         queryid: int8 = text.map(|_| key.query_id),
         query: text = text.unwrap_or("<insufficient privilege>"),
-        plans: int8 = 0_i64,
-        total_plan_time: float8 = 0_f64,
-        min_plan_time: float8 = 0_f64,
-        max_plan_time: float8 = 0_f64,
-        mean_plan_time: float8 = 0_f64,
-        stddev_plan_time: float8 = 0_f64,
+        plans: int8 = planning.calls,
+        total_plan_time: float8 = planning.total as f64 / 1e3,
+        min_plan_time: float8 = planning.min as f64 / 1e3,
+        max_plan_time: float8 = planning.max as f64 / 1e3,
+        mean_plan_time: float8 = planning.mean() / 1e3,
+        stddev_plan_time: float8 = planning.standard_deviation() / 1e3,
         calls: int8 = counters.calls,
         total_exec_time: float8 = counters.total as f64 / 1e3,
         min_exec_time: float8 = counters.min as f64 / 1e3,
@@ -178,6 +180,7 @@ fn entries_for(env: &Env, has_plans: bool) -> Entries {
 #[derive(Default)]
 struct Sum<'a> {
     counters: CallCounters,
+    planning: CallCounters,
     text: Option<&'a str>,
     /// The newest.
     plan: Option<(i64, &'a str)>,
@@ -191,6 +194,7 @@ fn sums<'a>(answers: &'a Answers<Vec<Entry>>, env: &Env) -> Vec<(&'a StatementKe
         }
         let sum = by_key.entry(&entry.key).or_default();
         sum.counters.add(&entry.counters);
+        sum.planning.add(&entry.planning.unwrap_or_default());
         sum.text = sum.text.or(entry.text.as_deref());
         sum.plan = sum
             .plan
@@ -254,10 +258,6 @@ async fn reset(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let &[Datum::Oid(user), Datum::Oid(database), Datum::Int8(query_id)] = args else {
         return Err(SqlError::internal("pg_stat_statements_reset has other arguments"));
     };
-    if !env.context.roles.is_superuser(&env.context.user) {
-        let what = "permission denied for function pg_stat_statements_reset";
-        return Err(refusal(&env.context, what.to_owned()));
-    }
     let work = async move {
         let mut command = Reset {
             user: None,

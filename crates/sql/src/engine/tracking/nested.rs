@@ -95,6 +95,7 @@ impl Drop for NestedCall {
                 rows: self.rows,
                 at: self.context.statement_time,
                 planned_for: None,
+                planning_micros: None,
             };
             lock(recorder).record(&self.context, &self.statement, &sample);
         }

@@ -26,6 +26,7 @@ pub(super) struct Options {
     pub(super) has_query_ids: bool,
     is_tracking: bool,
     tracks_utility: bool,
+    pub(super) tracks_planning: bool,
     pub(super) is_console: bool,
     pub(super) log_level: LogLevel,
     pub(super) logs_duration: bool,
@@ -45,6 +46,7 @@ impl Options {
             has_query_ids,
             is_tracking: has_query_ids && settings.text("pg_stat_statements.track") != "none",
             tracks_utility: settings.is_on("pg_stat_statements.track_utility"),
+            tracks_planning: settings.is_on("pg_stat_statements.track_planning"),
             is_console: settings.text("application_name") == CONSOLE,
             log_level: match settings.text("log_statement") {
                 "ddl" => LogLevel::Ddl,

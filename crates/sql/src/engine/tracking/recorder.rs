@@ -25,6 +25,8 @@ pub(super) struct Sample {
     pub(super) at: i64,
     /// The version of the catalog, if it has made a new plan.
     pub(super) planned_for: Option<u64>,
+    /// The part of its time that the plan took, if that is tracked.
+    pub(super) planning_micros: Option<u64>,
 }
 
 pub(super) struct Recorder {
@@ -93,8 +95,12 @@ fn count(handle: &Handle, sample: &Sample) -> Option<bool> {
     if live.is_removed {
         return None;
     }
-    live.counters
-        .add(&Counters::of_call(sample.micros.unsigned_abs(), sample.rows));
+    let mut micros = sample.micros.unsigned_abs();
+    if let Some(planning) = sample.planning_micros {
+        live.planning.add(&Counters::of_call(planning, 0));
+        micros = micros.saturating_sub(planning);
+    }
+    live.counters.add(&Counters::of_call(micros, sample.rows));
     live.usage += 1.0;
     let (at, known) = live.explained.unwrap_or_default();
     let version = sample.planned_for.unwrap_or(known);
@@ -111,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_plan_is_taken_at_first_after_ddl_and_once_a_minute() {
-        let (context, table) = (Context::default(), Arc::new(Table::new(0)));
+        let (context, table) = (Context::default(), Arc::new(Table::new(&[], 0)));
         let mut recorder = Recorder::new(table.clone(), Oid(5), true);
         let mut is_due = |text: &str, seconds: i64, planned_for: Option<u64>| {
             let sample = Sample {
@@ -119,6 +125,7 @@ mod tests {
                 rows: 1,
                 at: seconds * 1_000_000,
                 planned_for,
+                planning_micros: None,
             };
             recorder.record(&context, &syntax::parse(text).unwrap()[0], &sample)
         };

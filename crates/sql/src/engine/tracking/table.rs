@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use meridian_sql_types::Context;
 use meridian_sql_types::roles::Roles;
 use serde::{Deserialize, Serialize};
 
 use super::counters::Counters;
 use crate::engine::lock;
 
-/// `pg_stat_statements.max`
-const MAX_ENTRIES: usize = 5_000;
+/// The limit of `pg_stat_statements.max`, so that all entries fit into an answer to another node.
+const MAX_ENTRIES: usize = 20_000;
 /// For all texts and plans as JSON, in which other nodes get them.
 const MAX_BYTES: usize = 8 << 20;
 /// What the usage of an entry is multiplied with when others of its creator are evicted.
@@ -41,6 +42,7 @@ impl Key {
 #[derive(Debug, Default)]
 pub(super) struct Live {
     pub(super) counters: Counters,
+    pub(super) planning: Counters,
     pub(super) usage: f64,
     /// When its plan was last asked for, and the version of the catalog then.
     pub(super) explained: Option<(i64, u64)>,
@@ -91,6 +93,7 @@ impl Text {
 pub(crate) struct Copied {
     pub(crate) key: Key,
     pub(crate) counters: Counters,
+    pub(crate) planning: Counters,
     pub(crate) last_removal: u64,
     pub(crate) text: Arc<str>,
     /// With the time at which it was taken.
@@ -110,8 +113,15 @@ struct Entries {
 }
 
 impl Table {
-    pub(crate) fn new(now: i64) -> Self {
-        Self::within(MAX_ENTRIES, MAX_BYTES, now)
+    /// `configured`: the settings in the configuration of the node.
+    pub(crate) fn new(configured: &[(String, String)], now: i64) -> Self {
+        let name = "pg_stat_statements.max";
+        let given = configured
+            .iter()
+            .rfind(|(known, _)| known.eq_ignore_ascii_case(name));
+        let value = Context::default().check_setting(name, given.map(|(_, value)| value.as_str()));
+        let entries = value.ok().and_then(|value| value.parse().ok());
+        Self::within(entries.unwrap_or(MAX_ENTRIES).min(MAX_ENTRIES), MAX_BYTES, now)
     }
 
     fn within(max_entries: usize, max_bytes: usize, now: i64) -> Self {
@@ -176,6 +186,7 @@ impl Table {
             (live.counters.calls > 0).then(|| Copied {
                 key: key.clone(),
                 counters: live.counters,
+                planning: live.planning,
                 last_removal: entry.last_removal,
                 text: entry.text.value.clone(),
                 plan: plan.map(|((at, _), plan)| (at, plan.value.clone())),
@@ -343,7 +354,7 @@ mod tests {
 
     #[test]
     fn a_new_user_inherits_nothing_from_a_dropped_one_of_that_name() {
-        let (table, before) = (Table::new(0), Roles::default());
+        let (table, before) = (Table::new(&[], 0), Roles::default());
         let old = call(&table, "a", key("a", 1), &before);
         call(&table, "b", key("b", 1), &before);
         let after = Roles::default().with_removals([("a".to_owned(), 7)]);

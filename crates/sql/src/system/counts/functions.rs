@@ -3,7 +3,6 @@
 use futures::future::{BoxFuture, ready};
 use meridian_sql_executor::{Run, WaitingFunction, declare, void};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::privileges::refusal;
 use meridian_sql_types::tally::DatabaseCounts;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
@@ -146,10 +145,6 @@ fn reset<'a>(run: &'a Run, env: &'a Env, relation: Option<Oid>) -> Call<'a> {
         Some(oid) => ("pg_stat_reset_single_table_counters", oid.to_string()),
         None => ("pg_stat_reset", String::new()),
     };
-    if !env.context.roles.is_superuser(&env.context.user) {
-        let error = refusal(&env.context, format!("permission denied for function {name}"));
-        return done(Err(error.hint("Only superusers may reset statistics.")));
-    }
     let work: Call<'a> = Box::pin(async move { tables::reset(run, env, relation).await.map(|()| void()) });
     Box::pin(run.once(format!("{name}({argument})"), work))
 }

@@ -1,0 +1,116 @@
+//! Open transactions and imported snapshots follow the privileges that another node changes.
+//! `tests/access/newest.txt` has each kind of object, with the verdicts of PostgreSQL.
+
+use std::time::Duration;
+
+use tokio_postgres::Client;
+
+use crate::nodes::answer;
+use crate::peers::Pair;
+use crate::server::rows;
+
+const DENIED: &str = "error 42501";
+
+/// A superuser on one node, and `ann` on the other, who reads `t` as a member of `staff`.
+async fn sessions(pair: &Pair) -> (Client, Client) {
+    let admin = pair.a.connect().await;
+    let setup = "CREATE USER ann; CREATE ROLE staff ROLE ann; CREATE TABLE t AS SELECT 1 AS n, 2 AS secret;
+        GRANT SELECT ON t TO staff";
+    rows(&admin, setup).await;
+    (admin, pair.b.connect_with("user=ann").await)
+}
+
+#[tokio::test]
+async fn the_next_statement_on_another_node_has_the_new_privileges_and_the_old_rows() {
+    let pair = Pair::open().await;
+    let (admin, ann) = sessions(&pair).await;
+    rows(
+        &ann,
+        "BEGIN; PREPARE p AS SELECT n FROM t; EXECUTE p; SAVEPOINT s",
+    )
+    .await;
+    for (change, expected) in [
+        ("UPDATE t SET n = 7; REVOKE SELECT ON t FROM staff", DENIED),
+        ("GRANT SELECT ON t TO staff", "1"),
+        ("REVOKE staff FROM ann", DENIED),
+        ("GRANT staff TO ann", "1"),
+        ("ALTER TABLE t ENABLE ROW LEVEL SECURITY", ""),
+        ("ALTER ROLE ann BYPASSRLS", "1"),
+        ("ALTER ROLE ann NOBYPASSRLS", ""),
+        ("ALTER TABLE t OWNER TO ann", "1"),
+        ("ALTER TABLE t FORCE ROW LEVEL SECURITY", ""),
+        ("CREATE POLICY p ON t USING (n = 1)", "1"),
+        (
+            "ALTER TABLE t RENAME TO u; REVOKE ALL ON u FROM ann, staff",
+            DENIED,
+        ),
+    ] {
+        rows(&admin, change).await;
+        assert_eq!(
+            answer(&ann, "ROLLBACK TO s; EXECUTE p").await,
+            expected,
+            "{change}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_misses_the_announcement_finds_the_change_itself() {
+    let pair = Pair::open().await;
+    let (admin, ann) = sessions(&pair).await;
+    rows(&ann, "BEGIN; TABLE t").await;
+    pair.silence("b", true);
+    rows(&admin, "REVOKE SELECT ON t FROM staff").await;
+    let refused = async {
+        while answer(&ann, "TABLE t").await != DENIED {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), refused)
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn an_imported_snapshot_has_no_privileges_of_its_time() {
+    let pair = Pair::open().await;
+    let (admin, ann) = sessions(&pair).await;
+    pair.silence("b", true);
+    let exporter = pair.a.connect().await;
+    let snapshot = answer(&exporter, "BEGIN; SELECT pg_export_snapshot()").await;
+    let read = format!("BEGIN; SET TRANSACTION SNAPSHOT '{snapshot}'; TABLE t");
+    for (change, expected, without_snapshot) in [
+        ("REVOKE SELECT ON t FROM staff", DENIED, DENIED),
+        (
+            "ALTER TABLE t DROP secret; GRANT SELECT ON t TO ann",
+            "error 40001",
+            "1",
+        ),
+        ("DROP TABLE t", "error 40001", "error 42P01"),
+    ] {
+        rows(&admin, change).await;
+        assert_eq!(answer(&ann, &read).await, expected, "{change}");
+        assert_eq!(
+            answer(&ann, "ROLLBACK; TABLE t").await,
+            without_snapshot,
+            "{change}"
+        );
+        assert_eq!(answer(&exporter, "TABLE t").await, "1|2");
+    }
+}
+
+#[tokio::test]
+async fn a_change_on_top_of_newer_privileges_loses_none() {
+    let pair = Pair::open().await;
+    let (admin, _) = sessions(&pair).await;
+    let other = pair.b.connect().await;
+    rows(&other, "BEGIN; GRANT INSERT ON t TO ann").await;
+    rows(
+        &admin,
+        "REVOKE SELECT ON t FROM staff; ALTER TABLE t ADD more int",
+    )
+    .await;
+    rows(&other, "GRANT DELETE ON t TO ann; COMMIT").await;
+    let state = "SELECT relacl, (SELECT more FROM t) FROM pg_class WHERE relname = 't'";
+    assert_eq!(answer(&admin, state).await, "{me=arwdDxt/me,ann=ad/me}|NULL");
+}

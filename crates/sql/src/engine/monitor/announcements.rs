@@ -1,0 +1,87 @@
+//! Tells the other SQL nodes that privileges or roles have changed, and remembers what they tell.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::gather::encode;
+use super::{Monitor, Question};
+use crate::engine::lock;
+
+/// A node that has kept a commit waiting for so long in vain is silent.
+const SILENCE_MICROS: i64 = 500_000;
+/// For how long a silent node is left out, so that it does not delay each GRANT of a restore.
+const PAUSE_MICROS: i64 = 10_000_000;
+
+/// The versions that a commit has left.
+#[derive(Serialize, Deserialize)]
+pub(in crate::engine) struct Announcement {
+    pub(in crate::engine) database: u32,
+    pub(in crate::engine) catalog_version: u64,
+    pub(in crate::engine) roles_version: u64,
+}
+
+/// What a node has heard, and whom it cannot tell.
+#[derive(Default)]
+pub(in crate::engine) struct Announcements {
+    /// The newest version of the catalog, for each database that has an engine.
+    catalogs: Mutex<BTreeMap<u32, Weak<AtomicU64>>>,
+    /// An announced version of the roles that no session has looked for yet; 0: none.
+    pub(in crate::engine) roles_version: AtomicU64,
+    /// The silent nodes, and until when they are left out.
+    silent: Mutex<BTreeMap<String, i64>>,
+}
+
+impl Announcements {
+    /// The version that announcements for this database will raise.
+    pub(in crate::engine) fn catalog_version(&self, database: u32) -> Arc<AtomicU64> {
+        let mut all = lock(&self.catalogs);
+        all.retain(|_, version| version.strong_count() > 0);
+        let version = all.get(&database).and_then(Weak::upgrade).unwrap_or_default();
+        all.insert(database, Arc::downgrade(&version));
+        version
+    }
+}
+
+impl Question for Announcement {
+    const TOPIC: &'static str = "privileges changed";
+    type Answer = ();
+
+    fn answer(self, node: &Monitor) {
+        let heard = &node.announcements;
+        heard
+            .catalog_version(self.database)
+            .fetch_max(self.catalog_version, Ordering::AcqRel);
+        heard
+            .roles_version
+            .fetch_max(self.roles_version, Ordering::AcqRel);
+    }
+}
+
+impl Monitor {
+    /// Waits until the other nodes have heard an announcement. Those that miss it poll.
+    pub(in crate::engine) async fn announce(&self, announcement: &Announcement) {
+        let (Some(peers), Ok(question)) = (&self.peers, encode(announcement)) else {
+            return;
+        };
+        let began = (self.clock)();
+        let silent = &self.announcements.silent;
+        lock(silent).retain(|_, until| *until > began);
+        let mut calls = Vec::new();
+        for peer in peers.others() {
+            if lock(silent).contains_key(&peer.name) {
+                continue;
+            }
+            let question = question.clone();
+            calls.push(async move {
+                if peers.ask(&peer, question).await.is_err() && (self.clock)() - began >= SILENCE_MICROS {
+                    lock(silent).insert(peer.name, began + PAUSE_MICROS);
+                }
+            });
+        }
+        join_all(calls).await;
+    }
+}

@@ -1,0 +1,111 @@
+//! Gives the statements of open transactions the newest privileges.
+//!
+//! A read of the newest catalog may take a round trip to another region, so statements make none
+//! until their node has heard of a change:
+//!
+//! ```text
+//! REVOKE commits ─> announces its version to all SQL nodes ─> answers its client
+//!                            │
+//!   the next statement of a block sees a higher version, and takes the privileges of that catalog
+//! ```
+//!
+//! An announcement can be lost, and not every writer makes one. So a node also reads the version
+//! every second while a transaction is open.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures::future::join_all;
+use meridian_sql_ir::catalog::NewPrivileges;
+use meridian_sql_types::SqlResult;
+
+use super::catalog_merge::mentioned;
+use super::client::EngineSession;
+use super::monitor::announcements::Announcement;
+use super::transaction::TransactionState;
+use super::{Engine, Engines};
+
+/// How far a transaction has followed the privileges of its database.
+pub(super) struct Followed {
+    /// The newest version of the catalog that the node has heard of. Only the engine and its open
+    /// transactions hold it, so the count of references tells whether there are any.
+    newest: Arc<AtomicU64>,
+    /// The version whose privileges lie over the transaction's catalogs; 0: none.
+    pub(super) version: u64,
+}
+
+impl Followed {
+    pub(super) fn new(engine: &Engine) -> Self {
+        Self {
+            newest: engine.newest_version.clone(),
+            version: 0,
+        }
+    }
+}
+
+impl EngineSession {
+    /// Comes before a statement that may check privileges.
+    pub(super) async fn follow_privileges(&mut self) -> SqlResult<()> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        let heard = open.followed.newest.load(Ordering::Acquire);
+        if heard <= open.before.version.max(open.followed.version) || self.context.roles.is_unrestricted() {
+            return Ok(());
+        }
+        if self.engine.known_catalog().version < heard {
+            Box::pin(self.engine.read_newest_catalog()).await?;
+        }
+        let newest = self.engine.known_catalog();
+        let base = open.before.clone();
+        if newest.version > base.version
+            && let Some(privileges) = NewPrivileges::between(&base, &newest, &mentioned)
+        {
+            open.replace_catalogs(|own| Some(Arc::new(privileges.over(own))));
+            open.show_catalogs();
+        }
+        open.followed.version = heard.max(newest.version);
+        Ok(())
+    }
+
+    /// What the other nodes must hear after this transaction has committed.
+    pub(super) fn announcement(&self, open: &TransactionState) -> Option<Announcement> {
+        let roles = &self.context.roles;
+        let has_changed_roles = roles.committed().is_some();
+        let has_changed_privileges =
+            open.changes_schema() && !roles.is_unrestricted() && open.before.privileges_differ(&open.catalog);
+        (has_changed_roles || has_changed_privileges).then(|| Announcement {
+            database: open.catalog.database.number,
+            catalog_version: open.catalog.version,
+            roles_version: 0,
+        })
+    }
+
+    /// Tells the other nodes of a commit, once this one has adopted its roles.
+    pub(super) async fn announce(&mut self, mut announcement: Announcement) {
+        announcement.roles_version = self.engine.directory.0.roles().version();
+        self.engine.monitor.announce(&announcement).await;
+    }
+}
+
+impl Engine {
+    /// Lets the process know every change of the catalog that was acknowledged before this call.
+    pub(super) async fn read_newest_catalog(&self) -> SqlResult<()> {
+        self.latest_catalog(&self.known_catalog()).await.map(drop)
+    }
+}
+
+impl Engines {
+    /// Reads the newest catalog of each database that has an open transaction.
+    pub(super) async fn poll_privileges(&self) -> SqlResult<()> {
+        if self.first.directory.0.roles().is_unrestricted() {
+            return Ok(());
+        }
+        let engines = self.opened();
+        let mut reads = Vec::new();
+        for engine in &engines {
+            if Arc::strong_count(&engine.newest_version) > 1 {
+                reads.push(engine.read_newest_catalog());
+            }
+        }
+        join_all(reads).await.into_iter().collect()
+    }
+}

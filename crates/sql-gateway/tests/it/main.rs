@@ -3,6 +3,7 @@
 
 mod activity;
 mod blocks;
+mod built_in_privileges;
 mod catalog_constraints;
 mod chunks;
 mod cluster_activity;
@@ -27,6 +28,7 @@ mod locks;
 mod lookups;
 mod messages;
 mod migrations;
+mod newest_privileges;
 mod nodes;
 mod notifications;
 mod ordered_sequences;
@@ -51,6 +53,7 @@ mod subscriptions;
 mod system_keys;
 mod time_zones;
 mod two_nodes;
+mod unicode;
 mod user_types;
 mod waits;
 mod without_locks;

@@ -72,7 +72,11 @@ async fn parameters_without_a_cast_are_refused_only_by_the_checks_of_their_domai
         a: CREATE DOMAIN age AS int CHECK (VALUE >= 0); CREATE TABLE person (years age)
         a: CREATE FUNCTION older(age) RETURNS int LANGUAGE sql AS 'SELECT $1 + 1'";
     nodes.run(script).await;
-    for text in ["INSERT INTO person VALUES ($1)", "UPDATE person SET years = $1", "SELECT older($1)"] {
+    for text in [
+        "INSERT INTO person VALUES ($1)",
+        "UPDATE person SET years = $1",
+        "SELECT older($1)",
+    ] {
         assert_eq!(nodes.a.execute(text, &[&7_i32]).await.unwrap(), 1);
         let error = nodes.a.execute(text, &[&-1_i32]).await.unwrap_err();
         assert_eq!(code(&error), "error 23514", "{text}");

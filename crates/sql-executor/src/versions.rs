@@ -1,6 +1,6 @@
 //! Features that only a raised cluster version allows.
 
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Datum, SqlError, SqlResult};
 use meridian_types::ClusterVersion;
 
 use crate::Run;
@@ -25,5 +25,23 @@ impl Run {
             .hint("Upgrade all nodes, then run kv-cli raise-version.")),
             _ => Ok(()),
         }
+    }
+
+    /// Refuses a row with an infinite interval while nodes may run that take it for a finite one.
+    pub(crate) fn require_storable(&self, row: &[Datum]) -> SqlResult<()> {
+        if row.iter().any(has_infinite_interval) {
+            return self.require_version(ClusterVersion::V9, "storing an infinite interval");
+        }
+        Ok(())
+    }
+}
+
+fn has_infinite_interval(value: &Datum) -> bool {
+    match value {
+        Datum::Interval(interval) => !interval.is_finite(),
+        Datum::Array(array) => array.values.iter().any(has_infinite_interval),
+        Datum::Record(record) => record.iter().any(has_infinite_interval),
+        Datum::Range(range) => range.bounds().any(has_infinite_interval),
+        _ => false,
     }
 }

@@ -258,6 +258,7 @@ impl<'r> Writer<'r> {
     }
 
     fn check_constraints(&self, row: &Row) -> SqlResult<()> {
+        self.run.require_storable(row)?;
         for (column, value) in self.table.columns.iter().zip(row.iter()) {
             if column.not_null && value.is_null() {
                 let what = format!(

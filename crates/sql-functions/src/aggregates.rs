@@ -5,7 +5,6 @@ use std::cmp::Ordering;
 use super::args::{any, float, float4};
 use super::arithmetic::check_float;
 use super::{Accumulator, Aggregate, ExactSum};
-use meridian_sql_types::error::state;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::types::order::compare;
 use meridian_sql_types::value::Interval;
@@ -101,15 +100,7 @@ impl Accumulator for Intervals {
         let Datum::Interval(value) = any(args, 0)? else {
             return Err(SqlError::internal("sum of another type than interval"));
         };
-        let sum = || {
-            Some(Interval {
-                months: self.sum.months.checked_add(value.months)?,
-                days: self.sum.days.checked_add(value.days)?,
-                micros: self.sum.micros.checked_add(value.micros)?,
-            })
-        };
-        self.sum =
-            sum().ok_or_else(|| SqlError::new(state::DATETIME_FIELD_OVERFLOW, "interval out of range"))?;
+        self.sum = super::datetime::arithmetic::add_intervals(self.sum, *value)?;
         self.count += 1;
         Ok(())
     }

@@ -74,6 +74,9 @@ fn timestamps(context: &Context, args: &[Datum], oid: Oid) -> SqlResult<Rows> {
     if end == Ordering::Equal {
         return Err(no_step());
     }
+    if matches!(step, Datum::Interval(step) if !step.is_finite()) {
+        return Err(invalid("step size cannot be infinite"));
+    }
     let add: Call = operators()
         .find(|found| found.symbol == "+" && found.left == Some(oid) && found.right == Oid::INTERVAL)
         .ok_or_else(|| SqlError::unsupported("generate_series of timestamps"))?

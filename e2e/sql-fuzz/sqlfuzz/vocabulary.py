@@ -59,7 +59,9 @@ WORDS = {
         NULL::int"""),
     "input": _split("""
         ''; ' 1 '; '1.5'; '-0'; '1e3'; '40000'; 't'; 'no'; 'abcd'; 'NaN'; '{1}'; '[1]'; '2023-02-29'
-        '2024-02-29'; '2024-02-29 24:00'; '12:30'; 'infinity'; '1 day'; 'ok'"""),
+        '2024-02-29'; '2024-02-29 24:00'; '12:30'; '1 day'; 'ok'"""),
+    # Unlike PostgreSQL 15, Meridian has infinite intervals.
+    "no_interval": _split("int; numeric; numeric(3, 1); float8; date; timestamptz; time"),
     "type": _split("""
         int2; int; bigint; numeric; numeric(3, 1); real; float8; bool; text; varchar(2); char(3)
         date; timestamp; timestamptz; time; interval; int[]; jsonb; mood"""),
@@ -153,7 +155,7 @@ FALLIBLE = _split("""
     {math}({extreme}); NULL::{type} {arithmetic} NULL::{type}; NULL::{type} {cmp} NULL::{type}
     coalesce(NULL::{type}, NULL::{type}); NULL::{type}::{type}; substr({text}, {signed}, {signed})
     make_date(2023, {int}, {int}); (SELECT generate_series(1, {small})); {jsonb} - {text}
-    jsonb_array_length({jsonb}); {jsonb}::int; ARRAY[{int[]}, {int[]}]""")
+    jsonb_array_length({jsonb}); {jsonb}::int; ARRAY[{int[]}, {int[]}]; 'infinity'::{no_interval}""")
 
 # The order of their input does not matter.
 AGGREGATES = {

@@ -3,7 +3,7 @@
 use meridian_sql_functions::{datetime, numeric};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::order::interval_length;
-use meridian_sql_types::value::Numeric;
+use meridian_sql_types::value::{Interval, Numeric};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 const MICROS_PER_DAY: i64 = 86_400_000_000;
@@ -79,9 +79,23 @@ pub(super) fn shifted(
                 .find(|operator| (operator.symbol, operator.left, operator.right) == wanted);
             let operator =
                 operator.ok_or_else(|| SqlError::unsupported("RANGE with an offset for this type"))?;
-            (operator.call)(context, &[value, offset])?
+            let is_infinite = matches!(offset, Datum::Interval(Interval::INFINITY));
+            let ty = value.type_of();
+            match (operator.call)(context, &[value, offset]) {
+                Err(_) if is_infinite => infinity(ty, is_upper),
+                sum => sum?,
+            }
         }
     })
+}
+
+fn infinity(ty: Oid, is_positive: bool) -> Datum {
+    let timestamp = if is_positive { i64::MAX } else { i64::MIN };
+    match ty {
+        Oid::TIMESTAMP => Datum::Timestamp(timestamp),
+        Oid::TIMESTAMPTZ => Datum::TimestampTz(timestamp),
+        _ => Datum::Interval(Interval::infinite(!is_positive)),
+    }
 }
 
 fn negative() -> SqlError {

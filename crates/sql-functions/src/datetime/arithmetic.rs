@@ -8,6 +8,7 @@ use meridian_sql_types::types::datetime::convert::{
     date_out_of_range_for_timestamp, is_finite, timestamp_of_date, timestamp_out_of_range, utc_of,
 };
 use meridian_sql_types::types::datetime::to_local;
+use meridian_sql_types::types::order::interval_length;
 use meridian_sql_types::value::Interval;
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
@@ -31,6 +32,12 @@ fn sum(left: &Datum, right: &Datum, context: &Context) -> Option<SqlResult<Datum
         (&Datum::Date(date), &Datum::Interval(interval)) => timestamp_of_date(date)
             .and_then(|start| add_interval(start, interval))
             .map(Datum::Timestamp),
+        (Datum::Time(_) | Datum::TimeTz(..), Datum::Interval(interval)) if !interval.is_finite() => {
+            Err(SqlError::new(
+                state::DATETIME_FIELD_OVERFLOW,
+                "cannot add infinite interval to time",
+            ))
+        }
         (&Datum::Time(time), &Datum::Interval(interval)) => Ok(Datum::Time(add_clock(time, interval.micros))),
         (&Datum::TimeTz(time, west), &Datum::Interval(interval)) => {
             Ok(Datum::TimeTz(add_clock(time, interval.micros), west))
@@ -70,6 +77,12 @@ pub fn subtract(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         | [Datum::TimestampTz(left), Datum::TimestampTz(right)] => {
             difference(*left, *right).map(Datum::Interval)
         }
+        [Datum::Time(_) | Datum::TimeTz(..), Datum::Interval(interval)] if !interval.is_finite() => {
+            Err(SqlError::new(
+                state::DATETIME_FIELD_OVERFLOW,
+                "cannot subtract infinite interval from time",
+            ))
+        }
         [left, Datum::Interval(interval)] => {
             let negative = match (left, interval) {
                 (Datum::Time(_) | Datum::TimeTz(..), _) => Interval {
@@ -89,6 +102,9 @@ pub fn multiply(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     match args {
         [Datum::Interval(interval), Datum::Float8(factor)]
         | [Datum::Float8(factor), Datum::Interval(interval)] => {
+            if !interval.is_finite() || factor.is_infinite() {
+                return infinity_of(magnitude(*interval) * factor).map(Datum::Interval);
+            }
             scale(*interval, |value| value * factor).map(Datum::Interval)
         }
         _ => Err(unexpected(args)),
@@ -100,10 +116,54 @@ pub fn divide(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     match args {
         [Datum::Interval(_), Datum::Float8(0.0)] => Err(division_by_zero()),
         [Datum::Interval(interval), Datum::Float8(divisor)] => {
+            if !interval.is_finite() {
+                return infinity_of(magnitude(*interval) / divisor).map(Datum::Interval);
+            }
             scale(*interval, |value| value / divisor).map(Datum::Interval)
         }
         _ => Err(unexpected(args)),
     }
+}
+
+/// The length of an interval as a float, whose arithmetic has the same rules for infinities.
+fn magnitude(interval: Interval) -> f64 {
+    let length = interval_length(&interval) as f64;
+    if interval.is_finite() {
+        length
+    } else {
+        length * f64::INFINITY
+    }
+}
+
+/// The interval for an infinite [`magnitude`]. There is none for NaN.
+fn infinity_of(magnitude: f64) -> SqlResult<Interval> {
+    if magnitude.is_nan() {
+        return Err(interval_out_of_range());
+    }
+    Ok(Interval::infinite(magnitude < 0.0))
+}
+
+/// The result of finite operands, which must not reach the values that stand for the infinities.
+fn finite(result: Option<Interval>) -> SqlResult<Interval> {
+    result
+        .filter(|interval| interval.is_finite())
+        .ok_or_else(interval_out_of_range)
+}
+
+/// The sum of a timestamp and an interval, of which at least one is infinite.
+fn infinite_sum(timestamp: i64, interval: Interval) -> SqlResult<i64> {
+    if interval.is_finite() {
+        return Ok(timestamp);
+    }
+    let sum = if interval == Interval::INFINITY {
+        i64::MAX
+    } else {
+        i64::MIN
+    };
+    if !is_finite(timestamp) && timestamp != sum {
+        return Err(timestamp_out_of_range());
+    }
+    Ok(sum)
 }
 
 fn add_days(date: i32, days: i64) -> SqlResult<Datum> {
@@ -134,8 +194,8 @@ fn checked(timestamp: Option<i64>) -> SqlResult<i64> {
 
 /// Adds an interval to a timestamp: first the months, then the days, then the time.
 pub fn add_interval(local: i64, interval: Interval) -> SqlResult<i64> {
-    if !is_finite(local) {
-        return Ok(local);
+    if !is_finite(local) || !interval.is_finite() {
+        return infinite_sum(local, interval);
     }
     let local = add_calendar(local, interval)?;
     checked(local.checked_add(interval.micros))
@@ -143,8 +203,8 @@ pub fn add_interval(local: i64, interval: Interval) -> SqlResult<i64> {
 
 /// Adds an interval to an instant. Months and days keep the local time of the session's time zone.
 pub fn add_interval_in_zone(utc: i64, interval: Interval, context: &Context) -> SqlResult<i64> {
-    if !is_finite(utc) {
-        return Ok(utc);
+    if !is_finite(utc) || !interval.is_finite() {
+        return infinite_sum(utc, interval);
     }
     let mut utc = utc;
     // Each step is converted, because the local time between them may not exist.
@@ -178,10 +238,9 @@ fn add_calendar(local: i64, interval: Interval) -> SqlResult<i64> {
 /// The time between two timestamps, in days and hours.
 pub fn difference(left: i64, right: i64) -> SqlResult<Interval> {
     if !is_finite(left) || !is_finite(right) {
-        return Err(SqlError::new(
-            state::DATETIME_FIELD_OVERFLOW,
-            "cannot subtract infinite timestamps",
-        ));
+        return (left != right)
+            .then(|| Interval::infinite(left < right))
+            .ok_or_else(interval_out_of_range);
     }
     let micros = left.checked_sub(right).ok_or_else(interval_out_of_range)?;
     Ok(Interval {
@@ -194,6 +253,9 @@ pub fn difference(left: i64, right: i64) -> SqlResult<Interval> {
 
 /// Adds two intervals.
 pub fn add_intervals(left: Interval, right: Interval) -> SqlResult<Interval> {
+    if !left.is_finite() || !right.is_finite() {
+        return infinity_of(magnitude(left) + magnitude(right));
+    }
     let sum = || {
         Some(Interval {
             months: left.months.checked_add(right.months)?,
@@ -201,11 +263,14 @@ pub fn add_intervals(left: Interval, right: Interval) -> SqlResult<Interval> {
             micros: left.micros.checked_add(right.micros)?,
         })
     };
-    sum().ok_or_else(interval_out_of_range)
+    finite(sum())
 }
 
 /// The negation of an interval.
 pub fn negate(interval: Interval) -> SqlResult<Interval> {
+    if !interval.is_finite() {
+        return infinity_of(-magnitude(interval));
+    }
     let opposite = || {
         Some(Interval {
             months: interval.months.checked_neg()?,
@@ -213,7 +278,7 @@ pub fn negate(interval: Interval) -> SqlResult<Interval> {
             micros: interval.micros.checked_neg()?,
         })
     };
-    opposite().ok_or_else(interval_out_of_range)
+    finite(opposite())
 }
 
 /// Multiplies or divides an interval. Fractions of months become days (30 each), and fractions of

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::arithmetic::add;
+use super::arithmetic::{add, difference};
 use super::names::{DAYS, MONTHS, at, short};
 use super::{interval_out_of_range, unexpected};
 use meridian_sql_types::error::state;
@@ -54,7 +54,7 @@ pub fn isfinite(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::Bool(match args {
         [Datum::Date(date)] => *date != i32::MIN && *date != i32::MAX,
         [Datum::Timestamp(time) | Datum::TimestampTz(time)] => is_finite(*time),
-        [Datum::Interval(_)] => true,
+        [Datum::Interval(interval)] => interval.is_finite(),
         _ => return Err(unexpected(args)),
     }))
 }
@@ -74,7 +74,12 @@ pub fn timezone(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         Datum::Interval(offset) if offset.months != 0 || offset.days != 0 => {
             let mut text = String::new();
             write(zone, context, &mut text);
-            let message = format!("interval time zone \"{text}\" must not include months or days");
+            let rule = if offset.is_finite() {
+                "not include months or days"
+            } else {
+                "be finite"
+            };
+            let message = format!("interval time zone \"{text}\" must {rule}");
             return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, message));
         }
         Datum::Interval(offset) => {
@@ -115,7 +120,7 @@ pub fn age(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 /// The years, months and days between two times, as people count them.
 fn between(end: i64, start: i64, local: impl Fn(i64) -> i64) -> SqlResult<Datum> {
     if !is_finite(end) || !is_finite(start) {
-        return Err(interval_out_of_range());
+        return difference(end, start).map(Datum::Interval);
     }
     let (sign, early, late) = if end < start {
         (-1, end, start)

@@ -91,6 +91,7 @@ pub fn to_char(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                 ..Fields::of_timestamp(to_local(*utc, context))
             }
         }
+        Some(Datum::Interval(interval)) if !interval.is_finite() => return Ok(Datum::Null),
         Some(Datum::Interval(interval)) => Fields::of_interval(*interval),
         _ => return Err(unexpected(args)),
     };

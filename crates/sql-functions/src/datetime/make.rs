@@ -220,6 +220,9 @@ fn justify(args: &[Datum], how: Justify) -> SqlResult<Datum> {
     let [Datum::Interval(interval)] = args else {
         return Err(unexpected(args));
     };
+    if !interval.is_finite() {
+        return Ok(Datum::Interval(*interval));
+    }
     let (mut months, mut days) = (i64::from(interval.months), i64::from(interval.days));
     let mut micros = interval.micros;
     if how != Justify::Days {

@@ -189,6 +189,11 @@ fn part(context: &Context, args: &[Datum]) -> SqlResult<Value> {
         Datum::Time(time) => of_clock(part, time),
         Datum::TimeTz(time, west) if part == Part::Epoch => Some(Value::Sum([west.into(), 0, 0], time, 6)),
         Datum::TimeTz(time, west) => of_zone(part, -west).or_else(|| of_clock(part, time)),
+        Datum::Interval(interval) if !interval.is_finite() => match part {
+            Part::Unit(Unit::Hour | Unit::Day) => of_infinity(Part::Epoch, interval.micros < 0),
+            Part::Unit(_) | Part::Quarter | Part::Epoch => of_infinity(part, interval.micros < 0),
+            _ => None,
+        },
         Datum::Interval(interval) => of_interval(part, interval),
         _ => return Err(unexpected(args)),
     };

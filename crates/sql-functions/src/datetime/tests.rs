@@ -136,6 +136,11 @@ fn check(recording: &str) {
 }
 
 #[test]
+fn infinite_intervals_match_postgres() {
+    check(include_str!("golden/infinite.recorded"));
+}
+
+#[test]
 fn text_forms_match_postgres() {
     check(include_str!("golden/text.recorded"));
 }

@@ -50,7 +50,7 @@ pub fn date_trunc(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                 _ => unsupported(),
             };
             truncate_interval(part, interval)
-                .map(Datum::Interval)
+                .map(|cut| Datum::Interval(if interval.is_finite() { cut } else { interval }))
                 .ok_or_else(error)
         }
         _ => Err(unexpected(args)),
@@ -157,6 +157,9 @@ pub fn date_bin(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     }
     if !is_finite(origin) {
         return Err(overflow("origin out of range"));
+    }
+    if !stride.is_finite() {
+        return Err(overflow("timestamps cannot be binned into infinite intervals"));
     }
     if stride.months != 0 {
         let message = "timestamps cannot be binned into intervals containing months or years";

@@ -4,6 +4,8 @@
 A line has fields with tabs between them: a time zone, an operation, its arguments as `type:text`, and
 the answer, which is `!` with SQLSTATE and message for an error. The operation is `in` (the text form
 of a type), `cast TYPE`, an operator or a function. To add a case, write any answer, and run this.
+
+PostgreSQL 17 or later renews infinite.recorded, and an older one all the others.
 """
 import glob, os, subprocess, sys
 
@@ -38,7 +40,10 @@ def query(operation, arguments):
 
 
 def main():
+    version = int(subprocess.check_output(["psql", "-qAtX", "-c", "SHOW server_version_num", *sys.argv[1:]]))
     for path in sorted(glob.glob(os.path.join(os.path.dirname(os.path.abspath(__file__)), "*.recorded"))):
+        if path.endswith("infinite.recorded") != (version >= 170000):
+            continue
         cases = [line.rstrip("\n").rpartition("\t")[0] for line in open(path)]
         script = [TRY]
         for case in cases:

@@ -77,6 +77,10 @@ pub fn cast(value: &Datum, to: Oid, context: &Context) -> Option<SqlResult<Datum
             micros,
         })),
         (&Datum::TimeTz(time, _), Oid::TIME) => Ok(Datum::Time(time)),
+        (Datum::Interval(value), Oid::TIME) if !value.is_finite() => Err(SqlError::new(
+            state::DATETIME_FIELD_OVERFLOW,
+            "cannot convert infinite interval to time",
+        )),
         (Datum::Interval(value), Oid::TIME) => Ok(Datum::Time(value.micros.rem_euclid(DAY))),
         _ => return None,
     };
@@ -96,6 +100,7 @@ fn time_of(timestamp: i64) -> Datum {
 /// an interval it may also be the typmod of its type: `interval day to hour` loses its minutes.
 pub fn round_to(value: Datum, precision: i32) -> Datum {
     let (value, precision) = match value {
+        Datum::Interval(interval) if !interval.is_finite() => return value,
         Datum::Interval(interval) => {
             let (range, precision) = Range::of(precision);
             (Datum::Interval(range.cut(interval)), precision.unwrap_or(6))

@@ -8,6 +8,35 @@ use crate::error::state;
 use crate::value::Interval;
 use crate::{SqlError, SqlResult};
 
+impl Interval {
+    /// `infinity`. As in PostgreSQL 17, all fields are at their limits, so it sorts last.
+    pub const INFINITY: Self = Self {
+        months: i32::MAX,
+        days: i32::MAX,
+        micros: i64::MAX,
+    };
+    /// `-infinity`
+    pub const NEG_INFINITY: Self = Self {
+        months: i32::MIN,
+        days: i32::MIN,
+        micros: i64::MIN,
+    };
+
+    /// The infinity with this sign.
+    pub fn infinite(is_negative: bool) -> Self {
+        if is_negative {
+            Self::NEG_INFINITY
+        } else {
+            Self::INFINITY
+        }
+    }
+
+    /// Whether it is neither of the infinities.
+    pub fn is_finite(self) -> bool {
+        self != Self::INFINITY && self != Self::NEG_INFINITY
+    }
+}
+
 /// A unit of intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
@@ -214,6 +243,11 @@ pub fn read(text: &str, range: Range) -> Result<SqlResult<Interval>, Fault> {
 
 /// The same in a session with this IntervalStyle.
 pub fn read_in(text: &str, range: Range, style: IntervalStyle) -> Result<SqlResult<Interval>, Fault> {
+    let trimmed = text.trim_ascii();
+    let unsigned = trimmed.strip_prefix(['+', '-']).unwrap_or(trimmed);
+    if unsigned.trim_ascii_start().eq_ignore_ascii_case("infinity") {
+        return Ok(Ok(Interval::infinite(trimmed.starts_with('-'))));
+    }
     let sum = match words_and_numbers(text, range, style) {
         Err(Fault::Syntax) => iso(text),
         Err(Fault::Field) => Err(Fault::IntervalField),

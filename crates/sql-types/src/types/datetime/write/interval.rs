@@ -13,6 +13,9 @@ type Fields = [i64; 6];
 const UNITS: [&str; 5] = ["year", "mon", "day", "hour", "min"];
 
 pub(super) fn write(value: Interval, style: IntervalStyle, out: &mut String) -> Result {
+    if !value.is_finite() {
+        return out.write_str(if value.micros < 0 { "-infinity" } else { "infinity" });
+    }
     let (months, micros) = (i64::from(value.months), value.micros);
     let fields = [
         months / 12,

@@ -2,20 +2,20 @@
 //!
 //! Row triggers fire if they are enabled for replicas, and statement triggers never. A change of a
 //! row that does not exist is skipped. Consecutive changes of one kind that concern different rows
-//! form a *group*, whose rows are read in one round trip, or found by one scan.
+//! form a *group*, whose rows are read in one round trip, or found by scans.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_ir::catalog::{Event, Index, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
-use meridian_sql_ir::plan::{TableRules, TableScan};
-use meridian_sql_types::encoding::row;
+use meridian_sql_ir::plan::{KeyMatch, TableRules, TableScan};
+use meridian_sql_types::encoding::{key, row};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::size;
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::batches::Fetch;
 use crate::chunks::CHUNK_BYTES;
@@ -48,6 +48,15 @@ pub struct Replica {
     defaults: Vec<(usize, Expr)>,
     /// `None`: rows cannot be found.
     identity: Option<Identity>,
+    narrowing: Narrowing,
+}
+
+/// The index in which a scan looks for old rows.
+#[derive(Default)]
+struct Narrowing {
+    index: usize,
+    /// The offsets of its first keys in a tuple. Without any, the whole table is read.
+    offsets: Vec<usize>,
 }
 
 /// How the row of a change is found.
@@ -65,6 +74,8 @@ struct Group {
     kind: Option<(Event, Vec<usize>)>,
     /// The identity of the old row, and the new values.
     changes: Vec<(Bytes, Tuple)>,
+    /// For a scan, the keys that each old row has in the index of the [`Narrowing`].
+    prefixes: Vec<Row>,
     /// The identities that would be looked up too early if a further change had them.
     touched: HashSet<Bytes>,
 }
@@ -101,6 +112,7 @@ impl Replica {
             env: env.clone(),
             table: Arc::new(table.clone()),
             rules: Arc::new(definitions.rules(table, env)?),
+            narrowing: Narrowing::best(table, &positions),
             positions,
             defaults,
             identity: by_index.or(by_scan),
@@ -120,6 +132,14 @@ impl Replica {
             .as_ref()
             .is_some_and(|identity| identity.index.is_some());
         for change in changes {
+            let prefix = match &change {
+                RowChange::Delete(old) | RowChange::Update(Some(old), _) | RowChange::Update(None, old)
+                    if !uses_index =>
+                {
+                    Some(self.narrowing.prefix(old))
+                }
+                _ => None,
+            };
             let (event, old, new, after) = match change {
                 RowChange::Insert(new) => (Event::Insert, Bytes::new(), new, None),
                 RowChange::Delete(old) => (Event::Delete, self.identify(&old, &old)?, Tuple::new(), None),
@@ -142,6 +162,7 @@ impl Replica {
             if uses_index && event != Event::Insert {
                 group.touched.insert(old.clone());
             }
+            group.prefixes.extend(prefix);
             group.changes.push((old, new));
         }
         self.write(run, group).await
@@ -200,7 +221,7 @@ impl Replica {
         } else if let Some(index) = self.identity()?.index {
             Box::pin(self.change_by_keys(&mut writer, index, identities, tuples, assigned)).await?;
         } else {
-            let rows = Box::pin(self.scan_for(run, identities)).await?;
+            let rows = Box::pin(self.scan_for(run, identities, group.prefixes)).await?;
             let found = rows.into_iter().zip(tuples);
             let found: Vec<(Row, Tuple)> = found.filter_map(|(row, tuple)| Some((row?, tuple))).collect();
             Box::pin(self.change(&mut writer, found, assigned)).await?;
@@ -283,26 +304,42 @@ impl Replica {
     }
 
     /// A row for each of these encoded values, if there is one. No row is returned twice.
-    async fn scan_for(&self, run: &Run, identities: Vec<Bytes>) -> SqlResult<Vec<Option<Row>>> {
-        let (mut rows, mut missing) = (vec![None; identities.len()], identities.len());
+    async fn scan_for(
+        &self,
+        run: &Run,
+        identities: Vec<Bytes>,
+        prefixes: Vec<Row>,
+    ) -> SqlResult<Vec<Option<Row>>> {
+        let mut rows = vec![None; identities.len()];
         let mut wanted: HashMap<Bytes, VecDeque<usize>> = HashMap::new();
-        for (at, identity) in identities.into_iter().enumerate() {
+        // Equal keys share a scan, so that a group reads no row twice.
+        let mut scans: BTreeMap<Vec<u8>, (Row, usize)> = BTreeMap::new();
+        for (at, (identity, prefix)) in identities.into_iter().zip(prefixes).enumerate() {
             wanted.entry(identity).or_default().push_back(at);
+            let mut start = Vec::new();
+            prefix
+                .iter()
+                .for_each(|value| key::append(value, false, &mut start));
+            scans.entry(start).or_insert((prefix, 0)).1 += 1;
         }
-        let (scan, mut held) = (TableScan::all(self.table.clone()), run.memory.hold());
-        let mut batches = run.scan(&scan, self.env.clone(), false);
-        while missing > 0
-            && let Some(batch) = batches.try_next().await?
-        {
-            for row in batch {
-                let identity = encoded(self.positions.iter().filter_map(|position| row.get(*position)));
-                let at = wanted.get_mut(&identity).and_then(VecDeque::pop_front);
-                if let Some(slot) = at.and_then(|at| rows.get_mut(at)) {
-                    held.add(size::owned_row(&row))?;
-                    (*slot, missing) = (Some(row), missing - 1);
+        let mut held = run.memory.hold();
+        for (prefix, mut missing) in scans.into_values() {
+            let scan = self.narrowing.scan(&self.table, prefix);
+            let mut batches = run.scan(&scan, Arc::clone(&self.env), false);
+            while missing > 0
+                && let Some(batch) = batches.try_next().await?
+            {
+                for row in batch {
+                    let identity = encoded(self.positions.iter().filter_map(|position| row.get(*position)));
+                    let at = wanted.get_mut(&identity).and_then(VecDeque::pop_front);
+                    if let Some(slot) = at.and_then(|at| rows.get_mut(at)) {
+                        held.add(size::owned_row(&row))?;
+                        *slot = Some(row);
+                        missing -= 1;
+                    }
                 }
+                pause().await;
             }
-            pause().await;
         }
         Ok(rows)
     }
@@ -327,6 +364,53 @@ impl Replica {
             }
         }
         Box::pin(writer.update(&changes, assigned, false)).await
+    }
+}
+
+impl Narrowing {
+    /// Prefers a unique index, and then the one with the most keys that can have many values.
+    fn best(table: &Table, positions: &[usize]) -> Self {
+        let candidates = table.indexes.iter().enumerate().filter_map(|(at, index)| {
+            let keys = index.columns.iter().map_while(|part| {
+                let position = table
+                    .position(part.column)
+                    .filter(|_| part.expression.is_none())?;
+                let offset = positions.iter().position(|published| *published == position)?;
+                Some((offset, table.column(part.column)?.ty.oid))
+            });
+            let (offsets, types): (Vec<usize>, Vec<Oid>) = keys.unzip();
+            let is_unique = index.is_declared_unique() && offsets.len() == index.columns.len();
+            let selective = types.into_iter().filter(|ty| *ty != Oid::BOOL).count();
+            let is_ordered = !index.is_inverted() && !index.is_hash;
+            let is_usable = selective > 0 && is_ordered && index.has_all_rows() && index.is_readable();
+            is_usable.then_some(((is_unique, selective), Self { index: at, offsets }))
+        });
+        candidates
+            .max_by_key(|(rank, _)| *rank)
+            .map(|(_, best)| best)
+            .unwrap_or_default()
+    }
+
+    fn prefix(&self, old: &Tuple) -> Row {
+        self.offsets
+            .iter()
+            .map_while(|offset| old.get(*offset)?.clone())
+            .collect()
+    }
+
+    fn scan(&self, table: &Arc<Table>, prefix: Row) -> TableScan {
+        let matching = |value: Datum| {
+            if value.is_null() {
+                return KeyMatch::Null;
+            }
+            let ty = value.type_of();
+            KeyMatch::Equal(Expr::constant(value, ty))
+        };
+        TableScan {
+            index: self.index,
+            prefix: prefix.into_iter().map(matching).collect(),
+            ..TableScan::all(table.clone())
+        }
     }
 }
 

@@ -11,6 +11,7 @@
 //! | `results` | RETURN |
 //! | `messages`, `trace` | RAISE and GET DIAGNOSTICS; the context of errors |
 //! | `extra_checks` | optional warnings and errors |
+//! | `inspection` | binds all statements without running them |
 //! | `triggers` | the variables and the result of a trigger function |
 
 mod assignments;
@@ -18,6 +19,7 @@ mod body;
 mod conversions;
 mod cursors;
 mod extra_checks;
+mod inspection;
 mod locals;
 mod loops;
 mod machine;
@@ -35,6 +37,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use self::body::Body;
 pub(crate) use self::body::{anonymous, check};
+pub(crate) use self::inspection::inspect;
 use self::locals::Locals;
 use self::machine::Machine;
 use self::results::Results;

@@ -138,6 +138,7 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         triggers::FUNCTIONS,
         types::FUNCTIONS,
         information_schema::columns::FUNCTIONS,
+        crate::engine::routines::inspection::FUNCTIONS,
     ];
     topics
         .into_iter()

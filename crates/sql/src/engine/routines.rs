@@ -23,6 +23,7 @@ mod cursors;
 mod detached;
 mod embedded;
 mod formulas;
+pub(crate) mod inspection;
 mod spi;
 pub(crate) mod sql;
 mod statements;

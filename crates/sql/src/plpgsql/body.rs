@@ -131,7 +131,7 @@ fn title(routine: &Routine, binder: &Binder<'_>) -> String {
     format!("{}{name}({})", schema.unwrap_or_default(), types.join(","))
 }
 
-fn compile(
+pub(super) fn compile(
     routine: &Routine,
     parameters: Parameters,
     binder: &Binder<'_>,

@@ -28,7 +28,7 @@ enum Form {
     Fields,
 }
 
-fn statements(routine: &Routine) -> SqlResult<Vec<Embedded>> {
+pub(super) fn statements(routine: &Routine) -> SqlResult<Vec<Embedded>> {
     let all = match &routine.standard_body {
         None => Embedded::parse(&routine.body)?,
         Some(body) => {

@@ -10,18 +10,25 @@
 
 mod args;
 mod check;
+mod checksums;
 mod cutover;
+mod definitions;
 mod dump;
 mod follow;
 mod relations;
 mod release;
 mod server;
 mod state;
+mod suspension;
 
 use std::time::Duration;
 
+use meridian_postgres::client::Environment;
+
 use self::args::Addresses;
 pub use self::args::Migrate;
+use self::check::{Finding, surroundings};
+use self::definitions::{Difference, Reader};
 use self::relations::Relation;
 use self::server::{Server, literal};
 use self::state::{Phase, State};
@@ -32,6 +39,9 @@ use crate::output::Printer;
 use crate::shell::remark;
 
 const RECONNECT_AFTER: Duration = Duration::from_secs(2);
+/// So many attempts may fail in a run, which takes at least ten minutes.
+const MAX_OUTAGES: u32 = 300;
+const OTHER_ADDRESS: &str = "if the SQL nodes need another address or other files, use --source-for-cluster";
 
 /// Runs the command. Once it has reached both servers, it retries through their outages.
 pub(crate) async fn migrate(
@@ -40,13 +50,20 @@ pub(crate) async fn migrate(
     credentials: &Credentials,
     printer: &mut Printer,
 ) -> Result<(), Failure> {
-    let password = std::env::var("PGPASSWORD").ok();
-    let addresses = args.addresses(password, &global.endpoint, credentials)?;
+    let variables = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())));
+    let environment = Environment {
+        variables: variables.collect(),
+        user: whoami::username().ok(),
+        home: std::env::home_dir(),
+    };
+    let addresses = args.addresses(&environment, &global.endpoint, credentials)?;
     if args.abandon {
         return release::abandon(&addresses).await;
     }
     let mut connected = Ok(Migration::connect(args, &addresses).await?);
     let mut last_outage = String::new();
+    let mut outages = 0;
     loop {
         let result = match connected {
             Ok(migration) => migration.run(printer).await,
@@ -54,8 +71,12 @@ pub(crate) async fn migrate(
         };
         match result {
             Err(failure) if failure.code == Code::Unavailable => {
+                outages += 1;
+                if outages == MAX_OUTAGES {
+                    return Err(failure.advise("run the command again to continue, or with --abandon"));
+                }
                 if failure.what != last_outage {
-                    remark(&format!("{}; trying again until ^C", failure.what));
+                    remark(&format!("{}; trying again", failure.what));
                     last_outage = failure.what;
                 }
             }
@@ -102,7 +123,7 @@ impl<'a> Migration<'a> {
             },
         };
         match state.phase {
-            Phase::Following => self.continue_following(state, printer).await,
+            Phase::Following | Phase::Suspending => self.continue_following(state, printer).await,
             Phase::CutOver => self.end(&state).await,
             Phase::Abandoned => Err(Failure::new(Code::Failed, "this migration is being abandoned")
                 .advise("finish that with --abandon")),
@@ -111,51 +132,105 @@ impl<'a> Migration<'a> {
 
     /// Checks both databases and creates the schema, in one transaction. `None` with `--check`.
     async fn begin(&self, printer: &mut Printer) -> Result<Option<State>, Failure> {
-        let relations = Relation::of_source(&self.source).await?;
-        let mut findings = check::source(&self.source).await?;
-        findings.extend(check::subscription(&self.target, &self.addresses.for_subscription).await?);
-        self.target.run("BEGIN").await?;
-        let of_target = check::target(&self.target, self.args.data_only).await?;
-        let mut has_schema = of_target.is_empty();
-        findings.extend(of_target);
-        if has_schema && !self.args.data_only {
-            match dump::schema(&self.addresses.source, self.source.version(), self.args.no_owner).await {
-                Ok(statements) => findings.extend(check::create(&self.target, &statements).await?),
-                Err(finding) => {
-                    findings.push(finding);
-                    has_schema = false;
-                }
-            }
+        let Self {
+            source, target, args, ..
+        } = self;
+        let reader = Reader::new(source, args.no_owner).await?;
+        let theirs = reader.read(source).await?;
+        let relations = Relation::of_source(source).await?;
+        let mut findings = check::source(source).await?;
+        findings.extend(check::subscription(target, &self.connection()).await?);
+        target.run("BEGIN").await?;
+        if !self.create_schema(&mut findings).await? {
+            let movable = relations.iter().filter(|relation| relation.can_move());
+            findings.extend(movable.flat_map(check::relation));
+            return check::report(&findings, false, printer).map(|()| None);
         }
-        let created = relations::of_target(&self.target).await?;
-        let (moved, left_out): (Vec<&Relation>, Vec<&Relation>) = relations.iter().partition(|relation| {
-            relation.can_move() && (!has_schema || created.contains_key(&relation.name))
-        });
-        findings.extend(moved.into_iter().flat_map(check::relation));
+        // A change that the dump has missed must not count as a difference from the start.
+        if reader.read(source).await? != theirs {
+            return Err(Failure::new(
+                Code::Unavailable,
+                "the source's schema has changed during its dump",
+            ));
+        }
+        let created = relations::of_target(target).await?;
+        let (moved, left_out): (Vec<&Relation>, Vec<&Relation>) = relations
+            .iter()
+            .partition(|relation| relation.can_move() && created.contains_key(&relation.name));
+        findings.extend(moved.iter().copied().flat_map(check::relation));
         findings.extend(left_out.iter().copied().map(check::left_out));
-        check::report(&findings, self.args.skip_unsupported, printer)?;
-        if self.args.check {
-            self.target.run("ROLLBACK").await?;
+        let ours = reader.read(target).await?;
+        let differences = definitions::differences(&theirs, &ours);
+        // A problem such as a missing role causes many of them.
+        if !findings.iter().any(Finding::is_problem) {
+            findings.extend(surroundings::differences(&differences, !args.data_only));
+        }
+        let left_out = left_out.iter().map(|relation| relation.name.clone()).collect();
+        let accepted = differences.iter().map(Difference::fingerprint).collect();
+        let mut state = State::create(source, target, left_out, args.no_owner, accepted).await?;
+        suspension::suspend(source, target, &mut state).await?;
+        findings.extend(check::behaviour(source, target, &moved).await?);
+        check::report(&findings, args.skip_unsupported, printer)?;
+        if args.check {
+            target.run("ROLLBACK").await?;
             remark("the migration can begin; nothing was changed");
             return Ok(None);
         }
-        let left_out = left_out.iter().map(|relation| relation.name.clone()).collect();
-        let state = State::create(&self.source, &self.target, left_out).await?;
-        self.target.run("COMMIT").await?;
+        target.run("COMMIT").await?;
         remark("the schema is ready");
         Ok(Some(state))
+    }
+
+    /// Returns whether the target now has a schema. Otherwise a problem is among the findings.
+    async fn create_schema(&self, findings: &mut Vec<Finding>) -> Result<bool, Failure> {
+        let Self {
+            source, target, args, ..
+        } = self;
+        let problems = check::target(target, args.data_only).await?;
+        if !problems.is_empty() {
+            findings.extend(problems);
+            return Ok(false);
+        }
+        if args.data_only {
+            return Ok(true);
+        }
+        if !args.no_owner {
+            findings.extend(surroundings::roles(source, target).await?);
+        }
+        let dumped = match dump::schema(source.address(), source.version(), args.no_owner).await {
+            Ok(dumped) => dumped.into_iter(),
+            Err(problem) => {
+                findings.push(problem);
+                return Ok(false);
+            }
+        };
+        let from = source.row("SELECT current_database()").await?;
+        let to = target.row("SELECT current_database()").await?;
+        let statements: Vec<_> = dumped
+            .filter_map(|statement| dump::adapted(statement, from.text(0), to.text(0)))
+            .collect();
+        findings.extend(check::create(target, &statements, args.no_owner).await?);
+        Ok(true)
+    }
+
+    /// The connection string of the subscription.
+    fn connection(&self) -> String {
+        self.addresses.for_subscription(self.source.address())
     }
 
     async fn continue_following(&self, mut state: State, printer: &mut Printer) -> Result<(), Failure> {
         let mut relations = Relation::of_source(&self.source).await?;
         relations.retain(|relation| !state.left_out.contains(&relation.name));
+        self.target.run("BEGIN").await?;
+        suspension::suspend(&self.source, &self.target, &mut state).await?;
+        self.target.run("COMMIT").await?;
         if !self.target.has_subscription(&state.name).await? {
             self.publish(&state.name, &relations, printer).await?;
             self.subscribe(&state.name).await?;
         }
         follow::copy(&self.source, &self.target, &state.name, &relations).await?;
-        follow::catch_up(&self.source, &self.target, &state.name).await?;
         if !self.args.cutover {
+            follow::catch_up(&self.source, &self.target, &state.name).await?;
             remark("Meridian has all rows, and keeps following the source without this command");
             remark("next, stop the source's writers and add --cutover; or give up with --abandon");
             return Ok(());
@@ -180,12 +255,20 @@ impl<'a> Migration<'a> {
         // The source may have changed since the run that created the schema.
         let mut findings = check::source(&self.source).await?;
         findings.extend(relations.iter().flat_map(check::relation));
-        findings.retain(check::Finding::is_problem);
+        findings.retain(Finding::is_problem);
         check::report(&findings, true, printer)?;
         let tables =
             relations::table_list(relations).map_or(String::new(), |list| format!(" FOR TABLE {list}"));
+        // PostgreSQL 18 refuses updates of a table unless its whole replica identity is published.
+        let sends_generated =
+            self.source.version() >= 18 && relations.iter().any(|table| table.has_generated_identity);
+        let options = if sends_generated {
+            " WITH (publish_generated_columns = stored)"
+        } else {
+            ""
+        };
         self.source
-            .run(&format!("CREATE PUBLICATION {name}{tables}"))
+            .run(&format!("CREATE PUBLICATION {name}{tables}{options}"))
             .await
     }
 
@@ -193,7 +276,7 @@ impl<'a> Migration<'a> {
         // An interrupted CREATE SUBSCRIPTION can leave its slot.
         release::drop_slot(&self.source, name).await?;
         remark("creating the replication slot, which waits for the source's open transactions");
-        let connection = literal(&self.addresses.for_subscription);
+        let connection = literal(&self.connection());
         let statement = format!("CREATE SUBSCRIPTION {name} CONNECTION {connection} PUBLICATION {name}");
         let Err(error) = self.target.try_query(&statement).await else {
             return Ok(());
@@ -208,13 +291,15 @@ impl<'a> Migration<'a> {
             code: Code::Failed,
             ..failure
         }
-        .advise("if the SQL nodes need another address or other files, use --source-for-cluster")
+        .advise(OTHER_ADDRESS)
         .advise("run the command again to continue, or with --abandon to drop the source's publication"))
     }
 
     async fn end(&self, state: &State) -> Result<(), Failure> {
         release::unsubscribe(&self.target, &state.name).await?;
         release::unpublish(&self.source, &state.name).await?;
+        // Only a new session has the settings that the database has got from the source.
+        suspension::validate(&Server::target(self.target.address()).await?, &state.suspended).await?;
         state.remove(&self.target).await?;
         remark("the migration is complete: connect your applications to Meridian");
         Ok(())

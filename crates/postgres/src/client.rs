@@ -3,7 +3,11 @@
 //! The messages and SCRAM are those of the crate `postgres-protocol`. `tokio-postgres`, which is
 //! built on it, cannot open replication connections.
 
+mod environment;
+mod hosts;
 mod login;
+mod passfile;
+mod transport;
 
 use std::io;
 use std::time::Duration;
@@ -22,12 +26,15 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, Wr
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+pub use self::environment::Environment;
+
 /// PostgreSQL sends no longer message.
 const MAX_MESSAGE_BYTES: usize = 1 << 30;
 /// The memory limit for the rows of a query.
 const MAX_RESULT_BYTES: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
-const CONNECT_SECONDS: u32 = 30;
+/// The code for a login that either side refuses, and that is not worth repeating.
+const REFUSED: &str = state::INVALID_AUTHORIZATION_SPECIFICATION;
 /// A replicating server that sends nothing for so long is lost: `wal_receiver_timeout`.
 const SILENCE: Duration = Duration::from_secs(60);
 /// The tag of CopyBothResponse, which `postgres-protocol` does not know.
@@ -60,6 +67,7 @@ pub struct Connection {
     reader: Mutex<Reader>,
     writer: Mutex<WriteHalf<Box<dyn Socket>>>,
     version: u32,
+    address: Conninfo,
 }
 
 struct Reader {
@@ -72,13 +80,12 @@ struct Reader {
 impl Connection {
     /// Connects and logs in. `parameters`: further ones for the startup message.
     pub async fn open(to: &Conninfo, parameters: &[(&str, &str)]) -> SqlResult<Self> {
-        let opening = login::open(to, parameters);
-        match to.connect_timeout.unwrap_or(CONNECT_SECONDS) {
-            0 => opening.await,
-            seconds => timeout(Duration::from_secs(seconds.into()), opening)
-                .await
-                .map_err(|_| failed(format!("the server has not answered within {seconds} s")))?,
-        }
+        hosts::open(to, parameters).boxed().await
+    }
+
+    /// The connection string for just the host that was reached, with its password.
+    pub fn address(&self) -> &Conninfo {
+        &self.address
     }
 
     /// Lets the errors of commands keep any SQLSTATE. Codes are static, so each error leaks five
@@ -89,7 +96,7 @@ impl Connection {
         self
     }
 
-    fn new(socket: Box<dyn Socket>) -> Self {
+    fn new(socket: Box<dyn Socket>, address: Conninfo) -> Self {
         let (socket, writer) = tokio::io::split(socket);
         Self {
             reader: Mutex::new(Reader {
@@ -100,6 +107,7 @@ impl Connection {
             }),
             writer: Mutex::new(writer),
             version: 0,
+            address,
         }
     }
 
@@ -267,6 +275,14 @@ fn reported(response: &ErrorResponseBody) -> SqlError {
 
 fn failed(what: String) -> SqlError {
     SqlError::new(state::CONNECTION_FAILURE, what)
+}
+
+fn refused(what: impl Into<String>) -> SqlError {
+    SqlError::new(REFUSED, what)
+}
+
+fn missing(name: &str) -> SqlError {
+    refused(format!("the connection string needs \"{name}\""))
 }
 
 fn broken(error: io::Error) -> SqlError {

@@ -1,28 +1,27 @@
 //! libpq's connection strings: `host=… port=…`, and `postgres://…`.
 //!
-//! They name one server that is reached by TCP. Neither the environment nor default files add to
-//! them. No error and no text form shows the password.
+//! Nothing here reads the environment or a file. No error and no text form shows the password.
 
+mod parameters;
+
+use std::collections::BTreeMap;
 use std::fmt;
 
+use self::parameters::PARAMETERS;
 use crate::error::state;
 use crate::{SqlError, SqlResult};
 
 const DEFAULT_PORT: u16 = 5432;
+const MAX_HOSTS: usize = 100;
 
-/// The other parameters of libpq.
-const UNSUPPORTED: &str = "channel_binding client_encoding fallback_application_name gssencmode gsslib \
-    keepalives keepalives_count keepalives_idle keepalives_interval krbsrvname passfile replication \
-    requirepeer service ssl_max_protocol_version ssl_min_protocol_version sslcompression sslcrl \
-    sslcrldir sslpassword sslsni target_session_attrs tcp_user_timeout";
-
-/// Whether a connection is encrypted, and how the server is verified.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Whether a connection is encrypted, and how the server is verified. Later modes are stricter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SslMode {
     /// Never encrypted.
     Disable,
+    /// Encrypted if the server insists.
+    Allow,
     /// Encrypted if the server can.
-    #[default]
     Prefer,
     /// Encrypted. With `sslrootcert`, like `VerifyCa`.
     Require,
@@ -32,34 +31,10 @@ pub enum SslMode {
     VerifyFull,
 }
 
-const SSL_MODES: [(&str, SslMode); 5] = [
-    ("disable", SslMode::Disable),
-    ("prefer", SslMode::Prefer),
-    ("require", SslMode::Require),
-    ("verify-ca", SslMode::VerifyCa),
-    ("verify-full", SslMode::VerifyFull),
-];
-
-/// How to reach a server. The fields are libpq's parameters.
-#[allow(missing_docs)]
+/// How to reach a server: those of libpq's parameters that were given, with valid values. An empty
+/// value means none, and keeps a default from applying.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Conninfo {
-    /// Empty if none was given.
-    pub host: String,
-    pub hostaddr: Option<String>,
-    pub port: u16,
-    pub dbname: Option<String>,
-    pub user: Option<String>,
-    pub password: Option<String>,
-    pub options: Option<String>,
-    pub application_name: Option<String>,
-    /// In seconds; 0: none.
-    pub connect_timeout: Option<u32>,
-    pub sslmode: SslMode,
-    pub sslrootcert: Option<String>,
-    pub sslcert: Option<String>,
-    pub sslkey: Option<String>,
-}
+pub struct Conninfo(BTreeMap<&'static str, String>);
 
 impl Conninfo {
     /// Reads either form.
@@ -67,95 +42,132 @@ impl Conninfo {
         let uri = text
             .strip_prefix("postgres://")
             .or_else(|| text.strip_prefix("postgresql://"));
-        let mut parsed = Self {
-            port: DEFAULT_PORT,
-            ..Self::default()
-        };
+        let mut parsed = Self::default();
         for (name, value) in uri.map_or_else(|| pairs(text), uri_pairs)? {
-            parsed.set(&name, value)?;
+            parsed.set(&name, &value)?;
         }
         Ok(parsed)
     }
 
-    fn set(&mut self, name: &str, value: String) -> SqlResult<()> {
-        let invalid = || malformed(&format!("invalid value for \"{name}\""));
-        let slot = match name {
-            "host" | "hostaddr" | "port" if value.contains(',') => {
-                return Err(SqlError::unsupported("a connection string with several hosts"));
-            }
-            "host" if value.starts_with(['/', '@']) => {
-                return Err(SqlError::unsupported("a connection through a Unix socket").hint("Use TCP."));
-            }
-            "host" => {
-                self.host = value;
-                return Ok(());
-            }
-            "port" if value.is_empty() => return Ok(()),
-            "port" => {
-                self.port = value.parse().map_err(|_| invalid())?;
-                return Ok(());
-            }
-            "connect_timeout" => {
-                self.connect_timeout = Some(value.parse().map_err(|_| invalid())?);
-                return Ok(());
-            }
-            "sslmode" if value == "allow" => return Err(SqlError::unsupported("sslmode=allow")),
-            "sslmode" => {
-                let found = SSL_MODES.into_iter().find(|(known, _)| *known == value);
-                self.sslmode = found.ok_or_else(invalid)?.1;
-                return Ok(());
-            }
-            "hostaddr" => &mut self.hostaddr,
-            "dbname" => &mut self.dbname,
-            "user" => &mut self.user,
-            "password" => &mut self.password,
-            "options" => &mut self.options,
-            "application_name" => &mut self.application_name,
-            "sslrootcert" => &mut self.sslrootcert,
-            "sslcert" => &mut self.sslcert,
-            "sslkey" => &mut self.sslkey,
-            _ if UNSUPPORTED.split_whitespace().any(|known| known == name) => {
-                return Err(SqlError::unsupported(format!("the connection option \"{name}\"")));
-            }
-            // Its name may be the rest of a password that lacks quotes.
-            _ => return Err(malformed("it has an unknown option")),
+    /// The parameters that have an environment variable, each with that.
+    pub fn variables() -> impl Iterator<Item = (&'static str, &'static str)> {
+        let all = PARAMETERS.iter().map(|(name, variable, _)| (*name, *variable));
+        all.filter(|(_, variable)| !variable.is_empty())
+    }
+
+    /// The value of a parameter.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        debug_assert!(PARAMETERS.iter().any(|(known, ..)| *known == name));
+        self.0
+            .get(name)
+            .map(String::as_str)
+            .filter(|value| !value.is_empty())
+    }
+
+    /// The value of a numeric parameter. A negative one counts as 0.
+    pub fn number(&self, name: &str) -> Option<u32> {
+        self.get(name).map(|value| value.trim().parse().unwrap_or(0))
+    }
+
+    /// The port, if there is only one host.
+    pub fn port(&self) -> u16 {
+        self.get("port")
+            .and_then(|port| port.trim().parse().ok())
+            .unwrap_or(DEFAULT_PORT)
+    }
+
+    /// `sslmode`, or its default.
+    pub fn sslmode(&self) -> SslMode {
+        match self.get("sslmode") {
+            None if self.get("sslrootcert") == Some("system") => SslMode::VerifyFull,
+            Some("disable") => SslMode::Disable,
+            Some("allow") => SslMode::Allow,
+            Some("prefer") | None => SslMode::Prefer,
+            Some("require") => SslMode::Require,
+            Some("verify-ca") => SslMode::VerifyCa,
+            Some(_) => SslMode::VerifyFull,
+        }
+    }
+
+    /// Gives a parameter a value, if it takes that.
+    pub fn set(&mut self, name: &str, value: &str) -> SqlResult<()> {
+        let (name, value) = match (name, value) {
+            ("requiressl", "1") | ("ssl", "true") => ("sslmode", "require"),
+            ("requiressl", "0") => ("sslmode", "prefer"),
+            _ => parameters::checked(name, value)?,
         };
-        *slot = Some(value).filter(|value| !value.is_empty());
+        self.0.insert(name, value.to_owned());
         Ok(())
+    }
+
+    /// Sets a parameter unless it was given.
+    pub fn set_default(&mut self, name: &str, value: &str) -> SqlResult<()> {
+        if !self.0.contains_key(name) {
+            // An old name stands for another parameter, which may have been given.
+            let mut default = Self::default();
+            default.set(name, value)?;
+            self.inherit(&default);
+        }
+        Ok(())
+    }
+
+    /// Takes the parameters that were not given from another string.
+    pub fn inherit(&mut self, defaults: &Self) {
+        for (name, value) in &defaults.0 {
+            self.0.entry(name).or_insert_with(|| value.clone());
+        }
+    }
+
+    /// Forgets a parameter.
+    pub fn remove(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+
+    /// A string for each of its hosts. Fails if its parameters do not fit together.
+    pub fn hosts(&self) -> SqlResult<Vec<Self>> {
+        if self.get("service").is_some() {
+            return Err(SqlError::unsupported("a service file on a SQL node")
+                .hint("Write its parameters into the connection string."));
+        }
+        if self.get("sslrootcert") == Some("system") && self.sslmode() < SslMode::VerifyFull {
+            return Err(malformed("sslrootcert=system needs sslmode=verify-full"));
+        }
+        if self.get("sslnegotiation") == Some("direct") && self.sslmode() < SslMode::Require {
+            return Err(malformed("sslnegotiation=direct needs at least sslmode=require"));
+        }
+        let list = |name| self.get(name).into_iter().flat_map(|list| list.split(','));
+        let count = list("host").count().max(list("hostaddr").count()).max(1);
+        if count > MAX_HOSTS {
+            return Err(malformed(&format!("it has more than {MAX_HOSTS} hosts")));
+        }
+        let mut hosts = vec![self.clone(); count];
+        for name in ["host", "hostaddr", "port"] {
+            let values = list(name).count();
+            if values != count && values > usize::from(name == "port") {
+                return Err(malformed(&format!(
+                    "\"{name}\" has {values} values for {count} hosts"
+                )));
+            }
+            for (host, value) in hosts.iter_mut().zip(list(name)) {
+                host.0.insert(name, value.to_owned());
+            }
+        }
+        Ok(hosts)
     }
 }
 
 /// `name=value`, without the password.
 impl fmt::Display for Conninfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mode = SSL_MODES
-            .into_iter()
-            .find(|(_, mode)| *mode == self.sslmode && *mode != SslMode::default());
-        let all = [
-            ("host", Some(self.host.clone()).filter(|host| !host.is_empty())),
-            ("hostaddr", self.hostaddr.clone()),
-            ("port", (self.port != DEFAULT_PORT).then(|| self.port.to_string())),
-            ("dbname", self.dbname.clone()),
-            ("user", self.user.clone()),
-            ("options", self.options.clone()),
-            ("application_name", self.application_name.clone()),
-            (
-                "connect_timeout",
-                self.connect_timeout.map(|time| time.to_string()),
-            ),
-            ("sslmode", mode.map(|(name, _)| name.to_owned())),
-            ("sslrootcert", self.sslrootcert.clone()),
-            ("sslcert", self.sslcert.clone()),
-            ("sslkey", self.sslkey.clone()),
-        ];
-        let shown = all.into_iter().filter_map(|(name, value)| {
-            let value = value?;
-            Some(
-                match value.contains(|c: char| c.is_whitespace() || c == '\\' || c == '\'') {
-                    true => format!("{name}='{}'", value.replace('\\', "\\\\").replace('\'', "\\'")),
-                    false => format!("{name}={value}"),
-                },
-            )
+        let shown = PARAMETERS.iter().filter_map(|(name, ..)| {
+            let value = self.0.get(name).filter(|_| *name != "password")?;
+            if value.is_empty() || value.contains(|c: char| c.is_whitespace() || c == '\\' || c == '\'') {
+                return Some(format!(
+                    "{name}='{}'",
+                    value.replace('\\', "\\\\").replace('\'', "\\'")
+                ));
+            }
+            Some(format!("{name}={value}"))
         });
         f.write_str(&shown.collect::<Vec<_>>().join(" "))
     }
@@ -200,7 +212,7 @@ fn pairs(text: &str) -> SqlResult<Vec<(String, String)>> {
     Ok(all)
 }
 
-/// `[user[:password]@][host][:port][/dbname][?name=value[&…]]`
+/// `[user[:password]@][host][:port][,…][/dbname][?name=value[&…]]`
 fn uri_pairs(text: &str) -> SqlResult<Vec<(String, String)>> {
     let (login, rest) = match text.split_once('@') {
         Some((login, rest)) if !login.contains('/') => (login, rest),
@@ -209,17 +221,17 @@ fn uri_pairs(text: &str) -> SqlResult<Vec<(String, String)>> {
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (address, dbname) = rest.split_once('/').unwrap_or((rest, ""));
-    let (host, port) = match address.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some((host, port)) => (host, port.trim_start_matches(':')),
-        None => address.split_once(':').unwrap_or((address, "")),
-    };
+    let (hosts, ports): (Vec<&str>, Vec<&str>) = address.split(',').map(host_and_port).unzip();
+    let hosts = hosts.join(",");
+    let ports = ports.join(",");
     let mut all = vec![
         ("user", user),
         ("password", password),
-        ("host", host),
-        ("port", port),
+        ("host", &hosts),
+        ("port", &ports),
         ("dbname", dbname),
     ];
+    all.retain(|(_, value)| !value.is_empty());
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         all.push(
             pair.split_once('=')
@@ -229,6 +241,13 @@ fn uri_pairs(text: &str) -> SqlResult<Vec<(String, String)>> {
     all.into_iter()
         .map(|(name, value)| Ok((name.to_owned(), percent_decoded(value)?)))
         .collect()
+}
+
+fn host_and_port(address: &str) -> (&str, &str) {
+    match address.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((host, port)) => (host, port.trim_start_matches(':')),
+        None => address.split_once(':').unwrap_or((address, "")),
+    }
 }
 
 fn percent_decoded(text: &str) -> SqlResult<String> {
@@ -254,15 +273,12 @@ mod tests {
             "postgres://o'x:s3%20%5c@[::1]:7/a%20b?sslmode=require",
         ];
         for text in forms {
-            let parsed = Conninfo::parse(text)?;
-            assert_eq!(parsed.password.as_deref(), Some(r"s3 \"));
+            let mut parsed = Conninfo::parse(text)?;
+            assert_eq!(parsed.get("password"), Some(r"s3 \"));
             let shown = format!("{parsed:?}");
             assert_eq!(shown, r"host=::1 port=7 dbname='a b' user='o\'x' sslmode=require");
-            let without = Conninfo {
-                password: None,
-                ..parsed
-            };
-            assert_eq!(Conninfo::parse(&shown)?, without);
+            parsed.remove("password");
+            assert_eq!(Conninfo::parse(&shown)?, parsed);
         }
         Ok(())
     }
@@ -275,8 +291,8 @@ mod tests {
             ("password='secret", "42601"),
             ("postgres://u:secret/@h", "42601"),
             ("postgres://u:secret%@h", "42601"),
-            ("password=secret host=a,b", "0A000"),
-            ("password=secret host=/run", "0A000"),
+            ("password=secret sslmode=verify", "42601"),
+            ("password=secret gssencmode=require", "0A000"),
             ("sslpassword=secret", "0A000"),
         ];
         for (text, code) in cases {

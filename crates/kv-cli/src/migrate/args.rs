@@ -4,7 +4,9 @@ use std::fmt;
 use std::path::Path;
 
 use clap::Args;
+use meridian_postgres::client::Environment;
 use meridian_sql_types::conninfo::{Conninfo, SslMode};
+use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::failure::Failure;
 use crate::login::Credentials;
@@ -12,8 +14,8 @@ use crate::login::Credentials;
 /// The arguments of `migrate`.
 #[derive(Args)]
 pub struct Migrate {
-    /// The database in PostgreSQL: postgres://USER@HOST/DATABASE. Its password may be in
-    /// PGPASSWORD.
+    /// The database in PostgreSQL: postgres://USER@HOST/DATABASE. As for psql, the PG… variables
+    /// and the password and service files complete it.
     pub source: String,
     /// The empty database in Meridian. By default: `meridian`, at port 5433 of the endpoint's host.
     #[arg(long, value_name = "URL")]
@@ -22,10 +24,13 @@ pub struct Migrate {
     /// begin.
     #[arg(long, group = "step")]
     pub check: bool,
-    /// Finish, after you have stopped the source's writers: compare checksums, advance sequences,
-    /// and stop following. Meanwhile the source's tables are locked against writes.
+    /// Finish, after you have stopped the source's writers: compare definitions and rows, advance
+    /// sequences, and stop following. Meanwhile the source's tables are locked against writes.
     #[arg(long, group = "step")]
     pub cutover: bool,
+    /// Let the cutover go on although definitions or privileges have come to differ.
+    #[arg(long, requires = "cutover")]
+    pub accept_definitions: bool,
     /// Give up: drop the subscription, and the source's slot and publication. Copied tables stay.
     #[arg(long, group = "step")]
     pub abandon: bool,
@@ -38,7 +43,8 @@ pub struct Migrate {
     /// Copy no schema, but fill the empty tables that you have created.
     #[arg(long, conflicts_with = "no_owner")]
     pub data_only: bool,
-    /// The source as the SQL nodes reach it, if they need another address or other files.
+    /// The source as the SQL nodes reach it, if they need another address or other files. Further
+    /// parameters, such as sslmode, are those of the source.
     #[arg(long, value_name = "URL")]
     pub source_for_cluster: Option<String>,
 }
@@ -53,32 +59,52 @@ impl fmt::Debug for Migrate {
 pub(super) struct Addresses {
     pub source: Conninfo,
     pub target: Conninfo,
-    /// The connection string of the subscription, with the password.
-    pub for_subscription: String,
+    for_cluster: Conninfo,
+}
+
+impl Addresses {
+    /// The connection string of the subscription, with the password. `reached`: that of this run's
+    /// connection to the source, whose demands it keeps unless the user has replaced them.
+    pub fn for_subscription(&self, reached: &Conninfo) -> String {
+        let mut address = self.for_cluster.clone();
+        let mut defaults = reached.clone();
+        defaults.remove("passfile");
+        if address.get("host").is_some() {
+            defaults.remove("hostaddr");
+            defaults.remove("port");
+        }
+        if address
+            .get("user")
+            .is_some_and(|user| Some(user) != reached.get("user"))
+        {
+            ["password", "sslcert", "sslkey"]
+                .into_iter()
+                .for_each(|name| defaults.remove(name));
+        }
+        if address.get("passfile").is_some() {
+            defaults.remove("password");
+        }
+        // The system's authorities imply this mode, but a file that replaces them does not.
+        let mode = if reached.sslmode() == SslMode::VerifyFull {
+            "sslmode=verify-full "
+        } else {
+            ""
+        };
+        address.inherit(&defaults);
+        // Of two values for one parameter, the later counts.
+        format!("{mode}{}", with_password(&address))
+    }
 }
 
 impl Migrate {
-    /// `password` is that of the source, for URLs without one. The credentials complete `--to`.
+    /// The environment completes the source, and the credentials complete `--to`.
     pub(super) fn addresses(
         &self,
-        password: Option<String>,
+        environment: &Environment,
         endpoints: &[String],
         credentials: &Credentials,
     ) -> Result<Addresses, Failure> {
-        let mut source = parse("the source", &self.source)?;
-        if source.user.is_none() {
-            return Err(Failure::usage("the source names no user").advise(FORM));
-        }
-        source.password = source.password.take().or(password);
-        let mut for_cluster = match &self.source_for_cluster {
-            Some(url) => parse("--source-for-cluster", url)?,
-            None => source.clone(),
-        };
-        if for_cluster.user.is_none() || for_cluster.user == source.user {
-            for_cluster.user.clone_from(&source.user);
-            for_cluster.password = for_cluster.password.take().or_else(|| source.password.clone());
-        }
-        for_cluster.dbname = for_cluster.dbname.take().or_else(|| source.dbname.clone());
+        let source = environment.complete(parse("the source", &self.source)?);
         let mut target = match &self.to {
             Some(url) => parse("--to", url)?,
             None => parse(
@@ -86,19 +112,33 @@ impl Migrate {
                 &default_target(endpoints.first().map_or("", String::as_str)),
             )?,
         };
-        complete(&mut target, credentials);
+        complete(&mut target, credentials).map_err(|error| misuse("--to", error))?;
         Ok(Addresses {
-            source,
+            source: source.map_err(|error| misuse("the source", error))?,
             target,
-            for_subscription: with_password(&for_cluster),
+            for_cluster: parse(
+                "--source-for-cluster",
+                self.source_for_cluster.as_deref().unwrap_or_default(),
+            )?,
         })
     }
 }
 
-const FORM: &str = "write postgres://USER@HOST:PORT/DATABASE, with the parameters of libpq after a ?";
-
 fn parse(what: &str, url: &str) -> Result<Conninfo, Failure> {
-    Conninfo::parse(url).map_err(|error| Failure::usage(format!("{what}: {}", error.message)).advise(FORM))
+    // As for psql, a bare word names a database.
+    let is_name = !url.is_empty() && !url.contains(['=', ':', '@']);
+    let mut named = Conninfo::default();
+    let parsed = if is_name {
+        named.set("dbname", url).map(|()| named)
+    } else {
+        Conninfo::parse(url)
+    };
+    parsed.map_err(|error| misuse(what, error))
+}
+
+fn misuse(what: &str, error: SqlError) -> Failure {
+    let failure = Failure::usage(format!("{what}: {}", error.message));
+    error.hint.into_iter().fold(failure, Failure::advise)
 }
 
 /// The first database, on the host of an endpoint.
@@ -108,37 +148,38 @@ fn default_target(endpoint: &str) -> String {
     format!("postgres://{host}:5433/meridian")
 }
 
-fn complete(target: &mut Conninfo, credentials: &Credentials) {
+fn complete(target: &mut Conninfo, credentials: &Credentials) -> SqlResult<()> {
     let path = |path: &Path| path.display().to_string();
     if let Some(ca) = &credentials.ca
-        && target.sslrootcert.is_none()
-        && target.sslmode != SslMode::Disable
+        && target.get("sslrootcert").is_none()
+        && target.sslmode() != SslMode::Disable
     {
-        target.sslrootcert = Some(path(ca));
-        if target.sslmode != SslMode::VerifyCa {
-            target.sslmode = SslMode::VerifyFull;
+        target.set("sslrootcert", &path(ca))?;
+        if target.sslmode() != SslMode::VerifyCa {
+            target.set("sslmode", "verify-full")?;
         }
     }
-    if target.user.is_none() || target.user == credentials.user {
-        target.user.clone_from(&credentials.user);
-        if let Some((_, password)) = &credentials.login {
-            target.password.get_or_insert_with(|| password.clone());
-        }
+    if target
+        .get("user")
+        .is_none_or(|user| Some(user) == credentials.user.as_deref())
+        && let Some((_, password)) = &credentials.login
+    {
+        target.set_default("password", password)?;
     }
     if let Some((certificate, key)) = &credentials.certificate
-        && target.sslcert.is_none()
-        && target.password.is_none()
+        && target.get("sslcert").is_none()
+        && target.get("password").is_none()
     {
-        target.sslcert = Some(path(certificate));
-        target.sslkey = Some(path(key));
+        target.set("sslcert", &path(certificate))?;
+        target.set("sslkey", &path(key))?;
     }
     // Without TLS, any name will do.
-    target.user.get_or_insert_with(|| "postgres".to_owned());
-    target.dbname.get_or_insert_with(|| "meridian".to_owned());
+    target.set_default("user", credentials.user.as_deref().unwrap_or("postgres"))?;
+    target.set_default("dbname", "meridian")
 }
 
 fn with_password(address: &Conninfo) -> String {
-    match &address.password {
+    match address.get("password") {
         Some(password) => {
             let escaped = password.replace('\\', "\\\\").replace('\'', "\\'");
             format!("{address} password='{escaped}'")
@@ -154,30 +195,45 @@ mod tests {
     use super::*;
     use crate::args::{Action, Cli};
 
-    fn addresses(words: &[&str], password: Option<&str>, credentials: &Credentials) -> Addresses {
+    fn addresses(words: &[&str], variables: &[(&str, &str)], credentials: &Credentials) -> Addresses {
         let cli = Cli::try_parse_from(["kv-cli", "migrate"].iter().chain(words)).unwrap();
         let Some(Action::Migrate(args)) = cli.action else {
             panic!("another command");
         };
         let endpoints = ["https://north:7400".to_owned()];
-        args.addresses(password.map(str::to_owned), &endpoints, credentials)
-            .unwrap()
+        let environment = Environment {
+            variables: variables
+                .iter()
+                .map(|&(name, value)| (name.into(), value.into()))
+                .collect(),
+            ..Environment::default()
+        };
+        args.addresses(&environment, &endpoints, credentials).unwrap()
     }
 
     #[test]
-    fn the_subscription_gets_the_password_of_the_environment_at_its_own_address() {
+    fn the_subscription_gets_the_password_and_demands_of_the_environment_at_its_own_address() {
         let words = [
             "postgres://ann@old/shop",
             "--source-for-cluster",
             "postgres://inner:6432",
         ];
-        let found = addresses(&words, Some(r"it's \ odd"), &Credentials::default());
-        let given = Conninfo::parse(&found.for_subscription).unwrap();
-        assert_eq!((given.host.as_str(), given.port), ("inner", 6432));
-        assert_eq!(given.user.as_deref(), Some("ann"));
-        assert_eq!(given.dbname.as_deref(), Some("shop"));
-        assert_eq!(given.password.as_deref(), Some(r"it's \ odd"));
-        assert_eq!(found.target.password, None);
+        let variables = [
+            ("PGPASSWORD", r"it's \ odd"),
+            ("PGUSER", "bob"),
+            ("PGSSLMODE", "verify-ca"),
+            ("PGSSLROOTCERT", "/none/ca.crt"),
+            ("PGCHANNELBINDING", "require"),
+        ];
+        let found = addresses(&words, &variables, &Credentials::default());
+        let given = Conninfo::parse(&found.for_subscription(&found.source)).unwrap();
+        assert_eq!(
+            given.to_string(),
+            "host=inner port=6432 dbname=shop user=ann sslmode=verify-ca sslrootcert=/none/ca.crt \
+             channel_binding=require"
+        );
+        assert_eq!(given.get("password"), Some(r"it's \ odd"));
+        assert_eq!(found.target.get("password"), None);
     }
 
     #[test]
@@ -188,11 +244,11 @@ mod tests {
             login: Some(("root".to_owned(), "secret".to_owned())),
             user: Some("root".to_owned()),
         };
-        let target = addresses(&["postgres://ann@old/shop"], None, &credentials).target;
-        assert_eq!((target.host.as_str(), target.port), ("north", 5433));
-        assert_eq!(target.sslmode, SslMode::VerifyFull);
-        assert_eq!(target.password.as_deref(), Some("secret"));
+        let target = addresses(&["postgres://ann@old/shop"], &[], &credentials).target;
+        assert_eq!((target.get("host"), target.port()), (Some("north"), 5433));
+        assert_eq!(target.sslmode(), SslMode::VerifyFull);
+        assert_eq!(target.get("password"), Some("secret"));
         let words = ["postgres://ann@old/shop", "--to", "postgres://bob@south/app"];
-        assert_eq!(addresses(&words, None, &credentials).target.password, None);
+        assert_eq!(addresses(&words, &[], &credentials).target.get("password"), None);
     }
 }

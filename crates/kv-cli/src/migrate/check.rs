@@ -1,12 +1,17 @@
 //! The report: what blocks a migration, and what Meridian lacks.
 
+mod routines;
+mod rows;
+pub(super) mod surroundings;
+mod text_search;
+
 use meridian_sql_types::SqlError;
 use serde_json::{Map, Value};
 
 use super::dump::Statement;
 use super::relations::{self, Kind, Relation};
 use super::release;
-use super::server::{Server, literal};
+use super::server::{Server, is_refusal, literal};
 use crate::failure::{Code, Failure};
 use crate::output::{Format, Printer};
 
@@ -41,6 +46,21 @@ impl Finding {
         Self::new(Level::Problem, what, advice)
     }
 
+    fn unsupported(what: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self::new(Level::Unsupported, what, advice)
+    }
+
+    fn note(what: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self::new(Level::Note, what, advice)
+    }
+
+    fn missing_role(message: &str) -> Self {
+        Self::problem(
+            format!("in Meridian, {message}"),
+            "create it (pg_dumpall --roles-only prints the statements), or use --no-owner",
+        )
+    }
+
     pub fn is_problem(&self) -> bool {
         self.level == Level::Problem
     }
@@ -66,7 +86,7 @@ pub(super) fn version(major: u32) -> Result<(), Failure> {
 
 pub(super) async fn source(source: &Server) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
-    for row in source.query(include_str!("source.sql")).await? {
+    for row in source.query(include_str!("check/source.sql")).await? {
         let level = match row.text(0) {
             "problem" => Level::Problem,
             "unsupported" => Level::Unsupported,
@@ -83,10 +103,11 @@ pub(super) async fn source(source: &Server) -> Result<Vec<Finding>, Failure> {
     Ok(findings)
 }
 
-/// Tries whether the target takes a subscription with this connection string, and undoes it.
+/// Tries whether the target can connect to the source with this string, and store it.
 pub(super) async fn subscription(target: &Server, connection: &str) -> Result<Option<Finding>, Failure> {
     let statement = format!(
-        "CREATE SUBSCRIPTION meridian_migrate CONNECTION {} PUBLICATION p WITH (connect = false)",
+        "CREATE SUBSCRIPTION meridian_migrate CONNECTION {} PUBLICATION meridian_migrate
+        WITH (create_slot = false, enabled = false)",
         literal(connection)
     );
     target.run("BEGIN").await?;
@@ -96,6 +117,12 @@ pub(super) async fn subscription(target: &Server, connection: &str) -> Result<Op
     let Some(error) = refused.filter(|error| error.code != "42501") else {
         return Ok(None);
     };
+    if error.code == "08006" {
+        return Ok(Some(Finding::problem(
+            format!("Meridian {}", error.message),
+            super::OTHER_ADDRESS,
+        )));
+    }
     if !matches!(error.code, "0A000" | "55000" | "58030") {
         return Err(target.failure(&error));
     }
@@ -134,13 +161,15 @@ pub(super) async fn target(target: &Server, is_data_only: bool) -> Result<Vec<Fi
 
 /// Runs the statements in the target's open transaction, and reports those that it refuses. So no
 /// list of missing features can become outdated.
-pub(super) async fn create(target: &Server, statements: &[Statement]) -> Result<Vec<Finding>, Failure> {
+pub(super) async fn create(
+    target: &Server,
+    statements: &[Statement],
+    omits_owners: bool,
+) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
     let mut last_refused: Option<&String> = None;
-    target.run("SAVEPOINT statement").await?;
     for Statement { object, text } in statements {
-        let step = format!("{text}RELEASE statement; SAVEPOINT statement");
-        let Err(error) = target.try_query(&step).await else {
+        let Err(error) = target.attempt(text).await? else {
             continue;
         };
         let Some(finding) = refusal(object, &error) else {
@@ -151,14 +180,16 @@ pub(super) async fn create(target: &Server, statements: &[Statement]) -> Result<
                     "a schema too large for one transaction can be loaded with psql, before --data-only",
                 ));
         };
-        target.run("ROLLBACK TO statement").await?;
+        // Without owners, the roles that have settings need not exist. Those get a note later.
+        if omits_owners && text.starts_with("ALTER ROLE ") {
+            continue;
+        }
         // An object's further statements fail only because it is missing.
-        if last_refused != Some(object) && !findings.contains(&finding) {
+        if last_refused != Some(object) {
             findings.push(finding);
         }
-        last_refused = Some(object);
+        last_refused = Some(object).filter(|object| !object.starts_with("database "));
     }
-    target.run("RELEASE statement").await?;
     // The dump has changed some.
     target.apply_settings().await?;
     Ok(findings)
@@ -167,16 +198,32 @@ pub(super) async fn create(target: &Server, statements: &[Statement]) -> Result<
 /// `None` if the error is not about the statement: an outage or a limit must not skip an object.
 fn refusal(object: &str, error: &SqlError) -> Option<Finding> {
     if matches!(error.code, "42704" | "22023") && error.message.starts_with("role ") {
-        return Some(Finding::problem(
-            format!("in Meridian, {}", error.message),
-            "create it (pg_dumpall --roles-only prints the statements), or use --no-owner",
-        ));
+        return Some(Finding::missing_role(&error.message));
     }
-    let is_refusal = ["0A", "22", "3F", "42", "58P01"]
-        .iter()
-        .any(|class| error.code.starts_with(class));
+    let level = if object.starts_with("comment ") {
+        Level::Note
+    } else {
+        Level::Unsupported
+    };
     let advice = error.hint.clone().unwrap_or_default();
-    is_refusal.then(|| Finding::new(Level::Unsupported, format!("{object}: {}", error.message), advice))
+    is_refusal(error).then(|| Finding::new(level, format!("{object}: {}", error.message), advice))
+}
+
+/// What would fail or give other results although the schema exists, which it does in the target's
+/// open transaction.
+pub(super) async fn behaviour(
+    source: &Server,
+    target: &Server,
+    moved: &[&Relation],
+) -> Result<Vec<Finding>, Failure> {
+    let mut tables = moved.to_vec();
+    tables.retain(|table| table.is_table() && table.is_readable && !table.hides_rows);
+    let mut findings = surroundings::settings(source, target).await?;
+    findings.extend(surroundings::generated(source, target).await?);
+    findings.extend(routines::check(source, target).await?);
+    findings.extend(text_search::check(source, target, &tables).await?);
+    findings.extend(rows::check(source, target, &tables).await?);
+    Ok(findings)
 }
 
 /// The problems of a table or sequence that is to be copied.
@@ -244,6 +291,8 @@ pub(super) fn report(
 fn print(findings: &[Finding], printer: &mut Printer) -> std::io::Result<()> {
     const HEADER: [&str; 3] = ["level", "what", "advice"];
     let mut sorted: Vec<_> = findings.iter().collect();
+    let mut seen = std::collections::BTreeSet::new();
+    sorted.retain(|finding| seen.insert(&finding.what));
     sorted.sort_by_key(|finding| finding.level);
     let mut rows = sorted.into_iter().map(Finding::fields);
     match printer.format() {
@@ -267,7 +316,7 @@ fn verdict(findings: &[Finding], skips_unsupported: bool) -> Result<(), Failure>
             Code::Failed,
             "Meridian does not support all of this database",
         )
-        .advise("nothing was changed; to go on without those parts, add --skip-unsupported")
+        .advise("nothing was changed; to go on all the same, add --skip-unsupported")
         .advise("or load an adapted schema with psql, and add --data-only")),
         _ => Ok(()),
     }
@@ -302,6 +351,9 @@ mod tests {
             hides_rows: false,
             has_replica_identity: false,
             columns: String::new(),
+            column_count: 0,
+            key: None,
+            has_generated_identity: false,
         };
         assert!(relation(&of(Kind::Sequence)).is_empty());
         let findings = relation(&of(Kind::Table));

@@ -1,4 +1,5 @@
-//! The cutover: proves that both databases have the same rows, and copies what replication omits.
+//! The cutover: proves that both databases have the same definitions, privileges and rows, and
+//! copies what replication omits.
 //!
 //! Meanwhile the source's tables are locked against writes. So the checksums are those of one
 //! state, and a writer that was not stopped shows up as a waiter.
@@ -8,14 +9,14 @@ use std::time::Duration;
 
 use futures::future::try_join;
 
-use super::Migration;
-use super::follow::{self, Meter};
+use super::check::surroundings;
+use super::definitions::{self, Reader};
 use super::relations::{self, Kind, Relation};
 use super::server::{Row, Server, literal};
 use super::state::{Phase, State};
+use super::{Migration, checksums, follow, suspension};
 use crate::failure::{Code, Failure};
 use crate::shell::remark;
-use crate::text::grouped;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Even a quick cutover looks for writers this often.
@@ -25,19 +26,28 @@ const STILL_FOLLOWING: &str = "Meridian keeps following the source; then repeat 
 pub(super) async fn cut_over(migration: &Migration<'_>, state: &mut State) -> Result<(), Failure> {
     let Migration { source, target, .. } = migration;
     let relations = moved(source, target, state).await?;
-    let guard = Server::source(&migration.addresses.source).await?;
+    // Before the locks, so that they are not taken in vain. They keep only tables from changing, so
+    // the comparison is repeated at the end.
+    compare_definitions(migration, state).await?;
+    follow::catch_up(source, target, &state.name).await?;
+    let guard = Server::source(source.address()).await?;
     lock(&guard, &relations).await?;
     let is_done = Cell::new(false);
     let work = async {
         follow::catch_up(source, target, &state.name).await?;
-        compare(source, target, &relations).await?;
-        refresh_views(source, target).await?;
+        let compared = checksums::compare(source, target, &relations).await;
+        compared.map_err(|failure| failure.advise(STILL_FOLLOWING))?;
+        // Only a new session has the settings that the database has got from the source.
+        refresh_views(source, &Server::target(target.address()).await?).await?;
         advance_sequences(source, target, &relations).await?;
+        for difference in compare_definitions(migration, state).await? {
+            remark(&format!("accepted: {difference}"));
+        }
         is_done.set(true);
         Ok::<(), Failure>(())
     };
     try_join(work, watch_for_writers(&guard, &is_done)).await?;
-    state.enter(Phase::CutOver, target).await?;
+    suspension::restore(target, state, Phase::CutOver, migration.args.accept_definitions).await?;
     guard.run("ROLLBACK").await
 }
 
@@ -114,53 +124,29 @@ fn still_written(sign: &str) -> Failure {
         .advise(STILL_FOLLOWING)
 }
 
-/// Counts the rows, and adds their hashes: a sum is commutative, and unlike XOR it notices pairs of
-/// equal rows.
-fn checksum_query(table: &Relation) -> String {
-    format!(
-        "SELECT count(*), sum(('x' || left(md5(convert_to(ROW({})::text, 'UTF8')), 15))::bit(60)::bigint)
-        FROM ONLY {}",
-        table.columns, table.name
-    )
-}
-
-async fn compare(source: &Server, target: &Server, relations: &[Relation]) -> Result<(), Failure> {
-    let tables: Vec<_> = relations
-        .iter()
-        .filter(|relation| relation.kind != Kind::Sequence)
-        .collect();
-    let (mut differences, mut rows) = (Vec::new(), 0);
-    let mut meter = Meter::new("comparing checksums");
-    for (done, table) in tables.iter().enumerate() {
-        meter.show(done as u64, tables.len() as u64, table.shown.clone());
-        let query = checksum_query(table);
-        let sums = try_join(source.row(&query), target.row(&query)).await;
-        let (theirs, ours) =
-            sums.map_err(|failure| failure.advise(format!("this was in {}", table.shown)))?;
-        rows += theirs.number::<u64>(0);
-        if (theirs.text(0), theirs.text(1)) != (ours.text(0), ours.text(1)) {
-            differences.push(format!(
-                "the rows of {} differ: the source has {}, and Meridian {}",
-                table.shown,
-                theirs.text(0),
-                ours.text(0)
-            ));
-        }
+/// Returns the differences that have arisen since the start. Fails unless the user accepts them.
+async fn compare_definitions(migration: &Migration<'_>, state: &mut State) -> Result<Vec<String>, Failure> {
+    let Migration {
+        source, target, args, ..
+    } = migration;
+    let reader = Reader::new(source, state.omits_owners || args.no_owner).await?;
+    let (theirs, mut ours) = try_join(reader.read(source), reader.read(target)).await?;
+    let servers = surroundings::server_settings(source).await?;
+    suspension::anticipate(&mut state.suspended, &theirs, &mut ours);
+    let mut differences = definitions::differences(&theirs, &ours);
+    differences.retain(|found| !state.accepted.contains(&found.fingerprint()));
+    differences.retain(|found| !found.repeats(&servers) && !found.stops_writers());
+    definitions::drop_spellings(&mut differences, source, target).await?;
+    let lines = differences.iter().map(ToString::to_string);
+    if differences.is_empty() || args.accept_definitions {
+        return Ok(lines.collect());
     }
-    drop(meter);
-    if differences.is_empty() {
-        remark(&format!(
-            "the checksums of {} tables with {} rows are equal",
-            tables.len(),
-            grouped(rows)
-        ));
-        return Ok(());
-    }
-    let failure = Failure::new(Code::Failed, "the checksums differ");
-    Err(differences
-        .into_iter()
-        .fold(failure, Failure::advise)
-        .advise("writes in Meridian and schema changes cause that; correct these tables, or use --abandon")
+    Err(lines
+        .fold(
+            Failure::new(Code::Failed, "the definitions or privileges differ"),
+            Failure::advise,
+        )
+        .advise("schema changes are not replicated: repeat them in Meridian, or add --accept-definitions")
         .advise(STILL_FOLLOWING))
 }
 
@@ -177,8 +163,7 @@ async fn refresh_views(source: &Server, target: &Server) -> Result<(), Failure> 
         .collect();
     let mut views: Vec<_> = target.query(query).await?.iter().map(relations::name).collect();
     views.retain(|view| filled.contains(view));
-    // Their queries expect the usual search path and time zone.
-    target.run("RESET ALL; SET statement_timeout = 0").await?;
+    target.apply_defaults().await?;
     // Emptied first, so that a view fails until those that it reads are up to date.
     for view in &views {
         target
@@ -203,7 +188,7 @@ async fn refresh_views(source: &Server, target: &Server) -> Result<(), Failure> 
         }
         views = failed.into_iter().map(|(view, _)| view).collect();
     }
-    target.apply_settings().await
+    Ok(())
 }
 
 async fn advance_sequences(source: &Server, target: &Server, relations: &[Relation]) -> Result<(), Failure> {

@@ -6,6 +6,7 @@ use meridian_sql_types::conninfo::Conninfo;
 use tokio::process::Command;
 
 use super::check::Finding;
+use super::server::identifier;
 
 #[derive(Debug)]
 pub(super) struct Statement {
@@ -37,14 +38,14 @@ pub(super) async fn schema(
     }
     let mut command = Command::new("pg_dump");
     command
-        .args(["--schema-only", "--encoding=UTF8", "--no-password"])
+        .args(["--schema-only", "--create", "--encoding=UTF8", "--no-password"])
         .args(["--no-publications", "--no-subscriptions", "--no-tablespaces"])
         .arg(format!("--dbname={address}"));
     if omits_owners {
         command.args(["--no-owner", "--no-privileges"]);
     }
     // Other users of this machine can see arguments.
-    if let Some(password) = &address.password {
+    if let Some(password) = address.get("password") {
         command.env("PGPASSWORD", password);
     }
     output(&mut command)
@@ -54,6 +55,40 @@ pub(super) async fn schema(
             let advice = "it needs SELECT on all tables; or create the tables yourself and use --data-only";
             Finding::problem(format!("pg_dump has failed: {why}"), advice)
         })
+}
+
+/// Makes a statement fit Meridian's existing database. `from` and `to`: the names of the source's
+/// database and of that one.
+pub(super) fn adapted(mut statement: Statement, from: &str, to: &str) -> Option<Statement> {
+    let Statement { object, text } = &mut statement;
+    if text.starts_with("CREATE DATABASE ") {
+        return None;
+    }
+    if ["database ", "acl DATABASE ", "comment DATABASE "]
+        .iter()
+        .any(|kind| object.starts_with(kind))
+    {
+        // Whether the name has quotes depends on the keywords of this pg_dump.
+        let forms = [from, &identifier(from)].map(|name| format!(" DATABASE {name} "));
+        if let Some((at, form)) = forms
+            .iter()
+            .filter_map(|form| Some((text.find(form)?, form)))
+            .min()
+        {
+            text.replace_range(at..at + form.len(), &format!(" DATABASE {} ", identifier(to)));
+        }
+    }
+    // The other privileges of the list must be granted or revoked all the same. The report has a
+    // note about this one.
+    if object.starts_with("acl ") || object.starts_with("default acl ") {
+        let parts = text.split('"').enumerate().map(|(at, part)| match at % 2 {
+            0 if part.contains(" MAINTAIN ON ") => None,
+            0 => Some(part.replace(",MAINTAIN", "").replace(" MAINTAIN,", " ")),
+            _ => Some(part.to_owned()),
+        });
+        *text = parts.collect::<Option<Vec<_>>>()?.join("\"");
+    }
+    Some(statement)
 }
 
 async fn output(command: &mut Command) -> Result<String, String> {

@@ -15,6 +15,8 @@ use crate::text::grouped;
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
 const LINE_EVERY: Duration = Duration::from_secs(5);
+/// How often in a row a transient error may end the subscription's worker, which takes two minutes.
+const MAX_FAILURES: u64 = 24;
 
 /// Waits until all tables are copied.
 pub(super) async fn copy(
@@ -34,6 +36,7 @@ pub(super) async fn copy(
         WHERE s.subname = '{name}'"
     );
     let mut meter = Meter::new("copying");
+    let mut health = Health::default();
     loop {
         let tables = target.query(&query).await?;
         let (mut ready, mut copied, mut expected) = (0_usize, 0_u64, 0_u64);
@@ -53,7 +56,7 @@ pub(super) async fn copy(
             return Ok(());
         }
         lag(source, name, "pg_current_wal_lsn()").await?;
-        meter.warn(last_error(target, name).await?);
+        meter.warn(health.check(target, name, ready as u64).await?);
         let message = format!(
             "{} of about {} rows, {ready} of {} tables",
             grouped(copied),
@@ -74,6 +77,7 @@ pub(super) async fn catch_up(source: &Server, target: &Server, name: &str) -> Re
         .await?;
     let goal = format!("'{}'::pg_lsn", now.text(0));
     let mut meter = Meter::new("catching up");
+    let mut health = Health::default();
     let mut total = 0;
     loop {
         let behind = lag(source, name, &goal).await?;
@@ -81,7 +85,7 @@ pub(super) async fn catch_up(source: &Server, target: &Server, name: &str) -> Re
             return Ok(());
         }
         total = behind.max(total);
-        meter.warn(last_error(target, name).await?);
+        meter.warn(health.check(target, name, behind).await?);
         meter.show(
             total - behind,
             total,
@@ -111,21 +115,51 @@ async fn lag(source: &Server, name: &str, position: &str) -> Result<u64, Failure
     })
 }
 
-/// Why the subscription is stuck, or the empty text. Fails if it does not even try.
-async fn last_error(target: &Server, name: &str) -> Result<String, Failure> {
-    let query = format!(
-        "SELECT s.subenabled, t.last_error
-        FROM pg_subscription s LEFT JOIN pg_stat_subscription t ON t.subid = s.oid WHERE s.subname = '{name}'"
-    );
-    match target.query(&query).await?.pop() {
-        Some(row) if row.is_true(0) => Ok(row.text(1).to_owned()),
-        _ => Err(Failure::new(
-            Code::Failed,
-            format!("the subscription {name} is disabled or dropped"),
-        )
-        .advise(format!(
-            "run in Meridian: ALTER SUBSCRIPTION {name} ENABLE; or use --abandon"
-        ))),
+/// Tells a subscription that gets on from one that fails again and again.
+#[derive(Default)]
+struct Health {
+    /// The last progress, and the count of errors when it was first seen. Errors before this run
+    /// do not count, because the user may have removed their cause.
+    since: Option<(u64, u64)>,
+}
+
+impl Health {
+    /// Returns the subscription's last error, or the empty text. Fails if waiting will not help.
+    /// `progress`: changes whenever the subscription has committed something.
+    async fn check(&mut self, target: &Server, name: &str, progress: u64) -> Result<String, Failure> {
+        let query = format!(
+            "SELECT t.last_error, t.last_error_code, c.apply_error_count + c.sync_error_count
+            FROM pg_subscription s JOIN pg_stat_subscription t ON t.subid = s.oid
+                JOIN pg_stat_subscription_stats c ON c.subid = s.oid
+            WHERE s.subname = '{name}' AND s.subenabled"
+        );
+        let Some(row) = target.query(&query).await?.pop() else {
+            let what = format!("the subscription {name} is disabled or dropped");
+            let advice = format!("run in Meridian: ALTER SUBSCRIPTION {name} ENABLE; or use --abandon");
+            return Err(Failure::new(Code::Failed, what).advise(advice));
+        };
+        if !self.is_hopeless(progress, row.number(2), row.value(1)) {
+            return Ok(row.text(0).to_owned());
+        }
+        let failure = Failure::new(Code::Failed, "the subscription cannot go on");
+        Err(row
+            .text(0)
+            .lines()
+            .fold(failure, Failure::advise)
+            .advise(
+                "remove the cause, such as a schema change that Meridian lacks, and run the command again",
+            )
+            .advise("or use --abandon: until then, the slot keeps the source's WAL"))
+    }
+
+    fn is_hopeless(&mut self, progress: u64, errors: u64, code: Option<&str>) -> bool {
+        self.since.take_if(|(known, _)| *known != progress);
+        let (_, before) = *self.since.get_or_insert((progress, errors));
+        let Some(code) = code else { return false };
+        let is_transient = ["08", "40", "53", "55006", "57", "72"]
+            .iter()
+            .any(|class| code.starts_with(class));
+        errors.saturating_sub(before) >= if is_transient { MAX_FAILURES } else { 1 }
     }
 }
 
@@ -179,5 +213,20 @@ impl Meter {
             None => remark(&line),
         }
         self.last_warning = error;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_new_errors_without_progress_end_the_wait() {
+        let mut health = Health::default();
+        assert!(!health.is_hopeless(0, 100, Some("23514")));
+        assert!(health.is_hopeless(0, 101, Some("23514")));
+        assert!(!health.is_hopeless(0, 101, Some("08006")));
+        assert!(health.is_hopeless(0, 100 + MAX_FAILURES, Some("08006")));
+        assert!(!health.is_hopeless(1, 100 + MAX_FAILURES, Some("08006")));
     }
 }

@@ -29,6 +29,11 @@ pub(super) struct Relation {
     pub has_replica_identity: bool,
     /// A list for SQL, without generated columns, which are not replicated.
     pub columns: String,
+    pub column_count: usize,
+    /// The same for the columns that identify a row.
+    pub key: Option<String>,
+    /// Whether its replica identity includes a generated column.
+    pub has_generated_identity: bool,
 }
 
 impl Relation {
@@ -54,6 +59,9 @@ impl Relation {
             hides_rows: row.is_true(8),
             has_replica_identity: row.is_true(9),
             columns: row.text(10).to_owned(),
+            column_count: row.number(11),
+            key: row.value(12).map(str::to_owned),
+            has_generated_identity: row.is_true(13),
         }
     }
 

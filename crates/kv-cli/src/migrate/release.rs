@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::args::Addresses;
 use super::server::Server;
 use super::state::{NAMES, Phase, State};
+use super::suspension;
 use crate::failure::{Code, Failure};
 use crate::shell::remark;
 
@@ -30,11 +31,19 @@ pub(super) async fn abandon(addresses: &Addresses) -> Result<(), Failure> {
         if let Err(failure) = &source {
             return Err(failure.clone().advise(format!(
                 "nothing was changed; if the source is gone for good, run in Meridian: {}; DROP SCHEMA {}",
-                unsubscription(&state.name).join("; "),
+                [unsubscription(&state.name).to_vec(), state.restorations()]
+                    .concat()
+                    .join("; "),
                 state.name
             )));
         }
-        state.enter(Phase::Abandoned, target).await?;
+        // A running copy would block the restoration.
+        if target.has_subscription(&state.name).await? {
+            target
+                .run(&format!("ALTER SUBSCRIPTION {} DISABLE", state.name))
+                .await?;
+        }
+        suspension::restore(target, state, Phase::Abandoned, true).await?;
         unsubscribe(target, &state.name).await?;
     }
     let source = source?;
@@ -54,6 +63,7 @@ pub(super) async fn abandon(addresses: &Addresses) -> Result<(), Failure> {
     })?;
     match state {
         Some(state) => {
+            suspension::validate(&target, &state.suspended).await?;
             state.remove(&target).await?;
             remark("the migration is abandoned; the tables in Meridian stay until you drop them");
         }

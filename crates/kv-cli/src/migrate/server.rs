@@ -1,5 +1,6 @@
 //! A connection to the source or the target, and the quoting of SQL.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use meridian_postgres::client::Connection;
@@ -10,13 +11,16 @@ use meridian_sql_types::{SqlError, SqlResult};
 use crate::failure::{Code, Failure};
 use crate::shell::remark;
 
-/// With these, both servers print values alike, and the defaults of a user end no step. Not all
-/// versions have all timeouts.
+/// With these, both servers print values alike.
 const SETTINGS: &str = "SET search_path = ''; SET TimeZone = 'UTC'; SET DateStyle = 'ISO, MDY';
     SET IntervalStyle = postgres; SET extra_float_digits = 3; SET bytea_output = hex;
     SET lc_monetary = 'C'; SET row_security = off; SET default_transaction_read_only = off;
-    SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('statement_timeout',
+    SET standard_conforming_strings = on; SET quote_all_identifiers = off; SET array_nulls = on";
+/// The defaults of a database or user must end no step. Not all versions have all timeouts.
+const NO_TIMEOUTS: &str = "SELECT pg_catalog.set_config(name, '0', false) FROM pg_catalog.pg_settings
+    WHERE name IN ('statement_timeout',
         'lock_timeout', 'transaction_timeout', 'idle_session_timeout', 'idle_in_transaction_session_timeout')";
+const UNDO: &str = "ROLLBACK TO attempt; RELEASE attempt";
 
 pub(super) struct Server {
     name: &'static str,
@@ -24,12 +28,17 @@ pub(super) struct Server {
 }
 
 /// A row of a result, as text.
+#[derive(Default, PartialEq, Eq)]
 pub(super) struct Row(Vec<Option<String>>);
 
 impl Row {
+    pub fn value(&self, column: usize) -> Option<&str> {
+        self.0.get(column).and_then(Option::as_deref)
+    }
+
     /// NULL is the empty text.
     pub fn text(&self, column: usize) -> &str {
-        self.0.get(column).and_then(Option::as_deref).unwrap_or_default()
+        self.value(column).unwrap_or_default()
     }
 
     pub fn is_true(&self, column: usize) -> bool {
@@ -45,7 +54,9 @@ impl Row {
 impl Server {
     pub async fn source(address: &Conninfo) -> Result<Self, Failure> {
         let opened = Self::open("the source", address).await;
-        opened.map_err(|failure| failure.advise("check its URL, PGPASSWORD, and the source's pg_hba.conf"))
+        opened.map_err(|failure| {
+            failure.advise("check its URL, the PG… variables, and the source's pg_hba.conf")
+        })
     }
 
     pub async fn target(address: &Conninfo) -> Result<Self, Failure> {
@@ -72,7 +83,57 @@ impl Server {
     }
 
     pub async fn apply_settings(&self) -> Result<(), Failure> {
-        self.run(SETTINGS).await
+        self.run(&format!("{SETTINGS}; {NO_TIMEOUTS}")).await
+    }
+
+    /// For the user's own expressions, which expect the usual search path and time zone.
+    pub async fn apply_defaults(&self) -> Result<(), Failure> {
+        self.run(&format!(
+            "RESET ALL; SET default_transaction_read_only = off; {NO_TIMEOUTS}"
+        ))
+        .await
+    }
+
+    /// Names the one of several hosts that was reached, so that further connections reach it too.
+    pub fn address(&self) -> &Conninfo {
+        self.connection.address()
+    }
+
+    /// Fails only for an outage, and otherwise returns what the server says to the statements.
+    pub async fn judge(&self, text: &str) -> Result<SqlResult<Vec<Row>>, Failure> {
+        match self.try_query(text).await {
+            Err(error) if is_outage(&error) => Err(self.failure(&error)),
+            answer => Ok(answer),
+        }
+    }
+
+    /// Like [`Self::judge`], within a transaction that goes on after an error.
+    pub async fn attempt(&self, text: &str) -> Result<SqlResult<Vec<Row>>, Failure> {
+        self.within_savepoint(text, "RELEASE attempt").await
+    }
+
+    /// Like [`Self::attempt`], but undoes the statements in any case.
+    pub async fn rehearse(&self, text: &str) -> Result<SqlResult<Vec<Row>>, Failure> {
+        self.within_savepoint(text, UNDO).await
+    }
+
+    async fn within_savepoint(&self, text: &str, end: &str) -> Result<SqlResult<Vec<Row>>, Failure> {
+        // A syntax error would keep the whole text from running, with its SAVEPOINT.
+        self.run("SAVEPOINT attempt").await?;
+        let answer = self.judge(&format!("{text}; {end}")).await?;
+        if answer.is_err() {
+            self.run(UNDO).await?;
+        }
+        Ok(answer)
+    }
+
+    /// The second column of each row, by the first.
+    pub async fn pairs(&self, text: &str) -> Result<BTreeMap<String, String>, Failure> {
+        let rows = self.query(text).await?;
+        Ok(rows
+            .iter()
+            .map(|row| (row.text(0).to_owned(), row.text(1).to_owned()))
+            .collect())
     }
 
     pub async fn try_query(&self, text: &str) -> SqlResult<Vec<Row>> {
@@ -144,6 +205,13 @@ fn is_outage(error: &SqlError) -> bool {
         "53000" | "53300" | "57P01" | "57P02" | "57P03" | "72000" => true,
         code => code.starts_with("08") || code.starts_with("40"),
     }
+}
+
+/// Whether an error is about its statement, and not about an outage or a limit.
+pub(super) fn is_refusal(error: &SqlError) -> bool {
+    ["0A", "22", "3F", "42", "58P01"]
+        .iter()
+        .any(|class| error.code.starts_with(class))
 }
 
 pub(super) fn identifier(name: &str) -> String {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::server::{Server, literal};
+use super::suspension::Suspended;
 use crate::failure::{Code, Failure};
 
 /// Matches the name that a migration gives its schema, subscription, publication and slot. Such
@@ -15,6 +16,9 @@ pub(super) const NAMES: &str = "'^meridian_migrate_[0-9a-f]{8}$'";
 #[serde(rename_all = "snake_case")]
 pub(super) enum Phase {
     Following,
+    /// Following, with suspended constraints or triggers. An older `kv-cli`, which would not
+    /// restore them, refuses this phase.
+    Suspending,
     /// The data is complete. Only the subscription, slot and publication remain to be dropped.
     CutOver,
     Abandoned,
@@ -30,6 +34,14 @@ pub(super) struct State {
     pub phase: Phase,
     /// The tables and sequences that the user has agreed to go without.
     pub left_out: BTreeSet<String>,
+    /// Whether it has begun with `--no-owner`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub omits_owners: bool,
+    /// The fingerprints of the definitions that have differed from the start.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub accepted: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub suspended: Vec<Suspended>,
 }
 
 impl State {
@@ -37,12 +49,17 @@ impl State {
         source: &Server,
         target: &Server,
         left_out: BTreeSet<String>,
+        omits_owners: bool,
+        accepted: BTreeSet<String>,
     ) -> Result<Self, Failure> {
         let mut state = Self {
             name: format!("meridian_migrate_{:08x}", rand::random::<u32>()),
             source: identity(source).await?,
             phase: Phase::Following,
             left_out,
+            omits_owners,
+            accepted,
+            suspended: Vec::new(),
         };
         target.run(&format!("CREATE SCHEMA {}", state.name)).await?;
         state.enter(Phase::Following, target).await?;
@@ -98,6 +115,12 @@ impl State {
             .await
     }
 
+    /// The statements that bring back what is still suspended.
+    pub fn restorations(&self) -> Vec<String> {
+        let all = self.suspended.iter().filter(|_| self.phase == Phase::Suspending);
+        all.map(|suspended| suspended.restoration.clone()).collect()
+    }
+
     pub async fn remove(&self, target: &Server) -> Result<(), Failure> {
         target.run(&format!("DROP SCHEMA {}", self.name)).await
     }
@@ -112,6 +135,23 @@ async fn identity(source: &Server) -> Result<String, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_second_format_stays_readable() {
+        let comment = concat!(
+            r#"{"source":"7/16384","phase":"suspending","left_out":[],"omits_owners":true,"#,
+            r#""accepted":["01e1ac61cd53cb8a"],"suspended":[{"name":"n","source":"s","target":"t","#,
+            r#""restoration":"r","validation":null}]}"#
+        );
+        let state = State::parse("meridian_migrate_0000002a", comment).unwrap();
+        let difference = crate::migrate::definitions::Difference {
+            name: "index i",
+            source: Some("s"),
+            target: None,
+        };
+        assert!(state.accepted.contains(&difference.fingerprint()));
+        assert_eq!(serde_json::to_string(&state).unwrap(), comment);
+    }
 
     #[test]
     fn the_first_format_stays_readable() {

@@ -19,10 +19,10 @@ async fn wrong_arguments_and_databases_end_it_at_once_and_show_no_password() {
         format!("postgres://me:secret@{sql}/meridian"),
         format!("postgres://me:secret@{sql}/none"),
     );
-    let nameless = format!("postgres://:secret@{sql}/meridian");
-    let (first, missing, nameless) = (first.as_str(), missing.as_str(), nameless.as_str());
+    let mistyped = format!("postgres://me:secret@{sql}/meridian?sslmode=verify");
+    let (first, missing, mistyped) = (first.as_str(), missing.as_str(), mistyped.as_str());
     let cases: [(&[&str], i32, &str); 5] = [
-        (&[nameless, "--to", first], 2, "the source names no user"),
+        (&[mistyped, "--to", first], 2, "invalid value for \"sslmode\""),
         (
             &[first, "--to", first, "--check", "--cutover"],
             2,

@@ -160,6 +160,55 @@ async fn an_error_stops_before_its_transaction_which_can_be_skipped() {
     node.verify().await;
 }
 
+#[tokio::test]
+async fn a_full_replica_identity_finds_rows_through_any_index() {
+    let publisher = Publisher::start().await;
+    let node = subscribing(&FakeCluster::new()).await;
+    let admin = node.connect().await;
+    rows(&admin, TABLES).await;
+    rows(&admin, "CREATE INDEX ON f (a DESC)").await;
+    rows(&admin, &publisher.subscription("copy_data")).await;
+    eventually(&admin, "SELECT count(*) FROM p", "2").await;
+    publisher.stream_recorded();
+    let counted = "SELECT n_tup_del > 0, idx_scan >= 3 FROM pg_stat_user_tables WHERE relname = 'f'";
+    eventually(&admin, counted, "t|t").await;
+    eventually(&admin, "SELECT * FROM f ORDER BY a", "1|{} 3|[] 6|{} 9|1").await;
+    node.verify().await;
+}
+
+#[tokio::test]
+async fn a_routine_is_checked_without_running() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, TABLES).await;
+    let routine = "CREATE PROCEDURE work() LANGUAGE plpgsql AS $$ DECLARE r record; BEGIN
+        INSERT INTO t VALUES (1) RETURNING * INTO r;
+        IF false THEN PERFORM lower(r.id); END IF;
+        PERFORM lower(r.big);
+        EXECUTE 'TABLE f' INTO r;
+        PERFORM r.a; END $$";
+    rows(&client, routine).await;
+    let defects = "SELECT line, sqlstate FROM meridian.check_routine('work()'); SELECT count(*) FROM t";
+    assert_eq!(answer(&client, defects).await, "3|42883 5|01000 6|01000 0");
+}
+
+#[tokio::test]
+async fn an_infinite_interval_is_not_stored_beside_older_nodes() {
+    let server = Server::open().await;
+    server.cluster.disable_locks();
+    let client = server.connect().await;
+    rows(
+        &client,
+        "CREATE TABLE spans (id int PRIMARY KEY, spans interval[])",
+    )
+    .await;
+    rows(&client, "INSERT INTO spans VALUES (1, '{1 day}')").await;
+    assert_eq!(
+        answer(&client, "UPDATE spans SET spans = '{infinity}'").await,
+        "error 0A000"
+    );
+}
+
 /// A process of the cluster with this id.
 #[derive(Debug)]
 struct Process(&'static str);

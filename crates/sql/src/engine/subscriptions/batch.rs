@@ -3,7 +3,7 @@
 //! Foreign keys do not apply on a replica, so only triggers could see the order between tables.
 //! Without them, the changes of each table are written together, which takes fewer round trips.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meridian_sql_binder::names_objects;
@@ -30,6 +30,8 @@ pub(super) struct Pending {
 pub(super) struct Batch {
     /// The subscribed tables, each with the LSN below which its copy has all commits.
     since: BTreeMap<Oid, u64>,
+    /// The publisher's generated columns, with the OIDs of their relations.
+    generated: BTreeSet<(u32, String)>,
     changes: Vec<Pending>,
     /// The size of their messages.
     bytes: usize,
@@ -39,8 +41,9 @@ pub(super) struct Batch {
 struct Target {
     relation: Arc<Relation>,
     table: Oid,
-    /// For each of the relation's columns, the type of the table's.
-    types: Vec<Type>,
+    /// For each of the relation's columns, the type of the table's. `None`: both sides generate
+    /// the column, so its value is computed here.
+    types: Vec<Option<Type>>,
     replica: Replica,
 }
 
@@ -65,9 +68,10 @@ pub(super) fn target_table<'a>(catalog: &'a Catalog, schema: &str, name: &str) -
 }
 
 impl Batch {
-    pub(super) fn new(since: BTreeMap<Oid, u64>) -> Self {
+    pub(super) fn new(since: BTreeMap<Oid, u64>, generated: BTreeSet<(u32, String)>) -> Self {
         Self {
             since,
+            generated,
             changes: Vec::new(),
             bytes: 0,
         }
@@ -143,7 +147,7 @@ impl Batch {
                 .position(|target| Arc::ptr_eq(&target.relation, &pending.relation));
             let at = known.unwrap_or(targets.len());
             if known.is_none() {
-                targets.push(Target::new(frame, pending.relation, table)?);
+                targets.push(Target::new(frame, pending.relation, table, &self.generated)?);
             }
             if let Some(target) = targets.get(at) {
                 let change = target.read(frame, pending.change);
@@ -187,12 +191,23 @@ impl Batch {
 }
 
 impl Target {
-    fn new(frame: &Frame, relation: Arc<Relation>, table: &Table) -> SqlResult<Self> {
+    fn new(
+        frame: &Frame,
+        relation: Arc<Relation>,
+        table: &Table,
+        generated: &BTreeSet<(u32, String)>,
+    ) -> SqlResult<Self> {
         let (mut columns, mut types) = (Vec::new(), Vec::new());
         for (name, is_key) in &relation.columns {
             let found = table
                 .named(name)
                 .and_then(|at| Some((at, table.columns.get(at)?)));
+            if found.is_some_and(|(_, column)| column.generated.is_some())
+                && generated.contains(&(relation.oid, name.clone()))
+            {
+                types.push(None);
+                continue;
+            }
             let Some((at, column)) = found.filter(|(_, column)| column.generated.is_none()) else {
                 let what = format!(
                     "logical replication target relation \"{}.{}\" is missing replicated column: \"{name}\"",
@@ -202,7 +217,7 @@ impl Target {
                     .hint("Add it, as a column that is not generated."));
             };
             columns.push((at, *is_key));
-            types.push(column.ty);
+            types.push(Some(column.ty));
         }
         Ok(Self {
             replica: Replica::new(&frame.run, &frame.env, table, &columns, relation.is_full)?,
@@ -252,6 +267,9 @@ impl Target {
             }
             Value::Text(text) => env.catalog.read_text(&text, *ty, &env.context).map(Some),
         };
-        values.into_iter().zip(&self.types).map(read).collect()
+        let typed = values.into_iter().zip(&self.types);
+        typed
+            .filter_map(|(value, ty)| Some(read((value, ty.as_ref()?))))
+            .collect()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use meridian_sql_ir::catalog::subscriptions::{Copied, encode, load};
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
 use meridian_sql_types::session::{Prepared, Session};
@@ -48,6 +49,24 @@ fn qualified(catalog: &Catalog, table: &Table) -> String {
     )
 }
 
+async fn run(session: &mut EngineSession, text: &str) -> SqlResult<()> {
+    for statement in syntax::parse(text)? {
+        let prepared = Prepared {
+            statement,
+            parameters: Vec::new(),
+            columns: None,
+        };
+        Box::pin(session.run_statement(Arc::new(prepared), Vec::new(), 0)).await?;
+    }
+    Ok(())
+}
+
+/// Each message is one row.
+async fn next_row(source: &Source) -> SqlResult<Option<Bytes>> {
+    let row = source.publisher.receive().await;
+    row.map_err(|error| failed("copy a table from", error))
+}
+
 async fn copy_table(
     worker: &Worker,
     session: &mut EngineSession,
@@ -66,27 +85,19 @@ async fn copy_table(
         return Ok(());
     };
     let schema = catalog.schema_name(table.schema);
-    let columns = source.begin_copy(schema, &table.name).await?;
-    let list = if columns.is_empty() {
-        columns
-    } else {
-        format!("({columns})")
-    };
-    let text = format!("COPY {} {list} FROM STDIN", qualified(&catalog, table));
-    for statement in syntax::parse(&text)? {
-        let prepared = Prepared {
-            statement,
-            parameters: Vec::new(),
-            columns: None,
-        };
-        Box::pin(session.run_statement(Arc::new(prepared), Vec::new(), 0)).await?;
+    let columns = source.begin_copy(schema, table).await?;
+    let name = qualified(&catalog, table);
+    if columns.is_empty() {
+        // COPY has no empty list of columns, and without a list it would fill the first one.
+        while next_row(source).await?.is_some() {
+            run(session, &format!("INSERT INTO {name} DEFAULT VALUES")).await?;
+            copied.rows += 1;
+        }
+        txn.put(key, encode(&copied)?).await?;
+        return Box::pin(session.commit()).await;
     }
-    loop {
-        // Each message is one row.
-        let row = source.publisher.receive().await;
-        let Some(row) = row.map_err(|error| failed("copy a table from", error))? else {
-            break;
-        };
+    run(session, &format!("COPY {name} ({columns}) FROM STDIN")).await?;
+    while let Some(row) = next_row(source).await? {
         session.copy_data(row).await?;
         session.take_notices();
         copied.rows += 1;

@@ -1,6 +1,9 @@
 //! The commands that a subscription sends to its publisher.
 
+use std::collections::BTreeSet;
+
 use meridian_sql_functions::quote::literal;
+use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::catalog::subscriptions::Subscription;
 use meridian_sql_types::conninfo::Conninfo;
 use meridian_sql_types::error::state;
@@ -11,7 +14,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use super::pgoutput::{lsn_text, parse_lsn, violation};
 
 /// Values arrive in forms that lose nothing, whatever the publisher's defaults are.
-const PARAMETERS: [(&str, &str); 9] = [
+const PARAMETERS: [(&str, &str); 10] = [
     ("replication", "database"),
     ("DateStyle", "ISO"),
     ("IntervalStyle", "postgres"),
@@ -21,8 +24,12 @@ const PARAMETERS: [(&str, &str); 9] = [
     // A policy must fail a copy, not leave rows out of it.
     ("row_security", "off"),
     ("statement_timeout", "0"),
+    ("lock_timeout", "0"),
     ("idle_in_transaction_session_timeout", "0"),
 ];
+
+/// The first version of PostgreSQL that can publish generated columns.
+const SENDS_GENERATED: u32 = 18;
 
 /// A replication connection for one subscription.
 pub(super) struct Source {
@@ -51,10 +58,9 @@ impl Source {
     pub(super) async fn connect(subscriber: &dyn Subscriber, subscription: &Subscription) -> SqlResult<Self> {
         let mut to = Conninfo::parse(&subscription.connection)?;
         if let Some(stored) = &subscription.password {
-            to.password = Some(subscriber.decrypt(stored)?);
+            to.set("password", &subscriber.decrypt(stored)?)?;
         }
-        to.application_name
-            .get_or_insert_with(|| subscription.name.clone());
+        to.set("fallback_application_name", &subscription.name)?;
         let publisher = subscriber.connect(&to, &PARAMETERS).await;
         Ok(Self {
             publisher: publisher.map_err(|error| SqlError {
@@ -90,15 +96,45 @@ impl Source {
 
     /// The schemas and names of the published tables.
     pub(super) async fn tables(&self) -> SqlResult<Vec<(String, String)>> {
-        let text = format!(
+        let mut text = format!(
             "SELECT DISTINCT t.schemaname, t.tablename FROM pg_catalog.pg_publication_tables t WHERE {}",
             self.is_subscribed()
         );
+        // The changes of a partition arrive as those of its highest published ancestor, so only
+        // that is copied. Since version 16, the publisher can tell which tables remain.
+        if self.publisher.version() >= 16 {
+            text += &format!(
+                " AND (t.schemaname, t.tablename) IN (SELECT n.nspname, c.relname \
+                 FROM pg_catalog.pg_get_publication_tables(VARIADIC ARRAY(\
+                 SELECT t.pubname::text FROM pg_catalog.pg_publication t WHERE {})) p \
+                 JOIN pg_catalog.pg_class c ON c.oid = p.relid \
+                 JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace)",
+                self.is_subscribed()
+            );
+        }
         let mut tables = Vec::new();
         for row in self.query("list the tables of", text).await? {
             tables.push((field(&row, 0)?.to_owned(), field(&row, 1)?.to_owned()));
         }
         Ok(tables)
+    }
+
+    /// The generated columns whose values the publisher may send, with the OIDs of their tables.
+    pub(super) async fn generated_columns(&self) -> SqlResult<BTreeSet<(u32, String)>> {
+        let mut columns = BTreeSet::new();
+        if self.publisher.version() >= SENDS_GENERATED {
+            let text = "SELECT attrelid, attname FROM pg_catalog.pg_attribute WHERE attgenerated = 's'";
+            for row in self
+                .query("list the generated columns of", text.to_owned())
+                .await?
+            {
+                let table = field(&row, 0)?
+                    .parse()
+                    .map_err(|_| violation("an OID is no number"))?;
+                columns.insert((table, field(&row, 1)?.to_owned()));
+            }
+        }
+        Ok(columns)
     }
 
     /// Creates a slot, and returns the LSN from which it sends commits.
@@ -143,6 +179,10 @@ impl Source {
     /// Lets the connection read one snapshot, which has the commits below the returned LSN.
     /// `tables`: the quoted names of those that it will read.
     pub(super) async fn begin_snapshot(&self, tables: &[String]) -> SqlResult<u64> {
+        if self.publisher.version() >= 17 {
+            self.query("configure", "SET transaction_timeout = 0".to_owned())
+                .await?;
+        }
         let begin = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ";
         self.query("begin a transaction on", begin.to_owned()).await?;
         let name = format!("meridian_copy_{:x}", identifier());
@@ -155,7 +195,8 @@ impl Source {
     }
 
     /// Begins to receive the published rows of a table. Returns the list of its columns.
-    pub(super) async fn begin_copy(&self, schema: &str, table: &str) -> SqlResult<String> {
+    pub(super) async fn begin_copy(&self, schema: &str, target: &Table) -> SqlResult<String> {
+        let table = &target.name;
         let version = self.publisher.version();
         let published = format!(
             "{} AND t.schemaname = {} AND t.tablename = {}",
@@ -181,7 +222,15 @@ impl Source {
              WHERE a.attrelid = {} AND a.attnum > 0 AND NOT a.attisdropped",
             literal(field(first, 0)?)
         );
-        if version >= 12 {
+        if version >= SENDS_GENERATED {
+            // A column that is generated on both sides is computed here.
+            for column in target.columns.iter().filter(|column| column.generated.is_some()) {
+                text += &format!(
+                    " AND (a.attgenerated = '' OR a.attname <> {})",
+                    literal(&column.name)
+                );
+            }
+        } else if version >= 12 {
             text += " AND a.attgenerated = ''";
         }
         if version >= 15 {

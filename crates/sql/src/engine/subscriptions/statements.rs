@@ -394,8 +394,9 @@ impl EngineSession {
 
 fn set_connection(subscriber: &dyn Subscriber, subscription: &mut Subscription, text: &str) -> SqlResult<()> {
     let parsed = Conninfo::parse(text)?;
+    parsed.hosts()?;
     subscription.password =
-        match &parsed.password {
+        match parsed.get("password") {
             // Readers of the archive would get it.
             Some(_) if !subscriber.has_secret_key() => {
                 return Err(not_allowed("this node has no key to encrypt a subscription's password").hint(

@@ -57,6 +57,7 @@ pub(super) async fn follow(
     copies: &BTreeMap<Oid, Copied>,
 ) -> SqlResult<Infallible> {
     let position = worker.position.load(Relaxed);
+    let generated = source.generated_columns().await?;
     source.start(position).await?;
     let mut since = BTreeMap::new();
     for (oid, _) in &worker.subscription.tables {
@@ -67,7 +68,7 @@ pub(super) async fn follow(
         session,
         source,
         relations: BTreeMap::new(),
-        batch: Batch::new(since),
+        batch: Batch::new(since, generated),
         txn: None,
         current: None,
         reached: position,

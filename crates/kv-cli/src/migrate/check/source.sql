@@ -22,10 +22,28 @@ FROM (SELECT * FROM pg_database WHERE datname = current_database()) d, LATERAL (
         format('run in the source: GRANT CREATE ON DATABASE %I TO %I', datname, current_user)),
     (EXISTS (SELECT FROM pg_largeobject_metadata), 'unsupported', 'large objects are not copied',
         'store them in columns of type bytea'),
-    (datcollate NOT IN ('C', 'POSIX', 'C.UTF-8', 'C.utf8') OR to_jsonb(d) ->> 'datlocprovider' = 'i', 'note',
-        'the source sorts text by a locale, but Meridian by bytes', 'add COLLATE where the order matters'),
-    (EXISTS (SELECT FROM pg_db_role_setting WHERE setdatabase = d.oid), 'note',
-        'the settings of ALTER DATABASE and ALTER ROLE are not copied', 'set those that you need in Meridian'),
+    (CASE coalesce(to_jsonb(d) ->> 'datlocprovider', 'c') WHEN 'c' THEN datcollate !~* '^(C|POSIX|C.UTF-?8)$'
+        WHEN 'i' THEN true END, 'note',
+        format('the source sorts and compares text by the collation %s, but Meridian by bytes: B comes before a',
+            coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale', datcollate)),
+        'add COLLATE to the columns or queries where the order matters'),
+    (CASE WHEN getdatabaseencoding() = 'UTF8' THEN upper('i' || chr(233)) <> 'I' || chr(201) END, 'note',
+        'the source has other rules for upper and lower case than Meridian, which has those of Unicode',
+        'lower, upper, ILIKE and regular expressions can give other results beyond ASCII'),
+    (getdatabaseencoding() <> 'UTF8', 'note',
+        format('the source has the encoding %s, but Meridian UTF8', getdatabaseencoding()),
+        'let clients that expect it set client_encoding'),
+    (EXISTS (
+        SELECT FROM pg_settings
+        WHERE name IN ('lc_monetary', 'lc_numeric', 'lc_time') AND reset_val !~ '^(C|POSIX|en_US)([.]|$)'), 'note',
+        'the source formats money, numbers or dates by a locale, but Meridian as in the locale C',
+        'check the uses of money, to_char and to_number'),
+    (EXISTS (
+        SELECT FROM pg_class, aclexplode(CASE WHEN cardinality(relacl) > 0 THEN relacl END)
+        WHERE privilege_type = 'MAINTAIN' AND grantee <> relowner), 'note',
+        'Meridian lacks the privilege MAINTAIN', 'run ANALYZE, REINDEX and REFRESH as the owner'),
+    (EXISTS (SELECT FROM pg_publication) OR EXISTS (SELECT subdbid FROM pg_subscription WHERE subdbid = d.oid),
+        'note', 'publications and subscriptions are not copied', 'create them in Meridian after the cutover'),
     (current_setting('default_transaction_isolation') = 'read committed', 'note',
         'transactions in Meridian can fail with 40001 where they wait in the source',
         'if your programs do not retry, set meridian.read_committed = on for the database')

@@ -1,0 +1,156 @@
+//! Finds rows beyond Meridian's limits. The source measures all rows in one scan of each table.
+//! The most extreme ones are then inserted on trial, so nothing here knows how keys are encoded.
+
+use super::Finding;
+use crate::failure::Failure;
+use crate::migrate::follow::Meter;
+use crate::migrate::relations::Relation;
+use crate::migrate::server::{Row, Server, literal};
+
+/// No key with a shorter text reaches the limit.
+const SAFE_KEY_BYTES: u64 = 1_000;
+/// A row for a trial must fit into a statement, also with escapes.
+const TRIAL_BYTES: u64 = 7 << 20;
+const TRIAL_ROWS: usize = 3;
+/// A query has at most 1,664 columns.
+const MEASURES_PER_SCAN: usize = 1_000;
+
+pub(super) async fn check(
+    source: &Server,
+    target: &Server,
+    tables: &[&Relation],
+) -> Result<Vec<Finding>, Failure> {
+    let measures = source.query(include_str!("measures.sql")).await?;
+    // A subscription ignores the defaults of databases and roles.
+    let limit = "SELECT boot_val::bigint * 1024 FROM pg_settings WHERE name = 'meridian.max_value_size'";
+    let value_bytes: u64 = target.row(limit).await?.number(0);
+    let mut findings = Vec::new();
+    let mut meter = Meter::new("checking rows");
+    for (done, table) in tables.iter().enumerate() {
+        meter.show(done as u64, tables.len() as u64, table.shown.clone());
+        let rows = Rows {
+            source,
+            target,
+            table,
+            value_bytes,
+        };
+        let own: Vec<&Row> = measures
+            .iter()
+            .filter(|measure| measure.text(0) == table.shown)
+            .collect();
+        let before = findings.len();
+        for measures in own.chunks(MEASURES_PER_SCAN) {
+            findings.extend(rows.measure(measures).await?);
+        }
+        // Any row shows what would refuse all of them, such as a missing column.
+        if findings.len() == before {
+            findings.extend(rows.try_out("LIMIT 1", None).await?);
+        }
+    }
+    Ok(findings)
+}
+
+struct Rows<'a> {
+    source: &'a Server,
+    target: &'a Server,
+    table: &'a Relation,
+    value_bytes: u64,
+}
+
+impl Rows<'_> {
+    async fn measure(&self, measures: &[&Row]) -> Result<Vec<Finding>, Failure> {
+        let Relation { name, shown, .. } = self.table;
+        let list: Vec<_> = measures
+            .iter()
+            .map(|measure| format!("max({})", measure.text(3)))
+            .collect();
+        let maxima = match self
+            .source
+            .judge(&format!("SELECT {} FROM ONLY {name}", list.join(", ")))
+            .await?
+        {
+            Ok(mut rows) => rows.pop().unwrap_or_default(),
+            Err(error) => {
+                let what = format!("the source cannot check the rows of {shown}: {}", error.message);
+                return Ok(vec![Finding::unsupported(what, "correct that in the source")]);
+            }
+        };
+        let mut findings = Vec::new();
+        for (at, measure) in measures.iter().enumerate() {
+            let [kind, what, size] = [1, 2, 3].map(|column| measure.text(column));
+            let most: u64 = maxima.number(at);
+            let safe = match kind {
+                "value" => self.value_bytes,
+                "key" => SAFE_KEY_BYTES,
+                _ => 0,
+            };
+            if most > safe && kind == "value" {
+                findings.push(Finding::problem(
+                    format!("in {shown}, a {what} has {most} bytes, but Meridian takes only {safe}"),
+                    format!("shorten or delete the rows WHERE {size} > {safe}"),
+                ));
+            } else if most > safe {
+                let clauses = format!("WHERE {size} > {safe} ORDER BY {size} DESC LIMIT {TRIAL_ROWS}");
+                findings.extend(self.try_out(&clauses, Some(what)).await?);
+            }
+        }
+        Ok(findings)
+    }
+
+    /// Inserts the rows that these clauses select, as the subscription would, and undoes that.
+    /// `suspect`: what may exceed a limit.
+    async fn try_out(&self, clauses: &str, suspect: Option<&str>) -> Result<Option<Finding>, Failure> {
+        let Relation {
+            name,
+            shown,
+            columns,
+            key,
+            ..
+        } = self.table;
+        if columns.is_empty() {
+            return Ok(None);
+        }
+        let key = key.as_ref().unwrap_or(columns);
+        let query = format!(
+            "SELECT left(ROW({key})::text, 200), fitting.*
+            FROM (SELECT * FROM ONLY {name} {clauses}) chosen LEFT JOIN LATERAL (
+                SELECT true, {columns} WHERE octet_length(ROW({columns})::text) < {TRIAL_BYTES}
+            ) fitting ({}) ON true",
+            // Other names keep those of the table unambiguous.
+            (0..=self.table.column_count)
+                .map(|at| format!("\"value {at}\""))
+                .collect::<Vec<_>>()
+                .join(", ")
+        );
+        let mut untried = None;
+        for row in self.source.query(&query).await? {
+            let which = format!("the row ({})={} of {shown}", key.replace('"', ""), row.text(0));
+            if !row.is_true(1) {
+                untried = suspect.map(|suspect| {
+                    let what =
+                        format!("{which} is too large for a trial, and its {suspect} may exceed a limit");
+                    Finding::unsupported(what, "if it does, the copy stops with that error")
+                });
+                continue;
+            }
+            let values =
+                (0..self.table.column_count).map(|at| row.value(2 + at).map_or("NULL".to_owned(), literal));
+            let insert = format!(
+                "SET LOCAL session_replication_role = replica;
+                INSERT INTO {name} ({columns}) OVERRIDING SYSTEM VALUE VALUES ({})",
+                values.collect::<Vec<_>>().join(", ")
+            );
+            if let Err(error) = self.target.rehearse(&insert).await? {
+                let advice = format!(
+                    "change such rows, or the definition that refuses them. {}",
+                    error.hint.as_deref().unwrap_or_default()
+                );
+                return Ok(Some(Finding::problem(
+                    format!("Meridian refuses {which}: {}", error.message),
+                    advice.trim_end(),
+                )));
+            }
+        }
+        Ok(untried)
+    }
+}

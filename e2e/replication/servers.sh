@@ -1,5 +1,5 @@
 # The three servers of run.sh, and how it waits for them. It sets here, meridian, kept, dir and
-# patience.
+# patience. migrate.sh uses the functions too.
 source "$here/../sql-clients/server.sh"
 source "$here/../sql-clients/postgresql.sh"
 
@@ -65,12 +65,17 @@ crash() {
     await_meridian
 }
 
+# free_ports COUNT
+free_ports() {
+    python3 -c 'import socket, sys
+sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(int(sys.argv[1]))]
+print(*(one.getsockname()[1] for one in sockets))' "$1"
+}
+
 # Sets source_server, meridian_server and sink_server: URLs without a database.
 start_servers() {
     local store_port node_port sql_port sink_port
-    read -r source_port store_port node_port sql_port sink_port < <(python3 -c 'import socket
-sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(5)]
-print(*(one.getsockname()[1] for one in sockets))')
+    read -r source_port store_port node_port sql_port sink_port < <(free_ports 5)
     source_server=postgres://postgres@127.0.0.1:$source_port
     meridian_server=postgres://postgres@127.0.0.1:$sql_port
     sink_server=postgres://postgres@127.0.0.1:$sink_port
@@ -108,7 +113,7 @@ last_errors() {
     for log in "$dir"/{migrate,pgbench}.log; do
         [[ ! -e $log ]] || { echo "--- the end of ${log#"$dir/"}" && tail -n 20 "$log"; }
     done
-    for server in ${from:-} ${through:-} ${to:-}; do
+    for server in ${from:+"$from"} ${through:-} ${to:-}; do
         echo "--- the slots and subscriptions of $server"
         timeout 10 psql --no-psqlrc -Atq "$server" \
             -c 'SELECT slot_name, active, confirmed_flush_lsn, pg_current_wal_lsn() FROM pg_replication_slots' \

@@ -162,15 +162,13 @@ impl Binder<'_> {
         }
         let function = self.collated_variant(operator.function, &operands)?;
         let [left, array] = operands.map(Box::new);
-        Ok(Expr::new(
-            Kind::Quantified {
-                left,
-                array,
-                function,
-                is_all,
-            },
-            BOOL,
-        ))
+        let quantified = Kind::Quantified {
+            left,
+            array,
+            function,
+            is_all,
+        };
+        self.permitted(operator.function, Expr::new(quantified, BOOL))
     }
 
     /// [`Self::sharing`] for operands, whose fields are shared one by one.

@@ -14,7 +14,7 @@ pub enum Refusal {
     Denied,
     /// There is no such database.
     UnknownDatabase,
-    /// The node stops, cannot reach the cluster, or throttles the client after wrong passwords.
+    /// The node stops, or cannot reach the cluster.
     Unavailable,
     /// For example, a setting is not valid.
     Other,

@@ -9,7 +9,7 @@ kv_cli=$(realpath "$1")
 mkdir -p "$2"
 kept=$(realpath "$2")
 parts=("${@:3}")
-((${#parts[@]} > 0)) || parts=(connections report subscriptions abandon shop)
+((${#parts[@]} > 0)) || parts=(connections report subscriptions abandon generated shop)
 patience=${PATIENCE:-180}
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 source "$here/servers.sh"
@@ -139,6 +139,18 @@ part_abandon() {
     migrate 0 --data-only
     migrate 0 --abandon
     expect "$through" "SELECT convalidated FROM pg_constraint WHERE conname = 't_due_check'" t
+}
+
+# Generated values are not copied, so they can differ although all definitions are equal.
+part_generated() {
+    local tax='CREATE OR REPLACE FUNCTION tax(n int) RETURNS int IMMUTABLE RETURN n *'
+    sql "$owner" -c "$tax 2" -c 'CREATE TABLE t (id int PRIMARY KEY, g int GENERATED ALWAYS AS (tax(id)) STORED)' \
+        -c 'INSERT INTO t VALUES (1)' -c "$tax 3"
+    migrate 1 --cutover
+    says 'generated column "g" of public.t has other values'
+    sql "$owner" -c 'UPDATE t SET id = id'
+    migrate 0 --cutover
+    alike 'TABLE t'
 }
 
 # An ordinary database moves whole, although it changes during the migration.

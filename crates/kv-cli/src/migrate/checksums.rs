@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::try_join;
 
 use super::follow::Meter;
-use super::relations::{Kind, Relation};
-use super::server::Server;
+use super::relations::{self, Kind, Relation};
+use super::server::{Server, identifier};
 use crate::failure::{Code, Failure};
 use crate::shell::remark;
 use crate::text::grouped;
@@ -16,14 +16,19 @@ const SHOWN_KEYS: usize = 5;
 const BUCKET_ROWS: u64 = 1_000;
 /// Each division takes so many further hexadecimal digits of the keys' hashes.
 const BUCKET_DIGITS: usize = 3;
+/// A `tsvector` is meant to differ, since it must have the stems of its own server.
+const GENERATED: &str = "SELECT nspname, relname, attname
+    FROM pg_attribute JOIN pg_class c ON c.oid = attrelid JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE attgenerated = 's' AND NOT attisdropped AND atttypid <> 'tsvector'::regtype";
 
 /// Counts the rows, and adds their hashes: a sum is commutative, and unlike XOR it notices pairs of
 /// equal rows.
 fn sums(table: &Relation) -> String {
-    format!(
-        "count(*), sum(('x' || left({}, 15))::bit(60)::bigint)",
-        hash(&table.columns)
-    )
+    format!("count(*), {}", sum(&table.columns))
+}
+
+fn sum(columns: &str) -> String {
+    format!("sum(('x' || left({}, 15))::bit(60)::bigint)", hash(columns))
 }
 
 fn hash(columns: &str) -> String {
@@ -70,6 +75,44 @@ pub(super) async fn compare(source: &Server, target: &Server, relations: &[Relat
         .into_iter()
         .fold(failure, Failure::advise)
         .advise("writes in Meridian and schema changes can cause that; correct these rows, or use --abandon"))
+}
+
+/// Names the generated columns for which Meridian has computed other values than the source stores.
+pub(super) async fn unequal_generated(
+    source: &Server,
+    target: &Server,
+    tables: &[Relation],
+) -> Result<Vec<String>, Failure> {
+    let (theirs, ours) = try_join(source.query(GENERATED), target.query(GENERATED)).await?;
+    let mut by_table: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for row in theirs.iter().filter(|row| ours.contains(row)) {
+        by_table
+            .entry(relations::name(row))
+            .or_default()
+            .push(identifier(row.text(2)));
+    }
+    let mut differences = Vec::new();
+    for table in tables {
+        let Some(columns) = by_table.get(&table.name) else {
+            continue;
+        };
+        let key = table.key.as_deref().unwrap_or("0");
+        let list: Vec<String> = columns
+            .iter()
+            .map(|column| sum(&format!("{key}, {column}")))
+            .collect();
+        let query = format!("SELECT {} FROM ONLY {}", list.join(", "), table.name);
+        let (theirs, ours) = try_join(source.row(&query), target.row(&query)).await?;
+        for (at, column) in columns.iter().enumerate() {
+            if theirs.value(at) != ours.value(at) {
+                differences.push(format!(
+                    "the generated column {column} of {} has other values",
+                    table.shown
+                ));
+            }
+        }
+    }
+    Ok(differences)
 }
 
 /// Narrows a table with so many rows down to some buckets that differ, and then to their keys.

@@ -37,6 +37,7 @@ pub(super) async fn cut_over(migration: &Migration<'_>, state: &mut State) -> Re
         follow::catch_up(source, target, &state.name).await?;
         let compared = checksums::compare(source, target, &relations).await;
         compared.map_err(|failure| failure.advise(STILL_FOLLOWING))?;
+        compare_generated(migration, &relations).await?;
         // Only a new session has the settings that the database has got from the source.
         refresh_views(source, &Server::target(target.address()).await?).await?;
         advance_sequences(source, target, &relations).await?;
@@ -147,6 +148,27 @@ async fn compare_definitions(migration: &Migration<'_>, state: &mut State) -> Re
             Failure::advise,
         )
         .advise("schema changes are not replicated: repeat them in Meridian, or add --accept-definitions")
+        .advise(STILL_FOLLOWING))
+}
+
+/// Fails if generated values differ, unless the user accepts that.
+async fn compare_generated(migration: &Migration<'_>, relations: &[Relation]) -> Result<(), Failure> {
+    let differences = checksums::unequal_generated(&migration.source, &migration.target, relations).await?;
+    if differences.is_empty() || migration.args.accept_definitions {
+        for difference in differences {
+            remark(&format!("accepted: {difference}"));
+        }
+        return Ok(());
+    }
+    let failure = Failure::new(
+        Code::Failed,
+        "Meridian computes other values than the source stores",
+    );
+    Err(differences
+        .into_iter()
+        .fold(failure, Failure::advise)
+        .advise("a replaced function or another locale can cause that")
+        .advise("update the columns that they depend on in the source, or add --accept-definitions")
         .advise(STILL_FOLLOWING))
 }
 

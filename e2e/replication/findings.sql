@@ -11,6 +11,8 @@ CREATE INDEX ON pair (a, b);
 CREATE TABLE tagged (id int PRIMARY KEY, tags text[]);
 INSERT INTO tagged VALUES (1, '{}'), (2, ARRAY[repeat('t', 5000)]);
 CREATE INDEX ON tagged (tags);
+CREATE TABLE curve (id int PRIMARY KEY, points float8[] UNIQUE);
+INSERT INTO curve VALUES (1, '{}'), (2, array_fill(1, '{490}'));
 CREATE TABLE short (id int PRIMARY KEY, body text, tags text[]);
 INSERT INTO short VALUES (1, repeat('s', 3900), '{}'), (2, repeat('s', 9000), array_fill('t'::text, '{3000}'));
 CREATE INDEX ON short (body) WHERE id = 1;

@@ -62,7 +62,7 @@ part_report() {
     migrate 1
     says 'problem: .*role "office" does not exist' 'problem: .*\(id\)=\(7\) of public.visit.*visit_url_idx' \
         'problem: .*public.pair.*pair_a_b_idx' 'problem: .*public.tagged.*tagged_tags_idx' \
-        'problem: .*public.deep' 'problem: .*public.film.*268435457 bytes' \
+        'problem: .*curve_points_key' 'problem: .*public.deep' 'problem: .*public.film.*268435457 bytes' \
         'unsupported: the column words of public.post .*stems' 'unsupported: table modern' \
         'unsupported: .*public.parted.*partitioned' 'note: .*collation de-DE' \
         'unsupported: routine public.in_'{trigger,loop,sql,dynamic,temporary,catalog,syntax,overload}
@@ -71,7 +71,7 @@ part_report() {
     expect "$through" "SELECT to_regclass('visit') IS NULL" t
 
     sql "$through" -c 'CREATE ROLE clerk' -c 'CREATE ROLE office'
-    sql "$owner" -c 'DROP INDEX visit_url_idx' -c 'CREATE INDEX ON visit (md5(url))' -c 'TRUNCATE pair, tagged, deep' \
+    sql "$owner" -c 'DROP INDEX visit_url_idx' -c 'CREATE INDEX ON visit (md5(url))' -c 'TRUNCATE pair, tagged, curve, deep' \
         -c "DELETE FROM film $(grep -o 'WHERE .*' "$dir/migrate.log")"
     migrate 0 --skip-unsupported
     says 'unsupported: membership of clerk in office' 'note: .*TimeZone = Asia/Tokyo'

@@ -24,12 +24,13 @@ WITH keys AS (
     FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
     WHERE attrelid >= 16384 AND attnum > 0 AND NOT attisdropped AND attlen < 0 AND attgenerated <> 'v'
 )
-SELECT indrelid::regclass, 'key', 'key of the index ' || indexrelid::regclass::text,
+SELECT indrelid::regclass, CASE amname WHEN 'hash' THEN 'hash' ELSE 'key' END,
+    'key of the index ' || indexrelid::regclass::text,
     format('CASE WHEN %s THEN %s END', coalesce(predicate, 'true'), string_agg(format(
         CASE WHEN is_own AND amname = 'gin' AND typcategory = 'A'
             THEN '(SELECT coalesce(max(octet_length(item::text)), 0) FROM unnest(%s) item)'
             ELSE 'coalesce(octet_length((%s)::text), 0)::bigint' END, key), ' + '))
-FROM keys GROUP BY indrelid, indexrelid, predicate
+FROM keys GROUP BY indrelid, indexrelid, predicate, amname
 UNION ALL
 SELECT attrelid::regclass, 'value', format('value of the column %I', attname),
     format(CASE WHEN type = 'bytea'::regtype THEN 'octet_length(%I)'

@@ -7,8 +7,8 @@ use crate::migrate::follow::Meter;
 use crate::migrate::relations::Relation;
 use crate::migrate::server::{Row, Server, literal};
 
-/// No key with a shorter text reaches the limit.
-const SAFE_KEY_BYTES: u64 = 1_000;
+/// No key with a shorter text reaches the limit. An array of floats can take five times its text.
+const SAFE_KEY_BYTES: u64 = 400;
 /// A row for a trial must fit into a statement, also with escapes.
 const TRIAL_BYTES: u64 = 7 << 20;
 const TRIAL_ROWS: usize = 3;
@@ -81,7 +81,7 @@ impl Rows<'_> {
             let most: u64 = maxima.number(at);
             let safe = match kind {
                 "value" => self.value_bytes,
-                "key" => SAFE_KEY_BYTES,
+                "key" | "hash" => SAFE_KEY_BYTES,
                 _ => 0,
             };
             if most > safe && kind == "value" {
@@ -91,7 +91,9 @@ impl Rows<'_> {
                 ));
             } else if most > safe {
                 let clauses = format!("WHERE {size} > {safe} ORDER BY {size} DESC LIMIT {TRIAL_ROWS}");
-                findings.extend(self.try_out(&clauses, Some(what)).await?);
+                // The length of a hashed value matters only in a cluster that has an older version.
+                let suspect = (kind != "hash").then_some(what);
+                findings.extend(self.try_out(&clauses, suspect).await?);
             }
         }
         Ok(findings)

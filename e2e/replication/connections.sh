@@ -141,5 +141,6 @@ part_connections() {
     # The subscription checks the name too, although it has another address.
     migrate 1 --check --source-for-cluster "host=127.0.0.1 port=$source_port"
     says 'problem: Meridian could not connect.*not for 127.0.0.1'
-    migrate 0 --check --source-for-cluster "host=localhost hostaddr=127.0.0.1 port=$source_port"
+    # The service of the string replaces that of the environment, also for pg_dump.
+    PGSERVICE=none migrate 0 --check --source-for-cluster "host=localhost hostaddr=127.0.0.1 port=$source_port"
 }

@@ -37,16 +37,20 @@ pub(super) async fn schema(
         return Err(Finding::problem(what, install));
     }
     let mut command = Command::new("pg_dump");
+    // The address is complete. A service would add to it, and override the variables below.
+    command.env_remove("PGSERVICE");
+    // Other users of this machine can see arguments, and a custom setting may be a secret.
+    let mut address = address.clone();
+    for (name, variable) in [("password", "PGPASSWORD"), ("options", "PGOPTIONS")] {
+        command.env(variable, address.get(name).unwrap_or_default());
+        address.remove(name);
+    }
     command
         .args(["--schema-only", "--create", "--encoding=UTF8", "--no-password"])
         .args(["--no-publications", "--no-subscriptions", "--no-tablespaces"])
         .arg(format!("--dbname={address}"));
     if omits_owners {
         command.args(["--no-owner", "--no-privileges"]);
-    }
-    // Other users of this machine can see arguments.
-    if let Some(password) = address.get("password") {
-        command.env("PGPASSWORD", password);
     }
     output(&mut command)
         .await

@@ -26,6 +26,7 @@ make_certificates() (
     issue chained localhost middle
     issue narrow narrow ca "${authority[@]}" -addext 'nameConstraints=critical,permitted;DNS:shop.test'
     issue outside db.other.test narrow -addext basicConstraints=CA:false
+    issue signer localhost ca "${authority[@]}" -addext keyUsage=keyCertSign -newkey rsa:2048
     issue by_server localhost old
     issue expired localhost ca -not_before 20200101000000Z -not_after 20210101000000Z
     touch index
@@ -132,11 +133,19 @@ part_connections() {
     both out "$full sslcrl=$certs/empty.crl" 'revocation list'
     present outside
     both out "$full host=db.other.test" certificate
+    present signer
+    both out "$full" certificate
     present by_server
     both out "$full" 'not signed'
     present expired
     both out "$full" expired
     present old
+
+    # psql skips the check of a file that is missing.
+    owner="$at sslmode=require sslrootcert=$certs/none.crt" migrate 1 --abandon
+    says none.crt
+    owner="$full sslcrl=$certs/none.crl" migrate 1 --abandon
+    says none.crl
 
     # The subscription checks the name too, although it has another address.
     migrate 1 --check --source-for-cluster "host=127.0.0.1 port=$source_port"

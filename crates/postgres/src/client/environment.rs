@@ -77,9 +77,12 @@ impl Environment {
                 ("sslrootcert", Some("system")) => continue,
                 (_, given) => given.map(PathBuf::from).or_else(|| self.in_home(default)),
             };
-            // A file that does not exist counts as none, unless the login needs it.
+            // A file that does not exist counts as none, unless the login needs it. Unlike in
+            // libpq, a mistyped name does not turn a check of the server off.
+            let is_demanded = to.get(name).is_some() && to.sslmode() >= SslMode::Require;
             let is_needed = match name {
-                "sslrootcert" => to.sslmode() >= SslMode::VerifyCa,
+                "sslrootcert" => is_demanded || to.sslmode() >= SslMode::VerifyCa,
+                "sslcrl" => is_demanded,
                 "sslkey" => to.get("sslcert").is_some(),
                 "passfile" => to.get(name).is_some(),
                 _ => false,

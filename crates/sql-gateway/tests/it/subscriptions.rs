@@ -375,6 +375,9 @@ async fn statements_are_checked_and_transactional() {
         ALTER SUBSCRIPTION s RENAME TO r
         ALTER SUBSCRIPTION s DISABLE => error 42704
         SELECT subname, subconninfo, subpublications FROM pg_subscription => r|host=127.0.0.1|{{p,q}}
+        ALTER SUBSCRIPTION r CONNECTION 'host=127.0.0.1 password=s3cret sslrootcert=system'
+        SELECT subconninfo LIKE '%sslmode=verify-full%' FROM pg_subscription => t
+        ALTER SUBSCRIPTION r CONNECTION 'host=127.0.0.1 password=s3cret'
         CREATE ROLE dan
         ALTER SUBSCRIPTION r OWNER TO dan => error 42501
         SET ROLE dan

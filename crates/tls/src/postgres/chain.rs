@@ -7,7 +7,7 @@
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::ParsedExtension;
+use x509_parser::extensions::{KeyUsage, ParsedExtension};
 use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
 use x509_parser::revocation_list::CertificateRevocationList;
 use x509_parser::x509::X509Version;
@@ -55,6 +55,11 @@ impl<'a> Chains<'a> {
 
     /// Follows the issuers from a server's certificate to a self-signed root.
     pub(super) fn verify(&self, own: &X509Certificate<'a>) -> Result<(), CertificateError> {
+        if !allows(own, |usage| {
+            usage.digital_signature() || usage.key_encipherment() || usage.key_agreement()
+        }) {
+            return Err(CertificateError::InvalidPurpose);
+        }
         let mut current = own;
         for below in 0..=MAX_INTERMEDIATES + 1 {
             self.check_usable(current)?;
@@ -93,10 +98,7 @@ impl<'a> Chains<'a> {
             Ok(None) => issuer.version() == X509Version::V1 && self.is_root(issuer),
             Err(_) => false,
         };
-        is_authority
-            && issuer
-                .key_usage()
-                .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
+        is_authority && allows(issuer, KeyUsage::key_cert_sign)
     }
 
     fn check_usable(&self, certificate: &X509Certificate<'_>) -> Result<(), CertificateError> {
@@ -131,6 +133,7 @@ impl<'a> Chains<'a> {
         let mut is_known = self.revocations.is_empty();
         for list in &self.revocations {
             if list.issuer().as_raw() != issuer.subject().as_raw()
+                || !allows(issuer, KeyUsage::crl_sign)
                 || list.verify_signature(issuer.public_key()).is_err()
             {
                 continue;
@@ -151,6 +154,13 @@ impl<'a> Chains<'a> {
             .then_some(())
             .ok_or(CertificateError::UnknownRevocationStatus)
     }
+}
+
+/// A certificate that names no usage of its key allows all.
+fn allows(certificate: &X509Certificate<'_>, wanted: fn(&KeyUsage) -> bool) -> bool {
+    certificate
+        .key_usage()
+        .is_ok_and(|usage| usage.is_none_or(|usage| wanted(usage.value)))
 }
 
 fn has_signed(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {

@@ -393,8 +393,12 @@ impl EngineSession {
 }
 
 fn set_connection(subscriber: &dyn Subscriber, subscription: &mut Subscription, text: &str) -> SqlResult<()> {
-    let parsed = Conninfo::parse(text)?;
+    let mut parsed = Conninfo::parse(text)?;
     parsed.hosts()?;
+    // A node of 0.1.15 does not know that this mode is implied, and could connect without TLS.
+    if parsed.get("sslrootcert") == Some("system") {
+        parsed.set("sslmode", "verify-full")?;
+    }
     subscription.password =
         match parsed.get("password") {
             // Readers of the archive would get it.

@@ -9,7 +9,7 @@ kv_cli=$(realpath "$1")
 mkdir -p "$2"
 kept=$(realpath "$2")
 parts=("${@:3}")
-((${#parts[@]} > 0)) || parts=(connections report subscriptions abandon shop)
+((${#parts[@]} > 0)) || parts=(connections report subscriptions abandon generated shop)
 patience=${PATIENCE:-180}
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 source "$here/servers.sh"
@@ -62,7 +62,7 @@ part_report() {
     migrate 1
     says 'problem: .*role "office" does not exist' 'problem: .*\(id\)=\(7\) of public.visit.*visit_url_idx' \
         'problem: .*public.pair.*pair_a_b_idx' 'problem: .*public.tagged.*tagged_tags_idx' \
-        'problem: .*public.deep' 'problem: .*public.film.*268435457 bytes' \
+        'problem: .*curve_points_key' 'problem: .*public.deep' 'problem: .*public.film.*268435457 bytes' \
         'unsupported: the column words of public.post .*stems' 'unsupported: table modern' \
         'unsupported: .*public.parted.*partitioned' 'note: .*collation de-DE' \
         'unsupported: routine public.in_'{trigger,loop,sql,dynamic,temporary,catalog,syntax,overload}
@@ -71,7 +71,7 @@ part_report() {
     expect "$through" "SELECT to_regclass('visit') IS NULL" t
 
     sql "$through" -c 'CREATE ROLE clerk' -c 'CREATE ROLE office'
-    sql "$owner" -c 'DROP INDEX visit_url_idx' -c 'CREATE INDEX ON visit (md5(url))' -c 'TRUNCATE pair, tagged, deep' \
+    sql "$owner" -c 'DROP INDEX visit_url_idx' -c 'CREATE INDEX ON visit (md5(url))' -c 'TRUNCATE pair, tagged, curve, deep' \
         -c "DELETE FROM film $(grep -o 'WHERE .*' "$dir/migrate.log")"
     migrate 0 --skip-unsupported
     says 'unsupported: membership of clerk in office' 'note: .*TimeZone = Asia/Tokyo'
@@ -139,6 +139,18 @@ part_abandon() {
     migrate 0 --data-only
     migrate 0 --abandon
     expect "$through" "SELECT convalidated FROM pg_constraint WHERE conname = 't_due_check'" t
+}
+
+# Generated values are not copied, so they can differ although all definitions are equal.
+part_generated() {
+    local tax='CREATE OR REPLACE FUNCTION tax(n int) RETURNS int IMMUTABLE RETURN n *'
+    sql "$owner" -c "$tax 2" -c 'CREATE TABLE t (id int PRIMARY KEY, g int GENERATED ALWAYS AS (tax(id)) STORED)' \
+        -c 'INSERT INTO t VALUES (1)' -c "$tax 3"
+    migrate 1 --cutover
+    says 'generated column "g" of public.t has other values'
+    sql "$owner" -c 'UPDATE t SET id = id'
+    migrate 0 --cutover
+    alike 'TABLE t'
 }
 
 # An ordinary database moves whole, although it changes during the migration.

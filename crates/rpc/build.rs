@@ -3,14 +3,16 @@
 use std::path::PathBuf;
 
 const PROTO_ROOT: &str = "../../proto";
-const FILES: [&str; 13] = [
+const FILES: [&str; 15] = [
     "meridian/v1/kv.proto",
     "meridian/v1/admin.proto",
     "meridian/v1/faults.proto",
     "meridian/v1/access.proto",
     "meridian/v1/archive.proto",
     "meridian/v1/verify.proto",
+    "meridian/v1/lost_commits.proto",
     "meridian/internal/v1/journal.proto",
+    "meridian/internal/v1/divergence.proto",
     "meridian/internal/v1/adjudicator.proto",
     "meridian/internal/v1/meta.proto",
     "meridian/internal/v1/storage.proto",

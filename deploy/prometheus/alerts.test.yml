@@ -420,6 +420,23 @@ tests:
         eval_time: 75m
         exp_samples: []
 
+  - name: the cluster has lost commits
+    interval: 1m
+    input_series:
+      - series: 'meridian_journal_lost_commits_alarms{node="j1"}'
+        values: '0x9 1x9 0x9'
+      - series: 'meridian_storage_kept_checkpoints{node="s1"}'
+        values: '0x9 2x9 0x9'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="MeridianCommitsLost"}', value: 1}
+          - {labels: '{alertname="MeridianCheckpointKept", node="s1"}', value: 1}
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: []
+
   - name: verify keeps leaving something out
     interval: 1m
     input_series:

@@ -42,6 +42,20 @@ groups:
           summary: '{{ $labels.node }} has an internal error'
           cause: 'A bug, or a corrupt disk.'
           remedy: 'Keep the logs of the node and report the error. If it is a journal node, check its disk.'
+      - alert: MeridianCommitsLost
+        expr: 'max(meridian_journal_lost_commits_alarms) > 0'
+        labels: {severity: critical}
+        annotations:
+          summary: 'a journal node holds commits that the cluster has lost'
+          cause: 'An older copy of another journal disk has voted while that node was away.'
+          remedy: 'Keep all disks. `kv-cli doctor` names the node, and says how to export the commits.'
+      - alert: MeridianCheckpointKept
+        expr: 'meridian_storage_kept_checkpoints > 0'
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.node }} had applied entries that the journal has lost'
+          cause: 'An older copy of a journal disk has voted.'
+          remedy: 'Move its files `*kept-*` to a safe place. `kv-cli lost-commits export FILE` reads them.'
       - alert: MeridianInvariantViolated
         expr: 'increase(meridian_verify_violations_total[1h]) > 0'
         labels: {severity: critical}

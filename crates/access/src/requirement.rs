@@ -57,6 +57,7 @@ const RPCS: &[(&str, Requirement)] = &[
     ("/meridian.v1.Kv/Lease", Requirement::User),
     ("/meridian.v1.Kv/Outcome", Requirement::User),
     ("/meridian.v1.Kv/Watch", Requirement::User),
+    ("/meridian.v1.LostCommits/Dismiss", Requirement::Admin),
     ("/meridian.v1.Node/Status", Requirement::Status),
     ("/meridian.v1.Verifier/Verify", Requirement::Admin),
 ];

@@ -1,10 +1,11 @@
-//! Lets a router check the cluster against its invariants.
+//! Lets a router check the cluster against its invariants, and dismiss an alarm about them.
 
 use std::time::Duration;
 
 use meridian_rpc::KvError;
+use meridian_rpc::v1::lost_commits_client::LostCommitsClient;
 use meridian_rpc::v1::verifier_client::VerifierClient;
-use meridian_rpc::v1::{VerifyRequest, VerifyResponse};
+use meridian_rpc::v1::{DismissRequest, VerifyRequest, VerifyResponse};
 use meridian_types::limits::MAX_MESSAGE_BYTES;
 use tokio::time::timeout;
 use tonic::{Code, Streaming};
@@ -39,6 +40,21 @@ impl Client {
             })
         });
         answer.await.map(Verification)
+    }
+
+    /// Ends the alarm about a journal node that holds commits which the cluster has lost. It
+    /// deletes none of them.
+    ///
+    /// # Errors
+    /// [`KvError::Invalid`] if there never was such an alarm, or the user is no administrator.
+    pub async fn dismiss_lost_commits(&self, node: &str) -> Result<()> {
+        let request = &DismissRequest {
+            node: node.to_owned(),
+        };
+        let answer = self.call_endpoints("dismissing the alarm", async |transport| {
+            LostCommitsClient::new(transport).dismiss(request.clone()).await
+        });
+        answer.await.map(drop)
     }
 }
 

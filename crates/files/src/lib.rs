@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 pub use memory::{Fault, MemoryFiles};
 pub use private::{FILE_MODE, create_private_dir, make_private};
-pub use real::RealFiles;
+pub use real::{RealFiles, open_read_only};
 
 /// One directory.
 pub trait Files: Send + Sync + 'static {

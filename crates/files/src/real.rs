@@ -55,6 +55,11 @@ impl RealFiles {
     }
 }
 
+/// Opens a single file for reading, and leaves its directory as it is.
+pub fn open_read_only(path: &Path) -> io::Result<Box<dyn File>> {
+    Ok(Box::new(RealFile(fs::File::open(path)?)))
+}
+
 impl Files for RealFiles {
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
         Ok(Box::new(RealFile(Self::open_with(&self.path(name), true)?)))

@@ -14,6 +14,7 @@ use crate::text::grouped;
 pub mod archive;
 mod clocks;
 pub(crate) mod journal;
+mod lost_commits;
 pub mod members;
 mod shards;
 mod sql;
@@ -80,6 +81,7 @@ impl Findings {
 /// The findings in the status of all nodes, the most serious first.
 pub fn examine(nodes: &[NodeStatus]) -> Vec<Finding> {
     let mut found = Findings(Vec::new());
+    lost_commits::examine(&mut found, nodes);
     reachable(&mut found, nodes);
     versions(&mut found, nodes);
     members::examine(&mut found, nodes);
@@ -128,7 +130,7 @@ fn reachable(found: &mut Findings, nodes: &[NodeStatus]) {
     let drained = ranges::drained(nodes);
     let is_drained_router = |region: &str, role: &str| role == "router" && drained.contains(region);
     for (node, service) in services(nodes).filter(|(_, service)| service.state != "ready") {
-        if is_drained_router(&node.region, &service.role) {
+        if is_drained_router(&node.region, &service.role) || service.state == lost_commits::DIVERGED {
             continue;
         }
         let what = format!(

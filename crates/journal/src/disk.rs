@@ -9,8 +9,10 @@ use std::path::Path;
 use bytes::Bytes;
 use meridian_types::{ClusterId, DiskId, NodeName};
 
+use crate::divergence::Alarms;
 use crate::error::StartError;
 use crate::files::{Files, RealFiles, read_exact_at};
+use crate::journal::history::{COMMITTED_FILE, EPOCHS_FILE};
 use crate::wal::{BASE_FILE, MARK_FILE, Mark, NEW_BASE_FILE, SPARE_SUFFIX, segment_of_file};
 
 const IDENTITY_FILE: &str = "IDENTITY";
@@ -46,7 +48,7 @@ pub fn initialise(dir: &Path, cluster: ClusterId, node: NodeName, disk_id: DiskI
 }
 
 /// Registers `dir` as the replacement of a lost disk, under a **new** disk id. Deletes any log in
-/// it.
+/// it, but no [kept](crate::kept) commits.
 pub fn replace(dir: &Path, cluster: ClusterId, node: NodeName, disk_id: DiskId) -> Result<(), StartError> {
     let identity = DiskIdentity {
         cluster,
@@ -78,6 +80,7 @@ pub fn initialise_in(files: &dyn Files, identity: &DiskIdentity) -> Result<(), S
 
 /// [`replace`] for any kind of files.
 pub fn replace_in(files: &dyn Files, identity: &DiskIdentity) -> Result<(), StartError> {
+    check_copied(files)?;
     // Write the new identity first: after a crash at this point, the rest of the old disk does not
     // match it and is refused.
     write(files, identity)?;
@@ -87,6 +90,26 @@ pub fn replace_in(files: &dyn Files, identity: &DiskIdentity) -> Result<(), Star
         removed.map_err(|error| StartError::io("remove", &files.describe(name), error))?;
     }
     recreate_mark(files, &names)
+}
+
+/// Fails if the log has the only copy of commits that the cluster has lost.
+fn check_copied(files: &dyn Files) -> Result<(), StartError> {
+    let Ok(old) = load_from(files) else {
+        return Ok(());
+    };
+    if Alarms::load(files)?
+        .uncopied(&old.disk_id.to_string(), files)
+        .is_none()
+    {
+        return Ok(());
+    }
+    let why = "its log has the only copy of commits that the cluster has lost. Make sure that the disk has room, \
+               and run the node until it has written them to a file `lost-*.commits`";
+    Err(StartError::io(
+        "replace",
+        &files.describe("."),
+        std::io::Error::other(why),
+    ))
 }
 
 /// Records that the disk lacks entries that it has acknowledged. [`check_current`] then refuses it
@@ -121,7 +144,13 @@ pub fn check_current(files: &dyn Files) -> Result<(), StartError> {
 
 /// Whether the file belongs to the log and is deleted when the disk is replaced.
 fn is_log(name: &str) -> bool {
-    let names = [BASE_FILE, NEW_BASE_FILE, OUTDATED_FILE];
+    let names = [
+        BASE_FILE,
+        NEW_BASE_FILE,
+        OUTDATED_FILE,
+        EPOCHS_FILE,
+        COMMITTED_FILE,
+    ];
     names.contains(&name) || name.ends_with(SPARE_SUFFIX) || segment_of_file(name).is_some()
 }
 

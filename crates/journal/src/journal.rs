@@ -15,6 +15,7 @@ mod closures;
 mod commits;
 mod complete;
 mod fetch;
+pub mod history;
 mod members;
 mod slots;
 mod status;
@@ -29,6 +30,7 @@ use std::time::Duration;
 
 use meridian_clock::SharedClock;
 use meridian_metrics::{Counter, names};
+use meridian_protocol::divergence::Verdict;
 use meridian_protocol::fencing::ReplicaLog;
 use meridian_rpc::KvError;
 use meridian_rpc::internal::{AppendReply, AppendReplyBatch, FenceResponse, SlotHoldRequest};
@@ -40,6 +42,7 @@ use tonic::Status;
 
 use crate::config::Config;
 use crate::disk::DiskIdentity;
+use crate::files::Files;
 use crate::stream::{Replicas, Stream, Undo};
 use crate::wal::Segments;
 use crate::wal::format::Body;
@@ -76,8 +79,14 @@ pub struct Journal {
     /// Messages that were refused because the disk was full.
     refused: Counter,
     /// Cancelled when the node fails or shuts down.
+    ended: CancellationToken,
+    /// Cancelled also when it is quarantined.
     stopped: CancellationToken,
     started_at: Instant,
+    /// Notified when the logs should be compared with those of the other nodes.
+    pub comparison_due: Notify,
+    /// Notified when entries are committed while a voter lags: one older disk could lose them.
+    pub voter_lags: Notify,
 }
 
 struct JournalState {
@@ -98,6 +107,10 @@ struct JournalState {
     members: members::KnownMembers,
     /// The segment that is being written.
     active_segment: u32,
+    /// The content of the file `EPOCHS`.
+    trimmed_histories: history::Histories,
+    /// The streams in which another node's log contradicts this one.
+    verdicts: BTreeMap<StreamId, Verdict>,
     phase: Phase,
     figures: Figures,
 }
@@ -106,6 +119,8 @@ struct JournalState {
 enum Phase {
     Serving,
     Closing,
+    /// The disk holds commits that the cluster has lost (R38).
+    Diverged,
     Failed(String),
 }
 
@@ -183,6 +198,7 @@ impl Journal {
                 commits.note(*id);
             }
         }
+        let ended = CancellationToken::new();
         Self {
             founders: Arc::new(Replicas::founders(replicas, &identity.node)),
             identity,
@@ -200,6 +216,8 @@ impl Journal {
                 slots: None,
                 members: members::KnownMembers::default(),
                 active_segment,
+                trimmed_histories: BTreeMap::new(),
+                verdicts: BTreeMap::new(),
                 phase: Phase::Serving,
                 figures: Figures::default(),
             }),
@@ -210,7 +228,10 @@ impl Journal {
             segments,
             room: Arc::new(Semaphore::new(room)),
             refused: names::JOURNAL_REFUSED.counter(&[]),
-            stopped: CancellationToken::new(),
+            stopped: ended.child_token(),
+            ended,
+            comparison_due: Notify::new(),
+            voter_lags: Notify::new(),
             started_at: Instant::now(),
         }
     }
@@ -259,6 +280,16 @@ impl Journal {
         &self.stopped
     }
 
+    /// Cancelled when the node fails or shuts down.
+    pub fn ended(&self) -> &CancellationToken {
+        &self.ended
+    }
+
+    /// The disk.
+    pub fn files(&self) -> &dyn Files {
+        self.segments.files()
+    }
+
     /// Fails unless the node is serving.
     pub fn check_serving(&self) -> Result<(), KvError> {
         self.lock().check_serving()
@@ -279,7 +310,7 @@ impl Journal {
         }
         drop(state);
         self.wake_writer();
-        self.stopped.cancel();
+        self.ended.cancel();
     }
 
     /// Stops the node after a fatal error. Nothing is acknowledged any more.
@@ -292,7 +323,7 @@ impl Journal {
     pub fn failure(&self) -> Option<String> {
         match &self.lock().phase {
             Phase::Failed(what) => Some(what.clone()),
-            Phase::Serving | Phase::Closing => None,
+            Phase::Serving | Phase::Closing | Phase::Diverged => None,
         }
     }
 
@@ -303,7 +334,7 @@ impl Journal {
         // Drop the messages without a reply: `stopped` tells their callers that the node is gone.
         state.queue.clear();
         state.pending.clear();
-        self.stopped.cancel();
+        self.ended.cancel();
         self.wake_writer();
     }
 
@@ -342,6 +373,9 @@ impl JournalState {
         match &self.phase {
             Phase::Serving => Ok(()),
             Phase::Closing => Err(KvError::unavailable("the journal node is shutting down")),
+            Phase::Diverged => Err(KvError::unavailable(
+                "the journal node holds commits that the cluster has lost: keep its disk, and run `kv-cli doctor`",
+            )),
             Phase::Failed(what) => Err(KvError::unavailable(format!("the journal node stopped: {what}"))),
         }
     }

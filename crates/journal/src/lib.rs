@@ -15,21 +15,25 @@
 //! | `journal` | the state of the node: all streams, and decisions that wait for a sync |
 //! | `writer` | writes and syncs the log, on a thread or in a task |
 //! | `trim_policy`, `trimmer` | decide which part of the log is no longer needed, and remove it |
+//! | `divergence`, [`kept`], `side_file` | find commits that the cluster has lost, and keep them in files beside the log |
 //! | `service` | the RPCs |
 //!
 //! Invariant: the journal never reads the payload of a commit, and knows only the ids of
 //! transactions.
 //!
 //! Limitations: the index takes 32 bytes of memory for each entry that is not trimmed. The
-//! committed lsn is not persisted: after a restart, the node learns it from the owner's next
-//! append, from the newest lease or from a storage node's checkpoint.
+//! committed lsn is not synced: after a restart, the node learns it from the owner's next
+//! append, from the newest lease, from the file `COMMITTED` or from a storage node's checkpoint.
 #![forbid(unsafe_code)]
 
 mod config;
 pub mod disk;
+mod divergence;
 mod error;
 mod journal;
+pub mod kept;
 mod service;
+mod side_file;
 mod start;
 mod stream;
 mod trim_policy;

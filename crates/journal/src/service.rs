@@ -11,11 +11,12 @@ use std::sync::Arc;
 use futures::stream::BoxStream;
 use meridian_rpc::direct::{self, Responder};
 use meridian_rpc::internal::commit_log_server::{CommitLog, CommitLogServer};
+use meridian_rpc::internal::divergence_server::{Divergence as DivergenceRpc, DivergenceServer};
 use meridian_rpc::internal::journal_server::{Journal as JournalRpc, JournalServer};
 use meridian_rpc::internal::{
-    AppendBatch, AppendReplyBatch, CheckpointedRequest, CheckpointedResponse, FeedBatch, FeedRequest,
-    FenceRequest, FenceResponse, FetchRequest, FetchResponse, HoldRequest, HoldResponse, ReadRequest,
-    ReadResponse, SlotHoldRequest, StateRequest, StateResponse, WatchBatch, WatchRequest,
+    AppendBatch, AppendReplyBatch, CheckpointedRequest, CheckpointedResponse, Comparison, FeedBatch,
+    FeedRequest, FenceRequest, FenceResponse, FetchRequest, FetchResponse, HoldRequest, HoldResponse,
+    ReadRequest, ReadResponse, SlotHoldRequest, StateRequest, StateResponse, WatchBatch, WatchRequest,
 };
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::{KvError, Service};
@@ -25,18 +26,20 @@ use tokio::sync::oneshot;
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::divergence::Divergence;
 use crate::journal::Journal;
 
 /// Serves one journal node.
 #[derive(Clone)]
 pub struct JournalService {
     journal: Arc<Journal>,
+    divergence: Arc<Divergence>,
 }
 
 impl JournalService {
     /// The service of this node.
-    pub fn new(journal: Arc<Journal>) -> Self {
-        Self { journal }
+    pub fn new(journal: Arc<Journal>, divergence: Arc<Divergence>) -> Self {
+        Self { journal, divergence }
     }
 }
 
@@ -50,15 +53,19 @@ impl Service for JournalService {
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         routes.add_service(server);
+        routes.add_service(DivergenceServer::new(self.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES));
         routes.add_service(CommitLogServer::new(self.clone()));
     }
 
     fn status(&self) -> ServiceStatus {
-        self.journal.status(crate::ROLE)
+        let mut status = self.journal.status(crate::ROLE);
+        status.figures.extend(self.divergence.figures());
+        status
     }
 
     fn is_ready(&self) -> bool {
-        self.journal.check_serving().is_ok()
+        // A supervisor must not restart or replace a node for its quarantine.
+        self.journal.check_serving().is_ok() || self.journal.has_diverged()
     }
 }
 
@@ -80,6 +87,8 @@ impl JournalRpc for JournalService {
     async fn fence(&self, request: Request<FenceRequest>) -> Result<Response<FenceResponse>, Status> {
         let (sender, answer) = oneshot::channel();
         let stream = StreamId(request.get_ref().stream);
+        self.divergence.compare_if_isolated().await;
+        self.journal.check_undisputed(&[stream.0])?;
         if let Some(refused) = self.journal.fence(request.into_inner(), sender)? {
             return Ok(Response::new(refused));
         }
@@ -91,6 +100,8 @@ impl JournalRpc for JournalService {
     }
 
     async fn state(&self, request: Request<StateRequest>) -> Result<Response<StateResponse>, Status> {
+        self.divergence.compare_if_isolated().await;
+        self.journal.check_undisputed(&request.get_ref().streams)?;
         self.journal.check_serving()?;
         let (asked, limit) = (request.get_ref().streams.len(), self.journal.config().max_streams);
         if asked > limit {
@@ -110,7 +121,11 @@ impl JournalRpc for JournalService {
     ) -> Result<Response<Self::AppendStream>, Status> {
         self.journal.check_serving()?;
         let (batches, responder) = direct::accept(request);
-        Ok(responder.respond(append::serve(self.journal.clone(), batches)))
+        Ok(responder.respond(append::serve(
+            self.journal.clone(),
+            self.divergence.clone(),
+            batches,
+        )))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
@@ -128,6 +143,7 @@ impl JournalRpc for JournalService {
         &self,
         request: Request<CheckpointedRequest>,
     ) -> Result<Response<CheckpointedResponse>, Status> {
+        self.divergence.compare_if_isolated().await;
         Ok(Response::new(self.journal.checkpointed(request.into_inner())?))
     }
 
@@ -135,6 +151,18 @@ impl JournalRpc for JournalService {
         self.journal.check_serving()?;
         let batches = watch::serve(self.journal.clone(), request.get_ref())?;
         Ok(Responder::to(&request).respond(batches))
+    }
+}
+
+#[tonic::async_trait]
+impl DivergenceRpc for JournalService {
+    async fn compare(&self, request: Request<Comparison>) -> Result<Response<Comparison>, Status> {
+        let answer = self.divergence.answer(request.into_inner()).await;
+        // A node that stops has no histories, which must not count as empty logs.
+        if self.journal.ended().is_cancelled() {
+            return Err(stopped_status(&self.journal));
+        }
+        Ok(Response::new(answer))
     }
 }
 

@@ -16,6 +16,7 @@ use tonic::service::RoutesBuilder;
 
 use crate::config::{Config, Writer};
 use crate::disk::{self, DiskIdentity};
+use crate::divergence::Divergence;
 use crate::error::StartError;
 use crate::files::Files;
 use crate::journal::{Journal, JournalParts};
@@ -49,30 +50,44 @@ async fn launch(
     shutdown: CancellationToken,
 ) -> Result<Started, StartError> {
     config.check()?;
-    let lock = files.lock().map_err(|error| match error.kind() {
-        std::io::ErrorKind::WouldBlock => StartError::Locked {
-            dir: files.describe("."),
-        },
-        _ => StartError::io("lock", &files.describe("."), error),
-    })?;
-    let lock: Arc<dyn Send + Sync> = lock.into();
+    let lock = lock(&*files)?;
     let (identity, OpenLog { wal, streams, unread }) = open(&config, &env, identity, &files)?;
     let label = label_of(&identity);
     let parts = JournalParts {
         config,
         identity,
-        replicas,
+        replicas: replicas.clone(),
         clock: env.clock.clone(),
         segments: Segments::new(files.clone()),
         active_segment: wal.active(),
     };
     let journal = Arc::new(Journal::new(parts, streams));
     journal.recover_committed();
+    journal.recover_histories()?;
+    let divergence = Divergence::open(
+        journal.clone(),
+        env.network.clone(),
+        replicas,
+        label.disk.to_string(),
+    )?;
+    let watching = divergence.clone().run(lock.clone());
     let writer = LogWriter::new(journal.clone(), wal, lock.clone()).with_env(env.clone());
     let trimmer = Trimmer::new(journal.clone(), env, files, label, unread, lock);
-    let stopped = tokio::spawn(supervise(journal.clone(), writer, trimmer.run(), shutdown));
-    let service = Arc::new(JournalService::new(journal));
+    let upkeep = async { tokio::join!(trimmer.run(), watching).0 };
+    let stopped = tokio::spawn(supervise(journal.clone(), writer, upkeep, shutdown));
+    let service = Arc::new(JournalService::new(journal, divergence));
     Ok(Started { service, stopped })
+}
+
+/// Locks the directory against other processes.
+pub(crate) fn lock(files: &dyn Files) -> Result<Arc<dyn Send + Sync>, StartError> {
+    let lock = files.lock().map_err(|error| match error.kind() {
+        std::io::ErrorKind::WouldBlock => StartError::Locked {
+            dir: files.describe("."),
+        },
+        _ => StartError::io("lock", &files.describe("."), error),
+    })?;
+    Ok(lock.into())
 }
 
 /// Starts a journal node and serves only it, until `shutdown` is cancelled or the node fails.
@@ -193,7 +208,7 @@ fn open_registered(
     Ok(OpenLog { wal, streams, unread })
 }
 
-fn label_of(identity: &DiskIdentity) -> DiskLabel {
+pub(crate) fn label_of(identity: &DiskIdentity) -> DiskLabel {
     DiskLabel {
         cluster: identity.cluster,
         node: identity.node.clone(),
@@ -256,15 +271,15 @@ fn new_disk_id(env: &Env) -> DiskId {
     DiskId(uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid())
 }
 
-/// Runs the writer and the trimmer until shutdown or failure.
+/// Runs the writer and the other tasks until shutdown or failure.
 async fn supervise(
     journal: Arc<Journal>,
     writer: LogWriter,
-    trimming: impl Future<Output = ()>,
+    upkeep: impl Future<Output = ()>,
     shutdown: CancellationToken,
 ) -> Result<(), ServiceFailure> {
-    // Wait for the trimmer too: it must not run when another process may have the directory.
-    let ended = async { tokio::join!(write(&journal, writer), trimming).0 };
+    // Wait for all of them: none may run when another process may have the directory.
+    let ended = async { tokio::join!(write(&journal, writer), upkeep).0 };
     tokio::pin!(ended);
     let result = tokio::select! {
         biased;
@@ -274,7 +289,8 @@ async fn supervise(
             ended.await
         }
     };
-    result.map_err(failure)
+    // In quarantine the writer has ended before.
+    result.and(journal.failure().map_or(Ok(()), Err)).map_err(failure)
 }
 
 async fn write(journal: &Arc<Journal>, writer: LogWriter) -> Result<(), String> {

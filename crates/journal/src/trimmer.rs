@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_metrics::{Counter, names};
+use meridian_protocol::divergence::Verdict;
 use meridian_rpc::Env;
 use meridian_types::{LogBase, StreamId};
 use tokio::sync::oneshot;
@@ -198,6 +199,10 @@ impl Trimmer {
         let candidate = |id| (id, self.journal.add_trim_candidates(id, horizon, &mut segments));
         let plan: TrimPlan = ids.into_iter().map(candidate).collect();
         let last = segments.choose().ok_or(TrimError::NothingToDo)?;
+        if self.journal.verdict() > Verdict::Upheld {
+            return Err(TrimError::NothingToDo);
+        }
+        self.journal.record_epochs(&plan)?;
         let next = segment_header(&*self.files, u64::from(last) + 1)?;
         let header = Header {
             label: self.label.clone(),

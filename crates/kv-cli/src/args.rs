@@ -13,6 +13,8 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 pub use self::cluster::{Border, Dev, Fault, FaultAction, NodeAction, RegionAction, Wait};
+#[cfg(feature = "embedded")]
+pub(crate) use self::data::position;
 pub use self::data::{Atomic, Bench, Put, RangeArgs, Trace, Traced, Watch};
 pub use self::leases::{Elect, Holding, LeaseAction, Lock};
 pub(crate) use self::leases::{LOCK_TTL, lease_id, ttl};
@@ -207,6 +209,11 @@ pub enum Action {
     ///
     /// Exit code 1 if an invariant is violated, and 4 if not everything could be checked.
     Verify(crate::verify::Verify),
+    /// Export the commits that the cluster has lost after an older copy of a disk has voted, and
+    /// end the alarm about them. For administrators.
+    #[cfg(feature = "embedded")]
+    #[command(subcommand)]
+    LostCommits(crate::lost_commits::LostCommitsAction),
     /// Show the key ranges: their keys, owners and regions, their lead, and how far each region
     /// lags.
     Ranges,

@@ -25,6 +25,8 @@ mod journal_groups;
 pub mod key_names;
 mod lock;
 pub mod login;
+#[cfg(feature = "embedded")]
+pub mod lost_commits;
 mod manual;
 mod migrate;
 pub mod min_latency;
@@ -160,6 +162,11 @@ async fn act(cli: Cli) -> Result<(), Failure> {
         Action::Verify(args) => {
             let client = connect(&global, &credentials).await?;
             verify::command(&client, &args, &mut printer(&global)).await
+        }
+        #[cfg(feature = "embedded")]
+        Action::LostCommits(action) => {
+            let client = connect(&global, &credentials).await?;
+            or_interrupted(lost_commits::run(&client, &action, &mut printer(&global))).await
         }
         Action::User(action) => {
             let client = connect(&global, &credentials).await?;

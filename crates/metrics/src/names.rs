@@ -324,6 +324,8 @@ families! {
     JOURNAL_BUSY: PASS "meridian_journal_writer_pass_seconds" [] JOURNAL ALWAYS,
         "Passes of the log's writer, from taking a group to acknowledging it, sync included. The sum is the time \
          that the writer was busy.";
+    JOURNAL_LOST_COMMITS: GAUGE "meridian_journal_lost_commits_alarms" [] JOURNAL ALWAYS,
+        "Disks of any journal node that hold commits which the cluster has lost, until the alarm is dismissed.";
     JOURNAL_REFUSED: COUNTER "meridian_journal_refused_messages_total" [] JOURNAL ALWAYS,
         "Messages from owners that were refused because the disk was full.";
     JOURNAL_TRIMMED_SEGMENTS: COUNTER "meridian_journal_trimmed_segments_total" [] JOURNAL ALWAYS,
@@ -395,6 +397,8 @@ families! {
         "Size of the valid checkpoint; 0 if there is none.";
     STORAGE_CHECKPOINT_SECONDS: GAUGE "meridian_storage_checkpoint_write_seconds" [] STORAGE ALWAYS,
         "Time to write and verify the last checkpoint.";
+    STORAGE_KEPT: GAUGE "meridian_storage_kept_checkpoints" [] STORAGE ALWAYS,
+        "Checkpoints that are kept because the journal has lost entries that they hold.";
     STORAGE_FILLS: COUNTER "meridian_storage_fills_total" [] STORAGE ALWAYS,
         "Times that the store was restored from a checkpoint.";
     STORAGE_REPLICAS: GAUGE "meridian_storage_replicas" ["state"] STORAGE ALWAYS,

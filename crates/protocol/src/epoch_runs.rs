@@ -78,6 +78,12 @@ impl EpochRuns {
             .map(|(first, _)| *first)
     }
 
+    /// The first entry of each epoch that begins after the base.
+    pub fn starts(&self) -> impl Iterator<Item = Position> + '_ {
+        let runs = self.runs.iter().map(|&(lsn, epoch)| Position { epoch, lsn });
+        runs.filter(|first| first.epoch != self.base.epoch)
+    }
+
     /// The highest lsn, not after `limit`, whose entry has at most this epoch. Never before the
     /// base.
     pub fn last_not_above(&self, epoch: Epoch, limit: Lsn) -> Lsn {

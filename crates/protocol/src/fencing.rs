@@ -65,7 +65,7 @@ pub enum AppendDecision {
     /// owner's), or an earlier append of the same owner. Nothing was changed.
     Malformed,
     /// The append would truncate a committed entry (I7). No correct owner sends it. Nothing was
-    /// changed, and the node should stop and report it.
+    /// changed, and the node should find out whether it has diverged (R38).
     CutsCommitted {
         /// The last committed entry here.
         committed: Lsn,
@@ -224,6 +224,36 @@ impl ReplicaLog {
     /// The position of the entry at `lsn`; `None` if the log does not hold it.
     pub fn position_at(&self, lsn: Lsn) -> Option<Position> {
         self.log.position_at(lsn)
+    }
+
+    /// The first entry of each epoch that begins after the base.
+    pub fn epoch_starts(&self) -> impl Iterator<Item = Position> + '_ {
+        self.log.starts()
+    }
+
+    /// The entry after which [`Self::on_base`] or [`Self::on_append`] would remove all others for
+    /// this append, if it is well formed. `is_base`: `prev` is the base of the owner's log.
+    pub fn would_remove_after(
+        &self,
+        epoch: Epoch,
+        prev: Position,
+        is_base: bool,
+        entries: impl Iterator<Item = Position>,
+    ) -> Option<Lsn> {
+        let base = self.log.base().lsn;
+        let last = self.log.last().lsn;
+        let is_held =
+            |entry: &Position| entry.lsn < base || self.log.epoch_at(entry.lsn) == Some(entry.epoch);
+        if epoch < self.promised || last == base {
+            return None;
+        }
+        if !is_held(&prev) {
+            return (is_base && prev.lsn > self.committed).then_some(base);
+        }
+        let first = entries
+            .take_while(|entry| entry.lsn <= last)
+            .find(|entry| !is_held(entry))?;
+        (first.lsn > self.committed).then(|| Lsn(first.lsn.0 - 1))
     }
 
     /// Whether exactly this entry is known to be committed here. Both epoch and lsn must match,

@@ -9,6 +9,7 @@
 //! |---|---|---|
 //! | [`quorum`] | which replicas are a quorum, and which log entries are committed | journal, adjudicator |
 //! | [`fencing`] | which fences and appends a journal node accepts | journal |
+//! | [`divergence`] | whether a log holds commits that the cluster has lost | journal |
 //! | [`replication`] | what an owner sends to each journal node | adjudicator |
 //! | [`reconfiguration`] | when a stream changes its voters | adjudicator |
 //! | [`takeover`] | whether an owner is gone, which log to adopt, where time resumes | adjudicator |
@@ -32,6 +33,7 @@ pub mod clock_rules;
 pub mod closing;
 pub mod conflict;
 pub mod deletions;
+pub mod divergence;
 mod epoch_runs;
 pub mod events;
 pub mod fencing;

@@ -105,6 +105,8 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
             return Ok(state == MemberState::Removed);
         }
         let change = MemberChange::Leave(node.clone(), members.version);
+        let others = survey(router, &node).await;
+        ability::check_holds_no_lost_commits(&others, &node).map_err(KvError::invalid)?;
         map.check_removal(&node, |_, _| Ok(())).map_err(refusal)?;
         if node == *router.env.network.node() {
             // Not `Invalid`, so that a client tries its other endpoints.
@@ -112,7 +114,6 @@ pub(crate) async fn decommission(router: &Arc<Router>, node: NodeName) -> KvResu
                 "{node} cannot decommission itself: send the command to another router"
             )));
         }
-        let others = survey(router, &node).await;
         if members.stored().is_none() {
             ability::check_configured(&others, members, &node).map_err(KvError::invalid)?;
         }

@@ -23,6 +23,7 @@ pub mod handle;
 pub mod journals;
 pub mod listen;
 pub mod locks;
+pub mod lost_commits;
 pub mod members;
 pub mod meta;
 pub mod metered;

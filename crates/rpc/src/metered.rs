@@ -31,7 +31,11 @@ const OTHER: &str = "other";
 /// The services of a role, by their proto names.
 fn services_of(role: &str) -> &'static [&'static str] {
     match role {
-        "journal" => &["meridian.internal.v1.Journal", "meridian.internal.v1.CommitLog"],
+        "journal" => &[
+            "meridian.internal.v1.Journal",
+            "meridian.internal.v1.CommitLog",
+            "meridian.internal.v1.Divergence",
+        ],
         "adjudicator" => &[
             "meridian.internal.v1.Adjudicator",
             "meridian.internal.v1.Closures",
@@ -47,6 +51,7 @@ fn services_of(role: &str) -> &'static [&'static str] {
             "meridian.v1.Access",
             "meridian.v1.Archive",
             "meridian.v1.Verifier",
+            "meridian.v1.LostCommits",
             "meridian.internal.v1.Joining",
         ],
         _ => &[],

@@ -98,6 +98,25 @@ pub(crate) fn dir_of(data_dir: &Path, node: &NodeName, replica: ReplicaId) -> Pa
     }
 }
 
+/// The number of kept checkpoints of all present and former replicas.
+pub(crate) fn count_kept(data_dir: &Path) -> u64 {
+    let children = |dir: PathBuf| {
+        fs::read_dir(dir)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+    };
+    let claims = Vec::from_iter(children(data_dir.join(REPLICAS)).flat_map(children));
+    let replicas = claims.iter().map(PathBuf::as_path).chain([data_dir]);
+    let files = replicas.flat_map(|dir| children(dir.join(checkpoint::DIRECTORY)));
+    let is_kept = |path: &PathBuf| {
+        let name = path.file_name().unwrap_or_default();
+        name.to_string_lossy().contains(checkpoint::KEPT)
+    };
+    files.chain(claims.iter().cloned()).filter(is_kept).count() as u64
+}
+
 fn claims(data_dir: &Path, node: &NodeName) -> PathBuf {
     data_dir.join(REPLICAS).join(&node.0)
 }

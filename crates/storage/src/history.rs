@@ -23,9 +23,9 @@ use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, StreamExt, stream};
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::journal_client::JournalClient;
-use meridian_rpc::internal::{ReadRequest, StateRequest, StreamState};
+use meridian_rpc::internal::{Comparison, ReadRequest, StateRequest, StreamHistory, StreamState};
 use meridian_rpc::journals::JournalNodes;
-use meridian_rpc::{KvError, Network, Transport};
+use meridian_rpc::{KvError, Network, Transport, lost_commits};
 use meridian_types::{GroupId, NodeName, Position, RangeMap, StreamId, Timestamp, limits};
 use tokio::time::timeout;
 
@@ -204,7 +204,35 @@ impl JournalHistory {
                 _ => EntryMatch::Unknown,
             };
         }
+        self.compare_trimmed(journal, applied, &mut held).await?;
         Some(held)
+    }
+
+    /// Compares trimmed entries by the history that the journal node keeps (R38). Otherwise a
+    /// store with lost commits would be overwritten like one that lags.
+    async fn compare_trimmed(
+        &self,
+        journal: &NodeName,
+        applied: &Applied,
+        held: &mut BTreeMap<StreamId, EntryMatch>,
+    ) -> Option<()> {
+        if !held.values().any(|held| matches!(held, EntryMatch::Trimmed(_))) {
+            return Some(());
+        }
+        let answer = lost_commits::compare(&self.network, journal, Comparison::default(), ANSWER_TIMEOUT);
+        let histories = match answer.await {
+            Ok(answer) => answer.streams,
+            Err(status) => return (status.code() == tonic::Code::Unimplemented).then_some(()),
+        };
+        for history in histories {
+            let stream = StreamId(history.stream);
+            if let Some(held @ EntryMatch::Trimmed(_)) = held.get_mut(&stream)
+                && applied.get(&stream).is_some_and(|at| contradicts(&history, *at))
+            {
+                *held = EntryMatch::Different;
+            }
+        }
+        Some(())
     }
 
     /// Whether the stream is in the group that was asked and in no other, as far as the map and
@@ -283,6 +311,21 @@ async fn compare_by_reading(
         }
     }
     EntryMatch::Different
+}
+
+/// Whether the history has another epoch at the applied entry, or lacks the last applied commit.
+fn contradicts(history: &StreamHistory, applied: Progress) -> bool {
+    let Position { epoch, lsn } = applied.position;
+    let base = history.base.unwrap_or_default();
+    let start = history.starts.iter().rfind(|start| start.lsn <= lsn.0);
+    let has_other_epoch = (base.lsn..=history.committed_lsn).contains(&lsn.0)
+        && start.map_or(base.epoch, |start| start.epoch) != epoch.0;
+    let commit = applied.last_commit.0;
+    has_other_epoch
+        || history
+            .gaps
+            .iter()
+            .any(|gap| gap.before < commit && commit < gap.after)
 }
 
 fn refused(status: &tonic::Status) -> EntryMatch {

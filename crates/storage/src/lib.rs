@@ -51,7 +51,7 @@ mod test_node;
 mod usage;
 mod wanted_closures;
 
-pub use checkpoint::InitialCheckpoint;
+pub use checkpoint::{InitialCheckpoint, read_kept};
 pub use config::{Config, DiskSpace, Origin, Peer, Writer};
 pub use disks::{Disks, OpenError, ReplicaDisk};
 pub use error::{FeedFault, StoreError};

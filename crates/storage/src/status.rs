@@ -8,6 +8,7 @@ use meridian_rpc::v1::{AppliedStatus, ReplicaStatus, ServiceStatus};
 use meridian_types::{RangeMap, ReplicaId, Timestamp};
 use tokio::time::Instant;
 
+use crate::disks;
 use crate::node::{Node, Slot, Table};
 use crate::shared::{Figures, Shared, lock};
 use crate::store::aside;
@@ -148,6 +149,7 @@ fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
         ),
         ("horizon", horizon.unwrap_or_default()),
         ("stores_aside", dirs.map(|dir| aside::count(dir)).sum()),
+        ("kept_checkpoints", disks::count_kept(&config.data_dir)),
         ("cache_bytes", config.cache_bytes),
         ("newest_cache_bytes", config.newest_cache_bytes),
         ("reads_open", common.reads_open.load(Ordering::Relaxed) as u64),

@@ -29,6 +29,7 @@ use self::copies::{reach, reconcile};
 use self::order::{Order, Record};
 use crate::Members;
 use crate::finding::Finding;
+use crate::lost_commits::Alarms;
 use crate::run::{Check, Step};
 
 const RULE: &str = "stream";
@@ -47,6 +48,7 @@ pub(crate) struct JournalCheck {
     env: Env,
     owners: Owners,
     journals: JournalNodes,
+    alarms: Alarms,
     /// The commits up to here were checked before this call.
     first: Timestamp,
     /// The commits up to here are checked.
@@ -73,6 +75,7 @@ impl JournalCheck {
         let first = Timestamp(position.try_into().map_or(0, u64::from_be_bytes));
         Self {
             journals: JournalNodes::new(&env.network, members.journals.clone()),
+            alarms: Alarms::new(&env.network, members.journals.clone()),
             env,
             owners,
             first,
@@ -111,6 +114,7 @@ impl JournalCheck {
         self.through = self.through.max(cut.through);
         self.is_first_pass = false;
         step.findings.extend(self.window.take_note());
+        step.findings.extend(self.alarms.findings().await);
         Ok(step)
     }
 

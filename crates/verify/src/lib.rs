@@ -15,6 +15,7 @@
 //! | `run` | repeats the steps of a check, and retries them |
 //! | `throttle` | the pauses between steps |
 //! | `journal`, `storage`, `tables` | the checks: they read, and their submodules decide without I/O |
+//! | `lost_commits` | reads the alarms of the journal nodes, and serves the call that dismisses one |
 //! | `finding` | what they report |
 //!
 //! A violation names its rule, and the nodes that hold the fault:
@@ -22,6 +23,7 @@
 //! | check | rule | what must hold | the nodes named |
 //! |---|---|---|---|
 //! | journal | `journal-copy` | all journal nodes have the same committed entries (I8) | those outside the majority, or else all |
+//! | | `lost-commits` | no journal node holds commits that the cluster has lost (I7) | the one that holds them |
 //! | | `conflict` | no other commit has written a commit's keys since its start (I2) | the owner of its stream |
 //! | | `commit-order`, `epoch-order` | commit timestamps rise and lie after the start (I3, R2); epochs never fall | the same |
 //! | | `applied-twice`, `record` | a transaction commits once (I9), and its record can be read | the same |
@@ -30,11 +32,12 @@
 //! | | `row`, `primary-key` | each row can be read, with its large values, and lies under its key | the same |
 //! | | `not-null`, `check`, `domain`, `unique`, `foreign-key`, `exclusion` | the constraint, unless it is `NOT VALID` | the same |
 //!
-//! Invariant: it writes nothing, and whatever it leaves out becomes a finding.
+//! Invariant: a check writes nothing, and whatever it leaves out becomes a finding.
 #![forbid(unsafe_code)]
 
 mod finding;
 mod journal;
+mod lost_commits;
 mod run;
 mod service;
 mod storage;

@@ -8,6 +8,7 @@ use futures::future::join_all;
 use meridian_access::Rights;
 use meridian_metrics::{Counter, names};
 use meridian_rpc::owner::Owners;
+use meridian_rpc::v1::lost_commits_server::LostCommitsServer;
 use meridian_rpc::v1::verifier_server::{self, VerifierServer};
 use meridian_rpc::v1::verify_finding::Kind;
 use meridian_rpc::v1::{ServiceStatus, VerifyCheck, VerifyRequest, VerifyResponse};
@@ -22,6 +23,7 @@ use tonic::{Request, Response, Status};
 
 use crate::Members;
 use crate::journal::JournalCheck;
+use crate::lost_commits::{self, Alarms};
 use crate::run::{Call, Check, Step};
 use crate::storage::StorageCheck;
 use crate::tables::TablesCheck;
@@ -179,6 +181,8 @@ impl Service for Verifier {
 
     fn register(&self, routes: &mut RoutesBuilder) {
         routes.add_service(VerifierServer::new(self.clone()));
+        let alarms = Alarms::new(&self.0.env.network, self.0.configured.journals.clone());
+        routes.add_service(LostCommitsServer::new(alarms));
     }
 
     fn status(&self) -> ServiceStatus {
@@ -225,10 +229,11 @@ impl Figures {
     }
 
     pub(crate) fn count(&self, check: VerifyCheck, step: &Step) {
+        // Lost commits have their own alarm, which must end with its dismissal.
         let count = |kind| {
             step.findings
                 .iter()
-                .filter(|finding| finding.kind == kind)
+                .filter(|finding| finding.kind == kind && finding.rule != lost_commits::RULE)
                 .count() as u64
         };
         for (_, [checked, violations, unchecked]) in self.counters.iter().filter(|(of, _)| *of == check) {

@@ -143,6 +143,11 @@ impl Disk {
         self.directory().content("OUTDATED").is_some()
     }
 
+    /// Whether a journal node has stored an alarm about lost commits (R38).
+    pub fn has_alarm(&self) -> bool {
+        self.directory().content("ALARMS").is_some()
+    }
+
     /// Flips one bit in a written part of a segment. False if there is none.
     pub fn flip_bit(&self, rng: &mut StdRng) -> bool {
         let files = self.directory();

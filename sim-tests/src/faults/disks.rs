@@ -202,6 +202,11 @@ impl Faults {
             if let Some(misuse) = node.disk.misuse() {
                 self.shared.alarm(format!("{}: {misuse}", node.name()));
             }
+            // No fault lets an older copy vote, so the alarm is false or I7 is broken.
+            if node.disk.has_alarm() && self.shared.alarms().is_empty() {
+                self.shared
+                    .alarm(format!("{}: R38: it reports lost commits", node.name()));
+            }
             let is_down = self.down.get(index).copied().unwrap_or(true);
             let has_lost_power = node.disk.has_lost_power() || node.storage_disk.has_lost_power();
             if has_lost_power {

@@ -101,6 +101,29 @@ impl Journal {
         Ok(())
     }
 
+    /// Refuses all appends of a batch, after the replies to earlier ones.
+    pub fn refuse_batch(
+        &self,
+        batch: &AppendBatch,
+        why: &str,
+        slot: ReplySlot,
+        room: OwnedSemaphorePermit,
+    ) -> Result<(), KvError> {
+        let mut decided = BatchDecision::default();
+        for append in &batch.appends {
+            decided.reply(
+                StreamId(append.stream),
+                Epoch(append.epoch),
+                Reply::Invalid(why.to_owned()),
+            );
+        }
+        let mut state = self.lock();
+        state.check_serving()?;
+        self.enqueue(&mut state, decided, slot, room);
+        self.wake_writer();
+        Ok(())
+    }
+
     /// Queues the records of a batch. Returns whether more entries became committed immediately.
     fn enqueue(
         &self,
@@ -146,7 +169,7 @@ impl Journal {
     ) -> Result<(), KvError> {
         let (id, epoch) = (StreamId(append.stream), Epoch(append.epoch));
         let invalid = match self.stream(state, id) {
-            Ok(_) => self.find_fault(&append, now),
+            Ok(_) => state.dispute(id).or_else(|| self.find_fault(&append, now)),
             Err(fault) => Some(fault),
         };
         if let Some(what) = invalid {
@@ -174,7 +197,8 @@ impl Journal {
         });
         match (begun, base) {
             (BaseDecision::CutsCommitted { committed }, _) => {
-                return Err(self.stop_on_disagreement(state, id, epoch, committed, prev));
+                decided.reply(id, epoch, self.refuse_to_cut(id, committed, prev));
+                return Ok(());
             }
             (BaseDecision::Adopted, Some(base)) => begin(stream, id, epoch, base, &mut undo, decided),
             (BaseDecision::Adopted | BaseDecision::NotNeeded, _) => {}
@@ -191,9 +215,7 @@ impl Journal {
                 "the append contradicts itself or an earlier one: gaps, falling epochs, or other entries"
                     .to_owned(),
             ),
-            AppendDecision::CutsCommitted { committed, at } => {
-                return Err(self.stop_on_disagreement(state, id, epoch, committed, at));
-            }
+            AppendDecision::CutsCommitted { committed, at } => self.refuse_to_cut(id, committed, at),
             AppendDecision::Accepted {
                 persist_promise,
                 skip,
@@ -240,22 +262,14 @@ impl Journal {
         Ok(())
     }
 
-    /// Stops the node because an owner would replace a committed entry, which would break I7.
-    fn stop_on_disagreement(
-        &self,
-        state: &mut JournalState,
-        id: StreamId,
-        epoch: Epoch,
-        committed: Lsn,
-        at: Position,
-    ) -> KvError {
-        let what = format!(
-            "stream {id}: the owner of epoch {epoch} would replace a committed entry ({at}, committed up to {committed}); \
-             the replicas disagree about what is committed"
-        );
-        tracing::error!(stream = %id, %epoch, what, "journal node stops");
-        self.fail_in(state, &what);
-        KvError::unavailable(format!("the journal node stopped: {what}"))
+    /// Refuses an owner that would replace a committed entry (I7). Either of the two may follow the
+    /// lost history, so the other journal nodes decide (R38).
+    fn refuse_to_cut(&self, id: StreamId, committed: Lsn, at: Position) -> Reply {
+        self.comparison_due.notify_one();
+        Reply::Invalid(format!(
+            "{at} would replace a committed entry of stream {id} (committed up to {committed}), so an older copy of \
+             a disk has voted. Keep all disks, start all journal nodes, and run `kv-cli doctor`"
+        ))
     }
 
     /// Stops the node because its disk is an older copy of itself. The node does not start on it
@@ -448,9 +462,14 @@ impl Journal {
             return false;
         };
         let (epoch, own) = (acked.epoch, (acked.replicas.own, acked.appended));
+        let before = log.committed();
         let Some(committed) = log.on_acked(epoch, &acked.lsns, own, &acked.replicas.voters) else {
             return false;
         };
+        let mut lsns = acked.lsns.iter().enumerate();
+        if lsns.any(|(replica, lsn)| replica != own.0 && *lsn < before.max(Lsn(1))) {
+            self.voter_lags.notify_one();
+        }
         tracing::trace!(
             target: events::TARGET, event = "counted", stream = id.0, owner_epoch = epoch.0,
             epoch = log.epoch_at(committed).unwrap_or_default().0, lsn = committed.0

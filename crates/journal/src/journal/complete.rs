@@ -48,7 +48,7 @@ impl Journal {
         match (group.is_empty(), &state.phase) {
             (false, _) => Work::Write(group),
             (true, Phase::Serving) => Work::Idle,
-            (true, Phase::Closing | Phase::Failed(_)) => Work::Close,
+            (true, Phase::Closing | Phase::Diverged | Phase::Failed(_)) => Work::Close,
         }
     }
 

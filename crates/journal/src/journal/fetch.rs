@@ -55,6 +55,7 @@ impl Journal {
     /// have had thousands.
     pub fn read_committed(&self, stream: StreamId, after: Lsn, budget: usize) -> Result<Fetched, KvError> {
         self.fetch(stream, |state| {
+            state.check_serving()?;
             let Some(found) = state.streams.get(&stream) else {
                 return Ok(Ok(Vec::new()));
             };
@@ -122,6 +123,7 @@ impl Journal {
         budget: usize,
     ) -> Result<Vec<Entry>, KvError> {
         let fetched = self.fetch(stream, |state| {
+            state.check_serving()?;
             let found = found(state, stream, to)?;
             Ok(Ok(plan(found, from, to.lsn, detail, budget)))
         })?;
@@ -133,6 +135,25 @@ impl Journal {
                 Ok(entries)
             }
             Fetched::Trimmed(_) => Ok(Vec::new()),
+        }
+    }
+
+    /// Reads the next entries after `after` and up to `to`, also in quarantine.
+    pub fn read_to_keep(&self, stream: StreamId, after: Lsn, to: Position) -> Result<Vec<Entry>, KvError> {
+        let fetched = self.fetch(stream, |state| {
+            let found = found(state, stream, to)?;
+            let from = after.max(found.log.base().lsn).next();
+            Ok(Ok(plan(
+                found,
+                from,
+                to.lsn,
+                Detail::Whole,
+                self.config.batch_bytes,
+            )))
+        })?;
+        match fetched {
+            Fetched::Entries(entries) => Ok(entries),
+            Fetched::Trimmed(_) => Err(not_held(stream, to)),
         }
     }
 
@@ -155,11 +176,7 @@ impl Journal {
         find: impl Fn(&JournalState) -> Result<Result<Vec<Wanted>, LogBase>, KvError>,
     ) -> Result<Fetched, KvError> {
         loop {
-            let found = {
-                let state = self.lock();
-                state.check_serving()?;
-                find(&state)?
-            };
+            let found = find(&self.lock())?;
             let wanted = match found {
                 Ok(wanted) => wanted,
                 Err(base) => return Ok(Fetched::Trimmed(base)),

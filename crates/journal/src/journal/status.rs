@@ -168,15 +168,18 @@ impl Journal {
             silences.map(|(node, silence)| (format!("silent_ms_{node}"), silence.as_millis() as u64));
         let informed = state.holds.informed();
         let counted = counted.chain(informed.map(|node| (format!("archive_known_to_{node}"), 1)));
+        let dispute = || state.verdicts.keys().find_map(|id| state.dispute(*id));
         ServiceStatus {
             role: role.to_owned(),
             state: match &state.phase {
                 Phase::Serving if is_rejoining => "rejoining".to_owned(),
-                Phase::Serving => "ready".to_owned(),
+                Phase::Serving => dispute().unwrap_or_else(|| "ready".to_owned()),
+                Phase::Diverged => "diverged".to_owned(),
                 Phase::Closing => "shutting down".to_owned(),
                 Phase::Failed(what) => format!("stopped: {what}"),
             },
-            streams: streams.collect(),
+            // The positions of another history would make the other nodes seem to lag.
+            streams: streams.filter(|_| state.phase != Phase::Diverged).collect(),
             figures: figures.into_iter().chain(counted).chain(silences).collect(),
             ..ServiceStatus::default()
         }

@@ -15,6 +15,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::stopped_status;
+use crate::divergence::Divergence;
+use crate::files::is_full;
 use crate::journal::{Journal, MAX_OWNER_BYTES};
 
 /// The approximate memory of an append or an entry without its payload, in bytes.
@@ -23,23 +25,27 @@ const OVERHEAD_BYTES: usize = 512;
 /// Handles the appends. The returned stream has the replies, in the order of the batches.
 pub fn serve(
     journal: Arc<Journal>,
+    divergence: Arc<Divergence>,
     input: Messages<AppendBatch>,
 ) -> BoxStream<'static, Result<AppendReplyBatch, Status>> {
     // One slot more, for the error that ends the stream.
     let (replies, output) = mpsc::channel(journal.config().connection_queue.max(1) + 1);
-    carry::spawn(receive(journal, input, replies));
+    carry::spawn(receive(journal, divergence, input, replies));
     ReceiverStream::new(output).boxed()
 }
 
 async fn receive(
     journal: Arc<Journal>,
+    divergence: Arc<Divergence>,
     mut input: Messages<AppendBatch>,
     replies: mpsc::Sender<Result<AppendReplyBatch, Status>>,
 ) {
     let mut connection = None;
-    let ended = receive_all(&journal, &mut input, &replies, &mut connection).await;
+    let ended = receive_all(&journal, &divergence, &mut input, &replies, &mut connection).await;
     if let Some(connection) = connection {
         journal.disconnect(connection);
+        // It may be this node that is cut off.
+        journal.comparison_due.notify_one();
     }
     if let Err(status) = ended {
         // If the peer does not read the error, it still sees the end of the stream.
@@ -49,6 +55,7 @@ async fn receive(
 
 async fn receive_all(
     journal: &Journal,
+    divergence: &Arc<Divergence>,
     input: &mut Messages<AppendBatch>,
     replies: &mpsc::Sender<Result<AppendReplyBatch, Status>>,
     connection: &mut Option<u64>,
@@ -71,7 +78,10 @@ async fn receive_all(
                     let what = "the first message of an append stream names its owner, in at most 255 bytes";
                     return Err(KvError::invalid(what).into());
                 }
-                *connection.insert(journal.connect(NodeName(batch.owner.clone())))
+                let id = *connection.insert(journal.connect(NodeName(batch.owner.clone())));
+                // An owner of another history may use the same epochs, which no append shows.
+                divergence.compare().await;
+                id
             }
         };
         let room = tokio::select! {
@@ -86,7 +96,14 @@ async fn receive_all(
         };
         // The peer closed its side.
         let Ok(slot) = slot else { return Ok(()) };
-        journal.append(id, batch, slot, room)?;
+        match divergence.keep(journal.removals(&batch.appends)).await {
+            Ok(()) => journal.append(id, batch, slot, room)?,
+            Err(error) => {
+                let cause = if is_full(&error) { "disk full: " } else { "" };
+                let why = format!("{cause}the entries that it replaces cannot be kept: {error}");
+                journal.refuse_batch(&batch, &why, slot, room)?;
+            }
+        }
     }
 }
 

@@ -185,6 +185,18 @@ impl Index {
         Lsn(self.base.position.lsn.0 + low as u64 + 1)
     }
 
+    /// The timestamps of the last commit before the entry at `lsn`, and of the next one up to
+    /// `last`.
+    pub fn commits_around(&self, lsn: Lsn, last: Lsn) -> Option<(Timestamp, Timestamp)> {
+        let commit = |slot: &Slot| (slot.kind == Kind::Commit).then_some(slot.timestamp);
+        let before = self.slots.range(0..self.offset_of(lsn)?).rev().find_map(commit);
+        let mut later = self.from(lsn).take_while(|(at, _)| *at <= last);
+        Some((
+            before.unwrap_or(self.base.last_commit),
+            later.find_map(|(_, slot)| commit(slot))?,
+        ))
+    }
+
     /// The last lease that ended before `horizon`, between `commit` and the next commit, and not
     /// after `last`. A range that is read but never written appends nothing but leases.
     pub fn last_old_lease(&self, commit: Lsn, last: Lsn, mut horizon: Timestamp) -> Option<Lsn> {

@@ -47,6 +47,14 @@ impl Replicas {
         }
     }
 
+    /// The names of the voters.
+    pub fn voter_names(&self) -> Vec<NodeName> {
+        self.voters
+            .all()
+            .filter_map(|voter| self.names.get(voter).cloned())
+            .collect()
+    }
+
     /// Whether the append names these replicas again.
     pub fn are_named_by(&self, append: &AppendRequest) -> bool {
         let named = append.acked.iter().map(|acked| &acked.node);

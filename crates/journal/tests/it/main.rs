@@ -3,6 +3,7 @@
 
 mod cluster;
 mod disks;
+mod divergence;
 mod durability;
 mod feed;
 mod log;

@@ -88,7 +88,7 @@ impl Action {
             | Self::Role(_)
             | Self::Bench(_) => return Ok(None),
             #[cfg(feature = "embedded")]
-            Self::Archive(_) | Self::Fork(_) => return Ok(None),
+            Self::Archive(_) | Self::Fork(_) | Self::LostCommits(_) => return Ok(None),
         };
         Ok(Some(commands))
     }

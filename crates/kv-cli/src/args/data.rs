@@ -70,7 +70,7 @@ pub struct Watch {
 }
 
 /// A commit timestamp of any length, or a time.
-fn position(text: &str) -> Result<u64, String> {
+pub(crate) fn position(text: &str) -> Result<u64, String> {
     text.parse::<u64>().or_else(|_| time::parse(text).map(|at| at.0))
 }
 

@@ -81,6 +81,12 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
         &["statistics"],
     ),
     ("adjudicator", "queued_requests", &names::ADJUDICATOR_QUEUE, &[]),
+    (
+        "journal",
+        "lost_commits_alarms",
+        &names::JOURNAL_LOST_COMMITS,
+        &[],
+    ),
     ("journal", "waiting_messages", &names::JOURNAL_WAITING, &[]),
     ("journal", "append_connections", &names::JOURNAL_CONNECTIONS, &[]),
     ("journal", "log_bytes", &names::JOURNAL_LOG, &[]),
@@ -116,6 +122,7 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
         &names::STORAGE_CHECKPOINT_BYTES,
         &[],
     ),
+    ("storage", "kept_checkpoints", &names::STORAGE_KEPT, &[]),
     ("storage", "fills", &names::STORAGE_FILLS, &[]),
     ("storage", "replicas_ready", &names::STORAGE_REPLICAS, &["ready"]),
     (

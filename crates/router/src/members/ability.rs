@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use meridian_rpc::convert::range_from_bytes;
+use meridian_rpc::lost_commits;
 use meridian_rpc::v1::{NodeStatus, ServiceStatus};
 use meridian_types::{Member, Members, NodeName, Role, StreamId};
 
@@ -65,6 +66,28 @@ pub(super) fn check(nodes: &[NodeStatus], member: &Member, role: Role) -> Result
         ),
         _ => Ok(()),
     }
+}
+
+/// Refuses to remove a node that may have the only copy of commits (R38), because the directory of
+/// a removed node gets deleted.
+pub(super) fn check_holds_no_lost_commits(nodes: &[NodeStatus], node: &NodeName) -> Result<(), String> {
+    let alarm = format!("{}{node}", lost_commits::FIGURE_PREFIX);
+    let mut journals = nodes.iter().filter_map(|status| service(status, Role::Journal));
+    if journals.any(|journal| journal.figures.contains_key(&alarm)) {
+        return Err(format!(
+            "{node} holds commits that the cluster has lost. On its machine, save the output of `kv-cli lost-commits \
+             export DATA_DIR`. Then run `kv-cli lost-commits dismiss {node}`"
+        ));
+    }
+    let own = nodes.iter().find(|status| status.node == node.0);
+    let kept = own.and_then(|status| service(status, Role::Storage)?.figures.get("kept_checkpoints"));
+    if kept > Some(&0) {
+        return Err(format!(
+            "{node} may have the only copy of commits that the cluster has lost: first move the files `*kept-*` out \
+             of its data directory"
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses to store addresses that the first node of another machine could not call.

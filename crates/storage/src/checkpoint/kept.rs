@@ -11,12 +11,30 @@ use super::directory::{CHECKPOINT, NEXT, part_name};
 use super::format::Content;
 use super::merged::Merged;
 use super::output::Output;
-use super::{Checkpoint, CheckpointState, Checkpoints, Header, Reader, Throttle, WriteError, check_header};
+use super::{
+    Checkpoint, CheckpointState, Checkpoints, Header, Next, Reader, Throttle, WriteError, check_header,
+};
 use crate::error::CheckpointFault;
 use crate::shared::Figures;
+use crate::store::AppliedBatch;
 
 /// The prefix of their names. The id follows.
 pub(crate) const KEPT: &str = "kept-";
+
+/// Calls `each` with the deletions and versions of a kept checkpoint, a frame at a time.
+pub fn read_kept(file: Arc<dyn File>, mut each: impl FnMut(AppliedBatch)) -> io::Result<()> {
+    let (_, mut reader) = Reader::open(file).map_err(io::Error::other)?;
+    loop {
+        let mut batch = AppliedBatch::default();
+        match reader.next().map_err(io::Error::other)? {
+            Next::Deletions(deletions) => batch.deletions = deletions,
+            Next::Versions(frame) => batch.versions = frame.writes().collect(),
+            Next::List(_) => return Err(io::Error::other("it only lists the parts of a checkpoint")),
+            Next::End(_) => return Ok(()),
+        }
+        each(batch);
+    }
+}
 
 impl Checkpoints {
     /// Turns the checkpoint into a kept one, so that it no longer counts.
@@ -35,8 +53,8 @@ impl Checkpoints {
         self.remove_parts_except(&[]);
         tracing::warn!(
             node = %self.node, file = self.files.describe(&name),
-            "the checkpoint of a store that followed another journal is kept. Delete it when that journal is \
-             no longer needed"
+            "the checkpoint of a store that followed another journal is kept. It may have the only copy of \
+             some commits: `kv-cli lost-commits export FILE` reads it"
         );
         Ok(())
     }

@@ -61,6 +61,7 @@ pub(crate) use directory::{COPY, copy_name};
 pub(crate) use format::{CheckpointId, FORMAT, Header, Listed};
 pub use initial::InitialCheckpoint;
 pub(crate) use kept::KEPT;
+pub use kept::read_kept;
 pub(crate) use merged::Merged;
 pub(crate) use part::read_list;
 pub(crate) use reader::{Next, Reader};

@@ -9,8 +9,8 @@
 //! ```
 //! Invariant: files are deleted only if the journal has both that map and what they have applied.
 //!
-//! Caveat: entries that the journal has trimmed cannot be compared, and count as its own. Otherwise
-//! every node that returns from the dead would keep all of its old replicas.
+//! Caveat: entries that the journal has trimmed are compared only by their epochs. Where it has
+//! forgotten those, they count as its own, or nodes that return would keep all their old replicas.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

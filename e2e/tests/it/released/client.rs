@@ -172,6 +172,7 @@ async fn calls(client: &Client, token: CommitToken) -> Result<()> {
     }
     let _: u32 = Client::raise_cluster_version(client).await?;
     let _: bool = Client::decommission_node(client, "node").await?;
+    Client::dismiss_lost_commits(client, "node").await?;
     Client::set_nodes(client, Vec::new(), Vec::new());
     Ok(())
 }

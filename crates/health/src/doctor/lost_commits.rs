@@ -1,0 +1,42 @@
+//! Reports the nodes that hold commits which the cluster has lost (R38).
+
+use std::collections::BTreeMap;
+
+use meridian_client::proto::NodeStatus;
+use meridian_rpc::lost_commits::{FIGURE_PREFIX, advice};
+
+use super::{Findings, Severity};
+use crate::status::{figure, services};
+use crate::text::grouped;
+
+pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
+    let figures = services(nodes).flat_map(|(_, service)| &service.figures);
+    let alarms = figures.filter_map(|(name, commits)| Some((name.strip_prefix(FIGURE_PREFIX)?, *commits)));
+    for (node, commits) in BTreeMap::from_iter(alarms) {
+        let what = format!(
+            "{node} holds up to {} commits that the cluster has lost, because an older copy of another node's disk has voted",
+            grouped(commits)
+        );
+        found.add(Severity::Problem, "commits-lost", what, &advice(node));
+    }
+    for (node, service) in services(nodes) {
+        let name = &node.node;
+        if service.state == DIVERGED {
+            let what =
+                format!("journal node {name} does not vote, because its log has diverged from the cluster's");
+            found.add(Severity::Warning, "journal-diverged", what, &advice(name));
+        }
+        if figure(service, "kept_checkpoints") > 0 {
+            found.add(
+                Severity::Warning,
+                "checkpoint-kept",
+                format!("storage node {name} had applied entries that the journal has lost, and has saved its data of that time"),
+                "its files `*kept-*` may have the only copy: `kv-cli lost-commits export FILE` reads one. To end this \
+                 warning, move them out of its data directory",
+            );
+        }
+    }
+}
+
+/// The state of a journal service that is quarantined.
+pub(super) const DIVERGED: &str = "diverged";

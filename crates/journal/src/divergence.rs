@@ -1,0 +1,310 @@
+//! R38: finds out whether this node holds commits that the cluster has lost, and keeps them.
+//!
+//! ```text
+//! start, an owner connects or leaves, an append is refused ── compare histories with the peers
+//!     a majority follows another one ── quarantine ── alarm ── copy the commits ── tell the peers
+//! an append would remove commits ── copy them ── decide on the append
+//! ```
+//! Nothing is sent while all nodes stay connected. The whole disk is quarantined, not one stream:
+//! the lost history may have made streams whose numbers the present one gives out again.
+//!
+//! Caveat: a node cannot tell a commit of which it has not learnt from an entry in flight. Such
+//! entries are kept, but raise no alarm by themselves.
+
+mod alarms;
+mod peers;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use meridian_protocol::divergence::{self, History, Others, Verdict};
+use meridian_rpc::internal::{Comparison, LostCommitsAlarm};
+use meridian_rpc::journals::JournalNodes;
+use meridian_rpc::{Network, lost_commits};
+use meridian_types::{Lsn, NodeName, StreamId};
+use tokio::time::{sleep, timeout};
+
+pub use alarms::Alarms;
+
+use crate::config::Writer;
+use crate::error::StartError;
+use crate::files::is_full;
+use crate::journal::Journal;
+use crate::journal::history::{Histories, Removal};
+use crate::kept;
+
+/// The pause before unfinished work is tried again.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The least time between two rounds of comparisons, or two records of the committed positions.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
+
+/// Watches one journal node for a divergence.
+pub struct Divergence {
+    journal: Arc<Journal>,
+    network: Network,
+    journals: JournalNodes,
+    /// The id of this node's disk.
+    disk: String,
+    state: Mutex<State>,
+    /// Held while the logs are judged, so that an older verdict cannot replace a newer one.
+    judging: Mutex<()>,
+    /// Held while a file is written.
+    writing: Arc<tokio::sync::Mutex<()>>,
+}
+
+struct State {
+    peers: BTreeMap<NodeName, peers::Peer>,
+    alarms: Alarms,
+    /// The alarms that are durable.
+    stored: Alarms,
+}
+
+impl Divergence {
+    /// Reads the alarms, and quarantines the node if one names its disk.
+    pub fn open(
+        journal: Arc<Journal>,
+        network: Network,
+        founders: Vec<NodeName>,
+        disk: String,
+    ) -> Result<Arc<Self>, StartError> {
+        let alarms = Alarms::load(journal.files())?;
+        let divergence = Self {
+            journals: JournalNodes::new(&network, founders),
+            journal,
+            network,
+            disk,
+            state: Mutex::new(State {
+                peers: BTreeMap::new(),
+                stored: alarms.clone(),
+                alarms,
+            }),
+            judging: Mutex::default(),
+            writing: Arc::default(),
+        };
+        divergence.obey_alarm();
+        Ok(Arc::new(divergence))
+    }
+
+    /// Runs until the node shuts down or fails. Holds the lock of the directory for so long.
+    pub async fn run(self: Arc<Self>, _lock: Arc<dyn Send + Sync>) {
+        let work = async { tokio::join!(self.compare_when_due(), self.record_committed()) };
+        self.journal.ended().run_until_cancelled(work).await;
+        drop(self.writing.lock().await);
+    }
+
+    /// Answers another node's comparison.
+    pub async fn answer(self: &Arc<Self>, told: Comparison) -> Comparison {
+        self.receive(told);
+        // After a failure, the next round tries again.
+        let _ = self.store_alarms().await;
+        self.comparison()
+    }
+
+    /// Compares the logs with enough others to make a majority of the group.
+    pub async fn compare(self: &Arc<Self>) {
+        let partners = self.partners();
+        self.compare_with(&partners, partners.len() / 2).await;
+    }
+
+    /// The same if the node has just started or was cut off, and so may have missed a takeover.
+    pub async fn compare_if_isolated(self: &Arc<Self>) {
+        let partners = self.partners();
+        if self.count_reached(&partners) < partners.len() / 2 {
+            self.compare().await;
+        }
+    }
+
+    /// Copies the commits that appends would remove, unless another node has them as committed.
+    /// After an error the appends must be refused.
+    pub async fn keep(self: &Arc<Self>, removals: Vec<Removal>) -> io::Result<()> {
+        for Removal { span, is_restart } in removals {
+            let id = StreamId(span.stream);
+            let mut after = Lsn(span.after_lsn);
+            if is_restart {
+                self.compare_with(&self.peers(), usize::MAX).await;
+                after = after.max(self.committed_elsewhere(id));
+            }
+            self.journal.check_serving().map_err(io::Error::other)?;
+            self.journal.check_undisputed(&[id.0]).map_err(io::Error::other)?;
+            let Some((span, commits)) = self.journal.commits_after(id, after) else {
+                continue;
+            };
+            let name = kept::replaced_name(&span);
+            let file = self.journal.files().describe(&name);
+            self.write(move |this| kept::write(&this.journal, &name, &[span]))
+                .await?;
+            tracing::info!(stream = %id, commits, file, "an owner replaces the end of the log, which is kept");
+        }
+        Ok(())
+    }
+
+    /// The figures of the alarms, for the node's status.
+    pub fn figures(&self) -> BTreeMap<String, u64> {
+        self.lock().alarms.figures()
+    }
+
+    fn committed_elsewhere(&self, id: StreamId) -> Lsn {
+        let own = self.journal.histories().remove(&id).unwrap_or_default();
+        let fresh = self.fresh_histories();
+        let others = others(&fresh, id).into_values();
+        let ends = others.filter_map(|other| Some(own.shared_with(other)?.min(other.committed)));
+        ends.max().unwrap_or_default()
+    }
+
+    async fn compare_when_due(self: &Arc<Self>) {
+        let mut nodes = self.peers();
+        loop {
+            self.compare_with(&nodes, usize::MAX).await;
+            self.judge();
+            if self.journal.verdict() == Verdict::Diverged {
+                self.raise_alarm();
+            }
+            self.obey_alarm();
+            let stored = self.store_alarms().await.and(self.copy_lost_commits().await);
+            if let Err(error) = &stored {
+                tracing::error!(%error, "cannot record lost commits: free some space, but keep the log's files");
+            }
+            sleep(SHORTEST_PAUSE).await;
+            let is_contested = self.journal.verdict() != Verdict::Agreed;
+            let due = self.journal.comparison_due.notified();
+            let asks_all = if is_contested || stored.is_err() || !self.uninformed().is_empty() {
+                timeout(RETRY_PAUSE, due).await.is_ok() || is_contested
+            } else {
+                due.await;
+                true
+            };
+            nodes = if asks_all { self.peers() } else { self.uninformed() };
+        }
+    }
+
+    /// Judges all logs by the fresh answers. Returns whether a verdict has changed.
+    fn judge(&self) -> bool {
+        let _judging = self.judging.lock().unwrap_or_else(PoisonError::into_inner);
+        let fresh = self.fresh_histories();
+        let verdicts = self.journal.histories().into_iter().filter_map(|(id, own)| {
+            let verdict = divergence::judge(self.network.node(), &own, &others(&fresh, id));
+            (verdict != Verdict::Agreed).then_some((id, verdict))
+        });
+        self.journal.set_verdicts(verdicts.collect())
+    }
+
+    fn raise_alarm(&self) {
+        let fresh = self.fresh_histories();
+        let histories = self.journal.histories();
+        if histories.is_empty() {
+            // The node is stopping. Its next start finds the divergence again.
+            return;
+        }
+        self.quarantine();
+        let mut alarm = LostCommitsAlarm {
+            node: self.network.node().0.clone(),
+            disk: self.disk.clone(),
+            ..LostCommitsAlarm::default()
+        };
+        for (id, own) in histories {
+            let unshared =
+                divergence::unshared(&own, &others(&fresh, id), self.journal.has_been_appended(id));
+            let Some((mut span, commits)) = self.journal.commits_after(id, unshared.after) else {
+                continue;
+            };
+            if let Some(from) = unshared.lacking_from {
+                span.lost_from_lsn = from.0;
+                span.lost_through_lsn = own.committed.0;
+            }
+            alarm.commits += commits;
+            alarm.spans.push(span);
+        }
+        self.lock().alarms.merge(&[alarm]);
+        self.journal.comparison_due.notify_one();
+    }
+
+    fn obey_alarm(&self) {
+        let is_named = self.lock().alarms.names(&self.disk);
+        if is_named && !self.journal.has_diverged() {
+            self.quarantine();
+        }
+    }
+
+    fn quarantine(&self) {
+        self.journal.quarantine();
+        tracing::error!(
+            dir = self.journal.files().describe("."),
+            "this journal node holds commits that the cluster has lost, because an older copy of another node's \
+             disk has voted. It no longer votes: {}",
+            lost_commits::advice(&self.network.node().0)
+        );
+    }
+
+    async fn store_alarms(self: &Arc<Self>) -> io::Result<()> {
+        let is_stored = |state: MutexGuard<'_, State>| state.alarms == state.stored;
+        if is_stored(self.lock()) {
+            return Ok(());
+        }
+        let stored = self.write(|this| {
+            let alarms = this.lock().alarms.clone();
+            alarms.store(this.journal.files())?;
+            this.lock().stored = alarms;
+            Ok(())
+        });
+        stored.await
+    }
+
+    async fn copy_lost_commits(self: &Arc<Self>) -> io::Result<()> {
+        let alarms = self.lock().alarms.clone();
+        let Some(alarm) = alarms.uncopied(&self.disk, self.journal.files()).cloned() else {
+            return Ok(());
+        };
+        let name = kept::lost_name(&self.disk);
+        self.write(move |this| kept::write(&this.journal, &name, &alarm.spans))
+            .await
+    }
+
+    async fn record_committed(self: &Arc<Self>) {
+        loop {
+            self.journal.voter_lags.notified().await;
+            // On a full disk, the leases in the log still tell most of it.
+            let _ = self.write(|this| this.journal.record_committed()).await;
+            sleep(SHORTEST_PAUSE).await;
+        }
+    }
+
+    /// Runs a step that writes files. Like the log's writer, it stops the node if the disk fails.
+    async fn write(
+        self: &Arc<Self>,
+        step: impl FnOnce(&Self) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let turn = self.writing.clone().lock_owned().await;
+        let this = self.clone();
+        let checked = move || {
+            let _turn = turn;
+            if this.journal.ended().is_cancelled() {
+                return Err(io::Error::other("the journal node has stopped"));
+            }
+            step(&this).inspect_err(|error| {
+                if !is_full(error) && error.kind() != io::ErrorKind::Interrupted {
+                    let dir = this.journal.files().describe(".");
+                    this.journal.fail(&format!("cannot write to {dir}: {error}"));
+                }
+            })
+        };
+        match self.journal.config().writer {
+            Writer::Task => checked(),
+            Writer::Thread => tokio::task::spawn_blocking(checked).await?,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The histories of one stream. A node that has not seen it has an empty one.
+fn others(fresh: &BTreeMap<NodeName, Arc<Histories>>, id: StreamId) -> Others<'_> {
+    static UNSEEN: LazyLock<History> = LazyLock::new(History::default);
+    let histories = fresh
+        .iter()
+        .map(|(node, all)| (node, all.get(&id).unwrap_or(&UNSEEN)));
+    histories.collect()
+}

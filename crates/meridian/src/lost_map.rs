@@ -45,7 +45,9 @@ impl MapCheck {
                     "it knows version {} of the range map, which the journal has lost: the directories of the journal \
                      nodes are older copies. Put the newer ones back. To go on with the older ones, stop all nodes, \
                      and delete the file NAME.members of each, in its `data_dir` or beside its configuration. \
-                     If the older journal is trimmed, the storage nodes need their directories of that time too",
+                     If the older journal is trimmed, the storage nodes need their directories of that time too. \
+                     But if `kv-cli doctor` says that this node holds lost commits, keep its disk, move only its own \
+                     NAME.members away, and start it with `--join`",
                     map.version
                 );
             }

@@ -416,7 +416,7 @@ impl ReplicaLog {
 
     /// Notes that the entries of an accepted append of `epoch` are synced up to `matched`.
     pub fn on_persisted(&mut self, epoch: Epoch, matched: Position) {
-        if epoch == self.matched.epoch && matched.lsn <= self.log.last().lsn {
+        if epoch == self.matched.epoch && matched.lsn <= self.agreed.min(self.log.last().lsn) {
             self.matched.lsn = self.matched.lsn.max(matched.lsn);
         }
     }

@@ -84,12 +84,11 @@ fn next_append(
         .map(|offset| commit(epoch, prev.1 + offset, &payload))
         .collect();
     believed.extend(entries.clone());
-    append(
-        epoch,
-        prev,
-        entries,
-        if step.is_committing { 1_000_000 } else { 0 },
-    )
+    let acked = if step.is_committing { 1_000_000 } else { 0 };
+    let mut request = append(epoch, prev, entries, acked);
+    // After a refusal, a node would take such a claim about itself for a sign of an older disk.
+    request.acked.retain(|acked| acked.node != "j1");
+    request
 }
 
 /// Applies the append as a correct node does.

@@ -49,7 +49,7 @@ impl Bench {
             node: identity.node.clone(),
             disk: identity.disk_id,
         };
-        let files: Arc<dyn crate::Files> = Arc::new(files);
+        let files: Arc<dyn Files> = Arc::new(files);
         let (wal, _) = Wal::open(
             files.clone(),
             owner,

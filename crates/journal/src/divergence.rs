@@ -1,4 +1,4 @@
-//! R38: finds out whether this node holds commits that the cluster has lost, and keeps them.
+//! R40: finds out whether this node holds commits that the cluster has lost, and keeps them.
 //!
 //! ```text
 //! start, an owner connects or leaves, an append is refused ── compare histories with the peers

@@ -119,7 +119,7 @@ struct JournalState {
 enum Phase {
     Serving,
     Closing,
-    /// The disk holds commits that the cluster has lost (R38).
+    /// The disk holds commits that the cluster has lost (R40).
     Diverged,
     Failed(String),
 }

@@ -1,4 +1,4 @@
-//! The files `….commits`, in which a node keeps commits that may exist nowhere else (R38). Neither
+//! The files `….commits`, in which a node keeps commits that may exist nowhere else (R40). Neither
 //! trimming nor the replacement of the disk deletes them.
 
 use std::io;

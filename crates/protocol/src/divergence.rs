@@ -1,4 +1,4 @@
-//! R38: decides whether the logs of a stream have diverged, and which one the cluster follows.
+//! R40: decides whether the logs of a stream have diverged, and which one the cluster follows.
 //!
 //! ```text
 //! n1's disk is copied ─┬─ n1 and n2 commit                 the lost history

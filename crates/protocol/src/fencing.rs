@@ -65,7 +65,7 @@ pub enum AppendDecision {
     /// owner's), or an earlier append of the same owner. Nothing was changed.
     Malformed,
     /// The append would truncate a committed entry (I7). No correct owner sends it. Nothing was
-    /// changed, and the node should find out whether it has diverged (R38).
+    /// changed, and the node should find out whether it has diverged (R40).
     CutsCommitted {
         /// The last committed entry here.
         committed: Lsn,

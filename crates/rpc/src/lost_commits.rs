@@ -1,4 +1,4 @@
-//! What several services need to know about commits that the cluster has lost (R38).
+//! What several services need to know about commits that the cluster has lost (R40).
 
 use std::time::Duration;
 

@@ -208,7 +208,7 @@ impl JournalHistory {
         Some(held)
     }
 
-    /// Compares trimmed entries by the history that the journal node keeps (R38). Otherwise a
+    /// Compares trimmed entries by the history that the journal node keeps (R40). Otherwise a
     /// store with lost commits would be overwritten like one that lags.
     async fn compare_trimmed(
         &self,

@@ -1,4 +1,4 @@
-//! Reports and dismisses the journal nodes' alarms about lost commits (R38).
+//! Reports and dismisses the journal nodes' alarms about lost commits (R40).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

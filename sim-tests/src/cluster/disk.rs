@@ -143,7 +143,7 @@ impl Disk {
         self.directory().content("OUTDATED").is_some()
     }
 
-    /// Whether a journal node has stored an alarm about lost commits (R38).
+    /// Whether a journal node has stored an alarm about lost commits (R40).
     pub fn has_alarm(&self) -> bool {
         self.directory().content("ALARMS").is_some()
     }

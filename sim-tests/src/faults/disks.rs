@@ -205,7 +205,7 @@ impl Faults {
             // No fault lets an older copy vote, so the alarm is false or I7 is broken.
             if node.disk.has_alarm() && self.shared.alarms().is_empty() {
                 self.shared
-                    .alarm(format!("{}: R38: it reports lost commits", node.name()));
+                    .alarm(format!("{}: R40: it reports lost commits", node.name()));
             }
             let is_down = self.down.get(index).copied().unwrap_or(true);
             let has_lost_power = node.disk.has_lost_power() || node.storage_disk.has_lost_power();

@@ -1,4 +1,4 @@
-//! Reports the nodes that hold commits which the cluster has lost (R38).
+//! Reports the nodes that hold commits which the cluster has lost (R40).
 
 use std::collections::BTreeMap;
 

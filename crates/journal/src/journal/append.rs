@@ -263,7 +263,7 @@ impl Journal {
     }
 
     /// Refuses an owner that would replace a committed entry (I7). Either of the two may follow the
-    /// lost history, so the other journal nodes decide (R38).
+    /// lost history, so the other journal nodes decide (R40).
     fn refuse_to_cut(&self, id: StreamId, committed: Lsn, at: Position) -> Reply {
         self.comparison_due.notify_one();
         Reply::Invalid(format!(

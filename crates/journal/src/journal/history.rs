@@ -1,4 +1,4 @@
-//! What the node knows of the histories of its logs, and what a divergence forbids (R38).
+//! What the node knows of the histories of its logs, and what a divergence forbids (R40).
 
 use std::collections::BTreeMap;
 use std::io;

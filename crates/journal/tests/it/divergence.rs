@@ -1,4 +1,4 @@
-//! R38: `j2` holds commits that `j1` and `j3` have lost, because `j1` runs on an older disk.
+//! R40: `j2` holds commits that `j1` and `j3` have lost, because `j1` runs on an older disk.
 
 use std::sync::Arc;
 use std::time::Duration;

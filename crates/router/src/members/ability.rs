@@ -68,7 +68,7 @@ pub(super) fn check(nodes: &[NodeStatus], member: &Member, role: Role) -> Result
     }
 }
 
-/// Refuses to remove a node that may have the only copy of commits (R38), because the directory of
+/// Refuses to remove a node that may have the only copy of commits (R40), because the directory of
 /// a removed node gets deleted.
 pub(super) fn check_holds_no_lost_commits(nodes: &[NodeStatus], node: &NodeName) -> Result<(), String> {
     let alarm = format!("{}{node}", lost_commits::FIGURE_PREFIX);

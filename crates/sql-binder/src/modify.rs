@@ -6,12 +6,12 @@ mod current_of;
 mod insert;
 mod merge;
 mod policies;
+mod rules;
 mod target;
 mod views;
 
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::Timing;
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{ColumnId, JoinKind, Modify, Operation, Plan, Query, TableRules};
 use meridian_sql_parser::ast;
@@ -134,17 +134,7 @@ impl Binder<'_> {
             }
             range.is_updated = Some(is_updated);
         }
-        let mut rules = self.rules(&target.table)?;
-        // A trigger may change any column.
-        if let Operation::Update { old: _, set } = &operation
-            && target
-                .table
-                .triggers
-                .iter()
-                .all(|trigger| trigger.timing != Timing::Before)
-        {
-            rules.skip_unchanged_domains(set);
-        }
+        let rules = self.needed_rules(&target.table, &input, &operation)?;
         let plan = Plan::Modify(Box::new(Modify {
             table: target.table.clone(),
             rules: Arc::new(TableRules {

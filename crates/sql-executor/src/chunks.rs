@@ -5,7 +5,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::{Held, size};
 
 use crate::stream::Cursor;
-use crate::{Rows, Run};
+use crate::{Rows, Run, Writer};
 
 /// A chunk ends with so many rows, or with the row that brings it to so many bytes.
 pub(crate) const CHUNK_ROWS: usize = 1_000;
@@ -15,6 +15,8 @@ pub(crate) const CHUNK_BYTES: usize = 2 << 20;
 pub struct Chunks<'a> {
     rows: Cursor<'a>,
     max_rows: usize,
+    /// Whether it computes a further row, to tell if a chunk is the last.
+    looks_ahead: bool,
     /// Accounts for the memory of the last chunk.
     held: Held,
 }
@@ -37,19 +39,27 @@ impl Run {
         Chunks {
             rows: Cursor::new(rows),
             max_rows: self.chunk_rows(max_rows, env),
+            looks_ahead: true,
             held: self.memory.hold(),
         }
     }
 }
 
-impl Chunks<'_> {
-    /// The next rows, and whether they are the last. Only the first chunk can be empty.
-    pub async fn next(&mut self) -> SqlResult<(Vec<Row>, bool)> {
-        self.next_until(|| false).await
+impl Writer<'_> {
+    /// Divides its input into chunks. Row by row, none is computed before the last one is written.
+    pub(crate) fn chunks<'a>(&self, rows: Rows<'a>) -> Chunks<'a> {
+        let mut chunks = self.run.chunks(rows, &self.env);
+        if self.is_row_by_row {
+            chunks.max_rows = 1;
+            chunks.looks_ahead = false;
+        }
+        chunks
     }
+}
 
-    /// The same, but once `is_due` holds, no further row is computed. An empty chunk may follow.
-    pub(crate) async fn next_until(&mut self, is_due: impl Fn() -> bool) -> SqlResult<(Vec<Row>, bool)> {
+impl Chunks<'_> {
+    /// The next rows, and whether they are the last. Only the last chunk can be empty.
+    pub async fn next(&mut self) -> SqlResult<(Vec<Row>, bool)> {
         self.held.clear();
         let (mut chunk, mut bytes) = (Vec::new(), 0_usize);
         while chunk.len() < self.max_rows && bytes < CHUNK_BYTES {
@@ -60,10 +70,7 @@ impl Chunks<'_> {
             bytes = bytes.saturating_add(size::stored_row(&row));
             self.held.add(size::owned_row(&row))?;
             chunk.push(row);
-            if self.rows.is_between_batches() && is_due() {
-                return Ok((chunk, false));
-            }
         }
-        Ok((chunk, self.rows.is_at_end().await?))
+        Ok((chunk, self.looks_ahead && self.rows.is_at_end().await?))
     }
 }

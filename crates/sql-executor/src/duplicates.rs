@@ -8,8 +8,10 @@ use meridian_sql_types::keywords::quote_identifier;
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Datum, SqlError};
 
+use crate::Acting;
+
 /// The error for a new index that cannot be unique. `position`: that of the index.
-pub fn not_unique(table: &Table, rules: &TableRules, position: usize, row: &Row, env: &Env) -> SqlError {
+pub fn not_unique(table: &Table, rules: &TableRules, position: usize, row: &Row, env: &Acting) -> SqlError {
     let name = table.indexes.get(position).map_or("", |index| &index.name);
     let what = format!("could not create unique index \"{name}\"");
     let key = key_text(table, rules, position, row, env);
@@ -29,7 +31,13 @@ pub fn constraint_names(table: &Table, constraint: &str, env: &Env) -> ErrorName
 }
 
 /// The columns of an index and their values in a row: `(a, b)=(1, 2)`.
-pub(super) fn key_text(table: &Table, rules: &TableRules, position: usize, row: &Row, env: &Env) -> String {
+pub(super) fn key_text(
+    table: &Table,
+    rules: &TableRules,
+    position: usize,
+    row: &Row,
+    env: &Acting,
+) -> String {
     let (mut names, mut values) = (Vec::new(), Vec::new());
     let parts = table.indexes.get(position).map(|index| index.columns.as_slice());
     let exprs = rules.indexes.get(position).map(|(columns, _)| columns.as_slice());

@@ -30,7 +30,7 @@ use crate::foreign_keys::{PendingCheck, is_same, positions, values};
 use crate::items::column_prefix;
 use crate::rows::row_key;
 use crate::write::Writer;
-use crate::{Run, may_read};
+use crate::{Acting, Run, may_read};
 
 /// The column of the entries for the constraint.
 const COLUMN: usize = 255;
@@ -136,7 +136,9 @@ impl Run {
         env: &Env,
     ) -> SqlResult<()> {
         let rules = self.session.definitions.rules(table, env)?;
-        let constraint = Constraint::new(self, table, &rules, position, env)?;
+        // The check may come from a referential action, or from a statement of another user.
+        let owner = Acting::restricted_owner(table, env);
+        let constraint = Constraint::new(self, table, &rules, position, &owner)?;
         // Of two rows, the one that was written later is refused.
         let turns: HashMap<&Bytes, usize> = keys.iter().zip(0..).collect();
         let is_later = |own: &Bytes, other: &Bytes| turns.get(own) > turns.get(other);
@@ -146,7 +148,7 @@ impl Run {
             if let Some(Conflict { own, other }) = constraint.first_conflict(&rows, &is_later).await? {
                 let name = &constraint.index.name;
                 let what = format!("conflicting key value violates exclusion constraint \"{name}\"");
-                let [own, other] = [own, other].map(|row| key_text(table, &rules, position, &row, env));
+                let [own, other] = [own, other].map(|row| key_text(table, &rules, position, &row, &owner));
                 let detail = match may_read(table, env) {
                     true => format!("Key {own} conflicts with existing key {other}."),
                     false => "Key conflicts with existing key.".to_owned(),
@@ -165,7 +167,7 @@ impl Run {
         rules: &TableRules,
         position: usize,
         rows: &[(Bytes, Row)],
-        env: &Env,
+        env: &Acting,
     ) -> SqlResult<Option<(Row, Row)>> {
         let mut constraint = Constraint::new(self, table, rules, position, env)?.without_writers();
         constraint.used.extend(rules.entry_columns(table, 0));
@@ -180,7 +182,7 @@ impl Run {
         table: &Table,
         rules: &TableRules,
         position: usize,
-        env: &Arc<Env>,
+        env: &Acting,
     ) -> SqlResult<()> {
         let constraint = Constraint::new(self, table, rules, position, env)?.without_writers();
         let used = [
@@ -190,7 +192,7 @@ impl Run {
         .concat();
         let scan = TableScan::using(Arc::new(table.clone()), &used);
         let primary = rules.indexes.first().map(|(columns, _)| columns.as_slice());
-        let mut batches = self.scan(&scan, env.clone(), false);
+        let mut batches = self.scan(&scan, Arc::clone(env), false);
         while let Some(batch) = batches.try_next().await? {
             env.context.progress.advance(batch.len());
             let mut rows = Vec::with_capacity(batch.len());

@@ -9,11 +9,11 @@ use meridian_sql_ir::inverted::entry_prefix;
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::SqlResult;
 
-use crate::exclusion;
 use crate::foreign_keys::is_same;
 use crate::rows::{Entry, entry, rest_of_key};
 use crate::stream::Pace;
 use crate::write::Writer;
+use crate::{Acting, exclusion};
 
 /// The key prefix of the entries for the column at this position of an inverted index.
 pub(crate) fn column_prefix(table: &Table, index: &Index, column: usize) -> Vec<u8> {
@@ -44,7 +44,7 @@ pub fn index_entries(
     position: usize,
     rest: &Bytes,
     row: &Row,
-    env: &Env,
+    env: &Acting,
 ) -> SqlResult<Vec<Entry>> {
     let Some(index) = table.indexes.get(position).filter(|index| index.is_inverted()) else {
         return entry(table, rules, position, rest, row, env).map(Vec::from_iter);

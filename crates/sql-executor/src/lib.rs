@@ -23,6 +23,7 @@
 //! | [`slots`] | replication slots |
 //! | `routines` | calls of the functions and procedures of users |
 //! | `modify`, `chunks`, `write`, `snapshot` | INSERT, UPDATE and DELETE |
+//! | `acting` | the user in whose name the code of a table runs |
 //! | `merge`, `triggers` | MERGE; when triggers fire, and the queues of their events |
 //! | `replica` | the changes that a subscription applies |
 //! | `large`, `limits` | out-of-line values; limits on writes |
@@ -39,6 +40,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod acting;
 mod additions;
 mod advisory;
 mod batches;
@@ -100,6 +102,7 @@ mod window;
 mod write;
 
 pub use access::{may_read, may_read_columns};
+pub use acting::Acting;
 pub use advisory::{LeftLock, SessionLock, SessionLocks, is_lock_function, release_left};
 pub use batches::BATCH_BYTES;
 pub use checks::Checks;

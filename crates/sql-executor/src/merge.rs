@@ -1,6 +1,6 @@
 //! MERGE: gives each row of the join to the first clause that applies.
 //!
-//! Without row triggers nothing can tell in which order the rows of a chunk are written, so those
+//! Unless row triggers or routines can tell in which order the rows of a chunk are written, those
 //! of each command are written together.
 
 use std::sync::Arc;
@@ -67,13 +67,13 @@ impl<'r> Writer<'r> {
             deleted: Vec::new(),
             held: run.memory.hold(),
         };
-        let (mut chunks, mut is_last) = (run.chunks(run.rows(input, env.clone()), &env), false);
+        let (mut chunks, mut is_last) = (merger.writer.chunks(run.rows(input, env.clone())), false);
         while !is_last {
             let rows;
-            (rows, is_last) = chunks.next_until(|| run.has_nested_reads()).await?;
+            (rows, is_last) = chunks.next().await?;
             for row in rows {
                 merger.take(row).await?;
-                if is_single || run.has_nested_reads() || merger.held.bytes() >= 2 * CHUNK_BYTES {
+                if is_single || merger.held.bytes() >= 2 * CHUNK_BYTES {
                     merger.write().await?;
                 }
             }

@@ -2,7 +2,7 @@
 //!
 //! It writes chunk by chunk. The input must not see these writes (the Halloween problem), so if
 //! more of it follows, its scans read a [frozen](Run::freeze) view of the transaction from the
-//! first write on.
+//! first write on. Routines may need another [`WriteMode`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::logical::MergeAction;
-use meridian_sql_ir::plan::{JoinKind, Modify, Operation, Plan};
+use meridian_sql_ir::plan::{JoinKind, Modify, Operation, Plan, WriteMode};
 use meridian_sql_types::memory::size;
 use meridian_sql_types::progress::Activity;
 use meridian_sql_types::stack::with_stack;
@@ -23,7 +23,7 @@ use crate::prefetch::correlated_plans;
 use crate::stream::Cursor;
 use crate::triggers::Triggers;
 use crate::write::Results;
-use crate::{BATCH, Rows, Run, Writer, pause, produce};
+use crate::{BATCH, Output, Rows, Run, Writer, pause, produce};
 
 /// A running `Modify` operator.
 struct Modifier<'a> {
@@ -41,15 +41,20 @@ impl Run {
                 }
             }
             let shown = env.context.progress.begin(activity(modify, &env));
-            let writer = Writer::new(self, env.clone(), modify.table.clone(), modify.rules.clone()).await?;
+            if modify.mode != WriteMode::Chunks {
+                self.freeze()?;
+            }
+            let acting = self.acting_on(&modify.table, &env);
+            let mut writer = Writer::new(self, acting, modify.table.clone(), modify.rules.clone()).await?;
+            writer.is_row_by_row = modify.mode == WriteMode::RowByRow;
             let mut modifier = Modifier {
                 modify,
                 writer,
                 results: Results::of(modify, self),
             };
             match modify.table.triggers.is_empty() {
-                true => modifier.write_all().await?,
-                false => Box::pin(modifier.write_with_triggers()).await?,
+                true => modifier.write_all(&mut out).await?,
+                false => Box::pin(modifier.write_with_triggers(&mut out)).await?,
             }
             let Modifier { writer, results, .. } = modifier;
             if let Some(writer) = self.snapshot.defer(writer) {
@@ -172,7 +177,7 @@ fn may_repeat(mut plan: &Plan) -> bool {
 }
 
 impl Modifier<'_> {
-    async fn write_with_triggers(&mut self) -> SqlResult<()> {
+    async fn write_with_triggers(&mut self, out: &mut Output) -> SqlResult<()> {
         let (modify, run) = (self.modify, self.writer.run);
         let (events, assigned) = events(&modify.operation);
         let triggers = Triggers::arm(
@@ -187,8 +192,8 @@ impl Modifier<'_> {
         }
         self.writer.triggers.clone_from(&triggers);
         match modify.table.stands_for_view() {
-            true => self.write_view().await?,
-            false => self.write_all().await?,
+            true => self.write_view(out).await?,
+            false => self.write_all(out).await?,
         }
         match triggers {
             Some(triggers) => triggers.end(run).await,
@@ -197,9 +202,9 @@ impl Modifier<'_> {
     }
 
     /// Passes each row to the INSTEAD OF triggers.
-    async fn write_view(&mut self) -> SqlResult<()> {
+    async fn write_view(&mut self, out: &mut Output) -> SqlResult<()> {
         let (modify, writer) = (self.modify, &self.writer);
-        let mut rows = Cursor::new(writer.run.rows(&modify.input, writer.env.clone()));
+        let mut rows = Cursor::new(writer.run.rows(&modify.input, Arc::clone(&writer.env)));
         while let Some(row) = rows.next().await? {
             let (event, old, new) = match &modify.operation {
                 Operation::Insert(_) => (Event::Insert, None, Some(row.clone())),
@@ -223,6 +228,7 @@ impl Modifier<'_> {
                         .take(modify.others),
                 );
                 self.results.add(|| written, writer)?;
+                self.results.return_early(writer, out).await?;
                 writer.run.flush_spilled().await?;
             } else if is_copied(&modify.input) {
                 // COPY counts every row that it hands to the triggers, as in PostgreSQL.
@@ -232,15 +238,15 @@ impl Modifier<'_> {
         Ok(())
     }
 
-    async fn write_all(&mut self) -> SqlResult<()> {
-        let (modify, run, env) = (self.modify, self.writer.run, self.writer.env.clone());
+    async fn write_all(&mut self, out: &mut Output) -> SqlResult<()> {
+        let (modify, run, env) = (self.modify, self.writer.run, Arc::clone(&self.writer.env));
         if let Operation::Merge(clauses) = &modify.operation {
             return Box::pin(self.writer.merge(&modify.input, clauses, &mut self.results)).await;
         }
-        let (mut chunks, mut is_first) = (run.chunks(run.targets(modify, env.clone()), &env), true);
+        let mut chunks = self.writer.chunks(run.targets(modify, env));
+        let mut is_first = true;
         loop {
-            // A volatile function that reads tables sees the rows written before its call.
-            let (rows, is_last) = chunks.next_until(|| run.has_nested_reads()).await?;
+            let (rows, is_last) = chunks.next().await?;
             let is_insert = matches!(modify.operation, Operation::Insert(_));
             if is_first && !is_last && (!is_insert || may_read(&modify.input, modify.table.storage)) {
                 run.freeze()?;
@@ -258,6 +264,7 @@ impl Modifier<'_> {
             if is_last {
                 return self.writer.add_waiting().await;
             }
+            self.results.return_early(&self.writer, out).await?;
             is_first = false;
             pause().await;
         }
@@ -277,9 +284,7 @@ impl Modifier<'_> {
             }
             let Some(row) = targets.next() else { break };
             // New rows can be much larger than old ones, and a trigger sees the earlier ones.
-            if held.bytes() >= 2 * CHUNK_BYTES
-                || !changes.is_empty() && (self.writer.before_rows().is_some() || run.has_nested_reads())
-            {
+            if held.bytes() >= 2 * CHUNK_BYTES || !changes.is_empty() && self.writer.before_rows().is_some() {
                 run.freeze()?;
                 Box::pin(self.replace(std::mem::take(&mut changes), set, false)).await?;
                 held.clear();
@@ -287,7 +292,6 @@ impl Modifier<'_> {
             let Some(new) = self.writer.assigned(&row, set, &self.results).await? else {
                 continue;
             };
-            self.results.check_views(&new, &self.writer).await?;
             // The new row, and later its entries.
             held.add(size::owned_row(&new).saturating_add(size::stored_row(&new)))?;
             changes.push((row, new));
@@ -313,7 +317,11 @@ impl Modifier<'_> {
             self.writer.note_addition(self.modify, set, old, new);
         }
         let assigned: Vec<usize> = set.iter().map(|(position, _)| *position).collect();
-        self.writer.update(&changes, &assigned, !is_last).await
+        self.writer.update(&changes, &assigned, !is_last).await?;
+        for (_, new) in &changes {
+            self.results.check_views(new, &self.writer).await?;
+        }
+        Ok(())
     }
 
     async fn delete(&mut self, rows: Vec<Row>) -> SqlResult<()> {

@@ -34,6 +34,7 @@ impl Writer<'_> {
             || self.run.snapshot.is_active()
             || lock(&self.run.postponed).is_some()
             || self.before_rows().is_some()
+            || self.is_row_by_row
         {
             return Vec::new();
         }

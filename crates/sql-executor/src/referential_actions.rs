@@ -1,26 +1,26 @@
 //! Referential actions: ON DELETE and ON UPDATE.
 //!
 //! Actions are queued, and run breadth-first at the end of the statement. So a long chain of
-//! cascades needs no stack.
+//! cascades needs no stack. As in PostgreSQL, each is a statement of the referencing table's owner.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Action, Event, ForeignKey, Table};
-use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::expr::{Expr, Row};
 use meridian_sql_ir::plan::TableRules;
-use meridian_sql_types::{Context, Datum, Oid, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::checks::CHUNK_CHECKS;
 use super::foreign_keys::{PendingCheck, positions, resolve, values};
 use super::key_types::KeyTypes;
-use super::pause;
 use super::referring::{Search, Source};
 use super::rows::encode_value;
 use super::sort::HashKey;
 use super::spill::Spool;
 use super::triggers::Triggers;
 use super::write::Writer;
+use super::{Acting, pause};
 
 /// The actions that have yet to run.
 #[derive(Default)]
@@ -156,17 +156,17 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn bind(&self, child: &Table, bound: &mut Vec<Bound>) -> SqlResult<Bound> {
+    fn bind(&self, child: &Table, owner: &Acting, bound: &mut Vec<Bound>) -> SqlResult<Bound> {
         if let Some(known) = bound.iter().find(|(table, _)| table.oid == child.oid) {
             return Ok(known.clone());
         }
-        let rules = self.run.session.definitions.rules(child, &self.env)?;
+        let rules = self.run.session.definitions.rules(child, owner)?;
         let new = (Arc::new(child.clone()), Arc::new(rules));
         bound.push(new.clone());
         Ok(new)
     }
 
-    fn effect(&self, child: &Table, key: &ForeignKey, is_update: bool) -> SqlResult<Effect> {
+    fn effect(&self, child: &Table, key: &ForeignKey, is_update: bool, owner: &Acting) -> SqlResult<Effect> {
         let columns = match (kind_of(key, is_update), is_update) {
             (Action::Cascade, false) => return Ok(Effect::Delete),
             (Action::Cascade, true) => return Ok(Effect::Follow(positions(child, &key.columns))),
@@ -176,7 +176,7 @@ impl Writer<'_> {
         let mut defaults = Vec::new();
         if kind_of(key, is_update) == Action::SetDefault {
             for column in columns.iter().filter_map(|id| child.column(*id)) {
-                defaults.push(self.run.session.definitions.default(child, column, &self.env)?);
+                defaults.push(self.run.session.definitions.default(child, column, owner)?);
             }
         }
         Ok(Effect::Reset(positions(child, columns), defaults))
@@ -187,11 +187,12 @@ impl Writer<'_> {
         let Some((child, key, parent)) = resolve(&env.catalog, action.key) else {
             return Ok(());
         };
+        let mut owner = Acting::owner(child, &env);
         let (types, effect) = (
             KeyTypes::new(child, parent, key),
-            self.effect(child, key, action.is_update)?,
+            self.effect(child, key, action.is_update, &owner)?,
         );
-        let (table, rules) = self.bind(child, bound)?;
+        let (table, rules) = self.bind(child, &owner, bound)?;
         if let Some(published) = &rules.published {
             let command = effect.assigned().map_or(Event::Delete, |_| Event::Update);
             published.require_identity(child, command)?;
@@ -199,14 +200,21 @@ impl Writer<'_> {
         let large = rules.needed_columns(child, effect.assigned());
         let mut chunks = run.chunks_of(CHUNK_CHECKS, action.values.rows(), &env);
         let (mut writer, mut view, mut is_last) = (None, None, false);
-        let triggers = self.action_triggers((&table, &rules), &effect);
+        let exprs = || rules.conditions().chain(effect.defaults());
+        if !child.triggers.is_empty() || exprs().any(Expr::can_wait) {
+            owner.snapshot = Some(run.frozen_view()?);
+        }
+        let triggers = match effect.assigned() {
+            Some(assigned) => Triggers::arm((&table, &rules), &[Event::Update], assigned, &owner),
+            None => Triggers::arm((&table, &rules), &[Event::Delete], &[], &owner),
+        };
+        let is_row_by_row = exprs().any(|expr| env.catalog.calls_observer(expr));
         if let Some(triggers) = &triggers {
             triggers.begin(run).await?;
-            // The search must not meet what BEFORE triggers do to the rows that it has yet to read.
-            view = triggers
-                .fire_before_rows()
-                .then(|| run.frozen_view())
-                .transpose()?;
+        }
+        // The search must not meet what routines do to the rows that it has yet to read.
+        if is_row_by_row || triggers.as_deref().is_some_and(Triggers::fire_before_rows) {
+            view = Some(run.frozen_view()?);
         }
         while !is_last {
             let mut old;
@@ -235,7 +243,8 @@ impl Writer<'_> {
                 let writer = match &mut writer {
                     Some(writer) => writer,
                     None => {
-                        let mut new = Writer::new(run, env.clone(), table.clone(), rules.clone()).await?;
+                        let mut new = Writer::new(run, owner.clone(), table.clone(), rules.clone()).await?;
+                        new.is_row_by_row = is_row_by_row;
                         new.exchange_queues(self);
                         new.triggers.clone_from(&triggers);
                         writer.insert(new)
@@ -254,26 +263,6 @@ impl Writer<'_> {
         match triggers {
             Some(triggers) => triggers.end(run).await,
             None => Ok(()),
-        }
-    }
-
-    /// As in PostgreSQL, an action is a statement of the table's owner, and so are its BEFORE
-    /// triggers.
-    fn action_triggers(
-        &self,
-        bound: (&Arc<Table>, &Arc<TableRules>),
-        effect: &Effect,
-    ) -> Option<Arc<Triggers>> {
-        let owner = Some(&bound.0.owner).filter(|_| !bound.0.triggers.is_empty())?;
-        let mut context = Context::clone(&self.env.context);
-        context.run_as(owner);
-        let env = Arc::new(Env {
-            context: Arc::new(context),
-            ..(*self.env).clone()
-        });
-        match effect.assigned() {
-            Some(assigned) => Triggers::arm(bound, &[Event::Update], assigned, &env),
-            None => Triggers::arm(bound, &[Event::Delete], &[], &env),
         }
     }
 
@@ -298,7 +287,7 @@ impl Writer<'_> {
             let mut new = vec![Datum::Null; assigned.len()];
             if let Effect::Reset(_, defaults) = effect {
                 for (value, default) in new.iter_mut().zip(defaults) {
-                    *value = self.run.eval(default, &row, &self.env).await?;
+                    *value = self.run.eval_stored(default, &row, &self.env).await?;
                 }
             } else {
                 let old = types.referenced(&values(&row, assigned), context);
@@ -308,7 +297,7 @@ impl Writer<'_> {
                 new = types.referring(replacement, context)?;
             }
             changes.extend(self.assign(row, assigned, new).await?);
-            if self.before_rows().is_some() {
+            if self.before_rows().is_some() || self.is_row_by_row {
                 Box::pin(self.update(&std::mem::take(&mut changes), assigned, false)).await?;
             }
         }
@@ -328,6 +317,13 @@ impl Writer<'_> {
 }
 
 impl Effect {
+    fn defaults(&self) -> &[Expr] {
+        match self {
+            Self::Reset(_, defaults) => defaults,
+            Self::Delete | Self::Follow(_) => &[],
+        }
+    }
+
     /// The positions of the columns that get values. `None`: the rows are deleted.
     fn assigned(&self) -> Option<&[usize]> {
         match self {

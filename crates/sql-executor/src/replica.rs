@@ -21,7 +21,7 @@ use crate::batches::Fetch;
 use crate::chunks::CHUNK_BYTES;
 use crate::rows::{append, row_key_of};
 use crate::triggers::Triggers;
-use crate::{Run, Writer, pause};
+use crate::{Acting, Run, Writer, pause};
 
 /// A value for each of the publisher's columns. `None`: a large value that has not changed.
 pub type Tuple = Vec<Option<Datum>>;
@@ -39,7 +39,9 @@ pub enum RowChange {
 
 /// A table as the target of a publisher's relation.
 pub struct Replica {
-    env: Arc<Env>,
+    env: Acting,
+    /// Whether a default or a constraint sees the rows before its own.
+    has_observers: bool,
     table: Arc<Table>,
     rules: Arc<TableRules>,
     /// The position in the table of each of the publisher's columns.
@@ -79,6 +81,7 @@ impl Replica {
         columns: &[(usize, bool)],
         is_full: bool,
     ) -> SqlResult<Self> {
+        let env = &run.acting_on(table, env);
         let positions: Vec<usize> = columns.iter().map(|(position, _)| *position).collect();
         let (definitions, mut defaults) = (run.session.definitions, Vec::new());
         for (position, column) in table.columns.iter().enumerate() {
@@ -97,19 +100,25 @@ impl Replica {
             index: None,
             offsets: (0..columns.len()).collect(),
         });
+        let rules = definitions.rules(table, env)?;
+        let exprs = defaults.iter().map(|(_, default)| default);
+        let has_observers = exprs
+            .chain(rules.conditions())
+            .any(|expr| env.catalog.calls_observer(expr));
         Ok(Self {
             env: env.clone(),
+            has_observers,
             table: Arc::new(table.clone()),
-            rules: Arc::new(definitions.rules(table, env)?),
+            rules: Arc::new(rules),
             positions,
             defaults,
             identity: by_index.or(by_scan),
         })
     }
 
-    /// Whether triggers may fire, which see the order of all changes.
+    /// Whether triggers or other routines may run that see the order of all changes.
     pub fn has_triggers(&self) -> bool {
-        self.table.triggers.iter().any(|trigger| trigger.is_enabled(true))
+        self.has_observers || self.table.triggers.iter().any(|trigger| trigger.is_enabled(true))
     }
 
     /// Applies changes, with the result that they would have one by one.
@@ -190,6 +199,8 @@ impl Replica {
         if let Some(published) = &self.rules.published {
             published.require_identity(&self.table, event)?;
         }
+        // The call of a routine hides further writes from a run, and the next group needs them.
+        let run = &*Box::new(run.nested());
         let mut writer = Writer::new(run, self.env.clone(), self.table.clone(), self.rules.clone()).await?;
         writer.triggers = Triggers::arm((&self.table, &self.rules), &[event], &assigned, &self.env);
         let assigned = Some(assigned.as_slice()).filter(|_| event == Event::Update);
@@ -290,7 +301,7 @@ impl Replica {
             wanted.entry(identity).or_default().push_back(at);
         }
         let (scan, mut held) = (TableScan::all(self.table.clone()), run.memory.hold());
-        let mut batches = run.scan(&scan, self.env.clone(), false);
+        let mut batches = run.scan(&scan, Arc::clone(&self.env), false);
         while missing > 0
             && let Some(batch) = batches.try_next().await?
         {

@@ -5,7 +5,6 @@
 
 use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
@@ -61,8 +60,6 @@ pub(crate) struct Nesting {
     depth: usize,
     /// The tables that the enclosing statements are writing.
     busy_tables: Vec<Oid>,
-    /// How many statements of volatile routines had read tables when it began.
-    reads: u64,
 }
 
 /// The tables that a run writes. The first needs no allocation.
@@ -78,14 +75,6 @@ impl Targets {
 }
 
 impl Run {
-    /// The nesting of a run that begins now within this one.
-    pub(crate) fn inner_nesting(&self) -> Nesting {
-        Nesting {
-            reads: self.statement.nested_reads.load(Ordering::Relaxed),
-            ..self.nesting.clone()
-        }
-    }
-
     /// For the body of a routine that this statement calls. It keeps the view of this statement.
     pub fn for_routine(&self) -> SqlResult<Self> {
         if self.nesting.depth >= MAX_DEPTH {
@@ -125,19 +114,6 @@ impl Run {
             inner.frozen = self.frozen.clone();
         }
         inner
-    }
-
-    /// Notes whether the next statement of a routine reads the latest writes, before its run is
-    /// made.
-    pub fn note_nested(&self, reads: bool) {
-        self.statement
-            .nested_reads
-            .fetch_add(reads.into(), Ordering::Relaxed);
-    }
-
-    /// Whether a volatile routine that it has called has read a table.
-    pub fn has_nested_reads(&self) -> bool {
-        self.statement.nested_reads.load(Ordering::Relaxed) > self.nesting.reads
     }
 
     /// The tables that the statements around the present routine are writing.

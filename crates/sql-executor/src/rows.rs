@@ -9,11 +9,12 @@ use bytes::Bytes;
 
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Catalog, Index, Table, covering_value, keys};
-use meridian_sql_ir::expr::{Env, Row, eval_all};
+use meridian_sql_ir::expr::{Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::encoding::{key, row};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
+use crate::Acting;
 use crate::items::index_entries;
 use crate::large::LARGE_BYTES;
 
@@ -86,7 +87,7 @@ pub(crate) fn missing_row(table: &Table) -> SqlError {
 }
 
 /// All entries for a row. The first one still has its large values.
-pub fn entries(table: &Table, rules: &TableRules, values: &Row, env: &Env) -> SqlResult<Vec<Entry>> {
+pub fn entries(table: &Table, rules: &TableRules, values: &Row, env: &Acting) -> SqlResult<Vec<Entry>> {
     let mut entries = ordered_entries(table, rules, values, env)?;
     for (position, index) in table.indexes.iter().enumerate() {
         if let Some(row) = entries.first().filter(|_| index.is_inverted()) {
@@ -102,7 +103,7 @@ pub(crate) fn ordered_entries(
     table: &Table,
     rules: &TableRules,
     values: &Row,
-    env: &Env,
+    env: &Acting,
 ) -> SqlResult<Vec<Entry>> {
     let mut entries: Vec<Entry> = Vec::with_capacity(table.indexes.len());
     let primary = rules.indexes.first().map(|(columns, _)| columns.as_slice());
@@ -138,7 +139,7 @@ pub(crate) fn entry(
     position: usize,
     rest: &Bytes,
     values: &Row,
-    env: &Env,
+    env: &Acting,
 ) -> SqlResult<Option<Entry>> {
     let (Some(index), Some((columns, predicate))) =
         (table.indexes.get(position), rules.indexes.get(position))

@@ -150,7 +150,6 @@ pub(crate) struct StatementScope {
     runs: AtomicU64,
     /// For the storage of each table that a nested run has written, the number of the newest one.
     nested_writers: Mutex<BTreeMap<u32, u64>>,
-    pub(crate) nested_reads: AtomicU64,
     pub(crate) spill: OnceLock<Arc<Spill>>,
 }
 
@@ -177,6 +176,8 @@ pub struct Run {
     pub is_read_only: bool,
     /// Whether it has a savepoint.
     pub is_in_subtransaction: bool,
+    /// Whether a subscription runs it.
+    pub is_subscriber: bool,
     /// Counts what the operators do, for EXPLAIN ANALYZE.
     pub measures: Option<Measures>,
     /// How many rows its INSERT, UPDATE or DELETE has changed.
@@ -226,7 +227,6 @@ impl Run {
             write_locks: Mutex::default(),
             runs: AtomicU64::new(0),
             nested_writers: Mutex::default(),
-            nested_reads: AtomicU64::new(0),
             spill: OnceLock::new(),
         };
         Self::within(txn, session, transaction, Arc::new(statement), Arc::new(memory))
@@ -240,9 +240,10 @@ impl Run {
             attempt: self.attempt,
             locking: self.locking,
             committed: self.committed.clone(),
-            nesting: self.inner_nesting(),
+            nesting: self.nesting.clone(),
             is_read_only: self.is_read_only,
             is_in_subtransaction: self.is_in_subtransaction,
+            is_subscriber: self.is_subscriber,
             trigger: self.trigger.clone(),
             ..Self::within(
                 self.txn.clone(),
@@ -276,6 +277,7 @@ impl Run {
             committed: None,
             is_read_only: false,
             is_in_subtransaction: false,
+            is_subscriber: false,
             measures: None,
             affected: AtomicU64::new(0),
             postponed: Mutex::default(),

@@ -100,7 +100,7 @@ impl Run {
             // Foreign keys see all writes.
             let state = lock(&self.snapshot.0).take();
             for unfinished in state.map(|state| state.unfinished).unwrap_or_default() {
-                unfinished.resume(self, env.clone()).finish().await?;
+                unfinished.resume(self).finish().await?;
             }
             match self.after_events.is_empty() {
                 true => Ok(()),

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Event, Object, Table, Timing, Trigger, TriggerFunction};
 use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical::TransitionTables;
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -26,8 +27,8 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 pub(crate) use self::after::{AfterEvents, TransitionRows};
 pub(crate) use self::built_in::FUNCTIONS;
 pub(crate) use self::deferred::EventLog;
-use crate::Run;
 use crate::run::lock;
+use crate::{Acting, Run};
 
 /// One call of a trigger's function. Its rows have only the columns that users see.
 pub struct TriggerCall<'a> {
@@ -67,7 +68,7 @@ pub(crate) struct Triggers {
     relation: Arc<Object>,
     table: Arc<Table>,
     rules: Arc<TableRules>,
-    env: Arc<Env>,
+    env: Acting,
     /// The positions of the triggers, each with an event, in the order of the events.
     armed: Vec<(usize, Event)>,
     /// The positions, among the visible columns, of those that SET names.
@@ -95,7 +96,7 @@ impl Triggers {
         (table, rules): (&Arc<Table>, &Arc<TableRules>),
         events: &[Event],
         assigned: &[usize],
-        env: &Arc<Env>,
+        env: &Acting,
     ) -> Option<Arc<Self>> {
         let (mut armed, is_replica) = (Vec::new(), is_replica(env));
         for event in events {
@@ -219,7 +220,7 @@ impl Triggers {
             both.extend(row.unwrap_or_default().iter().take(width).cloned());
             both.resize(end, Datum::Null);
         }
-        run.holds(condition, &both, &self.env).await
+        Ok(run.eval_rule(condition, &both, &self.env).await?.as_bool() == Some(true))
     }
 
     /// A row without its hidden key, and without the values that follow those of the table.
@@ -254,7 +255,7 @@ impl Run {
         &self,
         call: TriggerCall<'_>,
         transition: Option<Arc<TransitionRows>>,
-        env: &Arc<Env>,
+        env: &Acting,
     ) -> SqlResult<Option<Row>> {
         let oid = match &call.trigger.function {
             TriggerFunction::BuiltIn(name) => return built_in::call(name, call, &[], env),
@@ -264,6 +265,11 @@ impl Run {
         let routine =
             routine.ok_or_else(|| SqlError::internal("the function of a trigger does not exist"))?;
         let mut run = self.nested();
+        if routine.volatility != Volatility::Volatile
+            && let Some(snapshot) = env.snapshot.as_ref().or(self.frozen.get())
+        {
+            run.frozen = snapshot.clone().into();
+        }
         run.trigger = TriggerScope {
             depth: self.trigger.depth + 1,
             is_caller: true,
@@ -292,6 +298,7 @@ impl Run {
         else {
             return Ok(());
         };
+        let env = &self.acting_on(table, env);
         let (table, rules) = (
             Arc::new(table.clone()),
             Arc::new(self.session.definitions.rules(table, env)?),

@@ -22,7 +22,7 @@ use super::rows::Entry;
 use super::run::lock;
 use super::spill::{KeySet, Spool};
 use super::triggers::Triggers;
-use super::{Checks, Run, check_entry};
+use super::{Acting, Checks, Run, check_entry};
 use meridian_sql_ir::catalog::{Event, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
@@ -32,10 +32,12 @@ use meridian_sql_types::{Datum, SqlError, SqlResult};
 /// Writes the rows of a table.
 pub struct Writer<'r> {
     pub(crate) run: &'r Run,
-    pub(crate) env: Arc<Env>,
+    pub(crate) env: Acting,
     pub(crate) table: Arc<Table>,
     pub(crate) rules: Arc<TableRules>,
     has_waiting_checks: bool,
+    /// Whether a routine may look at the table between any two rows.
+    pub(crate) is_row_by_row: bool,
     /// Those that fire for its rows.
     pub(crate) triggers: Option<Arc<Triggers>>,
     /// Checks of foreign keys at the end of the statement.
@@ -55,6 +57,7 @@ pub struct Writer<'r> {
 
 /// A writer that has only its foreign keys left to do.
 pub(crate) struct Unfinished {
+    env: Acting,
     table: Arc<Table>,
     rules: Arc<TableRules>,
     checks: Checks,
@@ -62,8 +65,9 @@ pub(crate) struct Unfinished {
 }
 
 impl Unfinished {
-    pub(crate) fn resume(self, run: &Run, env: Arc<Env>) -> Writer<'_> {
+    pub(crate) fn resume(self, run: &Run) -> Writer<'_> {
         let Self {
+            env,
             table,
             rules,
             checks,
@@ -77,6 +81,7 @@ impl Unfinished {
             rules,
             checks,
             actions,
+            is_row_by_row: false,
             triggers: None,
             queued: 0,
             upserted: None,
@@ -91,7 +96,7 @@ impl<'r> Writer<'r> {
     /// A writer for a table. The commit fails if the table's descriptor has changed meanwhile.
     pub async fn new(
         run: &'r Run,
-        env: Arc<Env>,
+        env: Acting,
         table: Arc<Table>,
         rules: Arc<TableRules>,
     ) -> SqlResult<Self> {
@@ -108,6 +113,7 @@ impl<'r> Writer<'r> {
             rules,
             checks: Checks::default(),
             actions: Actions::default(),
+            is_row_by_row: false,
             triggers: None,
             queued: 0,
             upserted: None,
@@ -119,6 +125,7 @@ impl<'r> Writer<'r> {
 
     pub(crate) fn suspend(self) -> Unfinished {
         Unfinished {
+            env: self.env,
             table: self.table,
             rules: self.rules,
             checks: self.checks,
@@ -279,15 +286,16 @@ impl<'r> Writer<'r> {
         Ok(())
     }
 
-    /// Evaluates the checks that call routines, which [`Self::complete`] has left out.
-    async fn check_waiting(&self, row: &Row) -> SqlResult<()> {
-        for (name, condition) in self
-            .rules
-            .checks
-            .iter()
-            .filter(|(_, condition)| condition.can_wait())
-        {
-            self.require(name, &self.run.eval(condition, row, &self.env).await?, row)?;
+    /// Evaluates the checks that call routines, which [`Self::complete`] has left out. `assigned`:
+    /// for an update, its columns. The values of the others have their domains already.
+    async fn check_waiting(&self, row: &Row, assigned: Option<&[usize]>) -> SqlResult<()> {
+        let is_new = |at: usize| assigned.is_none_or(|assigned| self.rules.changes(assigned, at));
+        for (name, condition) in &self.rules.checks {
+            if !condition.can_wait() || name.is_empty() && !condition.columns().into_iter().any(is_new) {
+                continue;
+            }
+            let result = self.run.eval_rule(condition, row, &self.env).await?;
+            self.require(name, &result, row)?;
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ mod materialized;
 mod merge;
 pub mod notation;
 mod object;
+pub mod observers;
 pub mod operator_classes;
 pub mod owned;
 mod policy;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 pub use bounds::{ItemSearch, KeyBound, KeyMatch, KeyRange};
 use meridian_sql_types::{Oid, Type};
-pub use modify::{ConflictUpdate, Modify, OnConflict, Operation};
+pub use modify::{ConflictUpdate, Modify, OnConflict, Operation, WriteMode};
 pub use pushdown::{PartialAggregate, Pushdown, TopRows};
 pub use subplan::{CacheKey, HashLookup, SubPlan, SubPlanKind};
 pub use system::{KeyTest, SystemLookup, SystemScan};

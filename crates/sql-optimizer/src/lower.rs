@@ -1,5 +1,6 @@
 //! Lowering: turns a logical plan into a physical one, and column ids into positions.
 
+mod condition_order;
 mod expr;
 mod filter;
 mod join;
@@ -9,12 +10,15 @@ mod modify;
 mod padding;
 mod sort;
 mod system;
+mod write_mode;
 
 use std::collections::BTreeMap;
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{self, ColumnId, CteId, Plan as Logical, Relation, visit_deep};
-use meridian_sql_ir::plan::{Bound, Estimate, FunctionCall, FunctionScan, Grouping, Plan, WindowCall};
+use meridian_sql_ir::plan::{
+    Bound, Estimate, FunctionCall, FunctionScan, Grouping, Plan, WindowCall, WriteMode,
+};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::stack::with_stack;
 
@@ -25,7 +29,9 @@ use crate::ordering::Wanted;
 
 pub(crate) fn statement(relation: Relation, estimator: &Estimator<'_>) -> SqlResult<Plan> {
     let needs_snapshot = modify::reads_after_writing(&relation.plan);
-    let plan = Lowering::new(estimator).relation(relation)?;
+    let mut lowering = Lowering::new(estimator);
+    lowering.write_mode = write_mode::choose(&relation.plan, &estimator.env.catalog);
+    let plan = lowering.relation(relation)?;
     Ok(if needs_snapshot {
         Plan::Snapshot(Box::new(plan))
     } else {
@@ -51,6 +57,7 @@ struct Lowering<'a> {
     unread: Vec<ColumnId>,
     /// How many join trees enclose the current operator.
     join_depth: usize,
+    write_mode: WriteMode,
 }
 
 struct OuterRow {
@@ -69,6 +76,7 @@ impl<'a> Lowering<'a> {
             is_in_cte: false,
             unread: Vec::new(),
             join_depth: 0,
+            write_mode: WriteMode::Chunks,
         }
     }
 

@@ -96,12 +96,12 @@ fn drop_unused(plan: &mut Plan, used: &ColumnSet) {
                 merge(columns, inner, used);
             }
         }
-        Plan::Window(_, calls) => {
-            calls.retain(|(id, call)| used.contains(id) || call.args.iter().any(is_volatile))
-        }
+        Plan::Window(_, calls) => calls
+            .retain(|(id, call)| used.contains(id) || call.args.iter().chain(&call.filter).any(is_volatile)),
         Plan::Aggregate(aggregate) => {
             aggregate.aggregates.retain(|(id, call)| {
-                used.contains(id) || call.args.iter().chain(&call.filter).any(is_volatile)
+                let order = call.order.iter().map(|key| &key.expr);
+                used.contains(id) || call.args.iter().chain(&call.filter).chain(order).any(is_volatile)
             });
         }
         Plan::Set(set) if set.operation == SetOperation::Union && set.all => narrow_union(set, used),

@@ -2,6 +2,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `lateral` | keeps lateral subqueries with volatile calls lateral |
 //! | `ctes` | inlines CTEs, and drops unused ones |
 //! | `aliases` | removes columns that only rename another |
 //! | `prune` | column pruning |
@@ -24,6 +25,7 @@ mod decorrelate;
 mod extremes;
 mod implied;
 mod indexes;
+pub(crate) mod lateral;
 mod limits;
 mod normalize;
 mod nulls;
@@ -54,6 +56,7 @@ pub(crate) fn rewrite(
     metadata: &dyn Metadata,
     is_optimizing: bool,
 ) -> SqlResult<()> {
+    lateral::add_anchors(&mut relation.plan);
     ctes::inline(&mut relation.plan);
     aliases::remove(relation);
     if !is_optimizing {
@@ -72,6 +75,7 @@ pub(crate) fn standalone(expr: &mut Expr, env: &Env) -> SqlResult<()> {
     let mut result = fold::expression(expr, env);
     expr.transform(&mut |node| {
         if let (Kind::Subquery(subquery), Ok(())) = (&mut node.kind, &result) {
+            lateral::add_anchors(&mut subquery.query.plan);
             ctes::inline(&mut subquery.query.plan);
             result = basic_passes(&mut subquery.query, env);
         }

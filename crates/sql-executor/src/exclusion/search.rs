@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Index, Table, keys};
-use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::expr::{Expr, Row};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::store::KeyValue;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
@@ -12,13 +12,13 @@ use meridian_types::LockMode;
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::{entry_start, equal_prefix, overlap, overlapping, under};
-use crate::Run;
 use crate::batches::Fetch;
 use crate::items::indexed_values;
 use crate::locks::lock_on;
 use crate::rows::{append, row_key_of};
 use crate::scan::{Span, merged};
 use crate::stream::Pace;
+use crate::{Acting, Run};
 
 /// So many rows share their requests. Each has up to 17 ranges.
 const ROWS: usize = 60;
@@ -45,7 +45,7 @@ pub(super) struct Constraint<'a> {
     pub(super) used: Vec<usize>,
     /// Whether others may write the table meanwhile.
     has_writers: bool,
-    env: &'a Env,
+    env: &'a Acting,
 }
 
 /// A row whose conflicts are searched for.
@@ -79,7 +79,7 @@ impl<'a> Constraint<'a> {
         table: &'a Table,
         rules: &'a TableRules,
         position: usize,
-        env: &'a Env,
+        env: &'a Acting,
     ) -> SqlResult<Self> {
         let rule = rules.exclusions.iter().find(|(at, _)| *at == position);
         let Some((index, (_, conflicts))) = table.indexes.get(position).zip(rule) else {

@@ -1,5 +1,8 @@
 //! The events of AFTER triggers, which wait for the end of their statement, and its transition
 //! tables. Both spill.
+//!
+//! As in PostgreSQL 18, a trigger runs as the user who has queued its event. Otherwise code that
+//! runs as its owner could leave an event behind, and get the privileges of its caller.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +18,7 @@ use super::{TriggerCall, Triggers};
 use crate::run::lock;
 use crate::spill::{SharedRows, Spool};
 use crate::stream::Pace;
-use crate::{Checks, PendingCheck, Rows, Run};
+use crate::{Acting, Checks, PendingCheck, Rows, Run};
 
 /// What the triggers of one statement have left for its end.
 #[derive(Default)]
@@ -67,18 +70,29 @@ impl AfterEvents {
     }
 }
 
-/// An event as the queues keep it: the command, then the old row and the new one, if it has them.
-fn queued(call: TriggerCall<'_>) -> PendingCheck {
+/// An event as the queues keep it: the command, the acting user, whether that is fixed and whether
+/// it is restricted, and then the old row and the new one, if it has them.
+fn queued(call: TriggerCall<'_>, acting: &Acting) -> PendingCheck {
+    let context = &acting.context;
+    let head = [
+        Datum::Int4(call.event as i32),
+        Datum::text(context.user.as_str()),
+        Datum::Bool(context.is_definer),
+        Datum::Bool(context.is_restricted),
+    ];
     let rows = call.old.into_iter().chain(call.new).flatten();
     PendingCheck::Trigger {
         table: call.relation.oid(),
         key: call.trigger.oid,
-        values: [Datum::Int4(call.event as i32)].into_iter().chain(rows).collect(),
+        values: head.into_iter().chain(rows).collect(),
     }
 }
 
 /// The reverse. `None`: its trigger was dropped.
-pub(super) fn dequeued<'a>(check: &PendingCheck, env: &'a Env) -> SqlResult<Option<TriggerCall<'a>>> {
+pub(super) fn dequeued<'a>(
+    check: &PendingCheck,
+    env: &'a Arc<Env>,
+) -> SqlResult<Option<(TriggerCall<'a>, Acting)>> {
     let damaged = || SqlError::internal("the event of a trigger is damaged");
     let PendingCheck::Trigger { table, key, values } = check else {
         return Err(damaged());
@@ -87,7 +101,14 @@ pub(super) fn dequeued<'a>(check: &PendingCheck, env: &'a Env) -> SqlResult<Opti
     let Some((relation, trigger)) = relation.and_then(|found| Some((found, found.trigger(*key)?))) else {
         return Ok(None);
     };
-    let Some((Datum::Int4(code), rows)) = values.split_first() else {
+    let [
+        Datum::Int4(code),
+        Datum::Text(user),
+        Datum::Bool(is_definer),
+        Datum::Bool(is_restricted),
+        rows @ ..,
+    ] = values.as_slice()
+    else {
         return Err(damaged());
     };
     let event = Event::ALL
@@ -103,13 +124,21 @@ pub(super) fn dequeued<'a>(check: &PendingCheck, env: &'a Env) -> SqlResult<Opti
         Event::Insert => (None, Some(rows.to_vec())),
         Event::Delete | Event::Truncate => (Some(rows.to_vec()), None),
     };
-    Ok(Some(TriggerCall {
+    let now = &env.context;
+    let acting =
+        if (&**user, *is_definer, *is_restricted) == (now.user.as_str(), now.is_definer, now.is_restricted) {
+            Acting::caller(env.clone())
+        } else {
+            Acting::user(user, *is_restricted, env)
+        };
+    let call = TriggerCall {
         relation,
         trigger,
         event,
         old,
         new,
-    }))
+    };
+    Ok(Some((call, acting)))
 }
 
 impl Triggers {
@@ -126,7 +155,7 @@ impl Triggers {
             if armed == event && self.applies(run, trigger, old, new).await? {
                 let mut state = lock(&run.after_events.0);
                 let queue = &mut state.get_or_insert_default().queue;
-                queue.push(queued(self.call(trigger, event, old, new)));
+                queue.push(queued(self.call(trigger, event, old, new), &self.env));
                 queue.limit(run, &self.env)?;
             }
         }
@@ -166,7 +195,7 @@ impl Triggers {
                 let mut state = lock(&run.after_events.0);
                 let State { queue, last, .. } = &mut **state.get_or_insert_default();
                 last.insert((trigger.oid, event), queue.len());
-                queue.push(queued(self.call(trigger, event, None, None)));
+                queue.push(queued(self.call(trigger, event, None, None), &self.env));
             }
         }
         Ok(())
@@ -203,21 +232,22 @@ impl Run {
             for (check, position) in checks.into_iter().zip(&mut positions) {
                 pace.step(1).await;
                 if lock(&self.transaction.constraints).defers(&check, &env.catalog) {
-                    if env.context.is_restricted {
+                    // A subscription defers all that it can.
+                    if env.context.is_restricted && !self.is_subscriber {
                         let what = "cannot fire deferred trigger within security-restricted operation";
                         return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, what));
                     }
                     let mut deferred = lock(&self.transaction.deferred);
                     deferred.push(check);
                     deferred.limit(self, env)?;
-                } else if let Some(call) = dequeued(&check, env)?
+                } else if let Some((call, acting)) = dequeued(&check, env)?
                     && state
                         .last
                         .get(&(call.trigger.oid, call.event))
                         .is_none_or(|last| *last == position)
                 {
                     let transition = transition_rows(&call, &captured);
-                    self.call_trigger(call, transition, env).await?;
+                    self.call_trigger(call, transition, &acting).await?;
                 }
             }
             self.flush_spilled().await?;

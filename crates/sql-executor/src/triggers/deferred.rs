@@ -92,9 +92,9 @@ impl Run {
                     if due
                         .iter()
                         .any(|(id, first)| *id == check.key() && *first <= position)
-                        && let Some(call) = dequeued(&check, env)?
+                        && let Some((call, acting)) = dequeued(&check, env)?
                     {
-                        self.call_trigger(call, None, env).await?;
+                        self.call_trigger(call, None, &acting).await?;
                     }
                 }
             }

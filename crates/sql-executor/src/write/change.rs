@@ -22,7 +22,8 @@ use super::triggered::changed_meanwhile;
 use crate::claims::Claims;
 use crate::rows::{Entry, encode, entry, has_hidden_key, rest_of_key};
 use crate::spill::Spool;
-use crate::{check_entry, pause};
+use crate::stream::Pace;
+use crate::{Acting, check_entry, index_entries, pause};
 
 /// What the change of some rows does to the keys of their table.
 #[derive(Default)]
@@ -59,17 +60,17 @@ impl Writer<'_> {
         assigned: &[usize],
         may_wait: bool,
     ) -> SqlResult<()> {
-        if self.has_waiting_checks {
-            for (_, new) in changes {
-                Box::pin(self.check_waiting(new)).await?;
-            }
-        }
         let widened = self
             .before_rows()
             .map(|_| self.changed_columns(changes, assigned));
         let assigned = widened.as_deref().unwrap_or(assigned);
+        if self.has_waiting_checks {
+            for (_, new) in changes {
+                Box::pin(self.check_waiting(new, Some(assigned))).await?;
+            }
+        }
         // No statement inside this one may meet a row that lacks entries.
-        let may_wait = may_wait && widened.is_none() && !self.is_disturbed() && !self.run.has_nested_reads();
+        let may_wait = may_wait && widened.is_none() && !self.is_disturbed() && !self.is_row_by_row;
         if self.is_disturbed() {
             let old = changes.iter().map(|(old, _)| old.as_slice()).collect();
             Box::pin(self.require_unchanged(old, Some(assigned), "updated")).await?;
@@ -391,6 +392,14 @@ impl Writer<'_> {
         }
         let (mut claims, is_referenced) = (Claims::default(), self.is_referenced());
         let is_followed = self.is_followed();
+        // PostgreSQL evaluates nothing to delete an entry, so the caller has no reason to trust
+        // the routines of the indexes.
+        let owner = self
+            .rules
+            .indexes_call_routines()
+            .then(|| Acting::restricted_owner(&self.table, &self.env));
+        let acting = owner.unwrap_or_else(|| self.env.clone());
+        let mut pace = Pace::default();
         for row in rows {
             let key = self.key(row)?;
             if is_followed {
@@ -406,11 +415,15 @@ impl Writer<'_> {
             self.after_row(Event::Delete, Some(row), None).await?;
             self.remove(self.row_entry(key.clone(), Bytes::new())).await?;
             for index in 1..self.table.indexes.len() {
-                match self.entry(index, &key, row)? {
+                let rest = rest_of_key(&key);
+                match entry(&self.table, &self.rules, index, &rest, row, &acting)? {
                     Some(entry) if self.is_claim(&entry) => claims.leave(entry),
                     Some(entry) => self.remove(entry).await?,
                     None if self.is_inverted(index) => {
-                        Box::pin(self.change_items(index, Some((&key, row)), None)).await?
+                        for entry in index_entries(&self.table, &self.rules, index, &rest, row, &acting)? {
+                            self.remove(entry).await?;
+                            pace.step(1).await;
+                        }
                     }
                     None => {}
                 }

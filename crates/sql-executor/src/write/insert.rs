@@ -60,14 +60,14 @@ impl Writer<'_> {
         for row in &mut rows {
             // A duplicate among the earlier rows is reported first.
             invalid = self.complete(row);
-            if self.has_waiting_checks && invalid.is_ok() {
-                invalid = Box::pin(self.check_waiting(row)).await;
-            }
             if results.has_policies() {
                 // A policy comes before the constraints, which tell something about other rows.
                 invalid = Box::pin(results.check_policies(PolicyStage::Insert, row, self))
                     .await
                     .and(invalid);
+            }
+            if self.has_waiting_checks && invalid.is_ok() {
+                invalid = Box::pin(self.check_waiting(row, None)).await;
             }
             if invalid.is_err() {
                 break;

@@ -8,8 +8,8 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 
 use super::Writer;
-use crate::Run;
 use crate::spill::Spool;
+use crate::{Output, Run};
 
 /// Checks and counts rows, and keeps them for RETURNING.
 #[derive(Default)]
@@ -73,6 +73,14 @@ impl<'a> Results<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Row by row, RETURNING is computed before the next row is written.
+    pub(crate) async fn return_early(&mut self, writer: &Writer<'_>, out: &mut Output) -> SqlResult<()> {
+        match self.returned.as_mut().filter(|_| writer.is_row_by_row) {
+            Some(returned) => Box::pin(std::mem::replace(returned, Spool::new(writer.run)).send(out)).await,
+            None => Ok(()),
+        }
     }
 
     /// Counts a row, which is made only for RETURNING.

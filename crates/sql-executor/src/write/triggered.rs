@@ -89,7 +89,7 @@ impl Writer<'_> {
 
     /// Deletes the rows that no trigger spares, and returns them.
     pub(crate) async fn delete_unspared(&mut self, rows: Vec<Row>) -> SqlResult<Vec<Row>> {
-        if self.before_rows().is_none() {
+        if self.before_rows().is_none() && !self.is_row_by_row {
             return self.delete(&rows).await.map(|()| rows);
         }
         let mut deleted = Vec::new();

@@ -16,6 +16,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+mod acting;
 mod cluster;
 mod scenarios;
 mod session;

@@ -164,6 +164,19 @@ async fn referenced_rows_are_read_together() {
 }
 
 #[tokio::test]
+async fn a_volatile_function_without_tables_lets_keys_be_read_together() {
+    let mut database = Database::new();
+    let setup = "CREATE FUNCTION new_key() RETURNS text LANGUAGE plpgsql
+            AS 'BEGIN RETURN extract(epoch FROM now()) || gen_random_uuid()::text; END';
+        CREATE TABLE item (key text PRIMARY KEY DEFAULT new_key())";
+    database.run(setup).await;
+    let (calls, _) = database
+        .run("INSERT INTO item SELECT FROM generate_series(1, 100)")
+        .await;
+    assert!(calls < 6, "{calls} calls");
+}
+
+#[tokio::test]
 async fn a_commit_reads_nothing() {
     let mut database = Database::new();
     database.run(PARENT).await;

@@ -1,7 +1,10 @@
 //! Routines under conflicts, timeouts and the extended protocol.
 
+use bytes::Bytes;
+use futures::SinkExt;
 use tokio_postgres::error::SqlState;
 
+use crate::nodes::answer;
 use crate::server::{Server, code, rows};
 
 const COUNTER: &str = "CREATE TABLE counter (id int PRIMARY KEY, n int);
@@ -187,4 +190,21 @@ async fn a_sample_does_not_tell_keys_that_the_user_may_not_read() {
     assert_eq!(rows(&client, sample).await, ["t"]);
     let refused = code(&client, &format!("{sample} REPEATABLE (1)")).await;
     assert_eq!(refused, SqlState::INSUFFICIENT_PRIVILEGE);
+}
+
+#[tokio::test]
+async fn a_default_sees_the_rows_that_copy_has_put_into_a_new_table() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let setup = "BEGIN; CREATE TABLE line (word text, no int);
+        CREATE FUNCTION next_no() RETURNS int LANGUAGE sql AS 'SELECT count(*) + 1 FROM line';
+        ALTER TABLE line ALTER no SET DEFAULT next_no()";
+    rows(&client, setup).await;
+    let mut sink = std::pin::pin!(client.copy_in("COPY line (word) FROM STDIN").await.unwrap());
+    sink.send(Bytes::from_static(b"a\nb\nc\n")).await.unwrap();
+    sink.finish().await.unwrap();
+    assert_eq!(
+        answer(&client, "COMMIT; TABLE line ORDER BY word").await,
+        "a|1 b|2 c|3"
+    );
 }

@@ -1,5 +1,6 @@
 //! Subscriptions to a scripted publisher.
 
+mod owners;
 mod publisher;
 
 use std::path::PathBuf;

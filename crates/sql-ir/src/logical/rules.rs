@@ -18,7 +18,26 @@ impl TableRules {
             .retain(|(name, condition)| !name.is_empty() || condition.columns().iter().any(is_changed));
     }
 
-    /// Whether it may change a row's entry in the index at this position.
+    /// Removes the generated columns that call routines, and whose inputs this SET leaves alone.
+    pub fn skip_unchanged_generated(&mut self, set: &[(usize, Expr)]) {
+        let is_assigned = |position: &usize| set.iter().any(|(at, _)| at == position);
+        self.generated.retain(|(at, value)| {
+            !value.can_wait() || is_assigned(at) || value.columns().iter().any(is_assigned)
+        });
+    }
+
+    /// Whether the key or the predicate of an index calls a routine.
+    pub fn indexes_call_routines(&self) -> bool {
+        (1..self.indexes.len()).any(|index| self.index_exprs(index).any(Expr::can_wait))
+    }
+
+    /// The CHECK constraints, those of domains, and WHEN of triggers.
+    pub fn conditions(&self) -> impl Iterator<Item = &Expr> {
+        let checks = self.checks.iter().map(|(_, condition)| condition);
+        checks.chain(self.trigger_conditions.iter().map(|(_, condition)| condition))
+    }
+
+    /// Whether an UPDATE of these columns may change a row's entry in the index at this position.
     pub fn changes_entry(&self, table: &Table, assigned: &[usize], index: usize) -> bool {
         let mut is_changed =
             |node: &Expr| matches!(node.kind, Kind::Column(at) if self.changes(assigned, at));

@@ -27,6 +27,19 @@ pub struct Modify {
     pub returns_rows: bool,
     /// Whether the command tag counts its rows. Not so in a WITH query.
     pub sets_tag: bool,
+    /// What the routines of its statement need.
+    pub mode: WriteMode,
+}
+
+/// How rows are written, so that each routine sees those that it sees in PostgreSQL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteMode {
+    /// Chunk by chunk. The statement calls no routine.
+    Chunks,
+    /// Chunk by chunk, and hidden from the first on: a stable routine may be called at any time.
+    HiddenChunks,
+    /// Each row is computed, checked, written and returned before the next one is computed.
+    RowByRow,
 }
 
 /// How a table is written.

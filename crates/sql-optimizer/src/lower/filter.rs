@@ -7,12 +7,13 @@ use meridian_sql_ir::plan::{Estimate, HashLookup, KeyMatch, Plan, TableScan};
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::expr::{cache_key, hash_long_lists};
-use super::{Lowered, Lowering};
+use super::{Lowered, Lowering, condition_order};
 use crate::access_path::{self, Path, Request};
 use crate::cost;
 use crate::leakproof::is_leakproof;
 use crate::ordering::Wanted;
 use crate::properties::{comparison, has_effects, hash_key, is_row_independent, is_volatile};
+use crate::rewrite::lateral::is_anchor;
 
 impl Lowering<'_> {
     /// `above`: how many of the live columns are used above the filter.
@@ -64,9 +65,9 @@ impl Lowering<'_> {
 
     /// Lowers conditions, and takes out those that are the same for all rows.
     fn conditions(&mut self, conditions: &mut Vec<Expr>, row: &[ColumnId]) -> SqlResult<Vec<Expr>> {
+        conditions.retain(|condition| !is_anchor(condition));
+        condition_order::sort(conditions);
         self.exprs(conditions.iter_mut(), row)?;
-        // As in PostgreSQL, the expensive ones come last.
-        conditions.sort_by_key(Expr::can_wait);
         Ok(conditions
             .extract_if(.., |condition| {
                 is_row_independent(condition) && !is_volatile(condition)

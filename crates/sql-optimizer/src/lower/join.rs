@@ -7,7 +7,7 @@ use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::expr::hash_long_lists;
-use super::{Lowered, Lowering};
+use super::{Lowered, Lowering, condition_order};
 use crate::join_order::{self, Node, Tree};
 use crate::ordering::{Wanted, limit_scan};
 use crate::properties::{hash_keys, is_volatile};
@@ -73,6 +73,7 @@ impl Lowering<'_> {
         let left = left.precompute(keys.iter_mut().map(|(key, _)| key));
         let right = right.precompute(keys.iter_mut().map(|(_, key)| key));
         let both = [left.columns.as_slice(), &right.columns].concat();
+        condition_order::sort(&mut residual);
         self.exprs(&mut residual, &both)?;
         let ordered = if streams_left { left.ordered } else { 0 };
         let join = Join {
@@ -93,6 +94,7 @@ impl Lowering<'_> {
             (true, false) => left.columns,
             (false, _) => right.columns,
         };
+        condition_order::sort(&mut after);
         self.exprs(&mut after, &columns)?;
         after.iter_mut().for_each(hash_long_lists);
         let plan = Plan::Join(Box::new(join));

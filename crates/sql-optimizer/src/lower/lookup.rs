@@ -5,7 +5,7 @@ use meridian_sql_ir::logical::{ColumnId, ColumnSet, Plan as Logical};
 use meridian_sql_ir::plan::{Lookup, Plan};
 use meridian_sql_types::SqlResult;
 
-use super::{Lowered, Lowering};
+use super::{Lowered, Lowering, condition_order};
 use crate::access_path::{self, Request};
 use crate::join_order::{Node, Tree};
 use crate::ordering::Wanted;
@@ -102,6 +102,7 @@ impl Lowering<'_> {
         let each = path.repeated(cost::LOOKUP_BATCH) / cost::LOOKUP_BATCH;
         let (mut scan, mut remaining) =
             self.path(path, &table.columns, own.into_iter().cloned().collect(), columns)?;
+        condition_order::sort(&mut remaining);
         self.exprs(&mut remaining, &table.columns)?;
         scan.filter = Expr::all(remaining);
         let is_batched = scan.union.is_empty();

@@ -70,6 +70,7 @@ impl Lowering<'_> {
             check_options,
             returns_rows,
             sets_tag: !self.is_in_cte,
+            mode: self.write_mode,
         };
         Ok(Lowered::new(Plan::Modify(Box::new(modify)), columns))
     }

@@ -74,7 +74,7 @@ pub(crate) fn count_nodes(expr: &Expr) -> usize {
 
 /// Whether an expression may succeed for some rows and fail for others. If not, it can be evaluated
 /// for rows that the query never asks about.
-pub(super) fn can_fail(expr: &Expr) -> bool {
+pub(crate) fn can_fail(expr: &Expr) -> bool {
     let is_total = match &expr.kind {
         Kind::Var(_) | Kind::And(_) | Kind::Or(_) | Kind::Not(_) | Kind::IsNull(_) | Kind::Is(..) => true,
         Kind::Case(..) | Kind::Coalesce(_) => true,

@@ -51,6 +51,12 @@ impl Ddl<'_> {
             Some(schema) => self.require_create(schema).map(|()| schema)?,
             None => self.temporary_schema().await?,
         };
+        // It would hide an object of the same name from the code of other users.
+        if self.context.is_restricted && self.catalog.is_temporary_schema(schema) {
+            let what = "cannot create temporary table within security-restricted operation";
+            return Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, what)
+                .hint("Use a WITH query or a permanent table."));
+        }
         if is_temporary && !self.catalog.is_temporary_schema(schema) {
             let what = "cannot create temporary relation in non-temporary schema";
             return Err(self.binder().at(

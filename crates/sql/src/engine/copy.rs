@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_binder::{Binder, Found};
 use meridian_sql_ir::catalog::Table;
-use meridian_sql_ir::plan::Plan;
+use meridian_sql_ir::plan::{Plan, WriteMode};
 use meridian_sql_parser::ast::{self, CopyEndpoint, CopySource};
 use meridian_sql_parser::parse_query;
 use meridian_sql_types::error::state;
@@ -353,6 +353,14 @@ impl EngineSession {
         let Some(mut target) = copy.target.take() else {
             return Ok(());
         };
+        // Its routines would use the former storage, and a replay would not repeat their writes.
+        if copy
+            .plan
+            .main_modify()
+            .is_some_and(|modify| modify.mode == WriteMode::RowByRow)
+        {
+            return Ok(());
+        }
         let Some(table) = open.begin_bulk_load(&target.table, is_large).await? else {
             copy.target = Some(target).filter(|_| !is_large);
             return Ok(());

@@ -221,6 +221,7 @@ impl Engine {
             self.memory_in(&open.budget),
             earlier,
         );
+        run.is_subscriber = open.is_subscriber;
         run.locking = Locking {
             snapshot: open.locking_snapshot(),
             since: open.workspace.snapshot().unwrap_or_default(),

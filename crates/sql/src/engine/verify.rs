@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_executor::{chunks_of, decode, entries, load_row};
+use meridian_sql_executor::{Acting, chunks_of, decode, entries, load_row};
 use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Transaction, read_range};
@@ -86,6 +86,7 @@ fn compare(catalog: &Arc<Catalog>, table: &Table, stored: &BTreeMap<Bytes, Bytes
         params: Arc::new([]),
         outer: Vec::new(),
     };
+    let owner = Acting::restricted_owner(table, &env);
     let of_index = |id: u32| {
         let prefix = keys::index(table.storage, id);
         let all = stored.range(Bytes::from(prefix.clone())..);
@@ -95,7 +96,7 @@ fn compare(catalog: &Arc<Catalog>, table: &Table, stored: &BTreeMap<Bytes, Bytes
     let mut expected = BTreeSet::new();
     for (key, value) in of_index(table.indexes.first().map_or(0, |index| index.id)) {
         let row = decode(table, value, catalog)?;
-        for entry in entries(table, &rules, &row, &env)? {
+        for entry in entries(table, &rules, &row, &owner)? {
             let found = stored.get(&entry.key);
             let index = table.indexes.get(entry.index);
             let is_building = index.is_some_and(|index| index.is_building);

@@ -1,6 +1,6 @@
 //! ADD, ALTER and RENAME COLUMN.
 
-use meridian_sql_executor::encode_value;
+use meridian_sql_executor::{Acting, encode_value};
 use meridian_sql_functions::Volatility;
 use meridian_sql_ir::catalog::{Column, Index, Table};
 use meridian_sql_optimizer::optimize_expr;
@@ -55,7 +55,7 @@ impl Ddl<'_> {
             alteration.values.insert(column.id, default);
         } else {
             // One value for all existing rows needs no rewrite.
-            let value = self.run.eval(&default, &[], &env).await?;
+            let value = self.run.eval_stored(&default, &[], &Acting::caller(env)).await?;
             column.missing = (!value.is_null()).then(|| encode_value(&value));
             replace_column(table, column);
         }

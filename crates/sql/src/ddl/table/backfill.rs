@@ -6,11 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_executor::{
-    Entry, KeySet, Run, Writer, check_entry, deferrable_prefix, entries, index_entries, not_unique,
+    Acting, Entry, KeySet, Run, Writer, check_entry, deferrable_prefix, entries, index_entries, not_unique,
     rest_of_key, row_key,
 };
 use meridian_sql_ir::catalog::{Job, Table, keys};
-use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
+use meridian_sql_ir::expr::{Expr, Row, eval_all};
 use meridian_sql_ir::plan::{TableRules, TableScan};
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, SqlResult};
@@ -31,7 +31,7 @@ pub(super) type NewValues = BTreeMap<u32, Expr>;
 struct IndexLoader<'t> {
     table: &'t Table,
     rules: TableRules,
-    env: Arc<Env>,
+    env: Acting,
     /// The position of the first new index.
     first: usize,
     unique_keys: KeySet,
@@ -176,8 +176,7 @@ impl Ddl<'_> {
 
     fn index_loader<'t>(&self, table: &'t Table, first: usize) -> SqlResult<IndexLoader<'t>> {
         // Whoever builds an index has not chosen to trust the functions of the table's owner.
-        let mut env = self.env();
-        Arc::make_mut(&mut Arc::make_mut(&mut env).context).run_restricted(&table.owner);
+        let env = Acting::restricted_owner(table, &self.env());
         Ok(IndexLoader {
             table,
             rules: self.binder().rules(table)?,
@@ -190,7 +189,7 @@ impl Ddl<'_> {
     async fn add_entries(&self, table: &Table, first: usize) -> SqlResult<()> {
         let mut loader = self.index_loader(table, first)?;
         let scan = loader.scan();
-        let mut rows = self.run.scan(&scan, loader.env.clone(), true);
+        let mut rows = self.run.scan(&scan, self.env(), true);
         self.show_phase(table, "building index");
         while let Some(batch) = rows.try_next().await? {
             self.context.progress.advance(batch.len());
@@ -238,7 +237,7 @@ impl Ddl<'_> {
 
     async fn copy_rows(&self, old: Table, new: &Table, values: &NewValues) -> SqlResult<BTreeSet<u32>> {
         let mut loader = self.index_loader(new, 0)?;
-        let env = self.env();
+        let env = Acting::caller(self.env());
         let generator = self.generator(&old, &loader).await?;
         let sources: Vec<_> = new
             .columns
@@ -247,7 +246,7 @@ impl Ddl<'_> {
             .collect();
         let (mut changed, mut null_error) = (BTreeSet::new(), None);
         let scan = TableScan::all(Arc::new(old));
-        let mut rows = self.run.scan(&scan, env.clone(), true);
+        let mut rows = self.run.scan(&scan, self.env(), true);
         self.show_phase(new, "rewriting table");
         while let Some(batch) = rows.try_next().await? {
             self.context.progress.advance(batch.len());
@@ -262,7 +261,7 @@ impl Ddl<'_> {
                         copy.push(before);
                         continue;
                     };
-                    let value = self.run.eval(value, &row, &env).await?;
+                    let value = self.run.eval_stored(value, &row, &env).await?;
                     changed.extend(order::compare(&before, &value).is_ne().then_some(*id));
                     copy.push(value);
                 }
@@ -294,6 +293,12 @@ impl Ddl<'_> {
                 .get(*position)
                 .is_some_and(|column| column.id >= old.next_column)
         });
-        Writer::new(self.run, loader.env.clone(), Arc::new(table), Arc::new(rules)).await
+        Writer::new(
+            self.run,
+            Acting::caller(self.env()),
+            Arc::new(table),
+            Arc::new(rules),
+        )
+        .await
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use meridian_sql_binder::Checks;
-use meridian_sql_executor::{Writer, pause};
+use meridian_sql_executor::{Acting, Writer, pause};
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::plan::QueryColumn;
 use meridian_sql_parser::ast::{self, Ident, TableSource};
@@ -53,7 +53,10 @@ impl Ddl<'_> {
         self.add_result_columns(&mut table, &columns, names)?;
         self.add_hidden_key(&mut table).await?;
         match query {
-            Some(query) => self.load_result(table, &query).await?,
+            Some(query) => {
+                self.load_result(table, &query, Acting::caller(self.env()))
+                    .await?
+            }
             None => self.put_table(table),
         }
         Ok(tag)
@@ -92,14 +95,21 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    pub(super) async fn load_result(&mut self, mut table: Table, query: &Nested) -> SqlResult<()> {
+    pub(super) async fn load_result(
+        &mut self,
+        mut table: Table,
+        query: &Nested,
+        acting: Acting,
+    ) -> SqlResult<()> {
         if let Some(number) = self.run.txn.begin_bulk_load().await? {
             table.storage = number;
         }
         self.put_table(table.clone());
         self.show_phase(&table, "writing");
-        let rules = Arc::new(self.binder().rules(&table)?);
-        let mut writer = Writer::new(self.run, self.env(), Arc::new(table), rules).await?;
+        let mut rules = self.binder().rules(&table)?;
+        // The only checks are those of domains, and the query's values have their types already.
+        rules.checks.clear();
+        let mut writer = Writer::new(self.run, acting, Arc::new(table), Arc::new(rules)).await?;
         let rows = query.frame.run.rows(&query.plan, query.frame.env.clone());
         let mut chunks = self.run.chunks(rows, &query.frame.env);
         let (mut count, mut is_last) = (0, false);

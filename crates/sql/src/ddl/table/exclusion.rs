@@ -1,5 +1,6 @@
 //! EXCLUDE constraints. Each is an index with an operator for each of its columns.
 
+use meridian_sql_executor::Acting;
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{Index, IndexColumn, InvertedMethod, Table};
 use meridian_sql_ir::expr::Expr;
@@ -117,8 +118,9 @@ impl Ddl<'_> {
             if index.is_exclusion() && (has_new_values || index.id >= old.next_index) {
                 let rules = self.binder().rules(table)?;
                 self.show_phase(table, "checking constraints");
+                let owner = Acting::restricted_owner(table, &self.env());
                 self.run
-                    .validate_exclusion(table, &rules, position, &self.env())
+                    .validate_exclusion(table, &rules, position, &owner)
                     .await?;
             }
         }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use meridian_sql_binder::has_modifying_cte;
+use meridian_sql_executor::Acting;
 use meridian_sql_ir::catalog::{Index, Materialized, Table};
 use meridian_sql_parser::ast::{self, ColumnAction, Persistence, TableAction, TableSource};
 use meridian_sql_types::error::state;
@@ -133,15 +134,15 @@ impl Ddl<'_> {
             .hint("Give it a unique index on some of its columns, without WHERE."))
     }
 
-    /// Fills new storage with the result of the query, which runs as the owner.
+    /// Fills new storage with the result of the query. It and the indexes run as the owner.
     async fn populate(&mut self, table: Table) -> SqlResult<()> {
         let view = table.source_view();
         let view = view.ok_or_else(|| SqlError::internal("a materialized view has no query"))?;
         let mut frame = self.frame.clone();
-        let context = &mut Arc::make_mut(&mut frame.env).context;
-        Arc::make_mut(context).run_restricted(&table.owner);
+        frame.env = Arc::clone(&Acting::restricted_owner(&table, &frame.env));
         let query = frame.nest_view(&view).await?;
-        self.load_result(table, &query).await
+        let owner = Acting::restricted_owner(&table, &self.env());
+        self.load_result(table, &query, owner).await
     }
 }
 

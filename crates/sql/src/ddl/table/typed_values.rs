@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use meridian_sql_binder::DomainConstraints;
+use meridian_sql_executor::Acting;
 use meridian_sql_ir::catalog::{Catalog, Column, Object, Table};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::plan::TableScan;
@@ -29,7 +30,7 @@ impl Ddl<'_> {
         if !table.columns.iter().any(is_wanted) || !self.catalog.has_domains() {
             return Ok(());
         }
-        let (env, mut checks, mut used) = (self.env(), Vec::new(), Vec::new());
+        let (env, mut checks, mut used) = (Acting::caller(self.env()), Vec::new(), Vec::new());
         for (position, condition) in self.binder().domain_checks(table, which)? {
             if let Some(column) = table.columns.get(position).filter(|column| is_wanted(column)) {
                 checks.push((column, optimize_expr(condition, self.context, &env.catalog)?));
@@ -44,7 +45,7 @@ impl Ddl<'_> {
         while let Some(batch) = rows.try_next().await? {
             for row in &batch {
                 for (column, condition) in &checks {
-                    let checked = self.run.eval(condition, row, &env).await;
+                    let checked = self.run.eval_stored(condition, row, &env).await;
                     checked.map_err(|error| self.in_column(error, which, table, column))?;
                 }
             }

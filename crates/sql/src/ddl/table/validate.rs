@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use meridian_sql_binder::DomainConstraints;
-use meridian_sql_executor::{PendingCheck, Rows, constraint_names, encode_value};
+use meridian_sql_executor::{Acting, PendingCheck, Rows, constraint_names, encode_value};
 use meridian_sql_ir::catalog::{Check, Column, ForeignKey, Index, Object, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::TableScan;
@@ -186,12 +186,12 @@ impl Ddl<'_> {
         let Some((name, condition)) = rules.checks.iter().find(|(name, _)| *name == check.name) else {
             return Ok(());
         };
-        let env = self.env();
+        let env = Acting::caller(self.env());
         let scan = TableScan::using(Arc::new(table.clone()), &condition.columns());
         let mut rows = self.rows_to_check(&scan, &env, for_update);
         while let Some(batch) = rows.try_next().await? {
             for row in batch {
-                if self.run.eval(condition, &row, &env).await?.as_bool() == Some(false) {
+                if self.run.eval_stored(condition, &row, &env).await?.as_bool() == Some(false) {
                     let what = format!(
                         "check constraint \"{name}\" of relation \"{}\" is violated by some row",
                         table.name

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Entry, check_entry, decode, index_entries, load_row, not_unique, rest_of_key};
+use meridian_sql_executor::{
+    Acting, Entry, check_entry, decode, index_entries, load_row, not_unique, rest_of_key,
+};
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
@@ -35,17 +37,17 @@ impl Engine {
             database: self.options.database.clone(),
             ..Context::default()
         });
-        let mut context = Context {
+        let context = Context {
             roles: self.directory.0.roles(),
             ..(*binding).clone()
         };
-        context.run_restricted(&table.owner);
         let env = Env {
             context: Arc::new(context),
             catalog: open.catalog.clone(),
             params: Arc::new([]),
             outer: Vec::new(),
         };
+        let env = Acting::restricted_owner(table, &env);
         let position = table.indexes.iter().position(|known| known.oid == index);
         let position = position.unwrap_or(table.indexes.len());
         let rules = crate::binder(&env.catalog, &binding, &[], "", Vec::new()).rules(table);

@@ -5,7 +5,8 @@
 //!
 //! In PostgreSQL, a query has the privileges of the user who opens the cursor, but runs as the one
 //! who fetches. So within a `SECURITY DEFINER` routine a cursor stays unread until its first FETCH,
-//! or until the outermost such call has returned to its caller.
+//! or until the outermost such call has returned to its caller. Code that runs as the owner of a
+//! table hands no unread cursor on: nobody there has chosen to run it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,8 +36,8 @@ pub(in crate::engine) struct Cursors {
     names: BTreeMap<String, CursorName>,
     /// By their numbers, the cursors whose rows are yet to be read.
     unread: BTreeMap<u64, Unread>,
-    /// How many `SECURITY DEFINER` calls are running.
-    definers: usize,
+    /// The owners of the `SECURITY DEFINER` routines that are running, the innermost last.
+    definers: Vec<String>,
     /// The cursors of DECLARE, also those that are closed by now.
     declared: BTreeMap<String, Declared>,
     pub(super) moves: Moves,
@@ -51,29 +52,38 @@ struct Declared {
 }
 
 /// Lasts while a `SECURITY DEFINER` routine runs.
-pub(super) struct DefinerCall(Arc<Host>);
+pub(super) struct DefinerCall {
+    host: Arc<Host>,
+    /// The number of its first cursor, unless its caller is such a routine, and takes them over.
+    first: Option<u64>,
+}
 
 impl DefinerCall {
-    pub(super) fn begin(host: &Arc<Host>) -> Self {
-        lock(&host.cursors).definers += 1;
-        Self(host.clone())
+    pub(super) fn begin(host: &Arc<Host>, owner: &str, caller: &str) -> Self {
+        let mut cursors = lock(&host.cursors);
+        let first = (!cursors.is_definer(caller)).then_some(cursors.state.count);
+        cursors.definers.push(owner.to_owned());
+        Self {
+            host: host.clone(),
+            first,
+        }
     }
 
-    /// If it is the outermost one, the numbers of the unread cursors.
+    /// The numbers of the unread cursors that its caller has to read.
     pub(super) fn left_cursors(&self) -> Vec<u64> {
-        let cursors = lock(&self.0.cursors);
-        let is_outermost = cursors.definers == 1;
-        cursors.unread.keys().copied().filter(|_| is_outermost).collect()
+        let cursors = lock(&self.host.cursors);
+        let is_left = |number: &u64| self.first.is_some_and(|first| first <= *number);
+        cursors.unread.keys().copied().filter(is_left).collect()
     }
 }
 
 impl Drop for DefinerCall {
     /// After a failure, unread cursors would keep their own host alive.
     fn drop(&mut self) {
-        let mut cursors = lock(&self.0.cursors);
-        cursors.definers -= 1;
-        if cursors.definers == 0 {
-            let unread = std::mem::take(&mut cursors.unread);
+        let mut cursors = lock(&self.host.cursors);
+        cursors.definers.pop();
+        if let Some(first) = self.first {
+            let unread = cursors.unread.split_off(&first);
             cursors.retain(|_, cursor| !unread.contains_key(&cursor.number));
         }
     }
@@ -109,6 +119,11 @@ pub(crate) struct Fetched {
 }
 
 impl Cursors {
+    /// Whether a user is the current one because of the innermost `SECURITY DEFINER` call.
+    fn is_definer(&self, user: &str) -> bool {
+        self.definers.last().is_some_and(|owner| owner == user)
+    }
+
     pub(in crate::engine) fn mark(&self) -> CursorMark {
         CursorMark {
             moves: self.moves.mark(),
@@ -221,7 +236,8 @@ impl Spi {
         variables: &dyn Variables,
     ) -> SqlResult<(Results, Option<Unread>)> {
         query.is_for_cursor.store(true, Ordering::Relaxed);
-        let is_within_definer = lock(&self.level().host.cursors).definers > 0;
+        let env = self.env()?;
+        let is_within_definer = lock(&self.level().host.cursors).is_definer(&env.context.user);
         if is_within_definer && let Some((results, unread)) = self.unread(query, variables).await? {
             return Ok((results, Some(unread)));
         }

@@ -18,7 +18,7 @@ use super::spi::Present;
 use crate::engine::frame::Frame;
 use crate::engine::lock;
 use crate::engine::plans::{Destination, Plannable, StatementPlan};
-use crate::engine::statistics::{Shown, scanned_tables};
+use crate::engine::statistics::Shown;
 use crate::syntax;
 
 /// A statement of a body. It must always be run with the same names of variables.
@@ -47,7 +47,6 @@ pub(super) struct Bound {
     /// The variable for each parameter.
     variables: Vec<(usize, Shape)>,
     pub(super) shapes: Vec<Shape>,
-    pub(super) reads_tables: bool,
 }
 
 impl Embedded {
@@ -216,7 +215,6 @@ pub(super) fn capture(
             .iter()
             .map(|column| binder.shape_of(column))
             .collect(),
-        reads_tables: !scanned_tables(&query.plan).is_empty(),
         variables: std::mem::take(&mut binder.used_variables),
     };
     let shapes = bound.variables.iter().map(|(_, shape)| shape);

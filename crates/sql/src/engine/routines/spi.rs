@@ -145,6 +145,9 @@ impl Spi {
             let names = routine.settings.iter().map(|(name, _)| name.clone());
             caller = Some((std::mem::replace(&mut base, Arc::new(context)), names.collect()));
         }
+        let definer = routine
+            .is_security_definer
+            .then(|| DefinerCall::begin(&host, &routine.owner, &env.context.user));
         let env = Env {
             context: base.clone(),
             catalog: env.catalog.clone(),
@@ -154,7 +157,7 @@ impl Spi {
         let has_standard_body = routine.standard_body.is_some();
         Ok(Self {
             calls: host.calls.get_or_init(Arc::default).clone(),
-            definer: routine.is_security_definer.then(|| DefinerCall::begin(&host)),
+            definer,
             level: Mutex::new(Arc::new(Level {
                 host,
                 run,

@@ -290,11 +290,8 @@ impl Spi {
         body: Plannable<'_>,
         variables: &dyn Variables,
     ) -> SqlResult<(Arc<Planned>, Frame)> {
-        let level = self.level();
         let present = self.present()?;
         let frame_with = |planned: &Planned| {
-            let reads = self.is_volatile && planned.bound.reads_tables;
-            level.run.note_nested(reads);
             let mut frame = self.frame_for(&statement.prepared, present.clone());
             Arc::make_mut(&mut frame.env).params = planned.bound.values(variables);
             frame

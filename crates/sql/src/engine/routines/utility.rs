@@ -25,7 +25,6 @@ use crate::syntax;
 
 impl Spi {
     pub(super) async fn utility(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<Opened> {
-        let level = self.level();
         let Some(tree) = statement.tree() else {
             return Ok(Opened::done(None));
         };
@@ -41,9 +40,13 @@ impl Spi {
         }
         let mut frame = self.frame_for(&statement.prepared, self.present()?);
         if let Some(body) = analyzed_part(tree) {
-            level
-                .run
-                .note_nested(capture(&mut frame, body, variables, &self.first_catalog)?.reads_tables);
+            capture(&mut frame, body, variables, &self.first_catalog)?;
+        }
+        if frame.env.context.is_restricted && matches!(tree, Tree::Listen(_) | Tree::Unlisten(_)) {
+            let what = format!("cannot execute {verb} within security-restricted operation");
+            return Err(
+                SqlError::new(state::INSUFFICIENT_PRIVILEGE, what).hint("Run it in a statement of its own.")
+            );
         }
         if let Some(signalled) = frame.signal(tree) {
             return signalled.map(|_| Opened::done(None));

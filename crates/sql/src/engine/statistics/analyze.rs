@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use meridian_sql_executor::decode;
 use meridian_sql_executor::sample::{Limits, Sample, draw};
+use meridian_sql_executor::{Acting, decode};
 use meridian_sql_ir::catalog::{Catalog, Column, Index, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::statistics::{ColumnStatistics, IndexStatistics, TableStatistics};
 use meridian_sql_ir::store::{Transaction, pause};
 use meridian_sql_types::encoding::row::large;
 use meridian_sql_types::memory::{Held, Memory};
+use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, Datum, SqlResult};
 
 use super::distribution::Values;
@@ -90,7 +91,7 @@ impl<'a> Indexed<'a> {
     }
 
     /// An expression can fail for a row while the index is being built. That is the build's error.
-    fn add(&mut self, row: &Row, block: u32, env: &Env, held: &mut Held) -> SqlResult<()> {
+    fn add(&mut self, row: &Row, block: u32, env: &Acting, held: &mut Held) -> SqlResult<()> {
         let holds = |predicate: &Expr| predicate.holds(row, env).unwrap_or(false);
         if self.predicate.as_ref().is_none_or(holds) {
             self.rows += 1;
@@ -122,19 +123,24 @@ pub(super) async fn analyze(
     txn: &dyn Transaction,
     table: &Table,
     catalog: &Arc<Catalog>,
+    roles: Arc<Roles>,
     effort: Effort,
     memory: &Memory,
 ) -> SqlResult<TableStatistics> {
     let mut held = memory.hold();
     let range = keys::entries(table.storage, table.primary().map_or(0, |index| index.id));
     let sample = draw(txn, range, effort.limits(table, memory), &mut held).await?;
-    // The expressions of indexes depend on neither the user nor a setting.
+    // The expressions of indexes depend on no setting.
     let env = Env {
-        context: Arc::new(Context::default()),
+        context: Arc::new(Context {
+            roles,
+            ..Context::default()
+        }),
         catalog: catalog.clone(),
         params: Arc::default(),
         outer: Vec::new(),
     };
+    let env = Acting::restricted_owner(table, &env);
     let indexes = table.indexes.iter().map(|index| Indexed::new(table, index, &env));
     let mut indexes = indexes.collect::<SqlResult<Vec<_>>>()?;
     let mut columns: Vec<Values> = table.columns.iter().map(|_| Values::default()).collect();

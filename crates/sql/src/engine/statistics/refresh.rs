@@ -78,7 +78,8 @@ impl Engine {
         let target = target.unwrap_or_else(|| Settings::default().integer(TARGET) as usize);
         let (time, start) = ((self.clock)(), self.statistics.cache().entry(table).total);
         let txn = self.statistics.snapshot().await?;
-        let found = analyze(&*txn, table, catalog, Effort::Full(target), &self.memory()).await?;
+        let roles = self.directory.0.roles();
+        let found = analyze(&*txn, table, catalog, roles, Effort::Full(target), &self.memory()).await?;
         let sampled = Sampled {
             statistics: Arc::new(found),
             time,

@@ -92,7 +92,8 @@ impl Statistics {
         let txn = self.snapshot().await?;
         self.load(&*txn, table).await?;
         let Some(lack) = lack() else { return Ok(()) };
-        let quick = analyze(&*txn, table, catalog, Effort::Quick, &frame.run.memory).await?;
+        let roles = frame.env.context.roles.clone();
+        let quick = analyze(&*txn, table, catalog, roles, Effort::Quick, &frame.run.memory).await?;
         let mut cache = self.cache();
         let entry = cache.entry(table);
         entry.known = Some(lack.fill(entry.known.as_ref(), quick, start.added));
@@ -179,7 +180,16 @@ impl TransactionStatistics {
         let Some(lack) = self.lack(table, &run.transaction).filter(|_| reads_own) else {
             return Ok(());
         };
-        let quick = analyze(&*run.txn, table, &frame.env.catalog, Effort::Quick, &run.memory).await?;
+        let roles = frame.env.context.roles.clone();
+        let quick = analyze(
+            &*run.txn,
+            table,
+            &frame.env.catalog,
+            roles,
+            Effort::Quick,
+            &run.memory,
+        )
+        .await?;
         let added = changes(&run.transaction, table).added;
         let before = self.with_known(table, &run.transaction, |known, rows| {
             Known::new(known.scaled(rows), added)
@@ -208,7 +218,8 @@ impl TransactionStatistics {
         };
         let target = env.context.settings.integer("default_statistics_target");
         let effort = Effort::Full(target.try_into().unwrap_or_default());
-        let mut statistics = analyze(txn, table, &env.catalog, effort, &run.memory).await?;
+        let roles = env.context.roles.clone();
+        let mut statistics = analyze(txn, table, &env.catalog, roles, effort, &run.memory).await?;
         let mut changed = 0;
         if !columns.is_empty() {
             let summary = super::stored::summaries(&*snapshot, &[table])

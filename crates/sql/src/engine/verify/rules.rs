@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_binder::{Binder, DomainConstraints};
-use meridian_sql_executor::{Entry, index_entries, rest_of_key, row_key};
+use meridian_sql_executor::{Acting, Entry, index_entries, rest_of_key, row_key};
 use meridian_sql_ir::catalog::{ForeignKey, Index, Table};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::function::Volatility;
@@ -44,7 +44,7 @@ struct Condition {
 pub(super) struct Rules<'a> {
     pub(super) table: &'a Table,
     /// For expressions.
-    pub(super) env: Env,
+    pub(super) env: Acting,
     pub(super) writers: TableRules,
     conditions: Vec<Condition>,
     /// For each index that is being built, the last row that must have its entries.
@@ -64,20 +64,19 @@ impl<'a> Rules<'a> {
                 expr: expr.clone(),
             }));
         }
-        let mut context = Context {
+        let context = Context {
             database: env.context.database.clone(),
             memory: env.context.memory.clone(),
             roles: Arc::new(Roles::new([])),
             ..Context::default()
         };
-        context.run_restricted(&table.owner);
         let env = Env {
             context: Arc::new(context),
             ..env.clone()
         };
         Ok(Self {
             table,
-            env,
+            env: Acting::restricted_owner(table, &env),
             writers,
             conditions,
             built,

@@ -4,8 +4,9 @@ Each seed gives one script of tables, data, queries, writes, schema changes and 
 the names and types of columns, command tags and SQLSTATEs must be equal. A script that shows a
 difference is shrunk and printed.
 
-Odd seeds try all of the language on a dozen rows, and even seeds the planner on a few hundred. The
-seed also chooses one of the `MODES` of Meridian.
+Odd seeds try all of the language on a dozen rows, and even seeds the planner on a few hundred. But
+every fifth seed tries volatile and table-reading functions, with triggers and policies. The seed
+also chooses one of the `MODES` of Meridian.
 
 Only statements with a defined result are generated:
 

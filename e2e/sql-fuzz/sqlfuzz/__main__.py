@@ -13,7 +13,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python -m sqlfuzz",
         description="Compares Meridian with PostgreSQL on random statements, about 200 for each "
-        "seed. It works in a new schema on each server, and drops that at the end.",
+        "seed. It creates a schema and a role on each server, and drops them at the end.",
     )
     parser.add_argument("postgres", help="the URL of a PostgreSQL 15 database in UTF8 and locale C")
     parser.add_argument("meridian", help="the URL of a Meridian database")

@@ -1,10 +1,11 @@
 """The statements of one seed."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from psycopg.pq import TransactionStatus
 
 from . import vocabulary
+from .calls import SETUP, Calls
 from .definitions import Definitions
 from .expressions import Dice, Expressions
 from .large import SIZES, LargeTables
@@ -16,8 +17,19 @@ from .tree import Sql, Statement, sequence
 from .writes import Writes
 
 
-def script_of(seed: int, postgres: Server) -> "Script":
+def script_of(seed: int, postgres: Server) -> Iterable[Statement]:
+    if seed % 5 == 0:
+        return script_of_calls(seed)
     return Script(seed, postgres) if seed % 2 else PlannerScript(seed, postgres)
+
+
+def script_of_calls(seed: int) -> Iterator[Statement]:
+    calls = Calls(Dice(seed))
+    yield from map(Statement, SETUP)
+    for _ in range(12):
+        yield from calls.transaction()
+        for _ in range(3):
+            yield calls.query()
 
 
 class Script:

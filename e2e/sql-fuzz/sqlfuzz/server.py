@@ -55,7 +55,7 @@ def _text(value: bytes | None) -> str:
 
 
 class Server:
-    """A session that works in a schema of its own."""
+    """A session that works in a schema of its own, and has a role of the same name."""
 
     def __init__(self, url: str) -> None:
         self._schema = f"fuzz_{uuid.uuid4().hex}"
@@ -66,6 +66,7 @@ class Server:
             f"SET search_path = {self._schema}; SET timezone = 'UTC'; SET jit = off;"
             "SET client_encoding = 'UTF8'; SET statement_timeout = '60s'"
         )
+        self.require(f"CREATE ROLE {self._schema}")
 
     @property
     def status(self) -> pq.TransactionStatus:
@@ -78,6 +79,11 @@ class Server:
         else:
             values = [value.encode() for value in statement.parameters]
             result = self._connection.exec_params(text.encode(), values)
+        if result.status == pq.ExecStatus.COPY_IN:
+            self._connection.put_copy_data(statement.data.encode())
+            self._connection.put_copy_end()
+            while following := self._connection.get_result():
+                result = following
         self._require_connection(text)
         if result.status == pq.ExecStatus.FATAL_ERROR:
             return Answer(
@@ -116,6 +122,7 @@ class Server:
     def close(self) -> None:
         if self._connection.status == pq.ConnStatus.OK:
             self._drop_schema()
+            self.require(f"DROP ROLE {self._schema}")
         self._connection.finish()
 
     def _drop_schema(self) -> None:

@@ -29,6 +29,8 @@ class Statement:
     """Whether it is undefined which of several bad rows causes the error."""
     parameters: tuple[str, ...] | None = None
     """With these, it is sent by the extended protocol."""
+    data: str = ""
+    """The input of COPY."""
 
     @property
     def is_query(self) -> bool:
@@ -37,7 +39,8 @@ class Statement:
 
     def __str__(self) -> str:
         bound = "" if self.parameters is None else f" -- parameters: {list(self.parameters)}"
-        return f"{self.sql};{bound}"
+        data = self.data and f"\n{self.data}\\."
+        return f"{self.sql};{bound}{data}"
 
 
 def sequence(*parts: Sql) -> Node:

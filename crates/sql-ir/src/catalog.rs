@@ -18,6 +18,7 @@ mod materialized;
 mod merge;
 pub mod notation;
 mod object;
+pub mod observers;
 pub mod operator_classes;
 mod overlay;
 pub mod owned;

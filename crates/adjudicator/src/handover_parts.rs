@@ -1,5 +1,7 @@
 //! Splits the state that an owner hands over into messages of bounded size, and joins them again.
 
+use std::time::Duration;
+
 use meridian_protocol::adjudication::{HandedOver, HandedVote, OpenPrepare};
 use meridian_protocol::conflict::CommittedWrite;
 use meridian_rpc::convert;
@@ -33,6 +35,8 @@ pub(crate) fn to_parts(handed: &HandedOver) -> Vec<HandOverPart> {
             })
             .collect(),
         raise_floor: handed.raise_floor.0,
+        grace_ms: u64::try_from(handed.grace.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX),
+        is_sealed: handed.is_sealed,
         raised: handed
             .raised
             .iter()
@@ -164,6 +168,8 @@ fn head_from_wire(head: HandOverHead) -> KvResult<HandedOver> {
         raise_floor: Timestamp(head.raise_floor),
         raised: head.raised.into_iter().map(floor).collect(),
         locks: Vec::new(),
+        grace: Duration::from_millis(head.grace_ms),
+        is_sealed: head.is_sealed,
     })
 }
 
@@ -231,6 +237,8 @@ mod tests {
             dependencies: vec![(StreamId(2), Lsn(3))],
             raise_floor: Timestamp(13),
             raised: [(StreamId(2), Timestamp(12))].into(),
+            grace: Duration::from_millis(16),
+            is_sealed: true,
             locks: vec![LockerRequest {
                 locker: LockerId {
                     session: 14,

@@ -2,6 +2,7 @@
 
 use meridian_protocol::locks::{LockAction, LockerRequest};
 use meridian_rpc::error::{KvError, KvResult};
+use meridian_rpc::locks::CONFIRMING;
 use meridian_rpc::v1::LockRequest;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_types::{Lock, LockWait, Timestamp};
@@ -16,6 +17,7 @@ pub(crate) fn from_wire(request: LockRequest) -> KvResult<LockerRequest> {
             wanted: request.wanted as usize,
             unchanged_since: (request.unchanged_since != 0).then_some(Timestamp(request.unchanged_since)),
         }),
+        Action::Renew if request.wanted == CONFIRMING => LockAction::Confirm,
         Action::Renew => LockAction::Renew,
         Action::Release => LockAction::Release,
         Action::Unspecified => return Err(KvError::invalid("the action of a lock request is unknown")),
@@ -53,6 +55,10 @@ pub(crate) fn to_wire(request: &LockerRequest) -> LockRequest {
             Action::Try
         }
         LockAction::Renew => Action::Renew,
+        LockAction::Confirm => {
+            message.wanted = CONFIRMING;
+            Action::Renew
+        }
         LockAction::Release => Action::Release,
     };
     message.set_action(action);

@@ -277,6 +277,10 @@ impl Adjudicator for AdjudicatorService {
     ) -> Result<Response<HandOverAnswer>, Status> {
         let handed = self.assemble(request.into_inner()).await?;
         let handle = self.stream(handed.stream.0)?;
+        if handed.is_sealed {
+            self.ctx.inherited_locks.keep(Arc::new(handed));
+            return Ok(Response::new(HandOverAnswer { accepted: true }));
+        }
         let question = |reply| Question::HandOver(Arc::new(handed), reply);
         let answer = self.ask(&handle, question).await?;
         Ok(Response::new(answer.unwrap_or_default()))

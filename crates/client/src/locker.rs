@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `acquire` | repeats a request until its locks are granted |
 //! | `held` | what the locker holds, and its renewals and releases |
+//! | `promises` | since when promised locks are unconfirmed, and whether one is lost |
 //! | `calls` | single calls about locks |
 //!
 //! Owners keep the locks and queues, so a locker survives the loss of its session. A client in
@@ -13,7 +14,9 @@
 //! |---|---|
 //! | repeats a request that is answered WAITING, after `pause_ms` | a request waits for a second at most; its position in the queue stays |
 //! | sets `seeks_deadlock` once per second of waiting | only then are cycles across ranges found |
-//! | sends RENEW with all held locks every 1.5 s | locks end after 6 s of silence, and at a takeover or split |
+//! | sends RENEW with all held locks every 1.5 s | locks end after 6 s of silence, and at a takeover |
+//! | confirms promised locks instead of renewing them, and never asks for one again | a renewal or request would hide that another session has had the lock |
+//! | relies on a promised lock for 2 s from its last request, and gives it up after 6 s | a new owner waits only so long for its holder |
 //! | sends RELEASE in the session of its last request | there it interrupts that request, and cannot overtake it |
 //! | names the locker in its commit | its locks then let the commit pass; those in `unlocked` have ended |
 //!
@@ -31,6 +34,7 @@
 mod acquire;
 mod calls;
 mod held;
+mod promises;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,9 +49,9 @@ use held::Holder;
 
 /// A holder of locks. Made by [`Client::locker`].
 ///
-/// Locks only decide which transaction waits. A fault can end them without notice, and commits
-/// check for conflicts as without them. The library renews them in the background, so those of a
-/// program that has died end after a few seconds.
+/// Locks only decide which transaction waits: commits check for conflicts as without them. A fault
+/// can end them without notice, unless they are [promised](Self::lock_promised). The library renews
+/// them in the background, so those of a program that has died end after a few seconds.
 ///
 /// It is cheap to clone. Dropping the last clone releases all locks in the background.
 #[derive(Clone)]
@@ -104,7 +108,7 @@ impl Locker {
     /// If the user may not write a key, or no owner answers within the client's deadline. Firm
     /// locks, watched keys and the keys of SQL tables need an administrator.
     pub async fn lock(&self, request: LockRequest) -> Result<LockOutcome> {
-        acquire::acquire(self.holder(), &request, None, &|_, _| {}).await
+        acquire::acquire(self.holder(), &request, false, None, &|_, _| {}).await
     }
 
     /// Like [`Self::lock`], and tells `waited` for how long the request has waited for which key. A
@@ -116,7 +120,33 @@ impl Locker {
         first_report: Option<Duration>,
         waited: &(dyn Fn(Key, Duration) + Sync),
     ) -> Result<LockOutcome> {
-        acquire::acquire(self.holder(), &request, first_report, waited).await
+        acquire::acquire(self.holder(), &request, false, first_report, waited).await
+    }
+
+    /// Like [`Self::lock_reporting`], but the locks are firm, and are not silently taken again
+    /// after a fault: [`Self::confirm`] reports their loss. A lock that the locker holds without
+    /// being firm must be released first.
+    pub async fn lock_promised(
+        &self,
+        mut request: LockRequest,
+        first_report: Option<Duration>,
+        waited: &(dyn Fn(Key, Duration) + Sync),
+    ) -> Result<LockOutcome> {
+        request.is_firm = true;
+        acquire::acquire(self.holder(), &request, true, first_report, waited).await
+    }
+
+    /// Whether its promised locks were confirmed so recently that no other session can have been
+    /// promised one. It sends nothing, and is normally true. If not, [`Self::confirm`] decides.
+    pub fn is_certain(&self) -> bool {
+        self.holder().is_certain()
+    }
+
+    /// Asks the owners whether it has held its promised locks without a gap. Locks whose owner has
+    /// not answered for six seconds count as lost. After a loss, the answer stays `false` until
+    /// [`Self::unlock_all`].
+    pub async fn confirm(&self) -> bool {
+        self.holder().confirm().await
     }
 
     /// Releases those of these locks that it holds. Returns when their owners have answered, or

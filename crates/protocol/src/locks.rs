@@ -5,8 +5,8 @@
 //!   └──> a place in the queue ──> held; the wait is in `take_ended`, and the request is applied again
 //!             └── closes a cycle ──> Deadlock
 //! ```
-//! A lock only decides what waits. Conflict checks never rely on one, so the table may be lost at
-//! any time, and a full table grants without recording.
+//! Conflict checks never rely on a lock, so the table may be lost at any time, and a full table
+//! grants without recording. A holder that must know of that asks for a confirmation (R23a).
 //!
 //! A lock on a key before the range is a mirror of one that the key's owner has granted (R36). It
 //! waits for nothing, and only holds up checks.
@@ -14,6 +14,7 @@
 //! The table has no clock: call [`LockTable::advance`] before anything else in a step.
 
 mod commits;
+mod confirmations;
 mod deadlock;
 mod holders;
 mod listing;
@@ -29,6 +30,7 @@ pub use commits::CommitKeys;
 pub use queues::OVERTAKEN_FOR;
 pub use turns::{LONGEST_TURN_WAIT, MAX_TURN_KEYS};
 
+use confirmations::Grace;
 use holders::Holders;
 use queues::{Requester, Wait};
 
@@ -59,6 +61,8 @@ pub enum LockAction {
     Take(LockWait),
     /// Takes those again that were lost, unless another session has them.
     Renew,
+    /// Keeps those that the locker has held without a gap. [`Grant::taken`] names the others.
+    Confirm,
     /// Ends the locks and the waits for them; all of the locker if none is named.
     Release,
 }
@@ -144,6 +148,7 @@ pub struct LockTable {
     limit_bytes: usize,
     /// The first key of the range.
     start: Key,
+    grace: Option<Grace>,
     now: Duration,
 }
 
@@ -169,9 +174,14 @@ impl LockTable {
         *key < self.start
     }
 
-    /// Whether nothing is held or waited for.
+    /// Whether nothing is held or waited for, and no holder of a predecessor is expected.
     pub fn is_empty(&self) -> bool {
-        self.lockers.is_empty()
+        self.lockers.is_empty() && self.grace.is_none()
+    }
+
+    /// Whether it may have granted locks without recording them. That begins near half the limit.
+    pub fn is_short_of_memory(&self) -> bool {
+        self.size_bytes > self.limit_bytes / 3
     }
 
     /// About how many bytes are in use; at most the limit.
@@ -182,6 +192,7 @@ impl LockTable {
     /// Sets the time: silent lockers lose everything, and locks yield.
     pub fn advance(&mut self, now: Duration) {
         self.now = self.now.max(now);
+        self.grace.take_if(|grace| grace.ends <= self.now);
         while let Some(&(_, locker)) = self.expiries.first().filter(|(at, _)| *at <= self.now) {
             self.end_waits_behind_turn(locker);
             self.remove_locker(locker);
@@ -240,6 +251,7 @@ impl LockTable {
                 requester.goes_ahead = true;
                 self.take_free(requester, locks, locks.len(), |_| None);
             }
+            LockAction::Confirm => step = LockStep::Done(self.confirm(requester, locks)),
             LockAction::Release if locks.is_empty() => self.remove_locker(locker),
             LockAction::Release => self.release(locker, locks),
         }

@@ -142,14 +142,32 @@ impl Processor {
         let mirrors_of = |step: &Step| request::mirrors(map, request, &step.positions);
         let mirrors: Vec<Step> = steps.iter().flat_map(mirrors_of).collect();
         steps.extend(mirrors);
-        self.tell(request, &steps, limits).await?;
-        Ok(response(Status::Done))
+        self.tell(request, &steps, limits).await
     }
 
-    async fn tell(&self, request: &LockRequest, steps: &[Step], limits: Limits) -> Result<(), Failed> {
-        let calls = steps.iter().map(|step| self.ask_step(request, step, 0, limits));
-        let mut answers = join_all(calls).await.into_iter();
-        answers.try_for_each(|answer| answer.map(drop))
+    /// Joins the answers of these steps. Only those to a confirmation say more than DONE (R23a).
+    async fn tell(
+        &self,
+        request: &LockRequest,
+        steps: &[Step],
+        limits: Limits,
+    ) -> Result<LockResponse, Failed> {
+        let calls = steps
+            .iter()
+            .map(|step| self.ask_step(request, step, request.wanted, limits));
+        let answers = join_all(calls).await;
+        let mut whole = response(Status::Done);
+        for (step, answer) in steps.iter().zip(answers) {
+            let answer = answer?;
+            if answer.status() != Status::Done {
+                return Ok(answer);
+            }
+            let lost = answer.taken.iter();
+            whole
+                .taken
+                .extend(lost.filter_map(|index| step.positions.get(*index as usize)));
+        }
+        Ok(whole)
     }
 
     /// Copies the granted locks at these positions to their mirrors, as a renewal would.
@@ -166,9 +184,10 @@ impl Processor {
         }
         let renewal = LockRequest {
             action: Action::Renew.into(),
+            wanted: 0,
             ..request.clone()
         };
-        Box::pin(self.tell(&renewal, &steps, limits)).await
+        Box::pin(self.tell(&renewal, &steps, limits)).await.map(drop)
     }
 
     async fn take_in_order(
@@ -236,6 +255,7 @@ impl Processor {
 fn merge(whole: &mut LockResponse, part: &LockResponse) {
     whole.newest = whole.newest.max(part.newest);
     whole.newest_skipped = whole.newest_skipped.max(part.newest_skipped);
+    whole.pause_ms = whole.pause_ms.max(part.pause_ms);
     whole.delays.extend_from_slice(&part.delays);
 }
 

@@ -12,6 +12,10 @@ use crate::error::KvError;
 use crate::v1;
 use crate::v1::addition::Encoding;
 
+/// The value of `wanted` that makes a renewal a confirmation (R23a). Nodes that do not know it
+/// renew the locks, and name none as lost.
+pub const CONFIRMING: u32 = u32::MAX;
+
 impl From<KeyRange> for v1::KeySpan {
     fn from(range: KeyRange) -> Self {
         let (start, end) = range_to_bytes(range);

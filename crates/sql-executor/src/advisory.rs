@@ -23,7 +23,7 @@ use meridian_types::{KeyRange, LockWait};
 
 pub use self::session::{LeftLock, SessionLock, SessionLocks, release_left};
 use super::Run;
-use super::locks::{Waiting, lock_timeout, span};
+use super::locks::{Tenure, Waiting, lock_timeout, span};
 use super::run::lock;
 use super::waiting::{WaitingFunction, declare, void};
 
@@ -147,6 +147,7 @@ impl Run {
     }
 
     async fn advisory(&self, action: Action, named: SessionLock, env: &Env) -> SqlResult<Datum> {
+        self.session.locks.check_leases(|| self.now())?;
         let has_locks = self.locking.snapshot.is_some();
         if !has_locks && (named.is_shared || action == Action::TryLockForTransaction) {
             return Err(
@@ -185,7 +186,8 @@ impl Run {
         let began = self.now();
         let waiting = Waiting {
             wait: if waits { LockWait::Patiently } else { session::TRY },
-            is_firm: true,
+            // The record is the promise.
+            tenure: Tenure::Firm,
             ..Waiting::of(&env.context)
         };
         let shown = waits.then(|| env.context.backend.show_wait(WaitEvent::Advisory));
@@ -195,9 +197,18 @@ impl Run {
             return Ok(false);
         };
         let mut has_followed = false;
-        loop {
-            match locks.record(named, self.now()).await? {
-                Some(was_expired) => break has_followed |= was_expired,
+        let recorded_at = loop {
+            let now = self.now();
+            match locks.record(named, now).await? {
+                // The commit was slow, and the lease could end before its first renewal.
+                Some(was_expired) if session::is_stale(now, self.now()) => {
+                    has_followed |= was_expired;
+                    continue;
+                }
+                Some(was_expired) => {
+                    has_followed |= was_expired;
+                    break now;
+                }
                 None if waits => self.wait_for_record(began, env).await?,
                 None => {
                     locks.leave(granted).await;
@@ -205,8 +216,8 @@ impl Run {
                 }
             }
             has_followed = true;
-        }
-        let mut newest = locks.hold(named, granted, self.now(), self.since());
+        };
+        let mut newest = locks.hold(named, granted, recorded_at, self.since());
         if has_followed {
             // The last holder has not released the lock, so the grant knows nothing of its work.
             newest = newest.max(self.since() + 1);
@@ -228,7 +239,12 @@ impl Run {
         if waits {
             self.wait_for(queued.clone(), traces(name), env).await?;
         } else if self
-            .try_for(queued.clone(), traces(name), (1, false), env)
+            .try_for(
+                queued.clone(),
+                traces(name),
+                (1, false),
+                Waiting::requested(&env.context),
+            )
             .await?
             .taken
             .is_empty()

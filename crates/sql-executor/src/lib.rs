@@ -115,7 +115,7 @@ pub use large::{chunks_of, load_row};
 pub use limits::{Written, check_entry};
 pub use locks::exports::ExportedSnapshot;
 pub use locks::{
-    HeldLocks, LockedRow, LockedTable, Locking, Locks, Waiting, has_firm_locks, lock_on, table_lock,
+    HeldLocks, LockedRow, LockedTable, Locking, Locks, Tenure, Waiting, has_firm_locks, lock_on, table_lock,
     wait_event,
 };
 pub use measure::key as measure_key;

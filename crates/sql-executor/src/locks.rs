@@ -29,7 +29,7 @@ use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
 pub use self::enforced::{LockedRow, LockedTable, Locks};
 pub(crate) use self::held::lock_timeout;
-pub use self::held::{HeldLocks, Waiting};
+pub use self::held::{HeldLocks, Tenure, Waiting};
 pub(crate) use self::writes::WriteLocks;
 use crate::Run;
 
@@ -60,7 +60,7 @@ pub(crate) fn span((start, end): (Bytes, Bytes)) -> KeyRange {
     KeyRange::new(Key(start), Key(end))
 }
 
-/// Whether a session has chosen PostgreSQL's behaviour, in which locks never yield.
+/// Whether a session has chosen PostgreSQL's behaviour, in which the engine's own locks never yield.
 pub fn has_firm_locks(context: &Context) -> bool {
     context.settings.is_on("meridian.read_committed")
 }
@@ -93,16 +93,27 @@ impl Run {
         self.locking.since
     }
 
-    /// Waits for locks. If their keys or the watched ones have changed since the snapshot, the
-    /// statement is [outdated](HeldLocks::take_outdated).
+    /// Waits for locks that the client has asked for. If their keys or the watched ones have
+    /// changed since the snapshot, the statement is [outdated](HeldLocks::take_outdated).
     pub(crate) async fn wait_for(
         &self,
         locks: Vec<Lock>,
         watched: Vec<KeyRange>,
         env: &Env,
     ) -> SqlResult<()> {
+        self.wait_as(locks, watched, Waiting::requested(&env.context), env)
+            .await
+    }
+
+    async fn wait_as(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+        env: &Env,
+    ) -> SqlResult<()> {
         let _shown = env.context.backend.show_wait(wait_event(&locks));
-        let taken = self.take(locks, watched, Waiting::of(&env.context)).await;
+        let taken = self.take(locks, watched, waiting).await;
         taken.map(drop)
     }
 
@@ -113,10 +124,10 @@ impl Run {
         locks: Vec<Lock>,
         watched: Vec<KeyRange>,
         (wanted, only_unchanged): (usize, bool),
-        env: &Env,
+        waiting: Waiting,
     ) -> SqlResult<Grant> {
         let held = &self.transaction.held;
-        let is_free = |lock: &Lock| self.locking.snapshot.is_none() || held.has(lock);
+        let is_free = |lock: &Lock| self.locking.snapshot.is_none() || held.has_for(lock, waiting.tenure);
         let free = locks.iter().enumerate().filter(|(_, lock)| is_free(lock));
         let known = Grant {
             taken: free.map(|(position, _)| position).take(wanted).collect(),
@@ -127,7 +138,7 @@ impl Run {
                 .taken
                 .iter()
                 .filter_map(|at| locks.get(*at))
-                .for_each(|lock| _ = held.claim(lock));
+                .for_each(|lock| _ = held.claim(lock, waiting.tenure));
             return Ok(known);
         }
         let waiting = Waiting {
@@ -135,7 +146,7 @@ impl Run {
                 wanted,
                 unchanged_since: self.locking.snapshot.filter(|_| only_unchanged).map(Timestamp),
             },
-            ..Waiting::of(&env.context)
+            ..waiting
         };
         Ok(self.take(locks, watched, waiting).await?.unwrap_or(known))
     }
@@ -174,6 +185,7 @@ impl Run {
         tables: &[(u32, &str)],
         mode: LockMode,
         is_nowait: bool,
+        waiting: Waiting,
         env: &Env,
     ) -> SqlResult<()> {
         let locks: Vec<Lock> = tables
@@ -186,10 +198,10 @@ impl Run {
             _ => None,
         });
         if !is_nowait {
-            return self.wait_for(locks, watched.collect(), env).await;
+            return self.wait_as(locks, watched.collect(), waiting, env).await;
         }
         let Grant { taken, .. } = self
-            .try_for(locks, watched.collect(), (tables.len(), false), env)
+            .try_for(locks, watched.collect(), (tables.len(), false), waiting)
             .await?;
         let mut missing = tables.iter().enumerate().filter(|(at, _)| !taken.contains(at));
         missing.next().map_or(Ok(()), |(_, (storage, name))| {

@@ -15,6 +15,7 @@ use meridian_client::{
 use meridian_sql::error::{ErrorNames, state};
 use meridian_sql::store::{self, Begin, Committed, Outcome, Store, Transaction};
 use meridian_sql::{SqlError, SqlResult};
+use meridian_types::mutation::{Rule, is_broken};
 
 use crate::shared_reads::SharedReads;
 use crate::token::{parse_token, token_text};
@@ -108,13 +109,38 @@ impl store::Locker for ClientLocker {
     fn lock_reporting<'a>(
         &'a self,
         request: LockRequest,
+        is_promised: bool,
         first_report: Option<Duration>,
         waited: &'a (dyn Fn(Bytes, Duration) + Sync),
     ) -> BoxFuture<'a, SqlResult<LockOutcome>> {
         async move {
             let waited = |key: Key, time: Duration| waited(key.0, time);
-            let outcome = self.0.lock_reporting(request, first_report, &waited).await;
+            let outcome = if is_promised {
+                self.0.lock_promised(request, first_report, &waited).await
+            } else {
+                self.0.lock_reporting(request, first_report, &waited).await
+            };
             outcome.map_err(error)
+        }
+        .boxed()
+    }
+
+    fn is_certain(&self) -> bool {
+        self.0.is_certain()
+    }
+
+    fn confirm(&self) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            if self.0.confirm().await || is_broken(Rule::LostLock) {
+                return Ok(());
+            }
+            let what = "could not serialize access because the transaction has lost a lock";
+            Err(SqlError::new(state::SERIALIZATION_FAILURE, what)
+                .detail(
+                    "The node that kept the lock has failed, was out of reach, or had no memory for it. \
+                     Another session may have held the lock meanwhile.",
+                )
+                .hint("Roll back, and run the transaction again."))
         }
         .boxed()
     }

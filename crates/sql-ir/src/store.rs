@@ -305,13 +305,19 @@ pub trait Locker: Send + Sync {
     /// Takes locks. If the future is dropped, or with a deadlock, it has taken none.
     fn lock(&self, request: LockRequest) -> BoxFuture<'_, SqlResult<LockOutcome>>;
     /// The same, and tells `waited` for how long it has waited for which key of the whole store:
-    /// about once per second, but first after `first_report`.
+    /// about once per second, but first after `first_report`. `is_promised`: [`Self::confirm`]
+    /// reports the loss of these locks (R23a).
     fn lock_reporting<'a>(
         &'a self,
         request: LockRequest,
+        is_promised: bool,
         first_report: Option<Duration>,
         waited: &'a (dyn Fn(Bytes, Duration) + Sync),
     ) -> BoxFuture<'a, SqlResult<LockOutcome>>;
+    /// Whether it may rely on its promised locks without asking their owners.
+    fn is_certain(&self) -> bool;
+    /// Asks the owners, and fails with 40001 if it has lost a promised lock.
+    fn confirm(&self) -> BoxFuture<'_, SqlResult<()>>;
     /// Releases these locks.
     fn unlock(&self, locks: Vec<Lock>) -> BoxFuture<'_, ()>;
     /// Releases all that it still holds.

@@ -173,6 +173,10 @@ impl<'a> Commit<'a> {
                 true => Box::pin(self.move_on()).await,
                 false => Ok(()),
             };
+            // Staging and waiting can outlast the engine's last look at the locks (R23a).
+            if let Some(locker) = self.options.locker.as_ref().filter(|locker| !locker.is_certain()) {
+                locker.confirm().await?;
+            }
             let (error, is_validation) = match moved {
                 Ok(()) => match self.attempt().await {
                     Ok(()) => return Ok(()),

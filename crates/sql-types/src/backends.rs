@@ -58,7 +58,7 @@ pub struct Backend {
     cancel: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// [`Context::is_cancelled`].
     is_cancelled: OnceLock<Arc<AtomicBool>>,
-    is_terminated: AtomicBool,
+    termination: OnceLock<SqlError>,
     waker: AtomicWaker,
     wal_sender: Mutex<Option<WalSender>>,
 }
@@ -331,7 +331,13 @@ impl Backend {
 
     /// Ends it.
     pub fn terminate(&self) {
-        self.is_terminated.store(true, Ordering::SeqCst);
+        let what = "terminating connection due to administrator command";
+        self.terminate_with(SqlError::new(state::ADMIN_SHUTDOWN, what));
+    }
+
+    /// Ends it with this error.
+    pub fn terminate_with(&self, error: SqlError) {
+        self.termination.get_or_init(|| error);
         // A function that computes for long looks only at this flag.
         if let Some(flag) = self.is_cancelled.get() {
             flag.store(true, Ordering::SeqCst);
@@ -341,9 +347,7 @@ impl Backend {
 
     /// After [`Self::terminate`], the error with which its connection ends.
     pub fn termination(&self) -> Option<SqlError> {
-        let what = "terminating connection due to administrator command";
-        let is_terminated = self.is_terminated.load(Ordering::SeqCst);
-        is_terminated.then(|| SqlError::new(state::ADMIN_SHUTDOWN, what))
+        self.termination.get().cloned()
     }
 
     /// Waits for [`Self::termination`]. Only one task may do so.

@@ -320,8 +320,13 @@ impl Engine {
         ended.push(schema);
     }
 
-    fn session_locks(&self, session: u64, recorder: Arc<contended::Recorder>) -> Arc<SessionLocks> {
-        let mut locks = SessionLocks::new(self.store.clone(), session, self.left_locks.clone());
+    fn session_locks(
+        &self,
+        context: &meridian_sql_types::Context,
+        recorder: Arc<contended::Recorder>,
+    ) -> Arc<SessionLocks> {
+        let mut locks = SessionLocks::new(self.store.clone(), context.session_id, self.left_locks.clone());
+        locks.backend = Some(context.backend.clone());
         locks.observer = Some(recorder);
         let locks = Arc::new(locks);
         let mut all = lock(&self.locks);
@@ -339,7 +344,7 @@ impl Engine {
                 all.retain(|locks| locks.strong_count() > 0);
                 all.iter().filter_map(Weak::upgrade).collect()
             };
-            let prolonged = sessions.iter().map(|locks| locks.prolong((self.clock)()));
+            let prolonged = sessions.iter().map(|locks| locks.prolong(|| (self.clock)()));
             for prolonged in futures::future::join_all(prolonged).await {
                 result = result.and(prolonged);
             }

@@ -30,8 +30,8 @@ pub use id::{
 pub use journal_groups::{GroupChange, JournalGroups, StreamGroup, StreamMove};
 pub use key::{Key, KeyRange, LEASES_PREFIX, Write};
 pub use lock::{
-    Grant, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait,
-    LockWaiting, LockerId,
+    Grant, LOCK_CERTAIN_FOR, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockOutcome,
+    LockRequest, LockWait, LockWaiting, LockerId,
 };
 pub use members::{
     JournalShape, Member, MemberChange, MemberState, Members, Placement, PlacementChange, PlacementStep,

@@ -1,7 +1,7 @@
 //! Locks on keys: their modes, requests and results.
 //!
-//! Locks only decide which transaction waits. Whether one commits is decided without them, so a
-//! lost lock can cause a conflict, but never a wrong commit (R23).
+//! Commits check for conflicts as they would without locks, so a lost lock never causes a wrong
+//! commit (R23). The holder of a promised lock also learns of the loss (R23a).
 
 use std::time::Duration;
 
@@ -142,6 +142,9 @@ pub enum LockWait {
 pub const LOCK_YIELDS_AFTER: Duration = Duration::from_secs(1);
 /// Locks and queue entries end when their locker has been silent for so long.
 pub const LOCK_LEASE: Duration = Duration::from_secs(6);
+/// For how long a holder may rely on a grant or a confirmation, counted from its request. An owner
+/// that lacks its predecessor's locks grants no firm ones for this time (R23a).
+pub const LOCK_CERTAIN_FOR: Duration = Duration::from_secs(2);
 
 /// A request for locks. Asking for a lock that the locker holds changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -231,6 +231,8 @@ pub enum Rule {
     LockedCommit,
     /// R23: a request does not overtake an earlier one that waits for a conflicting lock.
     LockQueue,
+    /// R23a: a transaction that has lost a requested lock does not commit.
+    LostLock,
     /// R23: a lock is not granted while another session holds a conflicting one.
     LockExclusion,
     /// R23: a grant names the newest write of its keys.
@@ -303,7 +305,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 131] = [
+    pub const ALL: [Self; 132] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -401,6 +403,7 @@ impl Rule {
         Self::FirstStart,
         Self::LockedCommit,
         Self::LockQueue,
+        Self::LostLock,
         Self::LockExclusion,
         Self::GrantNewest,
         Self::DeadlockCycle,
@@ -537,6 +540,7 @@ impl Rule {
             Self::FirstStart => "first-start",
             Self::LockedCommit => "locked-commit",
             Self::LockQueue => "lock-queue",
+            Self::LostLock => "lost-lock",
             Self::LockExclusion => "lock-exclusion",
             Self::GrantNewest => "grant-newest",
             Self::DeadlockCycle => "deadlock-cycle",

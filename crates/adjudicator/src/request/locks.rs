@@ -43,7 +43,8 @@ impl LockWork {
 }
 
 impl ReplyTo {
-    pub(crate) fn done(self, grant: &Grant) {
+    /// `is_doubtful`: the table may have had no room to record the locks.
+    pub(crate) fn done(self, grant: &Grant, is_doubtful: bool) {
         let taken = grant
             .taken
             .iter()
@@ -51,6 +52,7 @@ impl ReplyTo {
         let response = LockResponse {
             status: Status::Done.into(),
             taken: taken.collect(),
+            pause_ms: is_doubtful.into(),
             newest: grant.newest.0,
             newest_skipped: grant.newest_skipped.0,
             delays: self.delays(),

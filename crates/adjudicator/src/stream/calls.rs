@@ -11,7 +11,7 @@ use meridian_rpc::committed::RecordStatus;
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::{AttemptQuery, OutcomeAnswer, RaiseFloorRequest, ReadyRequest, ReadyResponse};
-use meridian_types::{Attempt, Epoch, Lsn, NodeName, Position, StreamId, Timestamp};
+use meridian_types::{Attempt, ClusterVersion, Epoch, Lsn, NodeName, Position, StreamId, Timestamp};
 use tokio::time::Instant;
 
 use crate::context::Context;
@@ -21,6 +21,10 @@ use crate::handover_parts;
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long raising a floor may take: the other stream may need a takeover first.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many candidates of the next streams get the locks of a sealed one.
+const HEIRS: usize = 3;
+/// How long that may take. The keys have no owner meanwhile.
+const HEIR_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The calls of one owner that are under way.
 pub(super) type PendingCalls = FuturesUnordered<BoxFuture<'static, CallResult>>;
@@ -176,5 +180,29 @@ pub(super) fn hand_over(
             Err(_) => tracing::info!(%stream, %to, "the successor did not answer"),
         }
         false
+    }
+}
+
+/// Sends the locks of a sealed stream to the likely owners of the streams that follow it. Returns
+/// when the likeliest one that can be reached has them.
+pub(super) async fn pass_on_locks(ctx: &Context, sealed: Arc<HandedOver>) {
+    ctx.inherited_locks.keep(sealed.clone());
+    let map = ctx.map.borrow().clone();
+    let target = map
+        .pending_of(sealed.stream)
+        .and_then(|pending| pending.targets.first());
+    let Some(target) = target.filter(|_| map.cluster_version >= ClusterVersion::V9) else {
+        return;
+    };
+    let send = |node: &NodeName| {
+        let call = || tokio::spawn(hand_over(ctx, node.clone(), sealed.clone(), HEIR_TIMEOUT));
+        (*node != ctx.env.node).then(call)
+    };
+    let heirs = target.candidates.iter().filter(|node| !map.is_drained(node));
+    let calls: Vec<_> = heirs.take(HEIRS).map(send).collect();
+    for call in calls.into_iter().map_while(|call| call) {
+        if call.await.unwrap_or(false) {
+            return;
+        }
     }
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_protocol::adjudication::HandedOver;
 use meridian_rpc::internal::ChangeRequest;
 use meridian_rpc::internal::change_request::Change;
 use meridian_rpc::meta::sealed_to_wire;
@@ -20,11 +21,15 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(2);
 /// Between two rounds for bars: nothing waits for that.
 const SETTLED_PAUSE: Duration = Duration::from_secs(5);
 
-/// Reports to the meta stream that the stream has ended, until the range map says so.
-pub(super) fn sealed(ctx: &Arc<Context>, stream: StreamId, end: StreamEnd) {
+/// Reports to the meta stream that the stream has ended, until the range map says so. Its `locks`
+/// go out first, because the next streams open as soon as the map names them.
+pub(super) fn sealed(ctx: &Arc<Context>, stream: StreamId, end: StreamEnd, locks: Option<HandedOver>) {
     let ctx = ctx.clone();
     tokio::spawn(until_shutdown(ctx.clone(), async move {
         ctx.env.reached("adjudicator: sealed").await;
+        if let Some(locks) = locks {
+            super::calls::pass_on_locks(&ctx, Arc::new(locks)).await;
+        }
         change_map(
             &ctx,
             stream,

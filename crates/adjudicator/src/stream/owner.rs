@@ -73,8 +73,6 @@ pub(super) struct Owner {
     log: OwnerLog,
     answers: PendingAnswers,
     locks: LockTable,
-    /// Until then, the holders of a predecessor's locks may be on their way with renewals.
-    locks_restored_at: Instant,
     parked: ParkedRequests,
     lifecycle: Lifecycle,
     moving: JournalMove,

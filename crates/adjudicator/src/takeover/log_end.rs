@@ -31,7 +31,9 @@ pub(crate) struct LogEnd {
     horizon: Timestamp,
     first_commit: Option<Timestamp>,
     /// The end of the first `Lease`.
-    first_lease: Option<Timestamp>,
+    pub(super) first_lease: Option<Timestamp>,
+    /// The last `Opened` record, with the end of its lease.
+    pub(super) last_opened: Option<(Timestamp, Lsn)>,
     pub(super) commits: Commits,
     pub(super) barred: Vec<(TxnId, Lsn)>,
     pub(super) last_commit: Timestamp,
@@ -192,7 +194,10 @@ impl LogEnd {
                 self.first_lease.get_or_insert(timestamp);
                 self.last_lease = Some(at.lsn);
             }
-            (Kind::Opened, None) => self.last_lease = Some(at.lsn),
+            (Kind::Opened, None) => {
+                self.last_opened = Some((timestamp, at.lsn));
+                self.last_lease = Some(at.lsn);
+            }
             (Kind::Sealed, None) => self.sealed = Some((timestamp, at.lsn)),
             (Kind::Map, None) => self.last_map = Some(at.lsn),
             _ => {}

@@ -35,6 +35,10 @@ pub(crate) struct Recovered {
     /// The highest commit timestamp that was read. It is not above the answer to the fence, unless
     /// that was wrong.
     pub(crate) last_commit: Timestamp,
+    /// A time by which the last epoch had begun, and the leases of all earlier ones had ended.
+    pub(crate) opened_by: Option<Timestamp>,
+    /// The last epoch is also the first.
+    pub(crate) has_one_epoch: bool,
     /// The floor and the lsn of a `Sealed` record: the stream takes part in no commit any more.
     pub(crate) sealed: Option<(Timestamp, Lsn)>,
     /// The newest range map, of the meta stream.
@@ -56,6 +60,11 @@ pub(super) async fn read(
     Ok(Recovered {
         outcome_low: end.outcome_low(),
         map,
+        opened_by: end
+            .last_opened
+            .map(|(lease_end, _)| lease_end)
+            .or(end.first_lease),
+        has_one_epoch: end.last_opened.is_some_and(|(_, lsn)| lsn == Lsn(1)),
         sealed: end.sealed,
         log: end.log,
         base: end.base,

@@ -8,6 +8,7 @@ use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::range_lock_request::Request;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::{DecideBatch, DecideRequest, EarlierCheck, RangeLockRequest, decision};
+use meridian_rpc::locks::CONFIRMING;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::{self, ListLocksRequest, LockRequest, LockResponse, Locker};
@@ -66,7 +67,7 @@ struct Range {
 impl Range {
     /// A range in which session 1 has locked `k`.
     async fn start(config: Config) -> Self {
-        let cluster = Cluster::start_with(&["a1", "a2"], config).await;
+        let cluster = Cluster::start_with(&["a1", "a2", "a3"], config).await;
         let decider = cluster.decider("a1").await;
         let mut range = Self { cluster, decider };
         let id = range.wait(1).await;
@@ -109,6 +110,28 @@ impl Range {
         entries
             .map(|entry| (entry.locker.unwrap().session, entry.waits_for))
             .collect()
+    }
+
+    /// Whether session 1 has held `k` without a gap.
+    async fn confirms(&mut self) -> bool {
+        loop {
+            let id = self
+                .ask(LockRequest {
+                    wanted: CONFIRMING,
+                    ..request(1, Action::Renew, "k")
+                })
+                .await;
+            let answer = locked(&mut self.decider, id).await;
+            if answer.status() == Status::Done {
+                return answer.taken.is_empty();
+            }
+            sleep(SOON).await;
+        }
+    }
+
+    async fn fail_over(&mut self, from: &str, to: &str) {
+        self.cluster.kill(from).await;
+        self.decider = self.cluster.decider(to).await;
     }
 
     fn txn(&mut self, key: &'static str) -> Txn {
@@ -260,6 +283,43 @@ async fn a_standby_refuses_and_a_renewal_restores_the_lock_after_a_takeover() {
     assert_eq!(range.list().await, []);
     range.ask(request(1, Action::Renew, "k")).await;
     assert_eq!(range.list().await, [(1, vec![])]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_is_reclaimed_only_if_nothing_can_have_passed_it() {
+    for meanwhile in [
+        "nothing",
+        "another key",
+        "its key",
+        "the grace period",
+        "another takeover",
+    ] {
+        let mut range = Range::start(Config::default()).await;
+        assert!(range.confirms().await);
+        range.fail_over("a1", "a2").await;
+        match meanwhile {
+            "the grace period" => sleep(LOCK_LEASE).await,
+            "another takeover" => range.fail_over("a2", "a3").await,
+            "nothing" => {}
+            written => {
+                sleep(Duration::from_millis(Config::default().lease_length_ms) + SOON).await;
+                let txn = range.txn(if written == "its key" { "k" } else { "l" });
+                range.decider.commit(&txn).await;
+            }
+        }
+        let is_kept = matches!(meanwhile, "nothing" | "another key");
+        assert_eq!(range.confirms().await, is_kept, "{meanwhile}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handover_carries_the_grace_period() {
+    let mut range = Range::start(Config::default()).await;
+    range.fail_over("a1", "a2").await;
+    range.cluster.stop("a2").await;
+    range.decider = range.cluster.decider("a3").await;
+    let id = range.wait(2).await;
+    assert_eq!(range.status(id, SOON).await, Some(Status::Waiting));
 }
 
 #[tokio::test(start_paused = true)]

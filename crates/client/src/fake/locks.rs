@@ -3,6 +3,7 @@
 use meridian_protocol::locks::{CommitKeys, LockAction, LockStep, LockTable, LockerRequest};
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
+use meridian_rpc::locks::CONFIRMING;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::{self, ListLocksResponse, LockResponse};
@@ -128,6 +129,7 @@ fn action_of(request: &v1::LockRequest) -> KvResult<LockAction> {
             wanted: request.wanted as usize,
             unchanged_since: (request.unchanged_since != 0).then_some(Timestamp(request.unchanged_since)),
         }),
+        Action::Renew if request.wanted == CONFIRMING => LockAction::Confirm,
         Action::Renew => LockAction::Renew,
         Action::Release => LockAction::Release,
         Action::Unspecified => return Err(KvError::invalid("a request for locks without an action")),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::v1::{self, lock_request::Action, lock_response::Status};
-use meridian_types::{Grant, Key, Lock, LockOutcome, LockRequest, LockWait, Timestamp};
+use meridian_types::{Grant, Key, LOCK_CERTAIN_FOR, Lock, LockOutcome, LockRequest, LockWait, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::calls::{CallRetries, error_of, fitting};
@@ -20,6 +20,9 @@ const SEARCH_EVERY: Duration = Duration::from_millis(950);
 struct Acquisition<'a> {
     holder: &'a Arc<Holder>,
     request: &'a LockRequest,
+    is_promised: bool,
+    /// When the last message was sent.
+    asked_at: Instant,
     /// The locks to release at the end.
     new: Vec<Lock>,
     /// The positions of the locks that are still to be asked for.
@@ -45,6 +48,7 @@ impl Drop for Acquisition<'_> {
 pub(super) async fn acquire(
     holder: &Arc<Holder>,
     request: &LockRequest,
+    is_promised: bool,
     first_report: Option<Duration>,
     waited: &(dyn Fn(Key, Duration) + Sync),
 ) -> Result<LockOutcome> {
@@ -52,6 +56,8 @@ pub(super) async fn acquire(
     let mut acquisition = Acquisition {
         holder,
         request,
+        is_promised,
+        asked_at: Instant::now(),
         new: holder.prepare_request(&request.locks).await,
         rest: (0..request.locks.len()).collect(),
         grant: Grant::default(),
@@ -65,7 +71,7 @@ pub(super) async fn acquire(
         if seeks_deadlock {
             searched = Instant::now();
         }
-        let count = fitting(acquisition.locks(&acquisition.rest));
+        let count = acquisition.pass_promised();
         let answer = acquisition.ask(count, seeks_deadlock).await?;
         for delay in &answer.delays {
             waited(Key(delay.key.clone()), Duration::from_micros(delay.waited_us));
@@ -105,6 +111,24 @@ impl Acquisition<'_> {
         }
     }
 
+    /// Counts the locks that are promised already as taken, because asking for one again would hide
+    /// its loss. Returns how many of the remaining locks the next message names.
+    fn pass_promised(&mut self) -> usize {
+        let wanted = self.wanted();
+        // A request for free locks is sure to reach only so many.
+        let reached = self.rest.len().min(wanted.unwrap_or(usize::MAX));
+        let is_promised = |position: &mut usize| {
+            let lock = self.request.locks.get(*position);
+            lock.is_some_and(|lock| self.holder.is_promised(lock))
+        };
+        let passed = self.rest.extract_if(..reached, is_promised);
+        self.grant.taken.extend(passed.filter(|_| wanted.is_some()));
+        fitting(
+            self.locks(&self.rest)
+                .take_while(|lock| !self.holder.is_promised(lock)),
+        )
+    }
+
     /// The message for the first `count` of the remaining locks.
     fn message(&self, count: usize, seeks_deadlock: bool) -> v1::LockRequest {
         let (action, unchanged_since) = match self.request.wait {
@@ -133,6 +157,7 @@ impl Acquisition<'_> {
         let mut retries = CallRetries::new(&holder.client);
         loop {
             self.sent += 1;
+            self.asked_at = Instant::now();
             let message = self.message(count, seeks_deadlock);
             let failure = match holder.call(message, retries.next_deadline()).await {
                 Ok(answer) => return Ok(answer),
@@ -155,7 +180,16 @@ impl Acquisition<'_> {
     }
 
     fn hold(&mut self, positions: &[usize], answer: &v1::LockResponse) {
-        self.holder.hold(self.locks(positions), self.request.is_firm);
+        let mut since = self.asked_at;
+        if answer.status() == Status::Done && answer.pause_ms > 0 {
+            // The owner may not have recorded the locks, so they need a confirmation at once.
+            since = since.checked_sub(LOCK_CERTAIN_FOR).unwrap_or(since);
+        }
+        self.holder.hold(
+            self.locks(positions),
+            self.request.is_firm,
+            self.is_promised.then_some(since),
+        );
         self.grant.newest = self.grant.newest.max(Timestamp(answer.newest));
     }
 
@@ -192,6 +226,7 @@ impl Acquisition<'_> {
             // A repeated request for free locks may have got other ones than the first.
             false => self.new.retain(|lock| !holder.holds(lock)),
         }
+        self.grant.taken.sort_unstable();
         LockOutcome::Granted(std::mem::take(&mut self.grant))
     }
 }

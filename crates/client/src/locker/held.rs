@@ -9,20 +9,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use futures::future::join_all;
+use meridian_rpc::locks::CONFIRMING;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::{self, lock_request::Action, lock_response::Status};
 use meridian_types::{KeyRange, Lock, LockerId};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::calls::{error_of, fitting, lock_response};
+use super::promises::Promises;
 use crate::client::Inner;
 use crate::session::{Failure, Session};
 
-/// A quarter of the lease, so that locks survive three lost renewals.
+/// A quarter of the lease, and less than the time for which a confirmation is certain.
 const RENEW_EVERY: Duration = Duration::from_millis(1_500);
+/// After a renewal that has failed. A new owner waits only briefly for the holders.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// Leaves time for a further attempt within the lease.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state of a locker, shared with its background tasks.
@@ -38,6 +43,8 @@ pub(crate) struct Holder {
 struct State {
     /// With whether each is firm.
     held: BTreeMap<Lock, bool>,
+    /// Those of them whose loss it must notice.
+    promises: Promises,
     /// Locks and queued requests that are not wanted any more, but that owners may still have.
     abandoned: BTreeSet<Lock>,
     /// That of the last request.
@@ -54,12 +61,31 @@ struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RenewalMark(u64);
 
+/// Which locks a renewal names.
+#[derive(Clone, Copy)]
+enum Renewed {
+    All,
+    Promised,
+}
+
 impl State {
+    /// Returns the locks that are not promised: those that yield, and the firm ones.
+    fn begin_renewal(&mut self) -> [Vec<Lock>; 2] {
+        self.renewals += 1;
+        self.is_renewing = true;
+        [false, true].map(|is_firm| {
+            let held = self.held.iter();
+            let locks = held.filter(|(lock, firm)| **firm == is_firm && !self.promises.has(lock));
+            locks.map(|(lock, _)| lock.clone()).collect()
+        })
+    }
+
     fn mark(&self) -> Option<RenewalMark> {
         (!self.is_renewing).then_some(RenewalMark(self.renewals))
     }
 
-    fn stop_renewing_if_empty(&mut self) {
+    fn on_removed(&mut self) {
+        self.promises.retain(|lock| self.held.contains_key(lock));
         if let Some(renewer) = self.renewer.take_if(|_| self.held.is_empty()) {
             renewer.abort();
         }
@@ -84,6 +110,14 @@ impl Holder {
         self.lock().held.contains_key(lock)
     }
 
+    pub(super) fn is_promised(&self, lock: &Lock) -> bool {
+        self.lock().promises.has(lock)
+    }
+
+    pub(super) fn is_certain(&self) -> bool {
+        self.lock().promises.is_certain(Instant::now())
+    }
+
     pub(crate) fn holds_any(&self) -> bool {
         !self.lock().held.is_empty()
     }
@@ -98,7 +132,7 @@ impl Holder {
         let mut state = self.lock();
         if state.mark() == Some(before_commit) {
             state.held.retain(|lock, _| !keys.contains(lock.key.as_ref()));
-            state.stop_renewing_if_empty();
+            state.on_removed();
         }
     }
 
@@ -114,14 +148,24 @@ impl Holder {
         new
     }
 
-    /// Records granted locks, and renews them from now on.
-    pub(super) fn hold<'a>(self: &Arc<Self>, locks: impl Iterator<Item = &'a Lock>, is_firm: bool) {
+    /// Records granted locks, and renews them from now on. `promised_at`: if they are promised,
+    /// since when.
+    pub(super) fn hold<'a>(
+        self: &Arc<Self>,
+        locks: impl Iterator<Item = &'a Lock>,
+        is_firm: bool,
+        promised_at: Option<Instant>,
+    ) {
         let mut state = self.lock();
         for lock in locks {
             *state.held.entry(lock.clone()).or_default() |= is_firm;
+            if let Some(at) = promised_at {
+                state.promises.add(lock, at);
+            }
         }
         if state.renewer.is_none() && !state.held.is_empty() {
-            state.renewer = Some(tokio::spawn(self.clone().keep_renewing()).abort_handle());
+            let due = promised_at.unwrap_or_else(Instant::now) + RENEW_EVERY;
+            state.renewer = Some(tokio::spawn(self.clone().keep_renewing(due)).abort_handle());
         }
     }
 
@@ -132,7 +176,7 @@ impl Holder {
             state.held.remove(&lock);
             state.abandoned.insert(lock);
         }
-        state.stop_renewing_if_empty();
+        state.on_removed();
     }
 
     pub(super) fn abandon_held(&self, locks: &[Lock]) {
@@ -143,6 +187,7 @@ impl Holder {
     pub(super) fn abandon_all(&self) {
         let held = std::mem::take(&mut self.lock().held);
         self.abandon(held.into_keys());
+        self.lock().promises = Promises::default();
     }
 
     /// Without a runtime, the locks end with their lease.
@@ -178,48 +223,76 @@ impl Holder {
         }
     }
 
-    async fn keep_renewing(self: Arc<Self>) {
-        let mut due = Instant::now() + RENEW_EVERY;
+    async fn keep_renewing(self: Arc<Self>, mut due: Instant) {
         loop {
             sleep_until(due).await;
-            due = Instant::now() + RENEW_EVERY;
-            if let Err(failure) = self.renew(due).await {
-                tracing::debug!(locker = ?self.id, ?failure, "locks were not renewed");
-                self.leave_session();
-            }
+            let began = Instant::now();
+            let is_done = self.renew(Renewed::All).await;
+            self.lock().is_renewing &= !is_done;
+            due = began + if is_done { RENEW_EVERY } else { RETRY_AFTER };
             self.release_in_background();
         }
     }
 
-    async fn renew(&self, deadline: Instant) -> Result<(), Failure> {
-        let session = self.session(Action::Renew, deadline).await?;
+    /// Whether it has held its promised locks without a gap.
+    pub(super) async fn confirm(&self) -> bool {
+        let is_broken = || self.lock().promises.is_broken(Instant::now());
+        while !is_broken() && !self.lock().promises.is_empty() && !self.renew(Renewed::Promised).await {
+            sleep(RETRY_AFTER).await;
+        }
+        !is_broken()
+    }
+
+    /// Returns whether all owners have answered.
+    async fn renew(&self, renewed: Renewed) -> bool {
+        self.try_renew(renewed).await.unwrap_or_else(|failure| {
+            tracing::debug!(locker = ?self.id, ?failure, "locks were not renewed");
+            self.leave_session();
+            false
+        })
+    }
+
+    async fn try_renew(&self, renewed: Renewed) -> Result<bool, Failure> {
+        let session = self
+            .session(Action::Renew, Instant::now() + RENEWAL_TIMEOUT)
+            .await?;
         let order = self.order.lock().await;
-        let by_firmness = {
-            let mut state = self.lock();
-            state.renewals += 1;
-            state.is_renewing = true;
-            [false, true].map(|is_firm| {
-                let locks = state.held.iter().filter(|(_, firm)| **firm == is_firm);
-                (is_firm, locks.map(|(lock, _)| lock.clone()).collect::<Vec<_>>())
-            })
-        };
         // The wait for a release does not count, or a range without an owner would end all locks.
-        let deadline = deadline.max(Instant::now() + RENEW_EVERY / 2);
-        let mut answers = Vec::new();
-        for (is_firm, locks) in &by_firmness {
+        let asked_at = Instant::now();
+        let deadline = asked_at + RENEWAL_TIMEOUT;
+        let [yielding, firm] = match renewed {
+            Renewed::All => self.lock().begin_renewal(),
+            Renewed::Promised => Default::default(),
+        };
+        let promised = self.lock().promises.locks();
+        let mut calls = Vec::new();
+        for (locks, is_firm, wanted) in [
+            (&promised, true, CONFIRMING),
+            (&firm, true, 0),
+            (&yielding, false, 0),
+        ] {
             for part in parts(locks) {
-                let renewal = Op::Lock(self.request(Action::Renew, part.iter(), *is_firm));
-                answers.push(session.start_call(0, deadline, renewal).await?);
+                let renewal = Op::Lock(v1::LockRequest {
+                    wanted,
+                    ..self.request(Action::Renew, part.iter(), is_firm)
+                });
+                calls.push((part, wanted, session.start_call(0, deadline, renewal).await?));
             }
         }
         drop(order);
-        let answers = timeout_at(deadline, join_all(answers)).await;
         let mut is_done = true;
-        for answer in answers.map_err(|_| Failure::Timeout)? {
-            is_done &= lock_response(answer.unwrap_or(Err(Failure::Timeout)))?.status() == Status::Done;
+        for (part, wanted, call) in calls {
+            let answer = timeout_at(deadline, call).await.map_err(|_| Failure::Timeout)?;
+            let answer = lock_response(answer.unwrap_or(Err(Failure::Timeout)))?;
+            if answer.status() != Status::Done {
+                is_done = false;
+            } else if wanted == CONFIRMING {
+                self.lock()
+                    .promises
+                    .on_answer(part, &answer.taken, asked_at, Instant::now());
+            }
         }
-        self.lock().is_renewing = !is_done;
-        Ok(())
+        Ok(is_done)
     }
 
     pub(super) fn request<'a>(

@@ -173,3 +173,44 @@ async fn idle_holders_delay_a_batch_and_a_put_by_one_second() {
     client.put("a", "1").await.unwrap();
     assert_eq!(began.elapsed().as_secs(), 1);
 }
+
+async fn promise(locker: &Locker, keys: &[&str], wait: LockWait) -> LockOutcome {
+    locker
+        .lock_promised(request(keys, wait), None, &|_, _| {})
+        .await
+        .unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_promised_lock_is_not_taken_again_and_its_loss_is_reported() {
+    let cluster = FakeCluster::new();
+    let client = cluster.client();
+    let holder = locker(&client, 1);
+    promise(&holder, &["b"], LockWait::Patiently).await;
+    cluster.kill_sessions();
+    sleep(3 * LOCK_LEASE).await;
+    assert!(holder.is_certain() && holder.confirm().await);
+
+    cluster.forget_locks();
+    let free = LockWait::Never {
+        wanted: 2,
+        unchanged_since: None,
+    };
+    let outcome = promise(&holder, &["a", "b", "c"], free).await;
+    assert!(matches!(outcome, LockOutcome::Granted(grant) if grant.taken == [0, 1]));
+    assert!(!holder.confirm().await && !holder.is_certain());
+    assert_eq!(listed(&client).await, ["a1"]);
+    holder.unlock_all().await;
+    assert!(holder.confirm().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_promised_lock_is_lost_while_the_cluster_does_not_answer() {
+    let cluster = FakeCluster::new();
+    let holder = locker(&cluster.client(), 1);
+    promise(&holder, &["a"], LockWait::Patiently).await;
+    cluster.set_down(Some(meridian_client::KvError::unavailable("down")));
+    cluster.kill_sessions();
+    sleep(LOCK_LEASE / 2).await;
+    assert!(!holder.is_certain() && !holder.confirm().await);
+}

@@ -14,6 +14,7 @@
 //! record that belongs to it. Then no owner has decided, voted or closed anything in between.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, Lsn, Position, StreamId, Timestamp};
@@ -51,6 +52,10 @@ pub struct HandedOver {
     pub raised: BTreeMap<StreamId, Timestamp>,
     /// R23: the locks and the waits for them, from [`crate::locks::LockTable::hand_over`].
     pub locks: Vec<LockerRequest>,
+    /// R23a: what is left of the owner's grace period.
+    pub grace: Duration,
+    /// The stream is sealed, and the state has only the locks for the streams that follow it.
+    pub is_sealed: bool,
 }
 
 /// An open vote, with the keys that it protects.
@@ -94,7 +99,7 @@ impl Adjudication {
             dependencies: self.dependencies.iter().collect(),
             raise_floor,
             raised: raised.clone(),
-            locks: Vec::new(),
+            ..HandedOver::default()
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! | the commit | is held up by | unless its own session holds the key |
 //! |---|---|---|
-//! | writes or deletes a key | every mode but `ACCESS SHARE` and `FOR KEY SHARE`; additions pass the mode that they share | in a mode from `SHARE` to `ACCESS EXCLUSIVE`, or for update |
+//! | writes or deletes a key | every mode but `ACCESS SHARE` and `FOR KEY SHARE`; additions pass `ROW SHARE` and the mode that they share | in a mode from `SHARE` to `ACCESS EXCLUSIVE`, or for update |
 //! | checks a single key, as every writer of a table does | the modes from `SHARE` to `ACCESS EXCLUSIVE` | in a mode that holds up writes |
 
 use meridian_types::{Key, KeyRange, LOCK_YIELDS_AFTER, LockMode, LockerId};
@@ -32,6 +32,14 @@ impl LockTable {
     /// A key on which another session's lock holds up the commit. All such locks that are not firm
     /// begin to yield.
     pub fn locked_key(&mut self, commit: &CommitKeys<'_>) -> Option<Key> {
+        let locked = self.first_locked_key(commit);
+        if let Some(grace) = self.grace.as_mut().filter(|_| locked.is_none()) {
+            grace.note_commit(commit);
+        }
+        locked
+    }
+
+    fn first_locked_key(&mut self, commit: &CommitKeys<'_>) -> Option<Key> {
         if self.holders.is_empty() {
             return None;
         }
@@ -48,8 +56,10 @@ impl LockTable {
             // as those across ranges do.
             let adds = commit.added.binary_search(key).is_ok()
                 || self.has_mode(commit, key, |mode| mode == LockMode::ForAddition);
-            let excludes =
-                |mode: LockMode| mode.excludes_writes() && !(adds && mode == LockMode::ForAddition);
+            let excludes = |mode: LockMode| {
+                mode.excludes_writes()
+                    && !(adds && matches!(mode, LockMode::ForAddition | LockMode::RowShare))
+            };
             if !self.has_mode(commit, key, LockMode::permits_writes) && self.meets(commit, key, excludes) {
                 locked.get_or_insert(key);
             }
@@ -91,7 +101,7 @@ impl LockTable {
     }
 }
 
-fn is_one_key(range: &KeyRange) -> bool {
+pub(super) fn is_one_key(range: &KeyRange) -> bool {
     let end = range.end.as_ref().and_then(|end| end.0.split_last());
     end == Some((&0, range.start.as_ref()))
 }

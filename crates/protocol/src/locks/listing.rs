@@ -1,6 +1,6 @@
 //! The content of the table, for operators, for deadlocks across ranges, and for a successor.
 
-use meridian_types::{Key, Lock, LockEntry, LockWait, LockWaiting, LockerId};
+use meridian_types::{Key, KeyRange, KnownKeys, Lock, LockEntry, LockWait, LockWaiting, LockerId};
 
 use super::holders::Hold;
 use super::queues::Requester;
@@ -108,11 +108,11 @@ impl LockTable {
         }
     }
 
-    /// Requests of about `max_bytes` at most that rebuild the table when they are applied in their
-    /// order. Turns are left out. A lock that has yielded is lost if another session has taken it.
-    pub fn hand_over(&self, max_bytes: usize) -> Vec<LockerRequest> {
+    /// Requests that rebuild the table when they are applied in their order. Turns are left out. A
+    /// lock that has yielded is lost if another session has taken it.
+    pub fn hand_over(&self) -> Vec<LockerRequest> {
         let mut held: Vec<(Lock, &Hold)> = self.held().collect();
-        held.sort_by_key(|(_, hold)| hold.has_yielded(self.now));
+        held.sort_by_key(|(_, hold)| (!hold.is_firm, hold.has_yielded(self.now)));
         let held = held.into_iter().map(|(lock, hold)| LockerRequest {
             locker: hold.locker,
             action: LockAction::Renew,
@@ -129,15 +129,24 @@ impl LockTable {
             locks: wait.locks.clone(),
             is_firm: wait.requester.is_firm,
         });
-        let mut bytes = 0;
-        let fits = |request: &LockerRequest| {
-            bytes += request
-                .locks
-                .iter()
-                .map(|lock| ENTRY_BYTES + lock.key.0.len())
-                .sum::<usize>();
-            bytes <= max_bytes
+        held.chain(waits).collect()
+    }
+}
+
+impl LockerRequest {
+    /// The part of a request from [`LockTable::hand_over`] that a range inherits in a split or
+    /// merge. `source`: the keys of the range that has handed it over.
+    pub fn inherited(&self, source: &KeyRange, heir: &KnownKeys<'_>) -> Option<Self> {
+        let is_inherited = |lock: &&Lock| {
+            let key = lock.key.as_ref();
+            if heir.own.contains(key) {
+                // A mirror may outlast its lock, and must not replace that of the next holder.
+                source.contains(key)
+            } else {
+                self.action == LockAction::Renew && lock.mode.excludes_checks() && heir.mirrors(key)
+            }
         };
-        held.chain(waits).take_while(fits).collect()
+        let locks: Vec<Lock> = self.locks.iter().filter(is_inherited).cloned().collect();
+        (!locks.is_empty()).then_some(Self { locks, ..*self })
     }
 }

@@ -447,7 +447,7 @@ fn mirrors_of_locks_overlap_hold_up_only_checks_and_are_not_listed() {
     assert!(range.may_write(None, "a"));
 
     let mut successor = LockTable::new(usize::MAX, false).starting_at("m".into());
-    for request in range.table.hand_over(usize::MAX) {
+    for request in range.table.hand_over() {
         successor.apply(&request, |_| Timestamp::ZERO);
     }
     assert_eq!(successor.locked_key(&check), Some("a".into()));

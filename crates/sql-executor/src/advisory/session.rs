@@ -9,24 +9,28 @@
 //! prolong   until = now + LEASE                       if the holder is still the session
 //! release   neither
 //! ```
-//! A process may stall for so long that another session gets the lock. Therefore each
-//! transaction of a session that changes data also checks at its commit that no other session has
-//! taken the session's locks.
+//! A process may stall or be cut off for so long that another session gets the lock. So a session
+//! is terminated when a lease has ended, a second before others may take the lock. That relies on
+//! clocks, so each commit that changes data also checks that the records are still the session's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 
 use bytes::Bytes;
+use futures::task::AtomicWaker;
 use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
 use meridian_sql_ir::store::{Begin, Observer, Store, Transaction, read_range};
+use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
 use meridian_sql_types::random::Random;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{KeyRange, Lock, LockMode, LockWait, LockerId};
 
-use crate::locks::{HeldLocks, Waiting, lock_on};
+use crate::locks::{HeldLocks, Tenure, Waiting, lock_on};
 use crate::run::lock;
 use crate::slots::Slots;
 
@@ -36,6 +40,8 @@ const LEASE_MICROS: i64 = 7_000_000;
 const PROLONG_MICROS: i64 = 5_500_000;
 /// The allowance for clock skew between processes.
 const MARGIN_MICROS: i64 = 2_000_000;
+/// How often a session with locks looks at their leases.
+const WATCH_MS: u64 = 250;
 /// How many records one transaction renews or deletes.
 const CHUNK: usize = 1_000;
 /// How many warnings wait for the client.
@@ -84,6 +90,10 @@ pub struct SessionLocks {
     session: u64,
     /// Learns what the locks and commits of the session meet.
     pub observer: Option<Arc<dyn Observer>>,
+    /// What is terminated if the session loses a lock.
+    pub backend: Option<Arc<Backend>>,
+    /// Wakes [`Self::lost`] when the session has a lock.
+    watcher: AtomicWaker,
     /// Of the next locker: each transaction has one, and each advisory lock of the session.
     next_scope: AtomicU64,
     owner: Owner,
@@ -124,6 +134,11 @@ fn has_expired(until: Option<&Bytes>, now: i64) -> bool {
     until.map_or(0, i64::from_be_bytes).saturating_add(MARGIN_MICROS) < now
 }
 
+/// Whether half of a lease that began at this time has passed.
+pub(super) fn is_stale(began: i64, now: i64) -> bool {
+    now.saturating_sub(began) > LEASE_MICROS / 2
+}
+
 fn lease(now: i64) -> Bytes {
     now.saturating_add(LEASE_MICROS).to_be_bytes().to_vec().into()
 }
@@ -144,6 +159,8 @@ impl SessionLocks {
             store,
             session,
             observer: None,
+            backend: None,
+            watcher: AtomicWaker::new(),
             next_scope: AtomicU64::new(1),
             owner: Random::default().bytes(),
             held: Mutex::default(),
@@ -182,6 +199,42 @@ impl SessionLocks {
     pub(super) fn holder_key(&self, named: SessionLock) -> Bytes {
         let [holder, _] = named.record_keys(&self.owner);
         holder
+    }
+
+    /// Terminates the session and fails, if the lease of one of its locks has ended.
+    pub fn check_leases(&self, now: impl FnOnce() -> i64) -> SqlResult<()> {
+        let first_end = lock(&self.held).values().map(|held| held.until).min();
+        if first_end.is_none_or(|until| now() <= until.saturating_add(MARGIN_MICROS / 2)) {
+            return Ok(());
+        }
+        let what = "terminating connection because it has lost an advisory lock";
+        let error = SqlError::new(state::CONNECTION_FAILURE, what)
+            .detail("This server could not renew the lock in time, so another session may have it.")
+            .hint("Connect again, and take the lock again.");
+        if let Some(backend) = &self.backend {
+            backend.terminate_with(error.clone());
+        }
+        Err(error)
+    }
+
+    /// Returns when the session has lost a lock. Renewals cannot tell, because they hang while the
+    /// process is cut off.
+    pub async fn lost(&self, now: impl Fn() -> i64) -> SqlError {
+        loop {
+            let has_locks = poll_fn(|task| {
+                self.watcher.register(task.waker());
+                if lock(&self.held).is_empty() {
+                    Poll::Pending
+                } else {
+                    Poll::Ready(())
+                }
+            });
+            has_locks.await;
+            if let Err(error) = self.check_leases(&now) {
+                return error;
+            }
+            self.store.sleep(WATCH_MS).await;
+        }
     }
 
     /// Fails if another session has taken one of these locks from this one.
@@ -235,16 +288,16 @@ impl SessionLocks {
         granted.at_owner.release_all().await;
     }
 
-    /// Keeps a lock that has its record. Returns the newest write of an earlier holder.
+    /// Keeps a lock that was recorded at `now`. Returns the newest write of an earlier holder.
     pub(super) fn hold(&self, named: SessionLock, granted: UnrecordedLock, now: i64, snapshot: u64) -> u64 {
         let held = Held {
             count: 1,
-            // The record is a little older.
-            until: now.saturating_add(LEASE_MICROS - 500_000),
+            until: now.saturating_add(LEASE_MICROS),
             snapshot,
             at_owner: granted.at_owner,
         };
         lock(&self.held).insert(named, held);
+        self.watcher.wake();
         let (_, released) = &*lock(&self.released);
         if released.get(&named.name) == Some(&granted.newest) {
             0
@@ -339,7 +392,7 @@ impl SessionLocks {
         if snapshot > 0 && released.snapshot == snapshot {
             let waiting = Waiting {
                 wait: TRY,
-                is_firm: true,
+                tenure: Tenure::Firm,
                 timeout_ms: 0,
             };
             let asked = released
@@ -366,17 +419,31 @@ impl SessionLocks {
     }
 
     /// Renews the leases that would expire soon.
-    pub async fn prolong(&self, now: i64) -> SqlResult<()> {
-        let due: Vec<_> = {
+    pub async fn prolong(&self, clock: impl Fn() -> i64) -> SqlResult<()> {
+        if self.check_leases(&clock).is_err() {
+            return Ok(());
+        }
+        let now = clock();
+        let (due, ends): (Vec<_>, Vec<_>) = {
             let held = lock(&self.held);
             let due = held.iter().filter(|(_, held)| held.until < now + PROLONG_MICROS);
-            due.map(|(named, _)| (self.owner, *named)).collect()
+            due.map(|(named, held)| ((self.owner, *named), held.until))
+                .unzip()
         };
-        change_records(&*self.store, &due, Some(lease(now))).await?;
+        let taken = change_records(&*self.store, &due, Some(lease(now))).await?;
+        // The lock of a transaction passes an expired record without replacing it.
+        if self.check_leases(&clock).is_err() {
+            return Ok(());
+        }
         let mut held = lock(&self.held);
-        for (_, named) in due {
-            if let Some(held) = held.get_mut(&named) {
-                held.until = now.saturating_add(LEASE_MICROS);
+        for ((_, named), end) in due.into_iter().zip(ends) {
+            // With another end, the session has released the lock meanwhile and taken it again.
+            if let Some(held) = held.get_mut(&named).filter(|held| held.until == end) {
+                held.until = if taken.contains(&named) {
+                    i64::MIN
+                } else {
+                    now.saturating_add(LEASE_MICROS)
+                };
             }
         }
         Ok(())
@@ -390,13 +457,14 @@ impl Drop for SessionLocks {
     }
 }
 
-/// Gives records a new lease, or deletes them. Leaves those alone that another session has taken:
-/// the transactions of the first one find out at their commit.
+/// Gives records a new lease, or deletes them. Returns those that another session has taken, and
+/// leaves them alone.
 async fn change_records(
     store: &dyn Store,
     records: &[(Owner, SessionLock)],
     lease: Option<Bytes>,
-) -> SqlResult<()> {
+) -> SqlResult<BTreeSet<SessionLock>> {
+    let mut taken = BTreeSet::new();
     for chunk in records.chunks(CHUNK) {
         let keys: Vec<[Bytes; 2]> = chunk
             .iter()
@@ -406,9 +474,9 @@ async fn change_records(
             let txn = store.begin(Begin::default()).await?;
             // Taking a record over writes both of its keys, so that conflicts with this.
             let holders = txn.get(keys.iter().map(|[holder, _]| holder.clone()).collect(), false);
-            for (((owner, _), [holder, until]), found) in chunk.iter().zip(&keys).zip(holders.await?) {
+            for (((owner, named), [holder, until]), found) in chunk.iter().zip(&keys).zip(holders.await?) {
                 match &lease {
-                    _ if found.as_deref() != Some(&owner[..]) => {}
+                    _ if found.as_deref() != Some(&owner[..]) => _ = taken.insert(*named),
                     Some(lease) => txn.put(until.clone(), lease.clone()).await?,
                     None => {
                         txn.delete(holder.clone()).await?;
@@ -421,14 +489,14 @@ async fn change_records(
             }
         }
     }
-    Ok(())
+    Ok(taken)
 }
 
 /// Releases the locks of sessions that have ended. After an error, they expire with their leases.
 pub async fn release_left(store: &dyn Store, left: &Mutex<Vec<LeftLock>>) -> SqlResult<()> {
     let left = std::mem::take(&mut *lock(left));
     let records: Vec<_> = left.into_iter().map(|left| (left.owner, left.lock)).collect();
-    change_records(store, &records, None).await
+    change_records(store, &records, None).await.map(drop)
 }
 
 #[cfg(test)]

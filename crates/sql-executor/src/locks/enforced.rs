@@ -143,6 +143,18 @@ impl Locks {
         })
     }
 
+    /// Whether a change of this row may be one that FOR KEY SHARE excludes.
+    pub fn excludes_key_sharers(&self, row: &[u8]) -> bool {
+        let Some(storage) = keys::storage(row).filter(|_| keys::index_of(row).is_some()) else {
+            return false;
+        };
+        let spans = [keys::share_markers(row, true), keys::all_share_markers(storage)];
+        self.state()
+            .markers
+            .iter()
+            .any(|(known, _)| spans.contains(known))
+    }
+
     /// The markers that the commit must check, each from a snapshot.
     pub fn markers(&self) -> Vec<((Bytes, Bytes), u64)> {
         self.state().markers.clone()

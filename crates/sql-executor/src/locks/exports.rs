@@ -13,7 +13,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::{Key, Lock, LockEntry, LockMode, LockWait};
 
-use super::Waiting;
+use super::{Tenure, Waiting};
 use crate::Run;
 use crate::waiting::{WaitingFunction, declare};
 
@@ -53,7 +53,7 @@ async fn export(run: &Run, env: &Env) -> SqlResult<Datum> {
     );
     let waiting = Waiting {
         wait: LockWait::Briefly,
-        is_firm: false,
+        tenure: Tenure::Yielding,
         timeout_ms: 0,
     };
     match run.transaction.held.take(vec![lock], Vec::new(), waiting).await? {

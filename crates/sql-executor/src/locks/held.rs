@@ -5,7 +5,9 @@ use std::ops::Range;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use bytes::Bytes;
 use futures::future::{Either, select};
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{CommitOptions, LockWatch, Locker, Observer, Store, Transaction, likeliest_key};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
@@ -14,20 +16,39 @@ use meridian_types::{Grant, KeyRange, Lock, LockOutcome, LockRequest, LockWait, 
 
 use crate::run::lock;
 
+/// How securely a lock is held.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tenure {
+    /// It yields to others after a second.
+    Yielding,
+    /// It never yields, but a fault may end it unnoticed.
+    Firm,
+    /// The client has asked for it: it is firm, and its loss fails the transaction (R23a).
+    Promised,
+}
+
 /// How a request waits.
 #[derive(Clone, Copy, Debug)]
 pub struct Waiting {
     /// What it does about the locks of others.
     pub wait: LockWait,
-    /// Its own locks never yield.
-    pub is_firm: bool,
+    /// That of its own locks.
+    pub tenure: Tenure,
     /// It fails with 55P03 after this time; 0: never.
     pub timeout_ms: u64,
 }
 
 impl Waiting {
-    /// By default a session does not wait for long, because programs for Meridian may hold a lock
-    /// in one session while they use another. One that sets `lock_timeout` has said how long.
+    /// For the locks that a client asks for.
+    pub fn requested(context: &Context) -> Self {
+        Self {
+            tenure: Tenure::Promised,
+            ..Self::of(context)
+        }
+    }
+
+    /// For the locks that the engine takes by itself. By default they yield, because a program with
+    /// optimistic transactions may leave one open while it waits for another.
     pub fn of(context: &Context) -> Self {
         let is_firm = super::has_firm_locks(context);
         let timeout_ms = context.settings.integer("lock_timeout").unsigned_abs();
@@ -36,7 +57,7 @@ impl Waiting {
                 true => LockWait::Patiently,
                 false => LockWait::Briefly,
             },
-            is_firm,
+            tenure: if is_firm { Tenure::Firm } else { Tenure::Yielding },
             timeout_ms,
         }
     }
@@ -57,8 +78,7 @@ pub struct HeldLocks {
 struct State {
     /// Made for the first request.
     locker: Option<Arc<dyn Locker>>,
-    /// With the number of the request that took each.
-    held: BTreeMap<Lock, usize>,
+    held: BTreeMap<Lock, Hold>,
     next: usize,
     outdated: Option<u64>,
     /// The numbers of the locks that earlier attempts of the running statement have taken. Those
@@ -66,16 +86,30 @@ struct State {
     spare: Range<usize>,
 }
 
+#[derive(Clone, Copy)]
+struct Hold {
+    /// That of the request that took the lock.
+    number: usize,
+    tenure: Tenure,
+}
+
+impl Hold {
+    /// Whether it spares a request with this tenure. Only a promise is worth asking again.
+    fn serves(self, wanted: Tenure) -> bool {
+        self.tenure == Tenure::Promised || wanted != Tenure::Promised
+    }
+}
+
 impl State {
     /// Whether it holds a lock that is requested.
-    fn claim(&mut self, wanted: &Lock) -> bool {
-        let Some(number) = self.held.get_mut(wanted) else {
+    fn claim(&mut self, wanted: &Lock, tenure: Tenure) -> bool {
+        let Some(hold) = self.held.get_mut(wanted) else {
             return false;
         };
-        if self.spare.contains(number) {
-            *number = self.spare.end;
+        if self.spare.contains(&hold.number) {
+            hold.number = self.spare.end;
         }
-        true
+        hold.serves(tenure)
     }
 }
 
@@ -101,13 +135,52 @@ impl HeldLocks {
         lock(&self.state).held.contains_key(wanted)
     }
 
+    /// Whether it holds this lock securely enough for a request with this tenure.
+    pub(crate) fn has_for(&self, wanted: &Lock, tenure: Tenure) -> bool {
+        lock(&self.state)
+            .held
+            .get(wanted)
+            .is_some_and(|hold| hold.serves(tenure))
+    }
+
+    /// The keys of its advisory locks.
+    pub fn advisory_keys(&self) -> Vec<Bytes> {
+        let state = lock(&self.state);
+        let promised = state
+            .held
+            .iter()
+            .filter(|(_, hold)| hold.tenure == Tenure::Promised);
+        let all = promised.map(|(held, _)| &held.key.0);
+        all.filter(|key| keys::advisory_lock(key).is_some())
+            .cloned()
+            .collect()
+    }
+
+    /// Fails if it has lost a promised lock. Asks the owners only if their last answer is too old.
+    pub async fn check(&self) -> SqlResult<()> {
+        let is_certain = lock(&self.state)
+            .locker
+            .as_ref()
+            .is_none_or(|locker| locker.is_certain());
+        if is_certain { Ok(()) } else { self.confirm().await }
+    }
+
+    /// The same, but it always asks the owners of promised locks.
+    pub async fn confirm(&self) -> SqlResult<()> {
+        let locker = lock(&self.state).locker.clone();
+        match locker {
+            Some(locker) => locker.confirm().await,
+            None => Ok(()),
+        }
+    }
+
     pub(crate) fn count(&self) -> usize {
         lock(&self.state).held.len()
     }
 
     /// Whether it holds a lock that a statement uses.
-    pub(crate) fn claim(&self, wanted: &Lock) -> bool {
-        lock(&self.state).claim(wanted)
+    pub(crate) fn claim(&self, wanted: &Lock, tenure: Tenure) -> bool {
+        lock(&self.state).claim(wanted, tenure)
     }
 
     /// A statement runs again. It keeps the locks since this mark, which it may no longer need.
@@ -121,7 +194,7 @@ impl HeldLocks {
     pub async fn release_spare(&self) {
         let spare = std::mem::take(&mut lock(&self.state).spare);
         if !spare.is_empty() {
-            self.release_if(|_, number| spare.contains(&number)).await;
+            self.release_if(|_, hold| spare.contains(&hold.number)).await;
         }
     }
 
@@ -133,11 +206,16 @@ impl HeldLocks {
         waiting: Waiting,
     ) -> SqlResult<Option<Grant>> {
         let may_skip = matches!(waiting.wait, LockWait::Never { .. });
+        let tenure = waiting.tenure;
+        let is_promised = tenure == Tenure::Promised;
+        if is_promised {
+            self.release_yielding(&locks).await;
+        }
         let locker = {
             let mut state = lock(&self.state);
             if !may_skip {
                 let mut seen = BTreeSet::new();
-                locks.retain(|wanted| !state.claim(wanted) && seen.insert(wanted.clone()));
+                locks.retain(|wanted| !state.claim(wanted, tenure) && seen.insert(wanted.clone()));
             }
             if locks.is_empty() {
                 return Ok(Some(Grant::default()));
@@ -152,7 +230,7 @@ impl HeldLocks {
             locks: locks.clone(),
             watched,
             wait: waiting.wait,
-            is_firm: waiting.is_firm,
+            is_firm: tenure >= Tenure::Firm,
         };
         let timeout = async {
             match waiting.timeout_ms {
@@ -161,7 +239,12 @@ impl HeldLocks {
             }
         };
         let watch = LockWatch::new(self.observer.as_deref());
-        let outcome = match select(watch.lock(&*locker, request, waiting.timeout_ms), pin!(timeout)).await {
+        let outcome = match select(
+            watch.lock(&*locker, request, is_promised, waiting.timeout_ms),
+            pin!(timeout),
+        )
+        .await
+        {
             Either::Left((outcome, _)) => outcome?,
             Either::Right(_) => {
                 watch.blame(likeliest_key(&locks));
@@ -172,6 +255,13 @@ impl HeldLocks {
         let grant = match outcome {
             LockOutcome::Granted(grant) => grant,
             LockOutcome::Deadlock { cycle } => return Err(deadlock(&cycle)),
+            // The transaction has seen a cluster version with locks.
+            LockOutcome::Unsupported if is_promised => {
+                let what = "could not serialize access due to a restart of a server";
+                return Err(
+                    SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run the transaction again.")
+                );
+            }
             LockOutcome::Unsupported => return Ok(None),
         };
         if may_skip {
@@ -184,8 +274,9 @@ impl HeldLocks {
         }
         let state = &mut *lock(&self.state);
         for taken in locks {
-            if !state.claim(&taken) {
-                state.held.insert(taken, state.next);
+            if !state.claim(&taken, tenure) {
+                let number = state.next;
+                state.held.entry(taken).or_insert(Hold { number, tenure }).tenure = tenure;
             }
         }
         state.next += 1;
@@ -211,22 +302,44 @@ impl HeldLocks {
     /// Releases the locks that were first taken after a mark.
     pub async fn release_since(&self, mark: usize) {
         lock(&self.state).spare = 0..0;
-        self.release_if(|_, number| number >= mark).await;
+        self.release_if(|_, hold| hold.number >= mark).await;
     }
 
     /// Releases those of these locks that were first taken after a mark.
     pub async fn release(&self, locks: &[Lock], mark: usize) {
         let locks: BTreeSet<&Lock> = locks.iter().collect();
-        self.release_if(|held, number| number >= mark && locks.contains(held))
+        self.release_if(|held, hold| hold.number >= mark && locks.contains(held))
             .await;
     }
 
-    async fn release_if(&self, is_released: impl Fn(&Lock, usize) -> bool) {
+    /// The same, except for those that the client has asked for.
+    pub async fn release_unpromised(&self, locks: &[Lock], mark: usize) {
+        let unpromised = locks.iter().filter(|held| !self.has_for(held, Tenure::Promised));
+        let unpromised: Vec<Lock> = unpromised.cloned().collect();
+        self.release(&unpromised, mark).await;
+    }
+
+    /// A lock that may have yielded has to be taken anew before it can be promised.
+    async fn release_yielding(&self, locks: &[Lock]) {
+        let yielding: Vec<Lock> = {
+            let held = &lock(&self.state).held;
+            let yields = |wanted: &&Lock| {
+                held.get(wanted)
+                    .is_some_and(|hold| hold.tenure == Tenure::Yielding)
+            };
+            locks.iter().filter(yields).cloned().collect()
+        };
+        if !yielding.is_empty() {
+            self.release(&yielding, 0).await;
+        }
+    }
+
+    async fn release_if(&self, is_released: impl Fn(&Lock, Hold) -> bool) {
         let (locker, released) = {
             let mut state = lock(&self.state);
             let mut released = Vec::new();
-            state.held.retain(|held, number| {
-                let ends = is_released(held, *number);
+            state.held.retain(|held, hold| {
+                let ends = is_released(held, *hold);
                 released.extend(ends.then(|| held.clone()));
                 !ends
             });

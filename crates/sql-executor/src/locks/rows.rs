@@ -11,7 +11,7 @@ use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
 use meridian_sql_types::{Datum, SqlResult};
 use meridian_types::{Lock, LockMode};
 
-use super::{lock_on, span, table_lock};
+use super::{Tenure, Waiting, lock_on, span, table_lock};
 use crate::rows::row_key;
 use crate::{BATCH, Rows, Run, produce};
 
@@ -54,6 +54,10 @@ impl<'a> Clause<'a> {
 
     fn locks(&self, key: &Bytes) -> impl Iterator<Item = Lock> + use<> {
         let guard = self.guard.map(|mode| lock_on(keys::guard(key), mode));
+        // An owner cannot tell a deletion from an update. Without a guard key, ROW SHARE makes the
+        // optimistic writers of the row ask for the lock that their change needs.
+        let is_key_share = self.lock.mode == LockMode::ForKeyShare;
+        let guard = guard.or_else(|| is_key_share.then(|| lock_on(key.clone(), LockMode::RowShare)));
         [lock_on(key.clone(), self.lock.mode)].into_iter().chain(guard)
     }
 
@@ -63,7 +67,7 @@ impl<'a> Clause<'a> {
 
     /// Whether the transaction has the whole table, so that all rows are free for it.
     fn is_escalated(&self, run: &Run) -> bool {
-        run.transaction.held.claim(&self.escalated())
+        run.transaction.held.claim(&self.escalated(), Tenure::Promised)
     }
 
     fn intention(&self) -> Lock {
@@ -127,15 +131,16 @@ impl Run {
             return self.wait_for(locks, watched, env).await;
         }
         // As in PostgreSQL, NOWAIT and SKIP LOCKED do wait for the lock on the table.
+        let waiting = Waiting::requested(&env.context);
         let all = locks.len();
         let mut taken = self
-            .try_for(locks.clone(), watched, (all, false), env)
+            .try_for(locks.clone(), watched, (all, false), waiting)
             .await?
             .taken;
         if taken.first() != Some(&0) {
             self.wait_for(vec![clause.intention()], Vec::new(), env).await?;
             taken = self
-                .try_for(locks.clone(), Vec::new(), (all, false), env)
+                .try_for(locks.clone(), Vec::new(), (all, false), waiting)
                 .await?
                 .taken;
         }
@@ -231,6 +236,7 @@ impl Run {
             }
         }
         let held = &self.transaction.held;
+        let waiting = Waiting::requested(&env.context);
         let mark = held.mark();
         let firsts: Vec<Lock> = offered
             .iter()
@@ -245,7 +251,7 @@ impl Run {
         }
         let (mut chosen, mut newest) = (vec![0], 0);
         if !firsts.is_empty() {
-            let grant = self.try_for(firsts, watched, (wanted, true), env).await?;
+            let grant = self.try_for(firsts, watched, (wanted, true), waiting).await?;
             (chosen, newest) = (grant.taken, grant.newest_skipped.0);
         }
         let tried = match chosen.last() {
@@ -260,7 +266,7 @@ impl Run {
             .collect();
         if !rest.is_empty() {
             let grant = self
-                .try_for(rest.clone(), Vec::new(), (rest.len(), true), env)
+                .try_for(rest.clone(), Vec::new(), (rest.len(), true), waiting)
                 .await?;
             newest = newest.max(grant.newest_skipped.0);
             let taken: BTreeSet<&Lock> = grant.taken.iter().filter_map(|at| rest.get(*at)).collect();
@@ -290,7 +296,7 @@ impl Run {
                 }
             }
             if !fits && !clause.is_private {
-                self.try_table(clause.lock.table.storage, env).await?;
+                self.try_table(clause.lock.table.storage, waiting).await?;
             }
         }
         Ok((free, newest))

@@ -20,7 +20,7 @@ use meridian_sql_types::SqlResult;
 use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{KeyRange, Lock, LockMode};
 
-use super::{lock_on, span, table_lock};
+use super::{Waiting, lock_on, span, table_lock};
 use crate::Run;
 use crate::run::lock;
 
@@ -140,14 +140,16 @@ impl Run {
     }
 
     /// Locks a whole table if that is possible without waiting.
-    pub(super) async fn try_table(&self, storage: u32, env: &Env) -> SqlResult<bool> {
+    pub(super) async fn try_table(&self, storage: u32, waiting: Waiting) -> SqlResult<bool> {
         let (table, watched) = (
             table_lock(storage, LockMode::Exclusive),
             span(keys::table_contents(storage)),
         );
         let held = &self.transaction.held;
         let outdated = held.take_outdated();
-        let grant = self.try_for(vec![table], vec![watched], (1, false), env).await?;
+        let grant = self
+            .try_for(vec![table], vec![watched], (1, false), waiting)
+            .await?;
         if grant.taken.is_empty() {
             // Without the lock, the writes of other rows are no reason to run again.
             held.take_outdated();
@@ -171,6 +173,7 @@ impl Run {
             last.insert(known.unwrap_or_else(|| (storage, is_shared(storage))))
                 .1
         });
+        let waiting = Waiting::of(&env.context);
         let may_wait = self.transaction.held.count() == 0;
         for Changed {
             storage,
@@ -180,13 +183,13 @@ impl Run {
         {
             if has_overflowed
                 && is_shared(storage)
-                && (may_wait || Box::pin(self.try_table(storage, env)).await?)
+                && (may_wait || Box::pin(self.try_table(storage, waiting)).await?)
             {
                 locks.retain(|lock| keys::storage(&lock.key.0) != Some(storage));
                 locks.insert(0, table_lock(storage, LockMode::Exclusive));
                 watched.extend(may_wait.then(|| span(keys::table_contents(storage))));
             }
         }
-        self.wait_for(locks, watched, env).await
+        self.wait_as(locks, watched, waiting, env).await
     }
 }

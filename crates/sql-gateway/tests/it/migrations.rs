@@ -1,9 +1,11 @@
 //! Migrations and LOCK TABLE with concurrent writers: no acknowledged commit is lost.
 
+use futures::FutureExt;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::server::{Server, code, error, rows};
+use crate::waits::script::until_done_or_waiting;
 
 const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY, a int); INSERT INTO t VALUES (1, 10);
     CREATE TABLE kept (id int, a int); CREATE VIEW v AS SELECT a FROM t";
@@ -65,11 +67,16 @@ async fn a_migration_keeps_what_others_commit_meanwhile() {
         for (write, expected) in writes {
             let (_server, a, b) = two_sessions().await;
             rows(&a, &format!("BEGIN; {migration}")).await;
-            rows(&b, write).await;
+            let written = rows(&b, write).shared();
+            until_done_or_waiting(&a, written.clone()).await;
+            let has_waited = written.peek().is_none();
             if let Err(failed) = a.batch_execute("COMMIT").await {
                 assert_eq!(failed.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE));
                 rows(&a, &format!("BEGIN; {migration}; COMMIT")).await;
             }
+            written.await;
+            // A lock makes the writer come after the migration.
+            let expected = if has_waited { &["1|10"] } else { expected };
             let found = rows(&b, &format!("{query} ORDER BY 1")).await;
             assert_eq!(found, expected, "{write} during {migration}");
         }
@@ -141,7 +148,7 @@ async fn writers_do_not_disturb_what_does_not_exclude_them() {
         "LOCK t IN ROW EXCLUSIVE MODE; INSERT INTO kept SELECT * FROM t",
         "SAVEPOINT s; LOCK t; ROLLBACK TO s; INSERT INTO kept SELECT * FROM t",
         "SAVEPOINT s; TRUNCATE t; ROLLBACK TO s; INSERT INTO kept SELECT * FROM t",
-        "SET TRANSACTION READ ONLY; LOCK t; SELECT * FROM t",
+        "SET TRANSACTION READ ONLY; LOCK t IN ROW SHARE MODE; SELECT * FROM t",
     ] {
         let (_server, a, b) = two_sessions().await;
         rows(&a, &format!("BEGIN; {harmless}; SHOW meridian.commit_token")).await;
@@ -166,11 +173,13 @@ async fn holders_of_table_locks_conflict_by_their_modes() {
         ("ROW EXCLUSIVE", "SHARE UPDATE EXCLUSIVE", true),
     ] {
         let (_server, a, b) = two_sessions().await;
-        for (client, mode) in [(&a, first), (&b, second)] {
-            let text = format!("BEGIN; LOCK t IN {mode} MODE; INSERT INTO kept SELECT count(*) FROM kept");
-            rows(client, &text).await;
-        }
+        let texts = [first, second]
+            .map(|mode| format!("BEGIN; LOCK t IN {mode} MODE; INSERT INTO kept SELECT count(*) FROM kept"));
+        rows(&a, &texts[0]).await;
+        let begun = rows(&b, &texts[1]).shared();
+        until_done_or_waiting(&a, begun.clone()).await;
         rows(&a, "COMMIT").await;
+        begun.await;
         rows(&b, "COMMIT").await;
         let expected = if are_compatible { ["0", "0"] } else { ["0", "1"] };
         let found = rows(&a, "SELECT id FROM kept ORDER BY 1").await;

@@ -1,10 +1,12 @@
 //! FOR UPDATE: of two holders of a row's lock, the second to commit sees what the first did.
 
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::join;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::server::{Server, code, error, rows};
+use crate::waits::script::until_done_or_waiting;
 
 const TABLES: &str = "
     CREATE TABLE parent (id int PRIMARY KEY, name text); INSERT INTO parent VALUES (1, 'a'), (2, 'b');
@@ -26,9 +28,16 @@ async fn two_sessions() -> (Server, Client, Client) {
 async fn exclude(a: &Client, first: &str, b: &Client, second: &str) -> bool {
     rows(a, "DELETE FROM child").await;
     rows(a, &format!("BEGIN; {first}; {NUMBER}")).await;
-    rows(b, &format!("BEGIN; {second}; {NUMBER}")).await;
-    rows(a, "COMMIT").await;
-    match b.batch_execute("COMMIT").await {
+    let second = format!("BEGIN; {second}; {NUMBER}");
+    let begun = rows(b, &second).shared();
+    until_done_or_waiting(a, begun.clone()).await;
+    let ends = join(
+        a.batch_execute("COMMIT"),
+        begun.then(|_| b.batch_execute("COMMIT")),
+    )
+    .await;
+    assert!(ends.0.is_ok() || ends.1.is_ok(), "{ends:?}");
+    match ends.0.and(ends.1) {
         Ok(()) => rows(a, "SELECT number FROM child ORDER BY 1").await == ["0", "1"],
         Err(failed) => {
             assert_eq!(failed.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE));
@@ -60,20 +69,14 @@ async fn every_way_to_lock_a_row_excludes_the_others() {
         "UPDATE parent SET name = name WHERE id = 1",
         "SELECT 1 FROM parent WHERE id = 1 FOR UPDATE; SAVEPOINT s; DELETE FROM parent; ROLLBACK TO s",
     ];
-    let mut cases = Vec::new();
+    let (_server, a, b) = two_sessions().await;
     for lock in locks {
-        cases.push((lock, two_sessions().await));
-    }
-    // Concurrently, because the second holder waits for a second.
-    join_all(cases.into_iter().map(async |(lock, (_server, a, b))| {
         assert!(exclude(&a, lock, &b, BY_KEY).await, "first: {lock}");
         assert!(exclude(&a, BY_KEY, &b, lock).await, "second: {lock}");
         let other = "SELECT * FROM parent WHERE id = 2 FOR UPDATE";
         assert!(!exclude(&a, lock, &b, other).await, "another row: {lock}");
         assert_eq!(rows(&a, "SELECT * FROM parent").await, ["1|a", "2|b"], "{lock}");
-    }))
-    .await;
-    let (_server, a, b) = two_sessions().await;
+    }
     assert!(exclude(&a, "LOCK parent IN EXCLUSIVE MODE", &b, BY_KEY).await);
     assert!(exclude(&a, BY_KEY, &b, "LOCK parent IN EXCLUSIVE MODE").await);
     let keyless = "SELECT * FROM keyless WHERE name = 'a' FOR UPDATE";
@@ -119,10 +122,10 @@ async fn locks_on_more_rows_than_a_transaction_can_write_exclude_too() {
 #[tokio::test]
 async fn a_client_that_has_seen_the_old_count_gets_a_conflict() {
     let (_server, a, b) = two_sessions().await;
-    let text = format!("BEGIN; {BY_KEY}; SELECT count(*) FROM child; INSERT INTO child VALUES (0)");
-    rows(&a, &text).await;
+    let text = format!("{BY_KEY}; INSERT INTO child VALUES (0)");
+    rows(&b, "BEGIN; SELECT count(*) FROM child").await;
+    rows(&a, &format!("BEGIN; {text}; COMMIT")).await;
     rows(&b, &text).await;
-    rows(&a, "COMMIT").await;
     let detail = "Another transaction has locked or changed the row with (id)=(1) of table \"parent\".";
     assert_eq!(error(&b, "COMMIT").await.detail(), Some(detail));
 }

@@ -88,12 +88,15 @@ impl<'a> LockWatch<'a> {
         &'b self,
         locker: &'b dyn Locker,
         request: LockRequest,
+        is_promised: bool,
         timeout_ms: u64,
     ) -> BoxFuture<'b, SqlResult<LockOutcome>> {
         let first_report = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms / 2));
         Box::pin(async move {
             let waited = |key: Bytes, waited: Duration| self.add(key, waited);
-            let outcome = locker.lock_reporting(request, first_report, &waited).await?;
+            let outcome = locker
+                .lock_reporting(request, is_promised, first_report, &waited)
+                .await?;
             self.answered(matches!(outcome, LockOutcome::Deadlock { .. }));
             Ok(outcome)
         })

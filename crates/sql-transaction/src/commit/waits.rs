@@ -95,11 +95,12 @@ impl Commit<'_> {
         };
         let observer = self.options.observer.clone();
         let watch = LockWatch::new(observer.as_deref());
-        let asked = watch.lock(&*locker, request, self.settings.lock_timeout_ms);
+        let asked = watch.lock(&*locker, request, false, self.settings.lock_timeout_ms);
         // After an error, the commit decides without the locks.
         match self.within_timeout(async { Ok(asked.await.ok()) }).await? {
             Some(LockOutcome::Granted(grant)) => self.waits.newest = self.waits.newest.max(grant.newest.0),
-            Some(LockOutcome::Deadlock { .. }) if self.settings.is_patient => {
+            // A brief wait deadlocks only with firm locks on rows, which the commit must not pass.
+            Some(LockOutcome::Deadlock { .. }) if self.settings.is_patient || wait == LockWait::Briefly => {
                 return Err(SqlError::new(state::DEADLOCK_DETECTED, "deadlock detected")
                     .detail("The commit waits for a row that it has changed, and whose holder waits for it.")
                     .hint("Run the transaction again."));

@@ -122,7 +122,7 @@ impl EngineSession {
         engine.sessions.fetch_add(1, Ordering::Relaxed);
         let contention = Recorder::new(&engine, context.tally.clone());
         let mut session = Self {
-            locks: engine.session_locks(context.session_id, contention.clone()),
+            locks: engine.session_locks(&context, contention.clone()),
             tracker: Tracker::new(&engine.monitor.statements, database.oid(), &context),
             sending: engine.memory_in(&context.memory).hold(),
             engine,

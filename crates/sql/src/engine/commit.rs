@@ -2,6 +2,7 @@
 //!
 //! | the refusal | next |
 //! |---|---|
+//! | meets a transaction that has lost a lock that its client has asked for | fail (R23a) |
 //! | says nothing against what the transaction has done: a lock, an unrelated schema change, a check that can be repeated | redo its writes in a new transaction of the store |
 //! | is a real conflict of an autocommit statement | run the statement again |
 //! | is a real conflict of any other transaction | [replay](super::replay) its statements, and compare their results |
@@ -222,6 +223,7 @@ impl EngineSession {
         if self.has_deferred_triggers() {
             Box::pin(self.fire_deferred_triggers(None)).await?;
         }
+        self.check_locks().await?;
         let Some(open) = &mut self.open else {
             return Ok(None);
         };
@@ -253,6 +255,8 @@ impl EngineSession {
                 self.engine.queue.release(lane);
                 self.contention.end_step(Phase::Refused, began);
                 Box::pin(self.contention.refused(&error, open, &self.context)).await;
+                // The winner may have passed a lock that an owner has just lost.
+                open.scope.held.confirm().await?;
                 return Ok(Some(error));
             }
             Err(error) => {

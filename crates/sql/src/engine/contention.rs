@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Waiting, has_firm_locks, lock_on, table_lock, wait_event};
+use meridian_sql_executor::{Tenure, Waiting, has_firm_locks, lock_on, table_lock, wait_event};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_transaction::Usage;
 use meridian_sql_types::error::state;
@@ -136,10 +136,10 @@ impl Contender {
             self.back_off(engine).await;
             let is_lost = |lock: &&Lock| conflict.key.as_ref() == Some(&lock.key.0);
             let lost: Vec<Lock> = wanted.iter().filter(is_lost).cloned().collect();
-            held.release(&lost, 0).await;
+            held.release_unpromised(&lost, 0).await;
         }
         // Holding some of them while it waits for the others could deadlock.
-        held.release(&self.locks, *self.mark.get_or_insert(held.mark()))
+        held.release_unpromised(&self.locks, *self.mark.get_or_insert(held.mark()))
             .await;
         self.locks = wanted;
         let session = Waiting::of(context);
@@ -150,7 +150,11 @@ impl Contender {
                 LockWait::Together
             },
             // A long run would lose its locks again and again.
-            is_firm: session.is_firm || self.losses > 1 || open.workspace.is_large(),
+            tenure: if self.losses > 1 || open.workspace.is_large() {
+                Tenure::Firm
+            } else {
+                session.tenure
+            },
             timeout_ms: session.timeout_ms,
         };
         let _shown = context.backend.show_wait(wait_event(&self.locks));
@@ -197,6 +201,7 @@ impl Contender {
                 (true, false) if self.losses < 2 && additions.iter().any(|added| added.key.0 == *key) => {
                     LockMode::ForAddition
                 }
+                (true, false) if open.scope.locks.excludes_key_sharers(key) => LockMode::ForUpdate,
                 (true, false) => LockMode::ForNoKeyUpdate,
                 (false, false) => LockMode::ForShare,
             }
@@ -293,7 +298,7 @@ impl EngineSession {
             .clone();
         let waiting = Waiting {
             wait: LockWait::Together,
-            is_firm: false,
+            tenure: Tenure::Yielding,
             timeout_ms: RETRY_WAIT_MS,
         };
         // Without the locks it runs as any other transaction.

@@ -208,7 +208,11 @@ impl EngineSession {
         let start = self.statement_start().await?;
         let tables = [(table.storage, table.name.as_str())];
         let mode = meridian_sql_ir::LockMode::RowExclusive;
-        frame.run.lock_tables(&tables, mode, false, &frame.env).await?;
+        let waiting = meridian_sql_executor::Waiting::of(&frame.env.context);
+        frame
+            .run
+            .lock_tables(&tables, mode, false, waiting, &frame.env)
+            .await?;
         self.restarts(start).await
     }
 

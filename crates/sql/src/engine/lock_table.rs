@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_binder::TableLocks;
+use meridian_sql_executor::Waiting;
 use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_parser::ast::{Lock, Statement};
@@ -45,8 +46,14 @@ impl TransactionState {
             mode,
             is_nowait,
         } = frame.binder("").table_locks(lock)?;
-        self.wait_for_tables(frame, tables.iter(), mode, is_nowait)
-            .await?;
+        self.wait_for_tables(
+            frame,
+            tables.iter(),
+            mode,
+            is_nowait,
+            Waiting::requested(&frame.env.context),
+        )
+        .await?;
         // A read-only transaction is serializable at its snapshot, whatever others do.
         for table in tables.iter().filter(|_| !self.begin.read_only) {
             let since = self.workspace.snapshot().unwrap_or_default();
@@ -60,10 +67,23 @@ impl TransactionState {
     pub(super) async fn lock_changed_tables(&self, frame: &Frame, before: &Catalog) -> SqlResult<()> {
         let changed: Vec<&Table> = changed_tables(before, &self.catalog).collect();
         let parents = new_parents(before, &self.catalog);
-        self.wait_for_tables(frame, changed.iter().copied(), LockMode::AccessExclusive, false)
-            .await?;
-        self.wait_for_tables(frame, parents.iter().copied(), LockMode::Exclusive, false)
-            .await?;
+        let waiting = Waiting::of(&frame.env.context);
+        self.wait_for_tables(
+            frame,
+            changed.iter().copied(),
+            LockMode::AccessExclusive,
+            false,
+            waiting,
+        )
+        .await?;
+        self.wait_for_tables(
+            frame,
+            parents.iter().copied(),
+            LockMode::Exclusive,
+            false,
+            waiting,
+        )
+        .await?;
         for table in changed.iter().chain(&parents) {
             let since = self.workspace.snapshot().unwrap_or_default();
             self.scope.locks.note_changed(table.storage, since);
@@ -77,10 +97,14 @@ impl TransactionState {
         tables: impl Iterator<Item = &Table>,
         mode: LockMode,
         is_nowait: bool,
+        waiting: Waiting,
     ) -> SqlResult<()> {
         let shared = tables.filter(|table| self.is_open_to_others(table.storage));
         let shared: Vec<(u32, &str)> = shared.map(|table| (table.storage, table.name.as_str())).collect();
-        frame.run.lock_tables(&shared, mode, is_nowait, &frame.env).await
+        frame
+            .run
+            .lock_tables(&shared, mode, is_nowait, waiting, &frame.env)
+            .await
     }
 
     /// Whether other sessions can use the table with this number.

@@ -1,5 +1,5 @@
 //! Makes transactions conflict whose locks would exclude each other in PostgreSQL. Usually one has
-//! waited for the other, but a lock at an owner can yield or be lost.
+//! waited for the other, but DSQL's mode takes no locks, and a fault can end one in mid-commit.
 //!
 //! Every writer of a table checks the table's version key at its commit. The holder of a lock adds,
 //! from the snapshot in which it took the lock:
@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{LockedRow, LockedTable, Waiting, table_lock};
+use meridian_sql_executor::{LockedRow, LockedTable, Tenure, Waiting, table_lock};
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::SqlResult;
@@ -48,6 +48,11 @@ impl TransactionState {
         }
         // Locks from before SET TRANSACTION READ ONLY still count.
         self.workspace.set_read_only(self.begin.read_only);
+        // R24 then refuses a commit that arrives when another session has got the lock.
+        for key in self.scope.held.advisory_keys() {
+            self.workspace
+                .check_key_since(key, self.workspace.snapshot().unwrap_or_default());
+        }
         let excluded = self.enforce_table_locks().await?;
         for (storage, since) in &excluded {
             if let Some(table) = self
@@ -227,7 +232,7 @@ impl TransactionState {
             .map(|storage| table_lock(*storage, LockMode::Exclusive));
         let waiting = Waiting {
             wait: LockWait::Briefly,
-            is_firm: true,
+            tenure: Tenure::Firm,
             timeout_ms: 0,
         };
         let held = &self.scope.held;

@@ -9,12 +9,12 @@
 
 use std::time::Duration;
 
-use meridian_protocol::adjudication::Refusal;
+use meridian_protocol::adjudication::{HandedOver, Refusal};
 use meridian_protocol::conflict::NewestWrite;
 use meridian_protocol::locks::{CommitKeys, LONGEST_TURN_WAIT, LockAction, LockStep, LockerRequest};
 use meridian_rpc::internal::Refused;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Grant, Key, LockWait, LockerId, Timestamp};
+use meridian_types::{Grant, Key, LOCK_CERTAIN_FOR, LOCK_LEASE, LockWait, LockerId, Timestamp};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -24,14 +24,12 @@ use crate::stream::parked::{Granted, LostConflict, Parked, Queued};
 
 /// The memory for the locks of a range: about 150,000 of them.
 pub(super) const TABLE_BYTES: usize = 64 << 20;
-/// The size of a listing, and of the locks that are handed over. Their lockers restore the rest.
-pub(super) const MESSAGE_BYTES: usize = 4 << 20;
+/// The size of a listing.
+const MESSAGE_BYTES: usize = 4 << 20;
 /// A parked request needs one more permit for each so many of its bytes.
 const BYTES_PER_PERMIT: usize = 32 << 10;
 /// When to ask again if the request cannot wait here.
 const PAUSE: Duration = Duration::from_millis(25);
-/// Holders renew their locks every 1.5 s.
-pub(super) const RESTORED_WITHIN: Duration = Duration::from_secs(2);
 /// With less time left a transaction takes no turn. A refusal that arrived after its deadline would
 /// leave the client with an unknown outcome.
 const LEAST_TIME_FOR_TURN: Duration = LONGEST_TURN_WAIT.saturating_mul(2);
@@ -44,20 +42,13 @@ impl Owner {
         }
         self.update_locks();
         match question {
-            LockQuestion::Apply(call) if self.must_await_renewals(&call.request) => reply.waiting(4 * PAUSE),
+            LockQuestion::Apply(call) if self.locks.is_too_early(&call.request) => reply.waiting(4 * PAUSE),
             LockQuestion::Apply(call) => {
                 self.apply_locks(call, reply);
                 self.answer_ended_waits();
             }
             LockQuestion::List { only_waiting } => reply.listed(self.locks.list(only_waiting, MESSAGE_BYTES)),
         }
-    }
-
-    /// After a takeover, split or merge, a waiter must not get a firm lock before its holder could
-    /// renew it. Other locks yield within that time anyway.
-    fn must_await_renewals(&self, request: &LockerRequest) -> bool {
-        let is_new = matches!(request.action, LockAction::Take(_));
-        is_new && request.is_firm && Instant::now() < self.locks_restored_at
     }
 
     /// Brings the table to the present.
@@ -105,7 +96,7 @@ impl Owner {
 
     fn answer_when_voted(&mut self, call: LockCall, grant: Grant, reply: ReplyTo) {
         if !matches!(call.request.action, LockAction::Take(_)) {
-            return reply.done(&Grant::default());
+            return reply.done(&grant, false);
         }
         let NewestWrite { at, open } = self.newest_write(&call, &grant);
         if open.is_empty() {
@@ -128,7 +119,7 @@ impl Owner {
 
     fn answer_done(&self, call: &LockCall, grant: Grant, newest: Timestamp, reply: ReplyTo) {
         self.log_lock_answer(call, granted_keys(&call.request, &grant), newest);
-        reply.done(&Grant { newest, ..grant });
+        reply.done(&Grant { newest, ..grant }, self.locks.is_short_of_memory());
     }
 
     /// Continues the requests whose waits the table has ended.
@@ -144,7 +135,10 @@ impl Owner {
                     continue;
                 };
                 match what {
-                    Queued::Locks(call) if is_granted => self.apply_locks(call, reply),
+                    // Without a lease, a successor may have confirmed the last holder's lock.
+                    Queued::Locks(call) if is_granted && self.adjudication.is_deciding(self.ctx.now()) => {
+                        self.apply_locks(call, reply)
+                    }
                     Queued::Locks(_) => reply.waiting(Duration::ZERO),
                     Queued::Turn(lost) => self.refuse_after_wait(lost, is_granted, reply),
                 }
@@ -255,10 +249,21 @@ impl Owner {
         to_wire(&Refusal::Conflict { key, with, is_final }, &self.ctx.env.node)
     }
 
-    /// Takes over the locks that the previous owner has handed over.
-    pub(super) fn resume_locks(&mut self, handed: &[LockerRequest]) {
+    /// R23a: the predecessor's locks are unknown, and their holders may still rely on them.
+    /// `sole_since`: from when only the predecessor has answered holders, if that is known.
+    pub(super) fn begin_grace(&mut self, sole_since: Option<Timestamp>) {
         self.update_locks();
-        for request in handed {
+        let now = self.ctx.now().earliest;
+        let lease_left = self.adjudication.floor().since(now);
+        let may_reclaim = sole_since.is_some_and(|since| now.since(since) > LOCK_LEASE);
+        self.locks.begin_grace(lease_left + LOCK_CERTAIN_FOR, may_reclaim);
+    }
+
+    /// Takes over the locks that the previous owners of its keys have handed over.
+    pub(super) fn resume_locks(&mut self, handed: &HandedOver) {
+        self.update_locks();
+        self.locks.begin_grace(handed.grace, false);
+        for request in &handed.locks {
             self.locks.apply(request, |_| Timestamp::ZERO);
         }
         self.answer_ended_waits();

@@ -1,7 +1,6 @@
 //! Opening an epoch: from a won fence to the committed `Opened` record.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use meridian_protocol::adjudication::{Adjudication, HandedOver, Opening};
 use meridian_protocol::events;
@@ -137,12 +136,6 @@ impl Owner {
         // lease.
         let moving = JournalMove::new(map.as_ref().map_or(0, |map| map.version));
         let logs_events = tracing::event_enabled!(target: events::TARGET, tracing::Level::TRACE);
-        let has_lost_locks = knowledge == Knowledge::Recovered && (origin.is_some() || opened > Lsn(1));
-        let restoring = if has_lost_locks {
-            locks::RESTORED_WITHIN
-        } else {
-            Duration::ZERO
-        };
         let locks = LockTable::new(locks::TABLE_BYTES, logs_events).starting_at(range.keys.start.clone());
         let mut owner = Self {
             stream,
@@ -152,7 +145,6 @@ impl Owner {
             log,
             answers: PendingAnswers::default(),
             locks,
-            locks_restored_at: Instant::now() + restoring,
             parked: ParkedRequests::default(),
             lifecycle: Lifecycle::new(recovered.sealed),
             moving,
@@ -174,7 +166,18 @@ impl Owner {
         owner.resume_votes();
         owner.append_opened(&fence, lease_end, &known_map, knowledge);
         if let Some(handed) = handed.filter(|_| knowledge == Knowledge::HandedOver) {
-            owner.resume_locks(&handed.locks);
+            owner.resume_locks(handed);
+        } else if opened > Lsn(1) {
+            let was_first = origin.is_none() && recovered.has_one_epoch;
+            owner.begin_grace(if was_first {
+                Some(Timestamp::ZERO)
+            } else {
+                recovered.opened_by
+            });
+        } else if let Some(inherited) = owner.ctx.inherited_locks.of(stream, &known_map) {
+            owner.resume_locks(&inherited);
+        } else {
+            owner.begin_grace(None);
         }
         owner
     }

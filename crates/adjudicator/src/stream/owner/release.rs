@@ -4,7 +4,7 @@ use meridian_protocol::adjudication::HandedOver;
 use meridian_protocol::events;
 use meridian_types::{MAX_CARRIED_BARS, StreamEnd};
 
-use super::{Owner, locks};
+use super::Owner;
 use crate::records;
 use crate::request::wrong_epoch;
 use crate::stream::lifecycle::{LastRecord, Phase};
@@ -52,8 +52,20 @@ impl Owner {
     /// What a successor needs. The last record must be committed.
     pub(in crate::stream) fn state_to_hand_over(&self) -> HandedOver {
         HandedOver {
-            locks: self.locks.hand_over(locks::MESSAGE_BYTES),
+            locks: self.locks.hand_over(),
+            grace: self.locks.grace_left(),
             ..self.adjudication.hand_over(self.ctx.config.hand_over_bytes)
+        }
+    }
+
+    /// What the streams need that follow this sealed one.
+    pub(in crate::stream) fn locks_to_pass_on(&self) -> HandedOver {
+        HandedOver {
+            stream: self.stream,
+            locks: self.locks.hand_over(),
+            grace: self.locks.grace_left(),
+            is_sealed: true,
+            ..HandedOver::default()
         }
     }
 

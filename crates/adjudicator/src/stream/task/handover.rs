@@ -143,13 +143,14 @@ impl Task {
                 self.hand_over_to(state, [to].into());
             }
             Goal::Seal => {
+                let locks = owner.locks_to_pass_on();
                 self.handover.watch_end(true, Instant::now());
                 self.step_down(None);
                 if !self.parked.is_empty() {
                     self.begin_takeover();
                 }
                 if let Some(end) = end {
-                    map_reports::sealed(&self.ctx, self.stream, end);
+                    map_reports::sealed(&self.ctx, self.stream, end, Some(locks));
                 }
             }
         }
@@ -266,7 +267,7 @@ impl Task {
             _ if !is_to_end => self.handover.on_end_checked(),
             Some(end) => {
                 self.handover.on_end_checked();
-                map_reports::sealed(&self.ctx, self.stream, end);
+                map_reports::sealed(&self.ctx, self.stream, end, None);
             }
             // The map has to hold them all: checked again with the next step.
             None if !owner.may_seal() => {}

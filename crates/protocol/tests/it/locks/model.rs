@@ -235,7 +235,7 @@ fn a_successor_has_the_same_locks_and_queues() {
             range.table.apply(&request, |_| Timestamp::ZERO);
         }
         let mut successor = LockTable::new(usize::MAX, false);
-        for request in range.table.hand_over(usize::MAX) {
+        for request in range.table.hand_over() {
             successor.apply(&request, |_| Timestamp::ZERO);
         }
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Without `meridian.read_committed`: one snapshot, short waits, and the commit decides.
+//! Without `meridian.read_committed`: one snapshot, and only requested locks make others wait.
 
 use super::script::{Sessions, by_default};
 use crate::server::error;
@@ -15,32 +15,59 @@ async fn writers_do_not_wait_and_no_update_is_lost() {
 }
 
 #[tokio::test]
-async fn a_wait_ends_without_the_holder_and_the_commit_decides() {
-    for lock in [
-        "SELECT FROM t WHERE id = 1 FOR UPDATE",
-        "LOCK t",
-        "SELECT pg_advisory_xact_lock(1)",
-    ] {
-        let script = format!(
-            "
-            a: BEGIN; {lock}
-            a: SELECT count(*) FROM child; INSERT INTO child VALUES (1) => 0
-            b: BEGIN; {lock}
-            b: SELECT count(*) FROM child; INSERT INTO child VALUES (2) => 0
-            b: COMMIT
-            a: COMMIT => error 40001
-            c: SELECT id FROM child => 2"
-        );
-        by_default(&script).await;
-    }
+async fn requested_locks_outlast_the_second_after_which_others_yield() {
+    let script = "
+        a: BEGIN; SELECT pg_advisory_xact_lock(1) FROM t WHERE id = 1 FOR UPDATE
+        b: BEGIN; SELECT pg_advisory_xact_lock(1) => waits
+        c: UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n => waits
+        a: SELECT FROM pg_sleep(1.2)
+        a: INSERT INTO child VALUES (1); UPDATE t SET n = 20 WHERE id = 1; COMMIT
+        b resumes
+        b: SELECT count(*) FROM child; COMMIT => 1
+        c resumes => 21";
+    by_default(script).await;
 }
 
 #[tokio::test]
-async fn an_idle_holder_does_not_stop_writers() {
+async fn a_wait_ends_with_a_deadlock_a_timeout_or_a_cancellation() {
+    let mut sessions = Sessions::by_default().await;
     let script = "
-        a: BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE => 10
-        b: UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n => 11
-        a: UPDATE t SET n = 20 WHERE id = 1; COMMIT => error 40001";
+        a: BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE
+        b: BEGIN; LOCK child
+        a: LOCK child => waits
+        b: SELECT FROM t WHERE id = 1 FOR SHARE => error 40P01
+        a resumes
+        b: ROLLBACK; SET lock_timeout = 20
+        b: DELETE FROM t WHERE id = 1 => error 55P03
+        c: BEGIN; INSERT INTO child VALUES (1); COMMIT => waits";
+    sessions.run(script).await;
+    sessions.cancel("c").await;
+    sessions
+        .run("c resumes => error 57014\na: COMMIT; SELECT count(*) FROM child => 0")
+        .await;
+}
+
+#[tokio::test]
+async fn key_share_holds_up_deletions_but_no_updates() {
+    let script = "
+        a: DROP TABLE child
+        a: BEGIN; SELECT FROM t WHERE id = 1 FOR KEY SHARE
+        b: UPDATE t SET n = 0 WHERE id = 1
+        b: UPDATE t SET n = n + 1 WHERE id = 1
+        b: DELETE FROM t WHERE id = 1 RETURNING n => waits
+        a: ROLLBACK
+        b resumes => 1";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn a_replay_keeps_a_requested_lock() {
+    let script = "
+        a: BEGIN; SELECT FROM t WHERE id = 1 FOR NO KEY UPDATE; UPDATE t SET n = n * 2 WHERE id < 3
+        b: BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE => waits
+        c: UPDATE t SET n = 1 WHERE id = 2
+        a: COMMIT; SELECT n FROM t WHERE id = 2 => 2
+        b resumes => 20";
     by_default(script).await;
 }
 

@@ -1,4 +1,4 @@
-//! READ COMMITTED when the owner loses its locks: the holder may fail, but never commits wrongly.
+//! The owner loses its locks: the holder fails if it has asked for them, and never commits wrongly.
 
 use std::time::Duration;
 
@@ -147,4 +147,20 @@ async fn a_commit_waits_for_a_lost_lock_so_that_a_deadlock_is_found() {
         b: COMMIT
         c: SELECT sum(n) FROM t => 102";
     sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn a_transaction_that_has_lost_a_requested_lock_is_not_replayed() {
+    let mut sessions = Sessions::by_default().await;
+    let work = "BEGIN; SELECT pg_advisory_xact_lock(1); INSERT INTO child VALUES";
+    sessions.run(&format!("a: {work} (1)")).await;
+    sessions.cluster.forget_locks();
+    let script = format!(
+        "
+        b: {work} (2)
+        a: COMMIT => error 40001
+        b: COMMIT; SELECT id FROM child => 2
+        a: ROLLBACK; {work} (1); COMMIT"
+    );
+    sessions.run(&script).await;
 }

@@ -90,6 +90,14 @@ pub async fn connect(config: &str) -> Client {
     client
 }
 
+/// Runs work until it ends, or until the observer sees that a session waits for a lock.
+pub async fn until_done_or_waiting(observer: &Client, work: impl Future) {
+    let mut work = std::pin::pin!(work);
+    while timeout(Duration::from_millis(50), &mut work).await.is_err()
+        && answer(observer, "SELECT count(*) FROM pg_locks WHERE NOT granted").await == "0"
+    {}
+}
+
 /// Repeats a query until it has this answer.
 pub async fn eventually(client: &Client, query: &str, expected: &str) {
     let mut found = String::new();

@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use meridian_sql_executor::{Waiting, lock_on};
+use meridian_sql_executor::{Tenure, Waiting, lock_on};
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_types::error::state;
@@ -250,7 +250,7 @@ async fn lock_next_row(open: &TransactionState, index: Oid) -> SqlResult<bool> {
     };
     let waiting = Waiting {
         wait: LockWait::Briefly,
-        is_firm: false,
+        tenure: Tenure::Yielding,
         timeout_ms: 0,
     };
     let held = &open.scope.held;

@@ -28,6 +28,16 @@ impl EngineSession {
         context.tally.enter(Some(self.status), now);
     }
 
+    /// Fails if the session or its transaction has lost a lock that the client has asked for.
+    pub(in crate::engine) async fn check_locks(&mut self) -> SqlResult<()> {
+        self.locks.check_leases(|| (self.engine.clock)())?;
+        let held = self.open.as_ref().map(|open| &open.scope.held);
+        match held.or(self.held.as_ref()) {
+            Some(held) => held.check().await,
+            None => Ok(()),
+        }
+    }
+
     /// Ends a call of the protocol server.
     async fn finish<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
         // Before the end of the transaction undoes SET LOCAL.
@@ -100,7 +110,10 @@ impl Session for EngineSession {
             if !self.was_just_described(&prepared) {
                 self.described = Weak::new();
             }
-            let result = self.run_statement(prepared, parameters, 0).await;
+            let mut result = self.run_statement(prepared, parameters, 0).await;
+            if result.is_ok() {
+                result = self.check_locks().await.and(result);
+            }
             if let Ok(execution) = &result {
                 self.note_execution(execution);
             }
@@ -121,7 +134,10 @@ impl Session for EngineSession {
     fn fetch(&mut self, portal: Portal, limit: usize) -> BoxFuture<'_, SqlResult<Batch>> {
         async move {
             self.resume_call(portal);
-            let result = self.read_to_send(portal, limit).await;
+            let mut result = self.read_to_send(portal, limit).await;
+            if result.is_ok() {
+                result = self.check_locks().await.and(result);
+            }
             if let Ok(batch) = &result {
                 self.note_batch(portal, limit, batch);
             }
@@ -217,8 +233,11 @@ impl Session for EngineSession {
         let (login, backend) = (self.login.clone(), self.context.backend.clone());
         let revoked = login.map_or_else(|| std::future::pending().boxed(), Login::revoked);
         let terminated = async move { backend.terminated().await };
-        futures::future::select(revoked, terminated.boxed())
-            .map(|first| first.factor_first().0)
+        let locks = self.locks.clone();
+        let clock = self.engine.clock.clone();
+        let lost = async move { locks.lost(move || clock()).await };
+        futures::future::select_all([revoked, terminated.boxed(), lost.boxed()])
+            .map(|(error, ..)| error)
             .boxed()
     }
 

@@ -338,11 +338,20 @@ impl Locker for DatabaseLocker {
     fn lock_reporting<'a>(
         &'a self,
         request: LockRequest,
+        is_promised: bool,
         first_report: Option<Duration>,
         waited: &'a (dyn Fn(Bytes, Duration) + Sync),
     ) -> BoxFuture<'a, SqlResult<LockOutcome>> {
         self.inner
-            .lock_reporting(self.outer_request(request), first_report, waited)
+            .lock_reporting(self.outer_request(request), is_promised, first_report, waited)
+    }
+
+    fn is_certain(&self) -> bool {
+        self.inner.is_certain()
+    }
+
+    fn confirm(&self) -> BoxFuture<'_, SqlResult<()>> {
+        self.inner.confirm()
     }
 
     fn unlock(&self, mut locks: Vec<Lock>) -> BoxFuture<'_, ()> {

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, stream};
 use meridian_sql_binder::{TableLocks, Variables};
+use meridian_sql_executor::Waiting;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_types::error::state;
@@ -184,7 +185,13 @@ impl Spi {
             .collect();
         frame
             .run
-            .lock_tables(&shared, mode, is_nowait, &frame.env)
+            .lock_tables(
+                &shared,
+                mode,
+                is_nowait,
+                Waiting::requested(&frame.env.context),
+                &frame.env,
+            )
             .await?;
         for table in tables.iter().filter(|_| !level.run.is_read_only) {
             let since = level.host.workspace.snapshot().unwrap_or_default();

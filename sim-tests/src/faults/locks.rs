@@ -1,4 +1,4 @@
-//! Makes owners drop their locks. Nothing but waiting may depend on those (R23).
+//! Makes owners drop their locks. The data must stay right without those (R23).
 //!
 //! That happens up to 30 times a second.
 

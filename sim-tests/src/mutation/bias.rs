@@ -180,6 +180,10 @@ impl Mutation {
             Self::Rule(Rule::EarlierChecks) => {
                 ("SQL clients that transfer, lost locks", sql::losing_accounts)
             }
+            Self::Rule(Rule::LostLock) => (
+                "SQL clients that hold locks for long, lost locks",
+                sql::losing_gates,
+            ),
             Self::Rule(Rule::SharedMarker) => {
                 ("SQL clients that reserve desks, lost locks", sql::losing_desks)
             }

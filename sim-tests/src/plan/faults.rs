@@ -9,7 +9,7 @@ use super::pick;
 use crate::cluster::Role;
 
 /// The mean time between two faults of each kind; `None` if the run has none.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Faults {
     /// A process crashes and starts again.
     pub crash: Option<Duration>,
@@ -88,7 +88,7 @@ pub struct Faults {
 }
 
 /// The probability of each fault of a single message.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct MessageFaults {
     /// The call or its answer is lost.
     pub lost: f64,

@@ -143,8 +143,6 @@ impl Plan {
         sql.splits = TableSplits::DuringWork;
         if self.is_quiet {
             (sql.splits, self.ranges) = (TableSplits::BeforeWork, Ranges::default());
-            // New owners grant no firm locks for this time.
-            self.chaos += Duration::from_secs(2);
         }
         let changes = self.changes.get_or_insert_with(|| RangeChanges {
             every: Duration::from_millis(600),

@@ -66,7 +66,7 @@ async fn audit(process: &Process, connector: &Connector) -> Result<(), Box<dyn s
 
 async fn set_up(process: &Process, session: &mut Session) {
     let texts: Vec<&str> = process.plan.works.iter().map(|work| work.setup()).collect();
-    let text = texts.concat();
+    let text = texts.concat() + super::gates::SETUP;
     loop {
         match session.run(&text).await {
             Ok(_) => return,

@@ -134,7 +134,7 @@ pub(super) async fn run(process: &Process, every: Duration, mut sessions: [Sessi
             Some(text) => session.run(text).await.map(|_| ()),
         };
         if let Err(error) = result {
-            let may_deadlock = plan.read_committed.contains(work);
+            let may_deadlock = process.may_deadlock(*work);
             let expected = may_deadlock.then_some(state::DEADLOCK_DETECTED);
             notes.judge(&session.name, &error, expected.as_slice());
         }

@@ -21,6 +21,7 @@
 //! | `payments` | migrations lose no row of others |
 //! | `jobs` | every job is done once |
 //! | `desks` | row, table and advisory locks exclude each other, shared ones too |
+//! | `gates` | no two committed transactions have held conflicting requested locks at once |
 //! | `stock` | additions count once, keep their bounds, and serve as a mutex |
 //! | `lots` | large transactions are visible atomically, and long ones read one snapshot |
 //! | `gauges` | triggers fire once, and notifications arrive once and in order |
@@ -36,8 +37,8 @@
 //! | `notes` | what the clients tell each other without the cluster |
 //!
 //! The invariants hold under all faults, although a lost lock may cause 40001. 40P01 is allowed
-//! only on tables that sessions in READ COMMITTED use, and 55P03 only after `NOWAIT` or
-//! `lock_timeout`.
+//! only on tables that clients lock or that sessions in READ COMMITTED use, and 55P03 only after
+//! `NOWAIT` or `lock_timeout`.
 //!
 //! One seed in 16 is *quiet*: it has no faults, and neither ranges nor the schema change. There,
 //! READ COMMITTED and autocommit statements never fail with 40001, and no job is granted twice.
@@ -55,6 +56,7 @@ mod crowd;
 mod desks;
 mod families;
 mod forms;
+mod gates;
 mod gauges;
 mod jobs;
 mod loads;
@@ -307,6 +309,7 @@ pub fn start(
     notes.may_miss_commits.set(shared.plan.clocks_beyond_bound);
     notes.is_quiet.set(shared.plan.is_quiet);
     notes.large.set(shared.plan.large);
+    notes.gates.follow(&shared.plan);
     let has_faults = shared.plan.large.is_none_or(|large| large.has_faults);
     notes
         .may_lose_snapshots
@@ -366,6 +369,12 @@ impl Process {
             let sessions = sessions.collect::<SqlResult<_>>()?;
             all.push(crowd::run(self, sessions, self.rng(&name)).boxed_local());
         }
+        if self.plan.works.iter().any(|work| Work::LOCKING.contains(work)) {
+            for level in [Level::Snapshot, Level::ReadCommitted] {
+                let name = format!("{SQL_HOST}{}-gates-{level:?}", self.number);
+                all.push(gates::run(self, session(&name, level)?, self.rng(&name)).boxed_local());
+            }
+        }
         if self.plan.works.contains(&Work::Gauges) {
             let listener = session(&format!("{SQL_HOST}{}-listener", self.number), Level::Snapshot)?;
             all.push(gauges::listen(self, listener).boxed_local());
@@ -387,6 +396,15 @@ impl Process {
         StdRng::seed_from_u64(derive(self.seed, purpose))
     }
 
+    /// Any session can close a cycle with requested locks, or with those of READ COMMITTED.
+    fn may_deadlock(&self, work: Work) -> bool {
+        let asks_for_locks = matches!(
+            work,
+            Work::Rooms | Work::Payments | Work::Jobs | Work::Desks | Work::Transfers
+        );
+        asks_for_locks || self.plan.read_committed.contains(&work)
+    }
+
     /// Reports an error that the session's last statement should not have got.
     fn judge(&self, work: Work, session: &Session, error: &SqlError) {
         let never_conflicts = session.level == Level::ReadCommitted || session.was_autocommit();
@@ -396,8 +414,7 @@ impl Process {
             self.notes.report(rule, what);
         }
         let mut expected = work.mistakes().to_vec();
-        // Only locks of READ COMMITTED are firm, but any session can close a cycle with them.
-        if self.plan.read_committed.contains(&work) {
+        if self.may_deadlock(work) {
             expected.push(state::DEADLOCK_DETECTED);
         }
         if session.may_give_up {

@@ -45,6 +45,7 @@ pub struct Notes {
     pub(super) listeners: Cell<usize>,
     /// The jobs that a session has locked.
     pub(super) granted_jobs: RefCell<BTreeSet<i64>>,
+    pub(super) gates: super::gates::Gates,
     violation: RefCell<Option<Violation>>,
 }
 

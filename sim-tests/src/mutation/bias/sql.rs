@@ -91,6 +91,14 @@ pub(super) fn losing_desks(plan: &mut Plan) {
     lose_locks(plan);
 }
 
+pub(super) fn losing_gates(plan: &mut Plan) {
+    waiting(plan);
+    plan.is_quiet = false;
+    plan.sql = Some(SqlClients::waiting(&[Work::Jobs]));
+    plan.faults.lock_loss = Some(Duration::from_millis(200));
+    plan.chaos = Duration::from_secs(12);
+}
+
 pub(super) fn losing_accounts(plan: &mut Plan) {
     losing_desks(plan);
     plan.sql = Some(SqlClients::waiting(&[Work::Transfers]));

@@ -145,7 +145,10 @@ async fn a_read_for_update_delays_other_commits_but_does_not_prevent_them() {
 async fn lockers_wait_cancel_and_keep_their_locks_through_a_split() {
     let (cluster, client, _dir) = start().await;
     let (holder, waiter) = (locker(&client, 1), locker(&client, 2));
-    take(&holder, &["d", "z"]).await;
+    holder
+        .lock_promised(firmly(&["d", "z"]), None, &|_, _| {})
+        .await
+        .unwrap();
     tokio::select! {
         outcome = waiter.lock(firmly(&["a", "z"])) => panic!("{outcome:?}"),
         () = until_listed(&client, &["a", "d", "z", "z?"]) => {}
@@ -157,8 +160,10 @@ async fn lockers_wait_cancel_and_keep_their_locks_through_a_split() {
         .await
         .unwrap();
     client.put("after the split", "").await.unwrap();
-    // Longer than the lease, so only renewals can keep the locks.
-    tokio::time::sleep(meridian_types::LOCK_LEASE + Duration::from_secs(1)).await;
+    assert!(
+        holder.confirm().await,
+        "only inherited locks are confirmed after a split"
+    );
     until_listed(&client, &["d", "z"]).await;
 
     let commit = async |locker: &Locker| {

@@ -17,6 +17,7 @@ mod journal_loss;
 mod large_transactions;
 mod lifetimes;
 mod locks;
+mod lost_locks;
 mod membership;
 mod metrics;
 mod neighbours;

@@ -266,6 +266,12 @@ async fn contention(txn: &Txn, locker: &Locker, request: LockRequest) -> Result<
     Ok(())
 }
 
+async fn promised_locks(locker: &Locker, request: LockRequest) -> Result<()> {
+    let _: LockOutcome = Locker::lock_promised(locker, request, None, &|_, _| {}).await?;
+    let _: [bool; 2] = [Locker::is_certain(locker), Locker::confirm(locker).await];
+    Ok(())
+}
+
 async fn long_transactions(builder: Builder, txn: &Txn) -> Result<()> {
     let client = Builder::pin_holder(builder, "report").connect().await?;
     let CommitOptions { ignores_locks, .. } = CommitOptions::default();

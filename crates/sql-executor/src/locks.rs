@@ -60,7 +60,7 @@ pub(crate) fn span((start, end): (Bytes, Bytes)) -> KeyRange {
     KeyRange::new(Key(start), Key(end))
 }
 
-/// Whether a session has chosen PostgreSQL's behaviour, in which the engine's own locks never yield.
+/// Whether a session has chosen PostgreSQL's behaviour, in which no lock yields.
 pub fn has_firm_locks(context: &Context) -> bool {
     context.settings.is_on("meridian.read_committed")
 }

@@ -18,6 +18,7 @@ mod large_transactions;
 mod lifetimes;
 mod locks;
 mod lost_commits;
+mod lost_locks;
 mod membership;
 mod metrics;
 mod neighbours;

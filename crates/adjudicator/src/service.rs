@@ -155,6 +155,7 @@ impl Adjudicator for AdjudicatorService {
         let LocateRequest { stream, passive } = request.into_inner();
         let handle = self.stream(stream)?;
         handle.ahead.check()?;
+        self.ctx.env.network.check_reaches_journal()?;
         if passive {
             return Ok(Response::new(self.locate_passively(&handle, stream)));
         }

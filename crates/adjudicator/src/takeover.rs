@@ -104,7 +104,7 @@ pub(crate) async fn locate_or_take_over(
     if second.promised() > first.promised() {
         return Verdict::Failed("another candidate has begun to take over".to_owned());
     }
-    if second.is_renewed_since(&first) {
+    if second.is_renewed_since(&first) && !second.has_owner_failed(&ctx) {
         return Verdict::Failed("the owner is slow, but has renewed its lease".to_owned());
     }
     let reaches = second.reaches();

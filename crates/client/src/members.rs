@@ -54,7 +54,12 @@ impl Client {
         if near.is_empty() {
             return;
         }
-        let target = |node: Transport| Target::new(node.target().0.clone(), node);
+        let target = |node: Transport| {
+            let is_local = node.is_to_itself();
+            let mut target = Target::new(node.target().0.clone(), node);
+            target.is_local = is_local;
+            target
+        };
         self.inner.pool.targets.send_replace(Arc::new(Targets {
             near: near.into_iter().map(target).collect(),
             far: far.into_iter().map(target).collect(),

@@ -5,6 +5,8 @@
 //!   and new transactions fail back to them as soon as one answers.
 //! - If a near endpoint accepts sessions but its calls fail or get no answer, the task leaves it
 //!   and tries it again after a pause.
+//! - A client within a node keeps all its sessions at the node's own query processor while that
+//!   accepts them, so that no other node can slow it down.
 //! - A server that is about to stop asks for another session. New transactions then use the new
 //!   one; open transactions end in the old one.
 //!
@@ -48,6 +50,11 @@ pub(crate) struct Targets {
 }
 
 impl Targets {
+    /// The index of the near endpoint in this client's own node.
+    fn local(&self) -> Option<usize> {
+        self.near.iter().position(|target| target.is_local)
+    }
+
     /// All of them, the near ones first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Target> {
         self.near.iter().chain(&self.far)
@@ -218,6 +225,7 @@ impl SessionTask {
                 self.targets.mark_unchanged();
                 (near, far, next) = (self.slot, self.slot, None);
             }
+            near = self.targets.borrow().local().unwrap_or(near);
             let opened = match next.take() {
                 Some(opened) => opened,
                 None => match self.open_near_or_far(near, far).await {
@@ -315,12 +323,16 @@ impl SessionTask {
         let jitter = self.random.with(|rng| rng.random_range(0.8..1.0));
         let can_go_far = !opened.is_far && !self.targets.borrow().far.is_empty();
         let mut targets = self.targets.clone();
+        let local = targets
+            .borrow()
+            .local()
+            .filter(|local| !opened.is_far && *local != opened.index);
         let ended = tokio::select! {
             biased;
             () = session.lost() => Ended::Lost,
             () = session.closing() => Ended::Expired,
             Ok(()) = targets.changed() => Ended::Expired,
-            opened = self.wait_for_near(near, near_pause), if opened.is_far => Ended::NearAgain(opened),
+            opened = self.wait_for_near(near, local, near_pause), if opened.is_far || local.is_some() => Ended::NearAgain(opened),
             () = self.health.failing(), if can_go_far => Ended::Unhealthy(None),
             () = self.health.silent(&session), if can_go_far => Ended::Unhealthy(Some(session.clone())),
             () = sleep(self.sessions.lifetime.mul_f64(jitter)) => Ended::Expired,
@@ -345,13 +357,15 @@ impl SessionTask {
         });
     }
 
-    /// Waits for `near_pause`, then until a near endpoint answers again.
-    async fn wait_for_near(&self, near: usize, near_pause: Duration) -> Opened {
+    /// Waits for `near_pause`, then until a near endpoint answers again: any, or `only` this one.
+    async fn wait_for_near(&self, near: usize, only: Option<usize>, near_pause: Duration) -> Opened {
         sleep(near_pause).await;
         let mut backoff = Backoff::full_jitter(FIRST_NEAR_CHECK, MAX_NEAR_CHECK);
         loop {
             sleep(self.random.delay(&mut backoff, Some(FIRST_NEAR_CHECK))).await;
-            if let Ok(opened) = self.open_in_group(false, near).await {
+            if let Ok(opened) = self.open_in_group(false, near).await
+                && only.is_none_or(|only| only == opened.index)
+            {
                 self.health.reset();
                 return opened;
             }
@@ -365,7 +379,7 @@ enum Ended {
     Lost,
     /// It has reached its lifetime, its server wants to close it, or the endpoints have changed.
     Expired,
-    /// It is far, and a near endpoint answers again.
+    /// A nearer endpoint answers again.
     NearAgain(Opened),
     /// It is open, but its calls fail. Holds the session if its calls get no answer at all.
     Unhealthy(Option<Arc<Session>>),

@@ -30,6 +30,8 @@ pub(crate) struct Security {
 /// One endpoint.
 pub(crate) struct Target {
     pub(crate) name: String,
+    /// Whether it is the query processor of the node that this client runs in.
+    pub(crate) is_local: bool,
     // A boxed service is not `Sync`; it is only ever cloned out of here.
     transport: Mutex<BoxTransport>,
 }
@@ -81,6 +83,7 @@ impl Target {
             .map_err(|error| TransportError(error.into()));
         Self {
             name,
+            is_local: false,
             transport: Mutex::new(BoxCloneService::new(boxed)),
         }
     }

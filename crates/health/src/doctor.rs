@@ -14,6 +14,7 @@ use crate::text::grouped;
 pub mod archive;
 mod clocks;
 pub(crate) mod journal;
+pub(crate) mod links;
 pub mod members;
 mod shards;
 mod sql;
@@ -81,6 +82,7 @@ impl Findings {
 pub fn examine(nodes: &[NodeStatus]) -> Vec<Finding> {
     let mut found = Findings(Vec::new());
     reachable(&mut found, nodes);
+    links::examine(&mut found, nodes);
     versions(&mut found, nodes);
     members::examine(&mut found, nodes);
     regions(&mut found, nodes);

@@ -4,7 +4,8 @@
 //! survives it if the rest meets all of its needs. In doubt, a node does not count: the answer may
 //! be a false alarm, but not a false promise.
 //!
-//! Caveat: the status is what one router sees. It does not show broken links between other nodes.
+//! Caveat: the status is what one router sees. Of the links between other nodes, only those that
+//! need a relay are taken into account.
 
 mod needs;
 

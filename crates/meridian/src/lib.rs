@@ -44,6 +44,7 @@ mod front;
 pub mod health;
 pub mod init;
 pub mod join;
+mod links;
 mod lock;
 pub mod logging;
 mod lost_map;

@@ -26,6 +26,7 @@ use crate::config::{File, NodeSection, Role};
 use crate::error::Error;
 use crate::front;
 use crate::health::NodeHealth;
+use crate::links::{Detector, LinkServer};
 use crate::lost_map::MapCheck;
 use crate::map_refresh;
 use crate::members::{self, Dismissal};
@@ -211,7 +212,7 @@ impl Node {
         };
         let queries = start.file.nearest(Role::Query, start.node);
         if let Some(access) = &start.access {
-            meridian_access::follow(access, &common.env, queries.clone(), following);
+            meridian_access::follow(access, &common.env, queries.clone(), following.clone());
         }
         let draining = CancellationToken::new();
         let mut services = Vec::new();
@@ -234,7 +235,19 @@ impl Node {
         }
         let verifier = (start.roles.contains(&Role::Router))
             .then(|| services::verifier(&start, &common, draining.clone()));
-        let mut all: Vec<Arc<dyn Service>> = services.iter().map(|running| running.service.clone()).collect();
+        let detector = Detector::new(common.env.network.clone(), common.configured.clone(), &journals);
+        if is_process {
+            tokio::spawn(following.run_until_cancelled_owned(detector.clone().run(start.roles.to_vec())));
+        }
+        let link_server = LinkServer {
+            identity: identity.clone(),
+            network: common.env.network.clone(),
+            process: start.clock.now().latest.0,
+            has_tls: start.access.is_some(),
+            draining: draining.clone(),
+        };
+        let observed = |running: &RunningService| detector.observed(running.role, running.service.clone());
+        let mut all: Vec<Arc<dyn Service>> = services.iter().map(observed).collect();
         let mut health = NodeHealth::new(all.clone(), draining.clone());
         // Routers and SQL nodes pass their calls on to query processors.
         let is_gated = start.roles.contains(&Role::Query) && named >= ClusterVersion::LOCKS;
@@ -282,13 +295,16 @@ impl Node {
         let nodes = start.file.nodes.iter();
         let addresses = nodes.map(|node| (node.node_name(), node.address.clone()));
         let copy_detector = guard::CopyDetector::new(without_address, addresses.collect());
-        let routes = guard::guarded_for_members(routes, identity, copy_detector, membership.clone());
+        routes = guard::guarded_for_members(routes, identity, copy_detector, membership.clone());
+        if let Some(access) = start.access {
+            routes = meridian_access::protect(routes, access);
+        }
+        if is_process {
+            routes = routes.add_service(link_server);
+        }
         tokio::spawn(records.follow(common.map.clone(), membership.clone()));
         Ok(Self {
-            routes: match start.access {
-                Some(access) => meridian_access::protect(routes, access),
-                None => routes,
-            },
+            routes,
             health,
             report,
             membership,

@@ -145,14 +145,21 @@ impl Backends {
     }
 
     /// All query processors in the order in which to try them for new work: ready ones first, among
-    /// them those with the fewest sessions, otherwise round robin. The others come last, because
-    /// their own refusal says more than the router's.
+    /// them the fittest, then those with the fewest sessions, otherwise round robin. The others
+    /// come last, because their own refusal says more than the router's.
     pub(crate) fn by_preference(&self) -> Vec<Arc<Backend>> {
         let first = self.turn.fetch_add(1, Ordering::Relaxed);
         let mut order = self.serving();
         let by = first.checked_rem(order.len()).unwrap_or_default();
         order.rotate_left(by);
-        order.sort_by_key(|backend| (!backend.is_ready(), backend.sessions.load(Ordering::Relaxed)));
+        order.sort_by_key(|backend| {
+            let fitness = self.network.links().fitness(&backend.node);
+            (
+                !backend.is_ready(),
+                fitness,
+                backend.sessions.load(Ordering::Relaxed),
+            )
+        });
         order
     }
 

@@ -80,7 +80,7 @@ impl Identity {
     }
 
     /// Whether this node may serve a call with this metadata.
-    fn check(&self, path: &str, headers: &HeaderMap) -> Result<(), KvError> {
+    pub fn check(&self, path: &str, headers: &HeaderMap) -> Result<(), KvError> {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let internal = path.starts_with(INTERNAL_PATH);
         match text(FORMAT) {

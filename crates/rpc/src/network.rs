@@ -5,6 +5,7 @@
 //! (TCP or a simulated network). All connections between nodes are opened here.
 
 mod connector;
+pub mod links;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,6 +27,7 @@ use crate::error::KvError;
 use crate::guard::{ADDRESS, CALLEE, Identity, JOURNAL_PATH, VOTERS, listed};
 use crate::listen::Connection;
 use crate::members;
+use links::{Link, Links, Route};
 
 pub use connector::Encryption;
 
@@ -144,6 +146,7 @@ struct Inner {
     local: LocalNodes,
     dialer: Arc<dyn Dialer>,
     channels: Mutex<BTreeMap<NodeName, Channel>>,
+    links: Links,
 }
 
 impl Network {
@@ -157,6 +160,7 @@ impl Network {
                 map: watch::channel(Arc::default()).1,
                 local,
                 dialer,
+                links: Links::default(),
                 channels: Mutex::default(),
             }),
         }
@@ -199,6 +203,7 @@ impl Network {
                 map,
                 local: self.inner.local.clone(),
                 dialer: self.inner.dialer.clone(),
+                links: Links::default(),
                 channels: Mutex::default(),
             }),
         }
@@ -212,6 +217,25 @@ impl Network {
     /// The region of the node that calls.
     pub fn region(&self) -> &str {
         &self.inner.identity.region
+    }
+
+    /// What this node knows about its links to the others.
+    pub fn links(&self) -> &Links {
+        &self.inner.links
+    }
+
+    /// Fails while this node cannot call a majority of the journal nodes (R39).
+    pub fn check_reaches_journal(&self) -> Result<(), KvError> {
+        if self.links().has_failed(self.node()) {
+            let what = format!("{} cannot call a majority of the journal nodes", self.node());
+            return Err(KvError::unavailable(what));
+        }
+        Ok(())
+    }
+
+    /// Names this node as the caller of a request for [`Transport::send`].
+    pub fn identify(&self, headers: &mut HeaderMap) {
+        self.inner.identify(headers);
     }
 
     /// The range map that has the members.
@@ -254,6 +278,12 @@ impl Network {
 }
 
 impl Inner {
+    fn identify(&self, headers: &mut HeaderMap) {
+        for (name, value) in &self.headers {
+            headers.insert(name, value.clone());
+        }
+    }
+
     fn stored_address(&self, node: &NodeName) -> Option<String> {
         let map = self.map.borrow();
         map.members.nodes.get(node).map(|member| member.address.clone())
@@ -357,15 +387,40 @@ impl Transport {
         }
     }
 
-    fn channel(&self) -> Option<Channel> {
-        let target = &self.target;
+    /// Whether the called node is the one that calls.
+    pub fn is_to_itself(&self) -> bool {
+        self.target == self.network.identity.node
+    }
+
+    /// Sends a request as it is, on this route, for probes and relays. `None` if nothing is sent,
+    /// because the route is closed or has no address.
+    pub fn send(
+        &self,
+        route: &Route,
+        mut request: Request<Body>,
+    ) -> Option<BoxFuture<'static, Result<Response<Body>, tonic::transport::Error>>> {
+        let mut channel = match route {
+            Route::Direct => self.channel(&self.target)?,
+            Route::Via(relay) => {
+                links::wrap_for_relay(&mut request, &self.target)?;
+                self.channel(relay)?
+            }
+            Route::Closed => return None,
+        };
+        Some(Box::pin(async move {
+            std::future::poll_fn(|cx| channel.poll_ready(cx)).await?;
+            channel.call(request).await
+        }))
+    }
+
+    fn channel(&self, target: &NodeName) -> Option<Channel> {
         let dial = || self.network.dial(target, |dialer| dialer.dial_for_client(target));
         let apart = self
             .client
             .as_ref()
-            .and_then(|client| client.channel(&self.target, dial));
+            .and_then(|client| client.channel(target, dial));
         // While descriptors are short, clients share one connection.
-        apart.or_else(|| self.network.channel(&self.target))
+        apart.or_else(|| self.network.channel(target))
     }
 }
 
@@ -381,9 +436,7 @@ impl Service<Request<Body>> for Transport {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        for (name, value) in &self.network.headers {
-            request.headers_mut().insert(name, value.clone());
-        }
+        self.network.identify(request.headers_mut());
         if request.uri().path().starts_with(JOURNAL_PATH)
             && let Ok(callee) = HeaderValue::from_str(&self.target.0)
         {
@@ -418,14 +471,18 @@ impl Service<Request<Body>> for Transport {
             }
             None => {}
         }
-        let Some(mut channel) = self.channel() else {
-            return std::future::ready(Ok(unreachable(&self.target))).boxed();
-        };
-        async move {
-            std::future::poll_fn(|cx| channel.poll_ready(cx)).await?;
-            channel.call(request).await
+        let Link { route, calls } = self.network.links.for_call(&self.target);
+        match self.send(&route, request) {
+            Some(answer) => links::until_stopped(answer, calls).boxed(),
+            None if route == Route::Closed => {
+                let error = KvError::unavailable(format!(
+                    "node {} answers neither directly nor through other nodes",
+                    self.target
+                ));
+                std::future::ready(Ok(Status::from(error).into_http())).boxed()
+            }
+            None => std::future::ready(Ok(unreachable(&self.target))).boxed(),
         }
-        .boxed()
     }
 }
 

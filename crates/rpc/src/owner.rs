@@ -59,7 +59,8 @@ impl Owners {
             return Ok(owner);
         }
         let map = self.map();
-        let candidates = map.candidates(stream);
+        let mut candidates = map.candidates(stream);
+        candidates.sort_by_cached_key(|node| self.network.links().fitness(node));
         match search::find(&self.network, stream, &candidates).await {
             Ok(found) => {
                 self.learn(stream, &found.node.0, found.epoch);
@@ -112,12 +113,13 @@ impl Owners {
         }
     }
 
-    /// The cached owner; asks no other node.
+    /// The cached owner, unless it has failed (R39). Asks no other node.
     pub fn known(&self, stream: StreamId) -> Option<Owner> {
         self.known
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .get(&stream)
+            .filter(|owner| !self.network.links().has_failed(&owner.node))
             .cloned()
     }
 }

@@ -211,18 +211,39 @@ fn client(config: &Config, env: &Env) -> Result<Client, meridian_client::Error> 
     builder.connect_lazy()
 }
 
-/// Lets the client call the query processors among the members, whenever these change.
+/// Lets the client call the query processors among the members, whenever these or their fitness
+/// change.
 async fn follow_members(client: Client, config: Config, env: Env) -> std::convert::Infallible {
-    let mut used = (config.near, config.far);
+    let links = env.network.links();
+    let mut map = env.network.map();
+    let mut fitness = links.fitness_changes();
+    let mut used = None;
     let transports =
         |nodes: &[NodeName]| -> Vec<_> { nodes.iter().map(|node| env.network.transport(node)).collect() };
-    let apply = |stored: &Members| {
-        let (near, far) = stored.near_and_far(Role::Query, &env.node, &env.region);
-        let wanted = (members::names(near), members::names(far));
-        if wanted != used {
+    loop {
+        let (mut near, mut far) = match map.borrow_and_update().members.stored() {
+            Some(stored) => {
+                let (near, far) = stored.near_and_far(Role::Query, &env.node, &env.region);
+                (members::names(near), members::names(far))
+            }
+            None => (config.near.clone(), config.far.clone()),
+        };
+        // A query processor without the journal still accepts sessions, which would wait there.
+        let best = near.iter().map(|node| links.fitness(node)).min();
+        let spare =
+            Vec::from_iter(near.extract_if(.., |node| *node != env.node && Some(links.fitness(node)) > best));
+        far.extend(spare);
+        far.retain(|node| !links.has_failed(node));
+        let wanted = (near, far);
+        if used.as_ref() != Some(&wanted) {
             client.set_nodes(transports(&wanted.0), transports(&wanted.1));
-            used = wanted;
+            used = Some(wanted);
         }
-    };
-    members::follow(env.network.map(), apply).await
+        tokio::select! {
+            biased;
+            Ok(()) = map.changed() => {}
+            Ok(()) = fitness.changed() => {}
+            else => return std::future::pending().await,
+        }
+    }
 }

@@ -87,6 +87,12 @@ impl Survey {
         })
     }
 
+    /// Whether the owner cannot serve, although journal nodes may still hear it (R39).
+    pub(super) fn has_owner_failed(&self, ctx: &Context) -> bool {
+        self.owner()
+            .is_some_and(|owner| ctx.env.network.links().has_failed(&owner.node))
+    }
+
     /// The floor of the next owner (R18), by the log that would be adopted.
     pub(super) fn reaches(&self) -> Timestamp {
         reaches(self.views.values())
@@ -165,8 +171,9 @@ impl Survey {
         claims.into_iter().flatten().next()
     }
 
-    /// The owner that the journal nodes name, if it is not gone. If its lease has lapsed or it is
-    /// silent, it is asked itself: an idle owner answers, a paused one does not.
+    /// The owner that the journal nodes name, if it is not gone. If its lease has lapsed, or it is
+    /// silent or seems to have failed, it is asked itself: an idle owner answers, a paused one does
+    /// not.
     async fn named_owner(&self, ctx: &Context, stream: StreamId) -> Option<KnownOwner> {
         let owner = self.owner()?;
         if owner.node == ctx.env.node {
@@ -187,7 +194,7 @@ impl Survey {
             // The handover must not be disturbed: neither this owner nor its successor.
             return ask(ctx, stream, &owner.node).await;
         }
-        if !is_owner_gone(&views, now, quorum) && !self.is_silent(ctx) {
+        if !is_owner_gone(&views, now, quorum) && !self.is_silent(ctx) && !self.has_owner_failed(ctx) {
             return Some(owner);
         }
         ask(ctx, stream, &owner.node)

@@ -264,6 +264,7 @@ fn every_finding_is_in_docs_alarms() {
         include_str!("archive.rs"),
         include_str!("clocks.rs"),
         include_str!("journal.rs"),
+        include_str!("links.rs"),
         include_str!("members.rs"),
         include_str!("../../../kv-cli/src/doctor/probe.rs"),
         include_str!("shards.rs"),

@@ -13,7 +13,7 @@ use meridian_client::proto::{NodeStatus, ServiceStatus};
 use meridian_types::NumberedKey;
 
 use super::Names;
-use crate::doctor::{self, Severity, journal, members};
+use crate::doctor::{self, Severity, journal, links, members};
 use crate::status::{answering, roles, services};
 use crate::{journal_groups, ranges};
 
@@ -62,6 +62,7 @@ impl<'a> Needs<'a> {
         needs.add_adjudicators(nodes);
         needs.add_storage(nodes);
         needs.add_access(nodes);
+        needs.add_relays(nodes);
         if services(nodes).any(|(_, service)| service.role == "archive") {
             let archivers = ready(nodes, "archive").map(|(node, _)| node.node.as_str());
             needs.archive = Some(Need::one_of(archivers.collect(), "the archive is not written"));
@@ -85,6 +86,16 @@ impl<'a> Needs<'a> {
             regions.map(|(region, _)| format!("the clients of region {region} need another region"));
         let archive = self.archive.iter().filter(|need| !need.is_met_without(lost));
         regions.chain(archive.map(|need| need.lack.clone())).collect()
+    }
+
+    /// Another relay might take the place of a lost one, but the status does not show that.
+    fn add_relays(&mut self, nodes: &'a [NodeStatus]) {
+        for node in answering(nodes) {
+            for (peer, relay) in links::relayed(node) {
+                let lack = format!("{} calls {peer} only through {relay}", node.node);
+                self.availability.push(Need::one_of(Names::from([relay]), lack));
+            }
+        }
     }
 
     fn add_journal(&mut self, nodes: &'a [NodeStatus]) {

@@ -64,7 +64,8 @@ impl Placement {
         self.ready_since = None;
     }
 
-    fn is_requested(&self, at: Instant) -> bool {
+    /// Whether the move was asked for, and is not only a return.
+    pub(in crate::stream) fn is_requested(&self, at: Instant) -> bool {
         self.requested_until.is_some_and(|until| at < until)
     }
 

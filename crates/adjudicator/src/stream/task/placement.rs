@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use meridian_rpc::internal::ReadyResponse;
+use meridian_rpc::network::links::Fitness;
 use meridian_types::NodeName;
 use rand::Rng;
 use tokio::time::Instant;
@@ -67,7 +68,13 @@ impl Task {
         let needed = self.placement.needed_lsn(at);
         let is_ready =
             answer.is_some_and(|answer| answer.ready && owner.log().is_on(&answer.journal, needed));
-        if !self.placement.on_answer(is_ready, at) {
+        let is_fit = match self.ctx.env.network.links().fitness(node) {
+            Fitness::Steady => true,
+            // A fault that flaps would stop the range again each time (R39).
+            Fitness::Unsteady => self.placement.is_requested(at) || self.ctx.is_drained(),
+            Fitness::Failed => false,
+        };
+        if !self.placement.on_answer(is_ready && is_fit, at) {
             return;
         }
         let Ok(permit) = self.ctx.moves.clone().try_acquire_owned() else {

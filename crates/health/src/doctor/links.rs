@@ -1,0 +1,82 @@
+//! Findings about the links between nodes, from what each node's failure detector reports.
+
+use std::collections::BTreeSet;
+
+use meridian_client::proto::NodeStatus;
+
+use super::{Findings, Severity};
+use crate::status::answering;
+
+/// The others may not have probed a node yet that has run for less.
+const PROBED_AFTER_S: u64 = 2;
+
+/// What follows the prefix in the names of the node's figures.
+fn reported<'a>(node: &'a NodeStatus, prefix: &str) -> BTreeSet<&'a str> {
+    let figures = node.services.iter().flat_map(|service| service.figures.keys());
+    figures.filter_map(|figure| figure.strip_prefix(prefix)).collect()
+}
+
+/// The peers that the node calls through a relay, each with that relay.
+pub(crate) fn relayed(node: &NodeStatus) -> impl Iterator<Item = (&str, &str)> {
+    reported(node, "link_relayed:")
+        .into_iter()
+        .filter_map(|link| link.split_once(','))
+}
+
+pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
+    // A node that does not answer the router either has a finding of its own.
+    let runs =
+        |name: &&str| answering(nodes).any(|peer| peer.node == *name && peer.uptime_s >= PROBED_AFTER_S);
+    for node in answering(nodes) {
+        let lost = Vec::from_iter(reported(node, "link_lost:").into_iter().filter(runs));
+        if !lost.is_empty() {
+            found.add(
+                Severity::Problem,
+                "link-lost",
+                format!(
+                    "{} cannot call {}, not even through another node",
+                    node.node,
+                    lost.join(", ")
+                ),
+                "these nodes run: check the firewalls, routes and addresses between them, in this direction",
+            );
+        }
+        for (peer, relay) in relayed(node) {
+            found.add(
+                Severity::Warning,
+                "link-relayed",
+                format!("the link from {} to {peer} has failed, so its calls go through {relay}", node.node),
+                "check the firewalls and routes between the two; calls return to the link when it has worked for 20 s",
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sample::{cluster, node, service_of};
+
+    #[test]
+    fn a_link_is_named_only_if_its_other_end_runs() {
+        let mut nodes = cluster("journal-a1 journal-a2 journal-a3 query-a1");
+        for figure in [
+            "link_lost:journal-a1",
+            "link_lost:journal-a2",
+            "link_lost:journal-a3",
+        ] {
+            service_of(&mut nodes, "query-a1")
+                .figures
+                .insert(figure.to_owned(), 1);
+        }
+        node(&mut nodes, "journal-a1").uptime_s = 60;
+        node(&mut nodes, "journal-a2").unreachable = "refused".to_owned();
+        let mut found = Findings(Vec::new());
+        examine(&mut found, &nodes);
+        let found = Vec::from_iter(found.0.iter().map(|finding| finding.what.as_str()));
+        assert_eq!(
+            found,
+            ["query-a1 cannot call journal-a1, not even through another node"]
+        );
+    }
+}

@@ -13,7 +13,7 @@ const TEMPLATE: &str = include_str!("../../../deploy/debian/cluster.toml");
 const FIRST_HOST: &str = "127.0.0.2";
 
 /// A section like the template's, and its node. A witness has only the role journal.
-fn section(name: &str, region: &str, host: &str, is_witness: bool) -> (String, Node) {
+pub(super) fn section(name: &str, region: &str, host: &str, is_witness: bool) -> (String, Node) {
     let [address, postgres] = [host, "127.0.0.1"].map(free_address);
     let (_, template) = TEMPLATE.split_once("[[node]]").expect("a node");
     let lines = template.lines().filter_map(|line| match line.split(' ').next() {

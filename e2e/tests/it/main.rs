@@ -21,6 +21,7 @@ mod membership;
 mod metrics;
 mod neighbours;
 mod older_journal;
+mod outages;
 mod placement;
 mod ranges;
 mod region_drain;

@@ -1,0 +1,255 @@
+//! While the network of the owner `n1` fails, the clients of healthy nodes go on. The tests print
+//! their pauses; the simulation, whose time does not depend on the machine, limits them.
+
+use std::cell::RefCell;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt;
+use futures::future::join_all;
+use meridian_client::Client;
+use meridian_e2e::{Block, Cluster, Firewall, owning_nodes, until_owned};
+use tokio::time::sleep;
+
+const ONE_REGION: [&str; 3] = ["local"; 3];
+const WITH_WITNESS: [&str; 3] = ["a", "b", "witness"];
+
+/// Long enough for a range to return to its preferred owner after a takeover.
+const LASTING: Duration = Duration::from_secs(10);
+/// A flapping fault comes first for this long, and then stays away for as long.
+const FLAP: Duration = Duration::from_secs(5);
+/// By then a client that has not gone on never will.
+const TIMEOUT: Duration = Duration::from_secs(25);
+const THINK_TIME: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    /// The connections that `n1` opens.
+    Outgoing,
+    /// The connections of other nodes to `n1`.
+    Incoming,
+    /// Both.
+    Node,
+    /// The connections between `n1` and `n2`.
+    Link,
+}
+
+impl Fault {
+    fn links(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Self::Outgoing => &[("n1", "n2"), ("n1", "n3")],
+            Self::Incoming => &[("n2", "n1"), ("n3", "n1")],
+            Self::Node => &[("n1", "n2"), ("n1", "n3"), ("n2", "n1"), ("n3", "n1")],
+            Self::Link => &[("n1", "n2"), ("n2", "n1")],
+        }
+    }
+
+    /// A part of what `doctor` says at `n2`.
+    fn finding(self, cluster: &Cluster) -> String {
+        match self {
+            Self::Outgoing => "n1 cannot call n2, n3".to_owned(),
+            Self::Incoming | Self::Node => format!("n1 ({}) does not answer", cluster.address("n1")),
+            Self::Link => "from n2 to n1 has failed, so its calls go through n3".to_owned(),
+        }
+    }
+}
+
+async fn client_at(cluster: &Cluster, node: &str) -> Client {
+    cluster
+        .builder()
+        .endpoint(cluster.address(node))
+        .connect()
+        .await
+        .unwrap()
+}
+
+async fn session_at(cluster: &Cluster, node: &str) -> tokio_postgres::Client {
+    let (session, connection) = tokio_postgres::connect(&cluster.postgres(node), tokio_postgres::NoTls)
+        .await
+        .unwrap();
+    tokio::spawn(connection);
+    session
+}
+
+fn is_ready(cluster: &Cluster, node: &str) -> bool {
+    let mut health = Command::new(meridian_e2e::meridian());
+    health
+        .args(["health", "--node", node, "--config"])
+        .arg(cluster.config());
+    health.output().unwrap().status.success()
+}
+
+fn doctor(cluster: &Cluster) -> String {
+    let mut doctor = Command::new(meridian_e2e::kv_cli());
+    doctor.args(["--endpoint", cluster.address("n2"), "doctor"]);
+    String::from_utf8(doctor.output().unwrap().stdout).unwrap()
+}
+
+/// Repeats a transaction until it commits after `end`. Adds each time between two commits to
+/// `pauses`.
+async fn work(transaction: impl AsyncFn() -> bool, end: Instant, pauses: &RefCell<Vec<Vec<Duration>>>) {
+    let mut own = Vec::new();
+    let mut last = Instant::now();
+    while last < end {
+        sleep(THINK_TIME).await;
+        if transaction().await {
+            own.push(last.elapsed());
+            last = Instant::now();
+        }
+        assert!(
+            last.elapsed() < TIMEOUT,
+            "a client of a healthy node commits nothing"
+        );
+    }
+    pauses.borrow_mut().push(own);
+}
+
+/// Starts a cluster in which `n1` owns the only range.
+async fn start(regions: [&str; 3], is_secure: bool) -> (Cluster, Firewall, Client) {
+    let (cluster, firewall) = Cluster::start_firewalled(regions, is_secure).await;
+    let client = client_at(&cluster, "n2").await;
+    // Only a range in use returns to its preferred owner.
+    let using = async {
+        while client.put("used", "yes").await.is_ok() {
+            sleep(THINK_TIME).await;
+        }
+    };
+    tokio::select! {
+        () = until_owned(&client, 1, |_, owner| owner == "n1") => {}
+        () = using => panic!("a healthy cluster refuses a write"),
+    }
+    (cluster, firewall, client)
+}
+
+async fn survives(regions: [&str; 3], fault: Fault, block: Block, flaps: bool) {
+    let (cluster, firewall, observer) = start(regions, false).await;
+    let mut healthy = vec!["n2"];
+    healthy.extend((regions == ONE_REGION).then_some("n3"));
+    healthy.extend((fault == Fault::Link).then_some("n1"));
+    let mut clients = Vec::new();
+    for node in &healthy {
+        let session = session_at(&cluster, node).await;
+        let setup =
+            format!("CREATE TABLE {node} (id int PRIMARY KEY, v int); INSERT INTO {node} VALUES (1, 0)");
+        session.batch_execute(&setup).await.unwrap();
+        clients.push((*node, session, client_at(&cluster, node).await));
+    }
+
+    let end = Instant::now() + if flaps { 3 * FLAP } else { LASTING };
+    let pauses = RefCell::default();
+    let mut all = Vec::new();
+    for (node, session, client) in &clients {
+        let update = format!("UPDATE {node} SET v = v + 1 WHERE id = 1");
+        let sql = async move || session.batch_execute(&update).await.is_ok();
+        let keys = async move || client.get(*node).await.is_ok() && client.put(*node, "v").await.is_ok();
+        all.push(work(sql, end, &pauses).boxed_local());
+        all.push(work(keys, end, &pauses).boxed_local());
+    }
+    let failing = async {
+        firewall.block(fault.links(), block);
+        if flaps {
+            sleep(FLAP).await;
+            firewall.open();
+            sleep(FLAP).await;
+            firewall.block(fault.links(), block);
+        }
+    };
+    tokio::join!(failing, join_all(all));
+    let pauses = pauses.take();
+    let longest = pauses.iter().flatten().max().unwrap();
+    let long = pauses
+        .iter()
+        .map(|own| own.iter().filter(|pause| pause.as_millis() > 1_500).count());
+    println!(
+        "{regions:?}, {fault:?}, {block:?}, flaps: {flaps}: longest pause {longest:.1?}; a client had up to {} above 1.5 s",
+        long.max().unwrap()
+    );
+
+    let owners = owning_nodes(&observer).await;
+    assert!(fault == Fault::Link || owners[&1] != "n1", "{owners:?}");
+    assert!(healthy.iter().all(|node| is_ready(&cluster, node)));
+    let said = doctor(&cluster);
+    assert!(said.contains(&fault.finding(&cluster)), "{said}");
+    if matches!(fault, Fault::Outgoing | Fault::Node) {
+        assert!(!is_ready(&cluster, "n1"));
+        firewall.open();
+        cluster.wait_until_ready("n1").await;
+    }
+}
+
+async fn survives_each_fault(regions: [&str; 3]) {
+    for block in [Block::Dropped, Block::Refused] {
+        for fault in [Fault::Outgoing, Fault::Incoming, Fault::Link] {
+            survives(regions, fault, block, false).await;
+        }
+    }
+    for fault in [Fault::Node, Fault::Link] {
+        survives(regions, fault, Block::Dropped, true).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+async fn three_nodes_go_on_during_a_network_fault() {
+    survives_each_fault(ONE_REGION).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+async fn two_regions_and_a_witness_go_on_during_a_network_fault() {
+    survives_each_fault(WITH_WITNESS).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+async fn calls_with_tls_take_a_relay_and_leave_it_after_the_repair() {
+    let (cluster, firewall, client) = start(WITH_WITNESS, true).await;
+    for is_cut in [true, false] {
+        firewall.block(if is_cut { Fault::Link.links() } else { &[] }, Block::Dropped);
+        let deadline = Instant::now() + 3 * TIMEOUT;
+        loop {
+            let nodes = client.cluster_status().await.unwrap().nodes;
+            let mut services = nodes.iter().flat_map(|node| &node.services);
+            if services.any(|service| service.figures.contains_key("link_relayed:n1,n3")) == is_cut {
+                break;
+            }
+            assert!(Instant::now() < deadline, "{}", cluster.log("n2"));
+            sleep(THINK_TIME).await;
+        }
+        client.put("key", "value").await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+async fn a_sql_node_commits_through_its_own_query_processor() {
+    let (cluster, _firewall, client) = start(ONE_REGION, false).await;
+    let commits_at_n2 = async || -> u64 {
+        let nodes = client.cluster_status().await.unwrap().nodes;
+        let services = nodes
+            .into_iter()
+            .filter(|node| node.node == "n2")
+            .flat_map(|node| node.services);
+        services
+            .filter_map(|service| service.commit_latencies)
+            .flat_map(|latencies| latencies.counts)
+            .sum()
+    };
+    let sessions = join_all([(); 12].map(|()| session_at(&cluster, "n2"))).await;
+    sessions[0]
+        .batch_execute("CREATE TABLE t (id int PRIMARY KEY)")
+        .await
+        .unwrap();
+    for (id, session) in sessions.iter().enumerate() {
+        session
+            .batch_execute(&format!("BEGIN; INSERT INTO t VALUES ({id})"))
+            .await
+            .unwrap();
+    }
+    let before = commits_at_n2().await;
+    for session in &sessions {
+        session.batch_execute("COMMIT").await.unwrap();
+    }
+    let commits = commits_at_n2().await - before;
+    assert!(commits >= 12, "{commits}");
+}

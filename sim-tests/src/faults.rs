@@ -12,7 +12,8 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
-use crate::cluster::{Cluster, Shared, distances};
+use crate::cluster::firewall::Block;
+use crate::cluster::{Cluster, Role, Shared, distances};
 use crate::seams::derive;
 
 mod clocks;
@@ -27,7 +28,8 @@ mod regions;
 mod stores;
 
 pub use clocks::FARTHEST;
-use links::{Cut, Links};
+pub use links::Cut;
+use links::Links;
 use locks::LockLosses;
 use older_disks::OlderDisks;
 use regions::RepeatedCut;
@@ -56,6 +58,7 @@ enum FaultKind {
     Point,
     RegionLoss,
     RegionCut,
+    Firewall,
 }
 
 impl fmt::Display for FaultKind {
@@ -110,7 +113,10 @@ impl Faults {
         let rng = StdRng::seed_from_u64(derive(shared.plan.seed, "faults"));
         let names = cluster.nodes.iter().map(|node| node.name().to_owned());
         Self {
-            links: Links::new(names.chain(clients.iter().cloned()).collect()),
+            links: Links::new(
+                names.chain(clients.iter().cloned()).collect(),
+                shared.cuts.firewall.clone(),
+            ),
             down: vec![false; cluster.nodes.len()],
             rng,
             older_disks: OlderDisks::new(&shared.plan),
@@ -166,6 +172,7 @@ impl Faults {
             (FaultKind::StorageLoss, faults.storage_loss),
             (FaultKind::CheckpointDisk, faults.checkpoint_disk),
             (FaultKind::StoreDamage, faults.store_damage),
+            (FaultKind::Firewall, faults.firewall),
         ];
         let now = self.shared.time.elapsed();
         for (kind, mean) in kinds {
@@ -216,11 +223,10 @@ impl Faults {
         }
         self.step_stores(cluster);
         self.step_deaths(sim, cluster);
-        if let Some(names) = self.lasting_cut.take() {
-            let index_of = |name| self.links.hosts().iter().position(|host| host == name);
-            let [from, to] = names.map(|name| Vec::from_iter(index_of(name)));
-            let id = self.links.cut(sim, Cut::Both, from, to);
-            self.repairs.push((Duration::MAX, Repair::Uncut(id)));
+        if let Some([from, to]) = self.lasting_cut.take() {
+            let relays = self.shared.names(Role::Journal).into_iter();
+            let to = Vec::from_iter(relays.map(|relay| relay.0).chain([to.to_owned()]));
+            self.cut_until(sim, Cut::Both, &[from.to_owned()], &to, Duration::MAX);
         }
         let kinds: Vec<FaultKind> = self
             .next
@@ -236,6 +242,14 @@ impl Faults {
         }
         self.step_older_disks(sim, cluster);
         self.lose_locks();
+    }
+
+    /// Cuts the links between these hosts until this time, or until all faults end.
+    pub fn cut_until(&mut self, sim: &Sim<'_>, cut: Cut, from: &[String], to: &[String], until: Duration) {
+        let index_of = |name: &String| self.links.hosts().iter().position(|host| host == name);
+        let [from, to] = [from, to].map(|names| Vec::from_iter(names.iter().filter_map(index_of)));
+        let id = self.links.cut(sim, cut, from, to);
+        self.repairs.push((until, Repair::Uncut(id)));
     }
 
     fn inject(&mut self, kind: FaultKind, sim: &mut Sim<'_>, cluster: &Cluster) {
@@ -257,11 +271,16 @@ impl Faults {
                 let many = *[1, 1, 2, 4, all].choose(&mut self.rng).unwrap_or(&1);
                 self.take_down(sim, cluster, kind, many);
             }
-            FaultKind::Partition | FaultKind::Oneway | FaultKind::Hold => {
-                let groups = self.groups(cluster);
+            FaultKind::Partition | FaultKind::Oneway | FaultKind::Hold | FaultKind::Firewall => {
+                let mut groups = self.groups(cluster);
+                if kind == FaultKind::Firewall && self.rng.random_bool(0.5) {
+                    groups = (groups.1, groups.0);
+                }
                 let cut = match kind {
                     FaultKind::Partition => Cut::Both,
                     FaultKind::Oneway => Cut::Oneway,
+                    FaultKind::Firewall if self.rng.random_bool(0.5) => Cut::Connections(Block::Dropped),
+                    FaultKind::Firewall => Cut::Connections(Block::Refused),
                     _ => Cut::Hold,
                 };
                 self.count(kind.to_string());

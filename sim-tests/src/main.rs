@@ -7,6 +7,7 @@
 //! sim-tests --regressions           the seeds of regressions.txt
 //! sim-tests --mutations             breaks one rule after the other: every one must be caught
 //! sim-tests --scenario large        60 nodes: what commits, idling and takeovers cost
+//! sim-tests --scenario outage       one node or link fails: the other clients must go on
 //! ```
 #![deny(unsafe_code)]
 
@@ -40,8 +41,8 @@ struct Args {
     /// Run one seed, in this process.
     #[arg(long, conflicts_with_all = ["seeds", "minutes", "mutations", "regressions"])]
     seed: Option<u64>,
-    /// Run a cluster with many nodes and ranges, and print how many messages it sends.
-    #[arg(long, conflicts_with_all = ["seeds", "minutes", "mutation", "mutations", "regressions", "plans"])]
+    /// Run a scenario in place of the usual plans. Only `outage` takes --seeds and --minutes.
+    #[arg(long, conflicts_with_all = ["mutation", "mutations", "regressions", "plans"])]
     scenario: Option<Scenario>,
     /// Run the seeds FIRST..END.
     #[arg(long, value_parser = parse_range, default_value = "0..20")]
@@ -110,7 +111,8 @@ fn main() -> ExitCode {
             .for_each(|seed| println!("{:?}", Plan::new(seed, args.mutation)));
         return ExitCode::SUCCESS;
     }
-    let passed = match args.seed.or(args.scenario.map(|_| 0)) {
+    let runs_once = matches!(args.scenario, Some(Scenario::Small | Scenario::Large));
+    let passed = match args.seed.or(runs_once.then_some(0)) {
         Some(seed) => one(&args, seed),
         None if args.mutations => all_mutations(&args),
         None if args.regressions => all_regressions(&args),
@@ -182,7 +184,11 @@ fn print_violations(report: &Report, args: &Args) {
 }
 
 fn many(args: &Args) -> Result<bool, String> {
-    let options = args.mutation.map(with).unwrap_or_default();
+    let mut options = args.mutation.map(with).unwrap_or_default();
+    options.extend(
+        args.scenario
+            .map(|scenario| OsString::from(format!("--scenario={scenario:?}").to_lowercase())),
+    );
     let end = if args.minutes.is_some() {
         u64::MAX
     } else {
@@ -195,7 +201,11 @@ fn many(args: &Args) -> Result<bool, String> {
     if !total.failed.is_empty() {
         println!("failed seeds: {:?}", total.failed_seeds());
     }
-    let seeds = if args.mutation.is_some() { 0 } else { total.seeds };
+    let seeds = if args.mutation.is_some() || args.scenario.is_some() {
+        0
+    } else {
+        total.seeds
+    };
     let missing = coverage::missing_paths(seeds, |path| total.workloads.contains_key(path));
     if !missing.is_empty() {
         println!("FAILED: no seed took these paths: {}", missing.join(", "));

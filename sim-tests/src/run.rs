@@ -1,6 +1,7 @@
 //! Runs one simulation, from the first start of the cluster to the verdict.
 
 mod costs;
+mod outage;
 mod scenario;
 
 use std::collections::BTreeMap;
@@ -188,6 +189,9 @@ impl Simulation {
         self.faults.begin();
         if self.shared.plan.scenario.is_some() {
             self.run_scenario()?;
+        }
+        if let Some(outage) = self.shared.plan.outage.clone() {
+            self.run_outage(&outage)?;
         }
         self.until(self.shared.plan.chaos, || false)?;
         self.archive_in_chaos

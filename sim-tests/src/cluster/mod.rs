@@ -5,6 +5,7 @@ mod config;
 pub mod contents;
 pub mod disk;
 pub mod distances;
+pub mod firewall;
 pub mod members;
 pub mod messages;
 pub mod node;
@@ -112,6 +113,7 @@ impl Shared {
             stored: Record::default(),
             cuts: Cuts {
                 mean: plan.faults.cut,
+                firewall: firewall::Firewall::default(),
                 active: Arc::new(AtomicBool::new(false)),
             },
             cluster: ClusterId(Uuid::from_u128(rng.random())),

@@ -4,7 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -20,16 +20,19 @@ use tokio::time::Sleep;
 use tonic::transport::{Channel, Endpoint};
 use turmoil::net::TcpStream;
 
+use super::firewall::{Block, Filter, Firewall};
 use super::sockets::{PORT, Sockets};
 use crate::trace::Trace;
 
-/// Connections that break at random. Shared by the whole run.
+/// Connections that break at random, or are blocked. Shared by the whole run.
 #[derive(Clone)]
 pub struct Cuts {
     /// How long a connection lives on average.
     pub mean: Option<Duration>,
     /// Whether connections break now.
     pub active: Arc<AtomicBool>,
+    /// Which connections are blocked.
+    pub firewall: Firewall,
 }
 
 /// Opens connections for one node or client.
@@ -67,6 +70,13 @@ impl SimDialer {
     }
 
     async fn connect(&self, host: Arc<str>) -> io::Result<Wire> {
+        let mut filter = self.cuts.firewall.filter((self.from.clone(), host.clone()));
+        std::future::poll_fn(|cx| match filter.block(cx) {
+            None => Poll::Ready(Ok(())),
+            Some(Block::Dropped) => Poll::Pending,
+            Some(Block::Refused) => Poll::Ready(Err(io::ErrorKind::ConnectionRefused)),
+        })
+        .await?;
         let stream = match &self.sockets {
             Some(sockets) => Io::new(sockets.connect(host.clone()).await?),
             None => Io::new(TcpStream::connect((host.to_string(), PORT)).await?),
@@ -75,6 +85,7 @@ impl SimDialer {
             stream: Some(stream),
             from: self.from.clone(),
             to: host,
+            filter: Some(filter),
             trace: self.trace.clone(),
             breaks: self.lifetime().map(|life| Box::pin(tokio::time::sleep(life))),
             cuts: self.cuts.active.clone(),
@@ -104,11 +115,18 @@ struct Wire {
     trace: Trace,
     breaks: Option<Pin<Box<Sleep>>>,
     cuts: Arc<AtomicBool>,
+    /// `None` at the end that has accepted the connection.
+    filter: Option<Filter>,
 }
 
 impl Wire {
     /// The stream, unless the connection breaks now. Then everything on its way is lost.
-    fn poll_stream(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Io>> {
+    fn poll_stream(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut Io>>> {
+        match self.filter.as_mut().and_then(|filter| filter.block(cx)) {
+            None => {}
+            Some(Block::Dropped) => return Poll::Pending,
+            Some(Block::Refused) => self.stream = None,
+        }
         if let Some(breaks) = &mut self.breaks
             && breaks.as_mut().poll(cx).is_ready()
         {
@@ -119,8 +137,8 @@ impl Wire {
             }
         }
         match &mut self.stream {
-            Some(stream) => Ok(Pin::new(stream)),
-            None => Err(io::ErrorKind::ConnectionReset.into()),
+            Some(stream) => Poll::Ready(Ok(Pin::new(stream))),
+            None => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
         }
     }
 }
@@ -131,13 +149,13 @@ impl AsyncRead for Wire {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.poll_stream(cx)?.poll_read(cx, buffer)
+        ready!(self.poll_stream(cx))?.poll_read(cx, buffer)
     }
 }
 
 impl AsyncWrite for Wire {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = self.poll_stream(cx)?.poll_write(cx, bytes);
+        let written = ready!(self.poll_stream(cx))?.poll_write(cx, bytes);
         if let Poll::Ready(Ok(count)) = &written {
             let sent = bytes.get(..*count).unwrap_or_default();
             self.trace.wire(&self.from, &self.to, sent);
@@ -146,11 +164,11 @@ impl AsyncWrite for Wire {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.poll_stream(cx)?.poll_flush(cx)
+        ready!(self.poll_stream(cx))?.poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.poll_stream(cx)?.poll_shutdown(cx)
+        ready!(self.poll_stream(cx))?.poll_shutdown(cx)
     }
 }
 
@@ -163,6 +181,7 @@ pub fn accept(node: Arc<str>, sockets: &Sockets, trace: Trace) -> BoxStream<'sta
             to: peer.into(),
             trace: trace.clone(),
             breaks: None,
+            filter: None,
             cuts: Arc::default(),
         }))
     });

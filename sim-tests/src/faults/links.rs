@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use turmoil::Sim;
 
+use crate::cluster::firewall::{Block, Firewall, Rules};
+
 /// The kind of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
@@ -13,6 +15,8 @@ pub enum Cut {
     Oneway,
     /// Messages are held back until the cut ends.
     Hold,
+    /// The connections that the first group opens to the second are blocked.
+    Connections(Block),
 }
 
 /// The state of the link between two hosts.
@@ -37,18 +41,20 @@ pub struct Links {
     hosts: Vec<String>,
     cuts: BTreeMap<u64, ActiveCut>,
     next: u64,
+    firewall: Firewall,
     isolated: Vec<bool>,
     applied: BTreeMap<(usize, usize), Link>,
 }
 
 impl Links {
     /// All links work.
-    pub fn new(hosts: Vec<String>) -> Self {
+    pub fn new(hosts: Vec<String>, firewall: Firewall) -> Self {
         Self {
             isolated: vec![false; hosts.len()],
             hosts,
             cuts: BTreeMap::new(),
             next: 0,
+            firewall,
             applied: BTreeMap::new(),
         }
     }
@@ -118,7 +124,22 @@ impl Links {
         link
     }
 
+    fn rules(&self) -> Rules {
+        let name = |host: &usize| self.hosts[*host].as_str().into();
+        let mut rules = Rules::new();
+        for active in self.cuts.values() {
+            let Cut::Connections(block) = active.cut else {
+                continue;
+            };
+            for from in &active.from {
+                rules.extend(active.to.iter().map(|to| ((name(from), name(to)), block)));
+            }
+        }
+        rules
+    }
+
     fn apply(&mut self, sim: &Sim<'_>) {
+        self.firewall.set(self.rules());
         for low in 0..self.hosts.len() {
             for high in low + 1..self.hosts.len() {
                 let wanted = self.wanted(low, high);

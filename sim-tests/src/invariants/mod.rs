@@ -29,6 +29,7 @@ pub mod journal_trimming;
 mod lock_tables;
 mod log;
 pub mod participant_outcomes;
+pub mod progress;
 pub mod r11_r12_prepares;
 pub mod r13_closures;
 pub mod r18_takeovers;

@@ -21,6 +21,8 @@ pub struct Faults {
     pub partition: Option<Duration>,
     /// An asymmetric partition: nodes cannot reach others, in one direction.
     pub oneway: Option<Duration>,
+    /// The connections that nodes open to others are dropped or refused; those to them work.
+    pub firewall: Option<Duration>,
     /// Messages between nodes are held back, then arrive all at once.
     pub hold: Option<Duration>,
     /// Messages take longer for a while.
@@ -69,7 +71,8 @@ pub struct Faults {
     pub cut: Option<Duration>,
     /// Single messages are lost, delayed or duplicated.
     pub messages: Option<MessageFaults>,
-    /// These two nodes cannot reach each other for as long as there are faults.
+    /// These two nodes cannot reach each other for as long as there are faults. The first one is
+    /// also cut off from the journal nodes, which would relay the calls.
     pub lasting_cut: Option<[&'static str; 2]>,
     /// How many processes may be down concurrently.
     pub max_down: usize,

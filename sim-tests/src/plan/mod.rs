@@ -36,6 +36,7 @@ mod joins;
 mod large;
 mod locks;
 mod node_counts;
+mod outage;
 mod placing;
 mod ranges;
 mod recoveries;
@@ -67,6 +68,7 @@ pub use growth::Growth;
 pub use joins::Joins;
 pub use large::Large;
 pub use node_counts::NodeCounts;
+pub use outage::{Failure, Outage};
 pub use placing::Placing;
 pub use ranges::{MAY_CROSS, Ranges};
 pub use regions::{Distances, Region, Regions};
@@ -97,6 +99,8 @@ pub struct Plan {
     pub mutation: Option<Mutation>,
     /// Set if the plan is not drawn from the seed.
     pub scenario: Option<Scenario>,
+    /// Set if the run has one fault, during which clients must go on.
+    pub outage: Option<Outage>,
     /// The regions, and the distances between them.
     pub regions: Regions,
     /// How many nodes of each role there are.
@@ -221,6 +225,7 @@ impl Plan {
             seed,
             mutation,
             scenario: None,
+            outage: None,
             regions,
             node_counts: NodeCounts::new(&mut part("shape"), &regions),
             ranges: Ranges::default(),
@@ -374,6 +379,9 @@ impl Plan {
             // With both faults, a node may have no copy of its keys left.
             let is_damaged = damage.random_bool(0.5) && self.faults.checkpoint_disk.is_none();
             self.faults.store_damage = is_damaged.then_some(mean);
+            let firewall = &mut part("firewall");
+            let mean = Duration::from_millis(firewall.random_range(1_000..=6_000));
+            self.faults.firewall = firewall.random_bool(0.25).then_some(mean);
             self.aim_at_recovery();
         }
     }

@@ -83,6 +83,19 @@ impl NodeCounts {
         }
     }
 
+    /// A small cluster that can lose any node: of three nodes, or with one role on each.
+    pub(super) fn redundant(has_witness: bool, is_apart: bool) -> Self {
+        let each = if has_witness || is_apart { 2 } else { 3 };
+        // A router uses only the query processors of its region.
+        let queries = if has_witness && is_apart { 4 } else { each };
+        Self {
+            routers: each,
+            groups: if is_apart { &[] } else { Self::TOGETHER },
+            has_witness,
+            ..Self::apart(3, each, each, queries)
+        }
+    }
+
     /// So many storage nodes, and two routers that place shards on them.
     pub(super) fn for_placement(&mut self, storage: usize) {
         (self.storage, self.routers) = (storage, 2);

@@ -29,7 +29,7 @@ const CLIENTS: usize = 16;
 /// About the size of the key and the value of an account.
 const ACCOUNT_BYTES: u64 = 22;
 
-/// A cluster in two regions and a witness, with default timers and no archive. Both sizes have the
+/// A cluster with default timers and no archive. Both sizes have two regions and a witness, and the
 /// same clients and accounts, so that they show which costs grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Scenario {
@@ -37,6 +37,8 @@ pub enum Scenario {
     Small,
     /// 60 nodes, 256 ranges, 4 journal groups.
     Large,
+    /// A small cluster in which one node or link fails. Pauses are measured instead of messages.
+    Outage,
 }
 
 impl Scenario {
@@ -45,6 +47,7 @@ impl Scenario {
         let (node_counts, ranges, shards) = match self {
             Self::Small => (NodeCounts::apart(6, 4, 6, 2), 64, 4),
             Self::Large => (NodeCounts::apart(12, 16, 24, 6), 256, 16),
+            Self::Outage => return super::outage::plan(seed),
         };
         let mut plan = Plan {
             scenario: Some(self),
@@ -106,7 +109,7 @@ fn placing(shard_bytes: u64) -> Placing {
 }
 
 /// A plan without faults, and with about the settings of a real cluster.
-fn undisturbed(seed: u64) -> Plan {
+pub(super) fn undisturbed(seed: u64) -> Plan {
     let mut drawn = Plan::new(seed, None);
     drawn.archive.hold_bytes = None;
     drawn.archive.batch_bytes = 256 << 10;

@@ -14,6 +14,7 @@ use crate::text::grouped;
 pub mod archive;
 mod clocks;
 pub(crate) mod journal;
+pub(crate) mod links;
 mod lost_commits;
 pub mod members;
 mod replication;
@@ -84,6 +85,7 @@ pub fn examine(nodes: &[NodeStatus]) -> Vec<Finding> {
     let mut found = Findings(Vec::new());
     lost_commits::examine(&mut found, nodes);
     reachable(&mut found, nodes);
+    links::examine(&mut found, nodes);
     versions(&mut found, nodes);
     members::examine(&mut found, nodes);
     regions(&mut found, nodes);

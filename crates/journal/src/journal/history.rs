@@ -91,7 +91,9 @@ impl Journal {
             let (mut history, last) = self.lock().history(id)?;
             history.voters = match self.voters_at(id, last) {
                 (Some(voters), _) => voters.current.into_iter().map(NodeName).collect(),
-                (None, _) => self.founders.voter_names(),
+                (None, false) => self.founders.voter_names(),
+                // Unknown. The only founder of a cluster that has grown would be a majority alone.
+                (None, true) => Vec::new(),
             };
             Some((id, history))
         };

@@ -35,11 +35,16 @@ async fn start(world: &World, name: &str, files: &MemoryFiles) -> Node {
 fn log(epoch: u64, later: u64, last: u64) -> Vec<Entry> {
     let entry = |lsn| {
         let (epoch, later) = if lsn <= 3 { (1, 0) } else { (epoch, later) };
+        // A record without voters means the founders.
+        let lease = Entry {
+            payload: bytes::Bytes::new(),
+            ..opened(epoch, lsn)
+        };
         let entry = match lsn {
-            1 | 4 => opened(epoch, lsn),
+            1 | 4 => lease,
             50 => Entry {
                 kind: Kind::Lease.into(),
-                ..opened(epoch, lsn)
+                ..lease
             },
             _ => commit(epoch, lsn, &[7; 500]),
         };
@@ -262,6 +267,21 @@ async fn a_node_that_only_lags_keeps_nothing() {
     let _node = start(&world, "j2", &files).await;
     assert!(accepts(&world, Some(base)).await);
     assert_eq!(kept_commits(&files), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_that_has_no_lease_yet_names_no_voters() {
+    let world = World::default();
+    let (_other, base) = start_trimmed(&world, "j1").await;
+    let _node = start(&world, "j2", &registered("j2", 2)).await;
+    assert!(accepts(&world, Some(base)).await);
+    let network = world.env("router").network;
+    for (name, voters) in [("j1", 3), ("j2", 0)] {
+        let told = compare(&network, &name.into(), Comparison::default(), SETTLE).await;
+        let streams = told.unwrap().streams;
+        let history = streams.iter().find(|history| history.stream == STREAM).unwrap();
+        assert_eq!(history.voters.len(), voters, "{name}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

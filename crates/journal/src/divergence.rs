@@ -118,14 +118,18 @@ impl Divergence {
 
     /// Copies the commits that appends would remove, unless another node has them as committed.
     /// After an error the appends must be refused.
-    pub async fn keep(self: &Arc<Self>, removals: Vec<Removal>) -> io::Result<()> {
-        for Removal { span, is_restart } in removals {
+    pub async fn keep(self: &Arc<Self>, mut removals: Vec<Removal>) -> io::Result<()> {
+        if removals.iter().any(|removal| removal.is_restart) {
+            self.compare_with(&self.peers(), usize::MAX).await;
+        }
+        // Before the first copy, during which the answers grow old.
+        for Removal { span, .. } in removals.iter_mut().filter(|removal| removal.is_restart) {
+            let shared = self.committed_elsewhere(StreamId(span.stream));
+            span.after_lsn = span.after_lsn.max(shared.0);
+        }
+        for Removal { span, .. } in removals {
             let id = StreamId(span.stream);
-            let mut after = Lsn(span.after_lsn);
-            if is_restart {
-                self.compare_with(&self.peers(), usize::MAX).await;
-                after = after.max(self.committed_elsewhere(id));
-            }
+            let after = Lsn(span.after_lsn);
             self.journal.check_serving().map_err(io::Error::other)?;
             self.journal.check_undisputed(&[id.0]).map_err(io::Error::other)?;
             let Some((span, commits)) = self.journal.commits_after(id, after) else {

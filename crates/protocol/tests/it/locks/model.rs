@@ -238,9 +238,11 @@ fn a_successor_has_the_same_locks_and_queues() {
         for request in range.table.hand_over() {
             successor.apply(&request, |_| Timestamp::ZERO);
         }
+        // Only waits have an order. The modes of a key are listed as they have arrived.
+        assert_eq!(content(&successor), content(&range.table));
         assert_eq!(
-            successor.list(false, usize::MAX),
-            range.table.list(false, usize::MAX)
+            successor.list(true, usize::MAX),
+            range.table.list(true, usize::MAX)
         );
     });
 }

@@ -178,6 +178,19 @@ async fn large_statements_get_through_on_a_busy_table() {
 }
 
 #[tokio::test]
+async fn a_large_deletion_waits_for_key_share() {
+    let (_cluster, a, b) = Cluster::open("").await;
+    let delete = "DELETE FROM t WHERE id > 1";
+    rows(&b, "BEGIN; SELECT n FROM t WHERE id = 7 FOR KEY SHARE").await;
+    rows(&a, "SET lock_timeout = 50").await;
+    assert_eq!(code(&a, delete).await, SqlState::LOCK_NOT_AVAILABLE);
+    rows(&b, "COMMIT").await;
+    rows(&a, "RESET lock_timeout").await;
+    rows(&a, delete).await;
+    assert_eq!(rows(&b, SUMS).await, ["1|1"]);
+}
+
+#[tokio::test]
 async fn a_large_commit_waits_for_the_holder_of_one_of_its_rows() {
     let (cluster, a, b) = Cluster::open(READ_COMMITTED).await;
     rows(&b, "BEGIN; SELECT n FROM t WHERE id = 7 FOR UPDATE").await;

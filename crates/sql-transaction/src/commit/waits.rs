@@ -187,19 +187,21 @@ impl Commit<'_> {
             &staged.layer,
         );
         let written = self.workspace.buffer.get(&locked, None, false).await?;
-        let lock = |(key, _): (Bytes, _)| Lock {
+        let lock = |key: Bytes, is_deleted: bool| Lock {
             mode: if keys::index_of(&key) == Some(0) {
                 LockMode::Exclusive
+            } else if is_deleted {
+                LockMode::ForUpdate
             } else {
                 LockMode::ForNoKeyUpdate
             },
             key: Key(key),
         };
-        let wanted = locked
+        let wanted: Vec<Lock> = locked
             .into_iter()
             .zip(written)
-            .filter(|(_, written)| written.is_some());
-        let wanted: Vec<Lock> = wanted.map(lock).collect();
+            .filter_map(|(key, written)| written.map(|version| lock(key, version.value.is_none())))
+            .collect();
         if wanted.is_empty() {
             return Ok(false);
         }

@@ -236,7 +236,7 @@ impl Holder {
 
     /// Whether it has held its promised locks without a gap.
     pub(super) async fn confirm(&self) -> bool {
-        let is_broken = || self.lock().promises.is_broken(Instant::now());
+        let is_broken = || self.lock().promises.detect_loss(Instant::now());
         while !is_broken() && !self.lock().promises.is_empty() && !self.renew(Renewed::Promised).await {
             sleep(RETRY_AFTER).await;
         }

@@ -44,9 +44,10 @@ impl Promises {
     }
 
     /// Whether a lock is lost. After its lease, an owner may have given it away and then failed, so
-    /// that the next owner's confirmation proves nothing.
-    pub(super) fn is_broken(&self, now: Instant) -> bool {
-        self.is_broken || self.oldest.is_some_and(|oldest| now >= oldest + LOCK_LEASE)
+    /// that the next owner's confirmation proves nothing. The loss outlasts the lock's release.
+    pub(super) fn detect_loss(&mut self, now: Instant) -> bool {
+        self.is_broken |= self.oldest.is_some_and(|oldest| now >= oldest + LOCK_LEASE);
+        self.is_broken
     }
 
     /// Records the answer to a confirmation. `lost`: positions in `asked`. It says nothing about
@@ -55,7 +56,8 @@ impl Promises {
         let mut lost = lost
             .iter()
             .filter_map(|position| self.locks.get(asked.get(*position as usize)?));
-        self.is_broken = lost.any(|known_at| *known_at <= asked_at) || self.is_broken(now);
+        self.is_broken |= lost.any(|known_at| *known_at <= asked_at);
+        self.detect_loss(now);
         for lock in asked {
             if let Some(known_at) = self.locks.get_mut(lock) {
                 *known_at = asked_at.max(*known_at);

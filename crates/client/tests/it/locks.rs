@@ -213,6 +213,6 @@ async fn a_promised_lock_is_lost_while_the_cluster_does_not_answer() {
     cluster.kill_sessions();
     sleep(LOCK_LEASE / 2).await;
     assert!(!holder.is_certain() && !holder.confirm().await);
-    holder.unlock(&request(&["a"], LockWait::Patiently).locks).await;
+    holder.unlock(&request(["a"], LockWait::Patiently).locks).await;
     assert!(!holder.confirm().await, "a release hides no loss");
 }

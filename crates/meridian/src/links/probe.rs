@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Uri};
 use meridian_rpc::Network;
 use meridian_rpc::network::links::{Fitness, Route};
 use meridian_types::NodeName;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tonic::body::Body;
 
 use super::peers::{Group, is_majority};
@@ -28,6 +28,8 @@ const DIRECT_PATIENCE: Duration = Duration::from_millis(500);
 const RELAY_PATIENCE: Duration = Duration::from_secs(1);
 /// The pause after a refused probe, and the step in which patience is counted.
 const STEP: Duration = Duration::from_millis(100);
+/// So many probes of a round may fail although nothing refuses them: silent connections time out.
+const MAX_TIMEOUTS: u32 = 3;
 
 /// What a node says about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -94,14 +96,13 @@ pub(super) async fn examine(network: &Network, peer: &NodeName, route: &Route, r
             (None, Some(answer)) => Finding::Relayed(relay.clone(), answer),
         };
     }
-    let mut is_silent = true;
+    let mut refusals = 0;
     let direct = async {
         loop {
-            let began = Instant::now();
             if let Some(answer) = probe(network, peer, &Route::Direct).await {
                 return answer;
             }
-            is_silent = began.elapsed() >= DIRECT_PATIENCE;
+            refusals += 1;
             sleep(STEP).await;
         }
     };
@@ -119,7 +120,7 @@ pub(super) async fn examine(network: &Network, peer: &NodeName, route: &Route, r
         found = indirect => found,
     };
     found.unwrap_or_else(|| Finding::Lost {
-        is_silent,
+        is_silent: refusals <= MAX_TIMEOUTS,
         is_confirmed: is_majority(relays, |relay| witnesses.contains(&relay)),
     })
 }

@@ -22,7 +22,7 @@ use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{ClosedQuery, GetKeys, ScanKeys, ScannedPage};
 use meridian_rpc::v1::GetResponse;
-use meridian_rpc::{Env, KvError, convert};
+use meridian_rpc::{Env, KvError, Network, convert};
 use meridian_types::{Key, KeyRange, Members, NodeName, Timestamp};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -49,6 +49,7 @@ pub(crate) struct StorageNodes {
     attempt: Duration,
     retry: Retry,
     connect: Connect,
+    network: Network,
     pub(crate) reads: Reads,
 }
 
@@ -79,6 +80,7 @@ impl StorageNodes {
             attempt: Duration::from_millis(config.read_attempt_ms),
             retry: retry.clone(),
             connect,
+            network: env.network.clone(),
             reads: Reads::default(),
         }
     }

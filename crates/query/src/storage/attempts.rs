@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{StorageRead, StorageReadReply};
+use meridian_rpc::network::links::Fitness;
 use meridian_rpc::shorten::ShortKey;
+use meridian_rpc::{KvError, Network};
 use meridian_types::mutation::PATHS;
 use meridian_types::{Key, Timestamp};
 use tokio::time::{Instant, timeout};
@@ -51,13 +52,20 @@ struct Request<'a> {
 #[derive(Clone, Copy)]
 struct Order<'a> {
     holders: &'a Holders,
-    /// The index of the first node that is not avoided.
+    /// The index of the first node that is not avoided, and if possible steady (R39).
     first: usize,
 }
 
 impl<'a> Order<'a> {
-    fn new(holders: &'a Holders) -> Self {
-        let first = holders.near.iter().position(|node| !node.is_avoided());
+    fn new(holders: &'a Holders, network: &Network) -> Self {
+        let is_steady = |node: &Node| {
+            node.name == *network.node() || network.links().fitness(&node.name) == Fitness::Steady
+        };
+        let first = holders
+            .near
+            .iter()
+            .position(|node| !node.is_avoided() && is_steady(node));
+        let first = first.or_else(|| holders.near.iter().position(|node| !node.is_avoided()));
         let first = first.unwrap_or_default();
         Self { holders, first }
     }
@@ -91,7 +99,7 @@ impl StorageNodes {
         read: &Read,
         context: &Context<'_>,
     ) -> KvResult<Option<Answer>> {
-        let order = Order::new(routes.holders(key).ok_or_else(|| no_holder(key))?);
+        let order = Order::new(routes.holders(key).ok_or_else(|| no_holder(key))?, &self.network);
         let (deadline, near) = (context.deadline, &order.holders.near);
         for skipped in near.iter().take(order.first) {
             self.probe(skipped, read, context);

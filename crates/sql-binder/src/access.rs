@@ -46,7 +46,13 @@ impl Binder<'_> {
     }
 
     pub(crate) fn checks_privileges(&self) -> bool {
-        self.checks == Checks::All && !self.context.roles.is_unrestricted()
+        self.checks_privileges_of(&self.context.user) || self.checks_privileges_of(self.acting_user())
+    }
+
+    /// A predefined role is no superuser, even where all other names are.
+    pub(crate) fn checks_privileges_of(&self, user: &str) -> bool {
+        let roles = &self.context.roles;
+        self.checks == Checks::All && (!roles.is_unrestricted() || roles.exists(user))
     }
 
     /// Names in a view were resolved for the user who has created it.

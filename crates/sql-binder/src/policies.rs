@@ -48,7 +48,7 @@ impl Binder<'_> {
     /// rows or none.
     pub(crate) fn applies_policies(&self, table: &Table, user: &str) -> SqlResult<bool> {
         let roles = &self.context.roles;
-        if !self.checks_privileges() || !table.has_policies_for(roles, user) {
+        if !self.checks_privileges_of(user) || !table.has_policies_for(roles, user) {
             return Ok(false);
         }
         if self.context.settings.is_on("row_security") {

@@ -37,7 +37,7 @@ impl Binder<'_> {
         relation: &Object,
         privilege: Privilege,
     ) -> SqlResult<()> {
-        match !self.checks_privileges() || may_on_any(&self.context.roles, user, relation, privilege) {
+        match !self.checks_privileges_of(user) || may_on_any(&self.context.roles, user, relation, privilege) {
             true => Ok(()),
             false => Err(denied(self.context, relation, privilege)),
         }
@@ -51,7 +51,9 @@ impl Binder<'_> {
         ids: &[u32],
         privilege: Privilege,
     ) -> SqlResult<()> {
-        match !self.checks_privileges() || may_on_all(&self.context.roles, user, relation, ids, privilege) {
+        match !self.checks_privileges_of(user)
+            || may_on_all(&self.context.roles, user, relation, ids, privilege)
+        {
             true => Ok(()),
             false => Err(denied(self.context, relation, privilege)),
         }
@@ -83,7 +85,7 @@ impl Binder<'_> {
     /// caller refuses one who may read none.
     pub(crate) fn hide_unreadable(&self, range: &mut Range, relation: &Object, user: &str) {
         let roles = &self.context.roles;
-        if !self.checks_privileges()
+        if !self.checks_privileges_of(user)
             || may(roles, user, relation, Privilege::Select)
             || !may_on_any(roles, user, relation, Privilege::Select)
         {

@@ -233,7 +233,8 @@ impl Binder<'_> {
         named: &Column,
         privilege: Privilege,
     ) -> SqlResult<()> {
-        if !self.checks_privileges() {
+        let mut accesses = target.accesses.iter();
+        if !accesses.any(|access| self.checks_privileges_of(&access.user)) {
             return Ok(());
         }
         let mut position = target.columns().iter().position(|column| column.id == named.id);

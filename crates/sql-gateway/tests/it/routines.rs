@@ -193,6 +193,22 @@ async fn a_sample_does_not_tell_keys_that_the_user_may_not_read() {
 }
 
 #[tokio::test]
+async fn a_predefined_role_is_restricted_in_a_cluster_without_roles() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let setup = "CREATE TABLE t (n int); INSERT INTO t VALUES (1), (2); GRANT SELECT ON t TO PUBLIC;
+        ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t USING (n = 1);
+        CREATE VIEW v AS TABLE t; ALTER VIEW v OWNER TO pg_monitor";
+    rows(&client, setup).await;
+    for (role, relation) in [("NONE", "v"), ("pg_monitor", "t")] {
+        rows(&client, &format!("SET ROLE {role}")).await;
+        assert_eq!(rows(&client, &format!("TABLE {relation}")).await, ["1"]);
+        let refused = code(&client, &format!("DELETE FROM {relation}")).await;
+        assert_eq!(refused, SqlState::INSUFFICIENT_PRIVILEGE);
+    }
+}
+
+#[tokio::test]
 async fn a_default_sees_the_rows_that_copy_has_put_into_a_new_table() {
     let server = Server::open().await;
     let client = server.connect().await;
@@ -207,4 +223,22 @@ async fn a_default_sees_the_rows_that_copy_has_put_into_a_new_table() {
         answer(&client, "COMMIT; TABLE line ORDER BY word").await,
         "a|1 b|2 c|3"
     );
+}
+
+#[tokio::test]
+async fn a_costly_guard_stays_ahead_of_a_cast_or_a_division() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let setup = "CREATE TABLE p (kind text, v text, n int);
+        INSERT INTO p VALUES ('size', '7', 1), ('colour', 'red', 0);
+        CREATE FUNCTION is_number(text) RETURNS bool IMMUTABLE RETURN $1 ~ '^[0-9]+$'";
+    rows(&client, setup).await;
+    for condition in [
+        "lower(trim(left(kind, 4))) = 'size' AND v::int > 5",
+        "n::numeric(5, 2) * 1 <> 0 AND 1 / n > 0",
+        "is_number(v) AND v::int > (SELECT 5)",
+    ] {
+        let query = format!("SELECT v FROM p WHERE {condition}");
+        assert_eq!(rows(&client, &query).await, ["7"]);
+    }
 }

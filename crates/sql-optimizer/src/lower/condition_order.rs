@@ -17,17 +17,53 @@ const CORRELATED_COST: f32 = 1_000.0;
 /// The length of an array that is not written out.
 const ASSUMED_ELEMENTS: usize = 10;
 
+/// A condition overtakes at most so many others, which bounds the work of sorting.
+const MAX_MOVES: usize = 64;
+
 /// Sorts conditions that are not lowered yet. Those that cannot fail come first whatever they cost,
 /// because they can only spare the others an error. Volatile ones come last, so that they have
 /// effects only for the rows that pass all others.
 pub(super) fn sort(conditions: &mut [Expr]) {
-    let rank = |condition: &Expr| {
-        (
-            is_volatile(condition),
-            can_fail(condition).then(|| cost(condition)),
-        )
-    };
-    conditions.sort_by(|a, b| rank(a).partial_cmp(&rank(b)).unwrap_or(std::cmp::Ordering::Equal));
+    conditions.sort_by_key(class);
+    // An insertion sort, because `overtakes` is no total order.
+    for last in 1..conditions.len() {
+        for at in (0..last).rev().take(MAX_MOVES) {
+            match conditions.get_mut(at..) {
+                Some([earlier, later, ..]) if overtakes(later, earlier) => std::mem::swap(earlier, later),
+                _ => break,
+            }
+        }
+    }
+}
+
+fn class(condition: &Expr) -> (bool, bool) {
+    (is_volatile(condition), can_fail(condition))
+}
+
+/// Unlike in PostgreSQL, a guard stays ahead of a cast or a division even if it costs more.
+fn overtakes(later: &Expr, earlier: &Expr) -> bool {
+    can_fail(later)
+        && class(later) == class(earlier)
+        && cost(later) < cost(earlier)
+        && (!needs_guard(later) || needs_guard(earlier))
+}
+
+/// Whether a condition parses a value of the row, or divides by one.
+fn needs_guard(condition: &Expr) -> bool {
+    condition.any(&mut |node| match &node.kind {
+        Kind::Cast { input, .. } => {
+            let is_parsed = is_string(input.ty.oid) || input.ty.oid == Oid::JSONB;
+            is_parsed && !is_string(node.ty.oid) && can_fail(node)
+        }
+        Kind::Call { function, args } if matches!(function.name, "/" | "%") => args
+            .last()
+            .is_some_and(|divisor| !matches!(divisor.kind, Kind::Const(_))),
+        _ => false,
+    })
+}
+
+fn is_string(ty: Oid) -> bool {
+    ty.category() == Category::String
 }
 
 fn cost(expr: &Expr) -> f32 {
@@ -49,7 +85,6 @@ fn own_cost(node: &Expr) -> f32 {
 }
 
 fn cast_cost(from: Oid, to: Oid) -> f32 {
-    let is_string = |ty: Oid| ty.category() == Category::String;
     let is_integer = |ty: Oid| matches!(ty, Oid::INT2 | Oid::INT4 | Oid::INT8);
     if is_string(from) != is_string(to) {
         // The output function of one type, and the input function of the other.

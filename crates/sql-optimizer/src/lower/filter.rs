@@ -66,6 +66,8 @@ impl Lowering<'_> {
     /// Lowers conditions, and takes out those that are the same for all rows.
     fn conditions(&mut self, conditions: &mut Vec<Expr>, row: &[ColumnId]) -> SqlResult<Vec<Expr>> {
         conditions.retain(|condition| !is_anchor(condition));
+        // A scan can evaluate only the conditions before the first one that waits.
+        conditions.sort_by_key(Expr::can_wait);
         condition_order::sort(conditions);
         self.exprs(conditions.iter_mut(), row)?;
         Ok(conditions

@@ -41,7 +41,7 @@ pub(crate) fn unchecked(what: &str) -> SqlError {
 /// Binds a statement, and returns its columns.
 pub(crate) fn describe(statement: &Statement, binder: &mut Binder<'_>) -> SqlResult<Fields> {
     let Some(body) = Plannable::of(statement) else {
-        return check_utility(statement).map(|()| Fields::from([]));
+        return check_utility(statement).map(|()| Fields::default());
     };
     let columns = body.bind(binder)?.columns;
     Ok(columns

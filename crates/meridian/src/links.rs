@@ -20,6 +20,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use meridian_rpc::Network;
+use meridian_rpc::network::links::{Fitness, Route};
 use meridian_types::{Members, NodeName, RangeMap, Role, StreamId};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -108,7 +109,7 @@ impl Detector {
             let next = Instant::now() + PROBE_INTERVAL;
             let map = self.map();
             if self.members(&map).present().all(|member| member.name != node) {
-                self.peers().remove(&node);
+                self.forget(&node);
                 return node;
             }
             let relays = map.journal.voters(StreamId::META).unwrap_or(&self.founders);
@@ -116,6 +117,18 @@ impl Detector {
             let finding = probe::examine(&self.network, &node, &route, relays).await;
             self.publish(&node, finding);
             sleep_until(next).await;
+        }
+    }
+
+    /// Withdraws what was published about a node. One that only the configuration has listed may
+    /// join later, and its probes then assume a direct route.
+    fn forget(&self, node: &NodeName) {
+        let links = self.network.links();
+        let route = self.peers().route(node);
+        self.peers().remove(node);
+        links.set_fitness(node, Fitness::Steady);
+        if route != Route::Direct {
+            links.reroute(node, Route::Direct);
         }
     }
 
@@ -140,5 +153,51 @@ impl Detector {
             tracing::warn!(to = %node, ?route, "ending the open calls to a node");
             links.reroute(node, route);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::Request;
+    use meridian_rpc::{Identity, LocalNodes, TcpDialer};
+    use meridian_types::ClusterId;
+    use tonic::Status;
+    use tonic::body::Body;
+    use tower::Service;
+    use uuid::Uuid;
+
+    use super::*;
+
+    /// The node `a`, which knows no address.
+    pub(super) fn lone_node() -> (Identity, Network) {
+        let identity = Identity {
+            cluster: ClusterId(Uuid::from_u128(1)),
+            node: "a".into(),
+            region: "north".to_owned(),
+        };
+        let network = Network::new(&identity, LocalNodes::default(), Arc::new(TcpDialer::default()));
+        (identity, network)
+    }
+
+    async fn is_closed(network: &Network, node: &NodeName) -> bool {
+        let answer = network.transport(node).call(Request::new(Body::empty())).await;
+        let status = Status::from_header_map(answer.unwrap().headers()).unwrap();
+        status.message().contains("answers neither directly")
+    }
+
+    #[tokio::test]
+    async fn a_silent_node_that_is_no_member_yet_can_be_called_when_it_joins() {
+        let (_, network) = lone_node();
+        let detector = Detector::new(network.clone(), Members::default(), &["a".into()]);
+        let node = NodeName::from("b");
+        let silent = Finding::Lost {
+            is_silent: true,
+            is_confirmed: true,
+        };
+        detector.publish(&node, silent);
+        assert!(is_closed(&network, &node).await);
+        detector.watch(node.clone()).await;
+        assert!(!is_closed(&network, &node).await);
+        assert_eq!(network.links().fitness(&node), Fitness::Steady);
     }
 }

@@ -244,6 +244,7 @@ impl Node {
             network: common.env.network.clone(),
             process: start.clock.now().latest.0,
             has_tls: start.access.is_some(),
+            is_relay: start.roles.contains(&Role::Journal),
             draining: draining.clone(),
         };
         let observed = |running: &RunningService| detector.observed(running.role, running.service.clone());

@@ -31,6 +31,9 @@ pub(crate) struct LinkServer {
     /// Differs from that of the node's earlier processes.
     pub(crate) process: u64,
     pub(crate) has_tls: bool,
+    /// Only journal nodes relay. Without TLS, a router would let its clients through a firewall to
+    /// the internal services of all nodes.
+    pub(crate) is_relay: bool,
     /// Ends the relayed calls, which would delay the end of the process.
     pub(crate) draining: CancellationToken,
 }
@@ -54,8 +57,9 @@ impl LinkServer {
             answer.write(response.headers_mut());
             return Ok(response);
         }
-        let target =
-            links::unwrap_at_relay(&mut request).ok_or_else(|| Status::unimplemented("unknown call"))?;
+        let target = links::unwrap_at_relay(&mut request)
+            .filter(|_| self.is_relay)
+            .ok_or_else(|| Status::unimplemented("unknown call"))?;
         let mut transport = self.network.transport(&target);
         if let Some(client) = connection.filter(|_| request.uri().path().starts_with(KV)) {
             // As behind a router, a client that reads no answers must stall only its own calls.
@@ -91,5 +95,36 @@ impl Service<Request<Body>> for LinkServer {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let answer = self.clone().answer(request);
         async move { Ok(answer.await.unwrap_or_else(Status::into_http)) }.boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+    use crate::links::tests::lone_node;
+
+    #[tokio::test]
+    async fn only_a_relay_tries_to_pass_a_call_on() {
+        for (is_relay, code) in [(true, Code::Unavailable), (false, Code::Unimplemented)] {
+            let (identity, network) = lone_node();
+            let mut request = Request::builder()
+                .uri("/meridian.internal.v1.Links/Relay/meridian.internal.v1.Journal/Fence")
+                .header("meridian-target", "b")
+                .body(Body::empty())
+                .unwrap();
+            network.identify(request.headers_mut());
+            let server = LinkServer {
+                identity,
+                network,
+                process: 1,
+                has_tls: false,
+                is_relay,
+                draining: CancellationToken::new(),
+            };
+            let refusal = server.answer(request).await.err();
+            assert_eq!(refusal.map(|status| status.code()), Some(code));
+        }
     }
 }

@@ -9,7 +9,7 @@ kv_cli=$(realpath "$1")
 mkdir -p "$2"
 kept=$(realpath "$2")
 parts=("${@:3}")
-((${#parts[@]} > 0)) || parts=(connections report subscriptions abandon generated shop)
+((${#parts[@]} > 0)) || parts=(connections report subscriptions abandon generated details shop)
 patience=${PATIENCE:-180}
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 source "$here/servers.sh"
@@ -151,6 +151,27 @@ part_generated() {
     sql "$owner" -c 'UPDATE t SET id = id'
     migrate 0 --cutover
     alike 'TABLE t'
+}
+
+# The states of foreign keys' triggers, OWNED BY and the collations of domains are compared too.
+part_details() {
+    local triggers='triggers on public.t for constraint t_parent_fkey .*DISABLE'
+    local changes='ALTER SEQUENCE s OWNED BY t.id; DROP DOMAIN d; CREATE DOMAIN d AS text COLLATE "C";
+        ALTER DOMAIN d OWNER TO shop'
+    sql "$owner" -c 'CREATE TABLE t (id int PRIMARY KEY, parent int REFERENCES t)' \
+        -c 'CREATE SEQUENCE s' -c 'CREATE DOMAIN d AS text'
+    sql "$from" -c 'ALTER TABLE t DISABLE TRIGGER ALL'
+    migrate 1
+    says "unsupported: $triggers"
+    sql "$from" -c 'ALTER TABLE t ENABLE TRIGGER ALL'
+    migrate 0
+
+    sql "$from" -c "$changes" -c 'ALTER TABLE t DISABLE TRIGGER ALL'
+    migrate 1 --cutover
+    says "$triggers" 'OWNED BY of sequence public.s' 'type public.d: .*COLLATE "C"'
+    sql "$from" -c 'ALTER TABLE t ENABLE TRIGGER ALL'
+    sql "$through" -c "$changes"
+    migrate 0 --cutover
 }
 
 # An ordinary database moves whole, although it changes during the migration.

@@ -26,7 +26,7 @@ WITH schemas AS (
     WHERE p.oid >= 16384 AND p.oid NOT IN (SELECT objid FROM derived)
 ), types AS (
     SELECT t.oid, format_type(t.oid, NULL) AS name, typtype, typbasetype, typtypmod, typnotnull,
-        typdefaultbin, typowner, typacl
+        typcollation, typdefaultbin, typowner, typacl
     FROM pg_type t JOIN schemas s ON s.oid = typnamespace
     WHERE (typtype IN ('d', 'e', 'r') OR typrelid IN (SELECT oid FROM relations WHERE relkind = 'c'))
         AND t.oid NOT IN (SELECT objid FROM derived)
@@ -86,6 +86,10 @@ SELECT title, format('AS %s START %s INCREMENT %s MINVALUE %s MAXVALUE %s%s', fo
     seqstart, seqincrement, seqmin, seqmax, CASE WHEN seqcycle THEN ' CYCLE' END)
 FROM relations JOIN pg_sequence ON seqrelid = oid
 UNION ALL
+SELECT 'OWNED BY of ' || r.title, c.title
+FROM relations r JOIN pg_depend ON objid = r.oid JOIN columns c ON attrelid = refobjid AND attnum = refobjsubid
+WHERE relkind = 'S' AND deptype IN ('a', 'i') AND classid = 'pg_class'::regclass AND refclassid = classid
+UNION ALL
 SELECT 'index ' || indexrelid::regclass::text, pg_get_indexdef(indexrelid)
 FROM relations JOIN pg_index ON indrelid = oid
 WHERE indisvalid AND indexrelid NOT IN (SELECT conindid FROM pg_constraint WHERE contype IN ('p', 'u', 'x'))
@@ -100,6 +104,13 @@ FROM relations r JOIN pg_trigger t ON tgrelid = r.oid, LATERAL (VALUES
     ('state of trigger', CASE tgenabled WHEN 'O' THEN 'ENABLE' WHEN 'A' THEN 'ENABLE ALWAYS'
         WHEN 'R' THEN 'ENABLE REPLICA' ELSE 'DISABLE' END)) part (kind, definition)
 WHERE NOT tgisinternal
+UNION ALL
+-- The names of a constraint's triggers differ between servers, and pg_dump omits their states.
+SELECT format('triggers on %s for constraint %I of %s', name, conname, conrelid::regclass),
+    string_agg(DISTINCT CASE tgenabled WHEN 'A' THEN 'ENABLE ALWAYS' WHEN 'R' THEN 'ENABLE REPLICA'
+        ELSE 'DISABLE' END, ', ')
+FROM relations r JOIN pg_trigger ON tgrelid = r.oid JOIN pg_constraint c ON c.oid = tgconstraint
+WHERE tgisinternal AND tgenabled <> 'O' GROUP BY name, conname, conrelid
 UNION ALL
 SELECT 'row-level security of ' || name,
     concat_ws(', ', CASE WHEN relrowsecurity THEN 'ENABLE' END, CASE WHEN relforcerowsecurity THEN 'FORCE' END)
@@ -116,6 +127,7 @@ FROM routines LEFT JOIN pg_aggregate ON aggfnoid::oid = oid
 UNION ALL
 SELECT 'type ' || name, CASE typtype
     WHEN 'd' THEN concat('DOMAIN AS ', format_type(typbasetype, typtypmod),
+        (SELECT ' COLLATE ' || quote_ident(nullif(collname, 'default')) FROM pg_collation c WHERE c.oid = typcollation),
         CASE WHEN typnotnull THEN ' NOT NULL' END, ' DEFAULT ' || pg_get_expr(typdefaultbin, 0))
     WHEN 'e' THEN (SELECT format('ENUM (%s)', string_agg(quote_literal(enumlabel), ', ' ORDER BY enumsortorder))
         FROM pg_enum WHERE enumtypid = t.oid)

@@ -111,6 +111,11 @@ pub(in crate::migrate) fn differences(all: &[Difference<'_>], is_dumped: bool) -
                 };
                 findings.push(Finding::unsupported(found.to_string(), advice));
             }
+            _ if found.name.starts_with("triggers on ") => {
+                let advice =
+                    "Meridian would enforce the constraint: enable its triggers in the source, or drop it";
+                findings.push(Finding::unsupported(found.to_string(), advice));
+            }
             _ if object.is_some_and(lacks) => {}
             _ if !is_dumped || concerns_roles(found.name) => notes.push(found),
             _ if found.target.is_none() && found.name.starts_with("setting ") => notes.push(found),

@@ -55,6 +55,21 @@ async fn the_next_statement_on_another_node_has_the_new_privileges_and_the_old_r
 }
 
 #[tokio::test]
+async fn a_predefined_role_has_the_new_privileges_in_a_cluster_without_roles() {
+    let pair = Pair::open().await;
+    let admin = pair.a.connect().await;
+    rows(&admin, "CREATE TABLE t AS SELECT 1 AS n").await;
+    for node in [&pair.a, &pair.b] {
+        rows(&admin, "GRANT SELECT ON t TO PUBLIC").await;
+        let monitor = node.connect().await;
+        rows(&monitor, "SET ROLE pg_monitor").await;
+        assert_eq!(answer(&monitor, "BEGIN; TABLE t").await, "1");
+        rows(&admin, "REVOKE SELECT ON t FROM PUBLIC").await;
+        assert_eq!(answer(&monitor, "TABLE t").await, DENIED);
+    }
+}
+
+#[tokio::test]
 async fn a_node_that_misses_the_announcement_finds_the_change_itself() {
     let pair = Pair::open().await;
     let (admin, ann) = sessions(&pair).await;

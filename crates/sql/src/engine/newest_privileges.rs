@@ -10,7 +10,7 @@
 //! ```
 //!
 //! An announcement can be lost, and not every writer makes one. So a node also reads the version
-//! every second while a transaction is open.
+//! every second while a transaction is open, or every ten seconds in a cluster without roles.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -48,7 +48,12 @@ impl EngineSession {
     pub(super) async fn follow_privileges(&mut self) -> SqlResult<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         let heard = open.followed.newest.load(Ordering::Acquire);
-        if heard <= open.before.version.max(open.followed.version) || self.context.roles.is_unrestricted() {
+        if heard <= open.before.version.max(open.followed.version) {
+            return Ok(());
+        }
+        // A predefined role is no superuser, even where all other names are.
+        let roles = &self.context.roles;
+        if roles.is_unrestricted() && !roles.exists(&self.context.user) {
             return Ok(());
         }
         if self.engine.known_catalog().version < heard {
@@ -70,8 +75,7 @@ impl EngineSession {
     pub(super) fn announcement(&self, open: &TransactionState) -> Option<Announcement> {
         let roles = &self.context.roles;
         let has_changed_roles = roles.committed().is_some();
-        let has_changed_privileges =
-            open.changes_schema() && !roles.is_unrestricted() && open.before.privileges_differ(&open.catalog);
+        let has_changed_privileges = open.changes_schema() && open.before.privileges_differ(&open.catalog);
         (has_changed_roles || has_changed_privileges).then(|| Announcement {
             database: open.catalog.database.number,
             catalog_version: open.catalog.version,
@@ -96,9 +100,6 @@ impl Engine {
 impl Engines {
     /// Reads the newest catalog of each database that has an open transaction.
     pub(super) async fn poll_privileges(&self) -> SqlResult<()> {
-        if self.first.directory.0.roles().is_unrestricted() {
-            return Ok(());
-        }
         let engines = self.opened();
         let mut reads = Vec::new();
         for engine in &engines {

@@ -223,6 +223,9 @@ impl Engines {
         if self.open_sessions() > 0 && (has_any || looks_for_first) {
             self.first.read_roles().await?;
         }
+        if !looks_for_first && self.first.directory.0.roles().is_unrestricted() {
+            return Ok(());
+        }
         self.poll_privileges().await
     }
 

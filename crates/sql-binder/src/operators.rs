@@ -340,13 +340,14 @@ impl Binder<'_> {
             }
             let (equal, [left, right]) = self.binary_operands("=", left, right)?;
             if equal.left.is_geometric() {
-                return self.sharing(vec![left, right], &mut |_, shapes| {
+                return self.sharing(vec![left, right], &mut |binder, shapes| {
                     let is_equal = Expr::call(equal.function, shapes.to_vec(), BOOL);
+                    let is_equal = binder.permitted(equal.function, is_equal)?;
                     let are_null = and(shapes.iter().cloned().map(is_null).collect());
                     Ok(not(Expr::new(Kind::Coalesce(vec![is_equal, are_null]), BOOL)))
                 });
             }
-            Ok(distinct(unpadded(left), unpadded(right)))
+            self.permitted(equal.function, distinct(unpadded(left), unpadded(right)))
         });
         tests.collect::<SqlResult<_>>().map(or)
     }

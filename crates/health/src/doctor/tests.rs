@@ -265,6 +265,7 @@ fn every_finding_is_in_docs_alarms() {
         include_str!("clocks.rs"),
         include_str!("journal.rs"),
         include_str!("links.rs"),
+        include_str!("lost_commits.rs"),
         include_str!("members.rs"),
         include_str!("../../../kv-cli/src/doctor/probe.rs"),
         include_str!("replication.rs"),
@@ -275,11 +276,16 @@ fn every_finding_is_in_docs_alarms() {
     ];
     let is_word =
         |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
-    // In the sources each name is an argument on its own line.
+    // In the sources each name is an argument on its own line, or the only string of a short call.
     let kinds: BTreeSet<&str> = sources
         .iter()
         .flat_map(|source| source.lines())
-        .filter_map(|line| line.trim().strip_prefix('"')?.strip_suffix("\","))
+        .filter_map(|line| {
+            if line.contains("found.add(Severity::") {
+                return line.split('"').nth(1);
+            }
+            line.trim().strip_prefix('"')?.strip_suffix("\",")
+        })
         .filter(|kind| is_word(kind))
         .collect();
     assert!(kinds.len() >= 14, "{kinds:?}");

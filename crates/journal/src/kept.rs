@@ -18,6 +18,7 @@ use crate::{disk, side_file, start};
 
 /// Ends the names of the files.
 pub const SUFFIX: &str = ".commits";
+const REPLACED_PREFIX: &str = "replaced-";
 
 /// The file for the commits of a disk that has diverged.
 pub(crate) fn lost_name(disk: &str) -> String {
@@ -28,12 +29,20 @@ pub(crate) fn lost_name(disk: &str) -> String {
 pub(crate) fn replaced_name(span: &KeptSpan) -> String {
     let last = span.last.unwrap_or_default();
     format!(
-        "replaced-{}-{}-{}-{}{SUFFIX}",
+        "{REPLACED_PREFIX}{}-{}-{}-{}{SUFFIX}",
         span.stream,
         last.epoch,
         span.after_lsn + 1,
         last.lsn
     )
+}
+
+/// The size of the files with replaced entries among `names`. An operator may delete one meanwhile.
+pub(crate) fn replaced_bytes(files: &dyn Files, names: &[String]) -> u64 {
+    let replaced = names.iter().filter(|name| name.starts_with(REPLACED_PREFIX));
+    replaced
+        .filter_map(|name| files.open(name).ok()?.len().ok())
+        .sum()
 }
 
 /// Copies the commits of the spans to a file. Fails with `Interrupted` if the log has changed.

@@ -24,6 +24,7 @@ use tokio::sync::oneshot;
 use crate::config::Writer;
 use crate::files::{Files, is_full};
 use crate::journal::{Journal, TrimPlan};
+use crate::kept::replaced_bytes;
 use crate::stream::MovedEntry;
 use crate::trim_policy::TrimCandidates;
 use crate::wal::format::{Body, DiskLabel, Header};
@@ -255,10 +256,12 @@ impl Trimmer {
         }
     }
 
-    /// Finds the segments before the active one, and records the size of the log.
+    /// Finds the segments before the active one, and records the sizes of the files.
     fn measure_segments(&self, names: Vec<String>) -> io::Result<TrimCandidates> {
         let active = self.journal.active_segment();
         let mut segments = TrimCandidates::default();
+        self.journal
+            .note_replaced_bytes(replaced_bytes(&*self.files, &names));
         let mut all = 0;
         for name in names {
             let number = segment_number(&name).and_then(|number| u32::try_from(number).ok());

@@ -9,6 +9,9 @@ use super::{Findings, Severity};
 use crate::status::{figure, services};
 use crate::text::grouped;
 
+/// Replaced entries are worth a warning from this size, or from a twentieth of a smaller disk.
+const LARGE_REPLACED_BYTES: u64 = 1 << 30;
+
 pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
     let figures = services(nodes).flat_map(|(_, service)| &service.figures);
     let alarms = figures.filter_map(|(name, commits)| Some((name.strip_prefix(FIGURE_PREFIX)?, *commits)));
@@ -25,6 +28,16 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
             let what =
                 format!("journal node {name} does not vote, because its log has diverged from the cluster's");
             found.add(Severity::Warning, "journal-diverged", what, &advice(name));
+        }
+        let replaced = figure(service, "replaced_bytes");
+        if replaced >= LARGE_REPLACED_BYTES || (node.disk_bytes > 0 && replaced > node.disk_bytes / 20) {
+            let what = format!(
+                "journal node {name} keeps {} MiB of entries that new owners have replaced",
+                grouped(replaced >> 20)
+            );
+            let remedy = "move the files `journal/replaced-*` out of its data directory, also while it runs. You may \
+                 delete them unless a journal node has run on an older copy of its disk";
+            found.add(Severity::Warning, "replaced-entries", what, remedy);
         }
         if figure(service, "kept_checkpoints") > 0 {
             found.add(

@@ -91,6 +91,23 @@ fn a_healthy_cluster_has_no_findings() {
 }
 
 #[test]
+fn replaced_entries_are_reported_once_they_are_large() {
+    let with = |bytes: u64, disk_bytes: u64| {
+        found(|nodes| {
+            nodes[2].disk_bytes = disk_bytes;
+            nodes[2].disk_free_bytes = disk_bytes / 2;
+            nodes[2].services[0]
+                .figures
+                .insert("replaced_bytes".to_owned(), bytes);
+        })
+    };
+    let warning = (Severity::Warning, "replaced-entries");
+    assert_eq!(with(GIB - 1, 100 * GIB), []);
+    assert_eq!(with(GIB, 100 * GIB), [warning]);
+    assert!(with(GIB - 1, 16 * GIB).contains(&warning));
+}
+
+#[test]
 fn each_journal_group_needs_its_own_majority() {
     use Severity::{Note, Problem, Warning};
     let with = |silent: &[&str], arriving: &[u64]| {

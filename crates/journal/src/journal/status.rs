@@ -19,6 +19,8 @@ pub struct Figures {
     pub records: u64,
     /// The size of the log on disk in bytes, as of the last look.
     pub log_bytes: u64,
+    /// The size of the files `replaced-*` in bytes, as of the last look.
+    pub replaced_bytes: u64,
 }
 
 impl Journal {
@@ -156,6 +158,7 @@ impl Journal {
             ("records".to_owned(), state.figures.records),
             ("append_connections".to_owned(), state.connections.len() as u64),
             ("log_bytes".to_owned(), state.figures.log_bytes),
+            ("replaced_bytes".to_owned(), state.figures.replaced_bytes),
             ("archive_hold_bytes".to_owned(), self.config.archive_hold_bytes),
             ("waiting_messages".to_owned(), state.pending.len() as u64),
         ]);

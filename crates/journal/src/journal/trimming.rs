@@ -129,6 +129,11 @@ impl Journal {
     pub fn note_log_bytes(&self, bytes: u64) {
         self.lock().figures.log_bytes = bytes;
     }
+
+    /// Records the size of the files with replaced entries, for the status.
+    pub fn note_replaced_bytes(&self, bytes: u64) {
+        self.lock().figures.replaced_bytes = bytes;
+    }
 }
 
 fn trim_state(state: &JournalState, id: StreamId, stream: &Stream, horizon: Timestamp) -> TrimState {

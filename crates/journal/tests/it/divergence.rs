@@ -256,6 +256,14 @@ async fn entries_that_may_have_been_in_flight_are_kept_without_an_alarm() {
         assert_eq!((state(&node).as_str(), alarm(&other)), ("ready", None));
         let durable = files.after_power_loss(|| false);
         assert_eq!(kept_commits(&durable), [(5, false), (6, false), (7, false)]);
+
+        let replaced_bytes = || node.started.service.status().figures["replaced_bytes"];
+        let names = files.list().unwrap();
+        let name = names.iter().find(|name| name.ends_with(kept::SUFFIX)).unwrap();
+        assert_eq!(replaced_bytes(), files.open(name).unwrap().len().unwrap());
+        files.remove(name).unwrap();
+        sleep(SETTLE).await;
+        assert_eq!(replaced_bytes(), 0);
     }
 }
 

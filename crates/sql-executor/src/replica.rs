@@ -12,7 +12,7 @@ use futures::TryStreamExt;
 use meridian_sql_ir::catalog::{Event, Index, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::{KeyMatch, TableRules, TableScan};
-use meridian_sql_types::encoding::{key, row};
+use meridian_sql_types::encoding::row;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -328,9 +328,7 @@ impl Replica {
         for (at, (identity, prefix)) in identities.into_iter().zip(prefixes).enumerate() {
             wanted.entry(identity).or_default().push_back(at);
             let mut start = Vec::new();
-            prefix
-                .iter()
-                .for_each(|value| key::append(value, false, &mut start));
+            append(&mut start, &self.table, self.narrowing.index, &prefix);
             scans.entry(start).or_insert((prefix, 0)).1 += 1;
         }
         let mut held = run.memory.hold();

@@ -178,6 +178,32 @@ async fn a_full_replica_identity_finds_rows_through_any_index() {
 }
 
 #[tokio::test]
+async fn a_full_replica_identity_tells_apart_rows_that_differ_in_padding() {
+    let publisher = Publisher::start().await;
+    let node = subscribing(&FakeCluster::new()).await;
+    let admin = node.connect().await;
+    rows(
+        &admin,
+        &TABLES.replace("(a int,", "(id int PRIMARY KEY, a bpchar,"),
+    )
+    .await;
+    rows(&admin, "CREATE INDEX ON f (a)").await;
+    rows(
+        &admin,
+        "INSERT INTO f VALUES (1, 'x '), (2, 'x '), (3, 'x'), (4, 'x  ')",
+    )
+    .await;
+    rows(&admin, &publisher.subscription("copy_data = false")).await;
+    publisher.begin_with_identity(LATER, "f", &["a"], b'f');
+    for value in ["x ", "x ", "x"] {
+        publisher.change(b'D', &[value]);
+    }
+    publisher.commit(LATER);
+    eventually(&admin, "SELECT id FROM f", "4").await;
+    node.verify().await;
+}
+
+#[tokio::test]
 async fn a_routine_is_checked_without_running() {
     let server = Server::open().await;
     let client = server.connect().await;

@@ -108,6 +108,11 @@ impl Publisher {
     /// Begins the transaction that commits at this LSN. It changes a table whose first column is
     /// its key.
     pub fn begin(&self, commit: u64, table: &str, columns: &[&str]) {
+        self.begin_with_identity(commit, table, columns, b'd');
+    }
+
+    /// [`Self::begin`] for a table with this `relreplident`.
+    pub fn begin_with_identity(&self, commit: u64, table: &str, columns: &[&str], identity: u8) {
         self.output(commit, &[b"B", &commit.to_be_bytes(), &[0; 12]]);
         let mut described = vec![u8::try_from(columns.len()).unwrap()];
         for (at, column) in columns.iter().enumerate() {
@@ -117,11 +122,16 @@ impl Publisher {
         }
         self.output(
             0,
-            &[b"R\0\0\0\x01public\0", table.as_bytes(), b"\0d\0", &described],
+            &[
+                b"R\0\0\0\x01public\0",
+                table.as_bytes(),
+                &[0, identity, 0],
+                &described,
+            ],
         );
     }
 
-    /// INSERT or UPDATE, by its first letter. An empty value is an unchanged one.
+    /// INSERT, UPDATE or DELETE, by its first letter. An empty value is an unchanged one.
     pub fn change(&self, kind: u8, values: &[&str]) {
         let mut tuple = vec![0, u8::try_from(values.len()).unwrap()];
         for value in values {
@@ -133,7 +143,8 @@ impl Publisher {
                 tuple.extend_from_slice(value.as_bytes());
             }
         }
-        self.output(0, &[&[kind], b"\0\0\0\x01N", &tuple]);
+        let version = if kind == b'D' { b'O' } else { b'N' };
+        self.output(0, &[&[kind, 0, 0, 0, 1, version], &tuple]);
     }
 
     pub fn commit(&self, commit: u64) {

@@ -91,6 +91,23 @@ fn a_healthy_cluster_has_no_findings() {
 }
 
 #[test]
+fn replaced_entries_are_reported_once_they_are_large() {
+    let with = |bytes: u64, disk_bytes: u64| {
+        found(|nodes| {
+            nodes[2].disk_bytes = disk_bytes;
+            nodes[2].disk_free_bytes = disk_bytes / 2;
+            nodes[2].services[0]
+                .figures
+                .insert("replaced_bytes".to_owned(), bytes);
+        })
+    };
+    let warning = (Severity::Warning, "replaced-entries");
+    assert_eq!(with(GIB - 1, 100 * GIB), []);
+    assert_eq!(with(GIB, 100 * GIB), [warning]);
+    assert!(with(GIB - 1, 16 * GIB).contains(&warning));
+}
+
+#[test]
 fn each_journal_group_needs_its_own_majority() {
     use Severity::{Note, Problem, Warning};
     let with = |silent: &[&str], arriving: &[u64]| {
@@ -265,6 +282,7 @@ fn every_finding_is_in_docs_alarms() {
         include_str!("clocks.rs"),
         include_str!("journal.rs"),
         include_str!("links.rs"),
+        include_str!("lost_commits.rs"),
         include_str!("members.rs"),
         include_str!("../../../kv-cli/src/doctor/probe.rs"),
         include_str!("replication.rs"),
@@ -275,11 +293,16 @@ fn every_finding_is_in_docs_alarms() {
     ];
     let is_word =
         |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
-    // In the sources each name is an argument on its own line.
+    // In the sources each name is an argument on its own line, or the only string of a short call.
     let kinds: BTreeSet<&str> = sources
         .iter()
         .flat_map(|source| source.lines())
-        .filter_map(|line| line.trim().strip_prefix('"')?.strip_suffix("\","))
+        .filter_map(|line| {
+            if line.contains("found.add(Severity::") {
+                return line.split('"').nth(1);
+            }
+            line.trim().strip_prefix('"')?.strip_suffix("\",")
+        })
         .filter(|kind| is_word(kind))
         .collect();
     assert!(kinds.len() >= 14, "{kinds:?}");

@@ -183,7 +183,7 @@ async fn slots_need_the_right_and_end_with_their_session_or_database() {
 
     run(&sql, "CREATE DATABASE other").await;
     let mut other = target(address, "me");
-    other.dbname = Some("other".to_owned());
+    other.set("dbname", "other").unwrap();
     let other = Connection::open(&other, REPLICATION).await.unwrap();
     assert_eq!(code(&other, START).await, "55000");
     run(

@@ -80,11 +80,7 @@ impl Binder<'_> {
             (1, _) | (_, Some(Comparison::Equal)) => Ok(and(tests)),
             (_, Some(Comparison::NotEqual)) => Ok(or(tests)),
             (_, Some(_)) => {
-                let operands = tests
-                    .iter_mut()
-                    .flat_map(Expr::children_mut)
-                    .map(Expr::take)
-                    .collect();
+                let operands = tests.into_iter().flat_map(operands).collect();
                 self.sharing(operands, &mut |binder, operands| {
                     binder.lexicographic(symbol, operands)
                 })
@@ -116,6 +112,16 @@ impl Binder<'_> {
         let inclusive = symbol.replace('=', "").replace('<', "<=").replace('>', ">=");
         Ok(and(vec![apply(&inclusive, first)?, decision]))
     }
+}
+
+/// The operands of a comparison, also within the CASE in which `permitted` checks its privilege.
+fn operands(mut test: Expr) -> Vec<Expr> {
+    if let Kind::Case(branches, _) = &mut test.kind
+        && let [(_, call)] = branches.as_mut_slice()
+    {
+        return operands(call.take());
+    }
+    test.children_mut().into_iter().map(Expr::take).collect()
 }
 
 pub(super) fn pairs(left: Vec<Expr>, right: Vec<Expr>) -> SqlResult<Vec<(Expr, Expr)>> {

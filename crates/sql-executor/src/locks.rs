@@ -56,6 +56,12 @@ pub fn table_lock(storage: u32, mode: LockMode) -> Lock {
     lock_on(keys::table_version(storage), mode)
 }
 
+/// A key that is locked along with a requested SHARE or SHARE ROW EXCLUSIVE. A writer with ROW
+/// SHARE passes the locks on the table's own key (R24), so its commit checks this one.
+pub fn share_gate(storage: u32) -> Bytes {
+    keys::lock_marker(storage, u64::MAX)
+}
+
 pub(crate) fn span((start, end): (Bytes, Bytes)) -> KeyRange {
     KeyRange::new(Key(start), Key(end))
 }
@@ -177,6 +183,19 @@ impl Run {
             }
         }
         Ok(grant)
+    }
+
+    /// Locks the [gates](share_gate) of tables. Only one mode is used on them, so it never queues.
+    pub async fn lock_share_gates(&self, tables: &[(u32, &str)], env: &Env) -> SqlResult<()> {
+        let gates = tables
+            .iter()
+            .map(|(storage, _)| lock_on(share_gate(*storage), LockMode::Share))
+            .collect();
+        let watched = tables
+            .iter()
+            .map(|(storage, _)| span(keys::table_contents(*storage)))
+            .collect();
+        self.wait_for(gates, watched, env).await
     }
 
     /// Locks tables, for LOCK TABLE or a schema change. `tables`: their storage ids and names.

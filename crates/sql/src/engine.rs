@@ -48,6 +48,7 @@ mod build;
 mod catalog_merge;
 mod client;
 mod commit;
+mod commit_locks;
 mod conflict;
 mod contended;
 mod contention;

@@ -174,7 +174,8 @@ impl HeldLocks {
         }
     }
 
-    pub(crate) fn count(&self) -> usize {
+    /// How many locks it holds.
+    pub fn count(&self) -> usize {
         lock(&self.state).held.len()
     }
 

@@ -115,6 +115,9 @@ impl Run {
     pub(crate) fn change_row(&self, key: &Bytes, mode: LockMode) {
         if self.locking.locks_writes {
             self.want_row_lock(lock_on(key.clone(), mode));
+        } else if mode == LockMode::ForUpdate && self.transaction.locks.has_row(key) {
+            // The commit upgrades the lock at the owner.
+            self.transaction.locks.lock_row(key.clone(), mode, self.since());
         }
         // Without the cluster version with locks, holders of shared locks write the row instead.
         if self.locking.since > 0

@@ -340,6 +340,9 @@ impl Engine {
         if context.temporary_schema.is_some() {
             Box::pin(open.delete_rows_on_commit()).await?;
         }
+        if open.needs_commit_locks() {
+            Box::pin(open.take_commit_locks(context)).await?;
+        }
         open.enforce_locks(is_block).await?;
         open.write_catalog_version().await?;
         if !open.changes.is_empty() {

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Tenure, Waiting, has_firm_locks, lock_on, table_lock, wait_event};
+use meridian_sql_executor::{Tenure, Waiting, has_firm_locks, lock_on, share_gate, table_lock, wait_event};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_transaction::Usage;
 use meridian_sql_types::error::state;
@@ -207,7 +207,11 @@ impl Contender {
             }
         };
         let keys = contended.chain(self.lost.keys());
-        let mut locks: BTreeSet<Lock> = keys.map(|key| lock_on(key.clone(), mode(key))).collect();
+        let needed = |key: &Bytes| match keys::storage(key) {
+            Some(storage) if *key == share_gate(storage) => table_lock(storage, LockMode::RowExclusive),
+            _ => lock_on(key.clone(), mode(key)),
+        };
+        let mut locks: BTreeSet<Lock> = keys.map(needed).collect();
         // On a busy table, a large transaction would lose on another row each time.
         let max_losses = if open.workspace.is_large() {
             0

@@ -104,7 +104,11 @@ impl TransactionState {
         frame
             .run
             .lock_tables(&shared, mode, is_nowait, waiting, &frame.env)
-            .await
+            .await?;
+        if matches!(mode, LockMode::Share | LockMode::ShareRowExclusive) {
+            frame.run.lock_share_gates(&shared, &frame.env).await?;
+        }
+        Ok(())
     }
 
     /// Whether other sessions can use the table with this number.

@@ -175,3 +175,29 @@ async fn a_snapshot_stays_if_an_earlier_result_would_differ() {
         a: COMMIT => error 40001";
     by_default(script).await;
 }
+
+#[tokio::test]
+async fn a_writer_upgrades_its_own_lock() {
+    let share = "LOCK t IN SHARE MODE";
+    let delete = "DELETE FROM t WHERE id = 1";
+    let row = |mode: &str| format!("SELECT FROM t WHERE id = 1 FOR {mode}");
+    for (own, other, write, count) in [
+        (share.to_owned(), share.to_owned(), delete, 3),
+        (share.to_owned(), row("UPDATE"), "TRUNCATE t", 0),
+        (row("UPDATE"), share.to_owned(), delete, 3),
+        (row("SHARE"), row("SHARE"), delete, 3),
+        (row("NO KEY UPDATE"), row("KEY SHARE"), delete, 3),
+    ] {
+        let script = format!(
+            "
+            a: DROP TABLE child
+            a: BEGIN; {own}
+            b: BEGIN; {other}
+            a: {write}; COMMIT => waits
+            b: ROLLBACK
+            a resumes
+            c: SELECT count(*) FROM t => {count}"
+        );
+        by_default(&script).await;
+    }
+}

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::future::{BoxFuture, join, join_all};
+use futures::stream::FuturesUnordered;
 use meridian_sql::SqlResult;
-use meridian_sql::engine::Engines;
-use tokio::time::{Instant, sleep};
+use meridian_sql::engine::{Engine, Engines};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::changes::Journals;
 
@@ -20,7 +22,7 @@ enum Task {
     Indexes,
     /// Folds the layers of large transactions whose process has died.
     Layers,
-    /// Renews and releases advisory locks and leases.
+    /// Releases the advisory locks of ended sessions, renews leases, and publishes sessions.
     Locks,
     /// Takes the privileges of removed users and roles away, if no session has done so.
     Removals,
@@ -90,7 +92,39 @@ impl Tasks {
 
     /// Runs them for ever.
     pub(crate) async fn run(&self) {
-        join_all(Task::ALL.map(|task| self.repeat(task))).await;
+        let tasks = join_all(Task::ALL.map(|task| self.repeat(task)));
+        join(self.renew_locks(), tasks).await;
+    }
+
+    /// Renews advisory locks. A late renewal closes their holders, so that of one database waits
+    /// neither for another database nor for a task.
+    async fn renew_locks(&self) {
+        let mut renewals: FuturesUnordered<BoxFuture<'static, Arc<Engine>>> = FuturesUnordered::new();
+        let mut busy: Vec<Arc<Engine>> = Vec::new();
+        let mut due = Instant::now() + Task::Locks.interval();
+        loop {
+            tokio::select! {
+                biased;
+                () = sleep_until(due) => {
+                    due = Instant::now() + Task::Locks.interval();
+                    for engine in self.engines.opened() {
+                        if !busy.iter().any(|known| Arc::ptr_eq(known, &engine)) {
+                            busy.push(engine.clone());
+                            renewals.push(Box::pin(Self::renew_locks_of(engine)));
+                        }
+                    }
+                }
+                Some(engine) = renewals.next() => busy.retain(|known| !Arc::ptr_eq(known, &engine)),
+            }
+        }
+    }
+
+    async fn renew_locks_of(engine: Arc<Engine>) -> Arc<Engine> {
+        if let Err(error) = engine.renew_locks().await {
+            let database = engine.database();
+            tracing::warn!(database, %error, "the renewal of advisory locks failed, and will run again");
+        }
+        engine
     }
 
     /// For the status of the node: for how many seconds every run of each task has failed.
@@ -190,7 +224,7 @@ impl Tasks {
                 Task::Garbage => engine.drop_abandoned().await.and(engine.collect_garbage().await),
                 Task::Indexes => engine.continue_building().await,
                 Task::Layers => engine.fold_layers().await,
-                Task::Locks => engine.keep_locks().await,
+                Task::Locks => engine.keep_sessions().await,
                 Task::Removals | Task::Roles | Task::Slots => Ok(()),
                 Task::Statistics => engine.refresh_statistics().await,
             };

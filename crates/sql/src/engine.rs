@@ -345,16 +345,30 @@ impl Engine {
     /// shows other processes what its sessions do. Must be called every second.
     pub fn keep_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            let mut result = release_left(&*self.store, &self.left_locks).await;
+            let renewed = self.renew_locks().await;
+            renewed.and(self.keep_sessions().await)
+        })
+    }
+
+    /// The part of [`Self::keep_locks`] that renews advisory locks. If it is late, their holders
+    /// are closed.
+    pub fn renew_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
             let sessions: Vec<Arc<SessionLocks>> = {
                 let mut all = lock(&self.locks);
                 all.retain(|locks| locks.strong_count() > 0);
                 all.iter().filter_map(Weak::upgrade).collect()
             };
             let prolonged = sessions.iter().map(|locks| locks.prolong(|| (self.clock)()));
-            for prolonged in futures::future::join_all(prolonged).await {
-                result = result.and(prolonged);
-            }
+            let results = futures::future::join_all(prolonged).await;
+            results.into_iter().collect::<SqlResult<()>>()
+        })
+    }
+
+    /// The rest of [`Self::keep_locks`].
+    pub fn keep_sessions(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let mut result = release_left(&*self.store, &self.left_locks).await;
             result = result.and(self.transactions.keep_leases().await);
             result = result.and(self.show_presence().await);
             result = result.and(self.publish_role_sessions().await);

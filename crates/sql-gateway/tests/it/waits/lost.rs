@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_client::Key;
+use meridian_client::fake::Fault;
+use meridian_sql::catalog::keys::{self, AdvisoryLock};
 use tokio::time::sleep;
 
 use super::script::Sessions;
@@ -163,4 +166,30 @@ async fn a_transaction_that_has_lost_a_requested_lock_is_not_replayed() {
         a: ROLLBACK; {work} (1); COMMIT"
     );
     sessions.run(&script).await;
+}
+
+#[tokio::test]
+async fn an_advisory_lock_is_renewed_while_other_background_work_hangs() {
+    let mut sessions = Sessions::by_default().await;
+    sessions.run("c: SELECT pg_advisory_lock(2)").await;
+    // The commit that releases the lock of the ended session gets no answer.
+    sessions.cluster.inject([Fault::Silence]);
+    let commits = sessions.cluster.counters().commits;
+    sessions.disconnect("c");
+    while sessions.cluster.counters().commits == commits {
+        sleep(Duration::from_millis(10)).await;
+    }
+    sessions.run("a: SELECT pg_advisory_lock(1)").await;
+    let name = AdvisoryLock {
+        has_two_parts: false,
+        number: 1,
+    };
+    let lease = Key(keys::advisory(name, b'u'));
+    let client = sessions.cluster.client();
+    let first = client.get(lease.clone()).await.unwrap();
+    assert!(first.is_some());
+    while client.get(lease.clone()).await.unwrap() == first {
+        sessions.run("a: SELECT FROM pg_sleep(0.1)").await;
+    }
+    sessions.run("a: SELECT pg_advisory_unlock(1) => t").await;
 }

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::limits::OpenGate;
 use crate::server::{Server, code, error, rows};
+use crate::waits::script::eventually;
 
 const SUMS: &str = "SELECT count(*), sum(n) FROM t";
 
@@ -319,4 +320,27 @@ async fn writes_beyond_the_temporary_space_fail_their_statement_with_advice_that
         rows(&a, &format!("{SUMS}; SELECT count(*) FROM e")).await,
         ["200|400", "100"]
     );
+}
+
+#[tokio::test]
+async fn a_large_commit_waits_for_one_holder_after_another() {
+    let (cluster, a, b) = Cluster::open("").await;
+    let c = cluster.servers[1].connect_with("").await;
+    let pid = rows(&a, "SELECT pg_backend_pid()").await.remove(0);
+    let is_awaited = format!("SELECT pg_backend_pid() = ANY (pg_blocking_pids({pid}))");
+    let lock = |id: usize| format!("BEGIN; SELECT n FROM t WHERE id = {id} FOR UPDATE");
+    rows(&b, &lock(1)).await;
+    let holders = async {
+        let mut holder = &b;
+        let mut next = &c;
+        for id in 2..7 {
+            eventually(holder, &is_awaited, "t").await;
+            rows(next, &lock(id)).await;
+            rows(holder, "ROLLBACK").await;
+            std::mem::swap(&mut holder, &mut next);
+        }
+        rows(holder, "ROLLBACK").await;
+    };
+    join(rows(&a, "UPDATE t SET n = 2"), holders).await;
+    assert_eq!(rows(&b, SUMS).await, ["200|400"]);
 }

@@ -20,8 +20,12 @@ use super::{Commit, CommitPhase};
 use crate::layer::{Fold, Layer};
 use crate::workspace::is_row_key;
 
-/// How often a large commit gives way to the holders of its rows. Later ones lose against it.
-const ROW_LOCK_ROUNDS: usize = 3;
+/// After so many waits for the holders of its rows, a large commit sees whether it has lost anyway.
+const UNVALIDATED_ROUNDS: usize = 3;
+/// After so many, it locks its tables, so that new holders cannot starve it.
+const ROW_LOCK_ROUNDS: usize = 16;
+/// An owner cuts its listing off at 4 MiB without saying so. A listing below this size is whole.
+const WHOLE_LISTING_BYTES: usize = 3 << 20;
 
 #[derive(Default)]
 pub(super) struct Waits {
@@ -36,6 +40,8 @@ pub(super) struct Waits {
     /// The newest write of the keys that it has locked.
     pub(super) newest: u64,
     row_lock_rounds: usize,
+    /// It has locked the tables of its layer, and with them all rows.
+    has_tables: bool,
 }
 
 impl Waits {
@@ -76,7 +82,8 @@ impl Commit<'_> {
         }
     }
 
-    async fn lock(&mut self, locks: Vec<Lock>, wait: LockWait) -> SqlResult<()> {
+    /// Returns `false` if the store has locks, but has not granted these.
+    async fn lock(&mut self, locks: Vec<Lock>, wait: LockWait) -> SqlResult<bool> {
         if self.waits.locker.is_none() {
             let known = Some(self.settings.session).filter(|session| *session != 0);
             self.waits.session = known.unwrap_or_else(|| identifier().max(1));
@@ -85,7 +92,7 @@ impl Commit<'_> {
             self.waits.locker = self.workspace.shared.store().locker(LockerId { session, scope });
         }
         let Some(locker) = self.waits.locker.clone() else {
-            return Ok(());
+            return Ok(true);
         };
         let request = LockRequest {
             locks,
@@ -96,7 +103,6 @@ impl Commit<'_> {
         let observer = self.options.observer.clone();
         let watch = LockWatch::new(observer.as_deref());
         let asked = watch.lock(&*locker, request, false, self.settings.lock_timeout_ms);
-        // After an error, the commit decides without the locks.
         match self.within_timeout(async { Ok(asked.await.ok()) }).await? {
             Some(LockOutcome::Granted(grant)) => self.waits.newest = self.waits.newest.max(grant.newest.0),
             // A brief wait deadlocks only with firm locks on rows, which the commit must not pass.
@@ -105,9 +111,9 @@ impl Commit<'_> {
                     .detail("The commit waits for a row that it has changed, and whose holder waits for it.")
                     .hint("Run the transaction again."));
             }
-            Some(LockOutcome::Deadlock { .. } | LockOutcome::Unsupported) | None => {}
+            Some(LockOutcome::Deadlock { .. } | LockOutcome::Unsupported) | None => return Ok(false),
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Keeps writers from the tables of its layer, and layers from its other tables.
@@ -136,7 +142,8 @@ impl Commit<'_> {
         self.waits.fences.clone_from(&fences);
         match fences.is_empty() {
             true => Ok(()),
-            false => self.lock(fences, LockWait::Patiently).await,
+            // After an error, the commit decides without the locks.
+            false => self.lock(fences, LockWait::Patiently).await.map(drop),
         }
     }
 
@@ -170,16 +177,21 @@ impl Commit<'_> {
     /// The owners do not see the keys of a layer, so it waits for their locks itself (R24). Returns
     /// whether it had to, and has given up its fences.
     pub(super) async fn wait_for_row_locks(&mut self) -> SqlResult<bool> {
-        let Some(staged) = self
-            .divided
-            .staged
-            .as_ref()
-            .filter(|_| self.waits.row_lock_rounds < ROW_LOCK_ROUNDS)
-        else {
+        let Some(staged) = self.divided.staged.as_ref().filter(|_| !self.waits.has_tables) else {
             return Ok(false);
         };
         let shared = &self.workspace.shared;
-        let entries = shared.store().locks().await.unwrap_or_default();
+        let listed = shared.store().locks().await.ok();
+        let may_lock_rows = self.waits.row_lock_rounds < ROW_LOCK_ROUNDS;
+        let Some(entries) = listed.filter(|entries| may_lock_rows && is_whole(entries)) else {
+            let tables = table_locks(&staged.layer);
+            // The holders of the tables may be waiting for the rows of earlier rounds.
+            self.waits.unlock_fences().await;
+            self.waits.end().await;
+            self.wait_for_holders(tables).await?;
+            self.waits.has_tables = true;
+            return Ok(true);
+        };
         let locked = locked_by_others(
             &entries,
             shared.resources.database,
@@ -206,14 +218,42 @@ impl Commit<'_> {
             return Ok(false);
         }
         self.waits.row_lock_rounds += 1;
+        self.needs_storage |= self.waits.row_lock_rounds >= UNVALIDATED_ROUNDS;
         self.waits.unlock_fences().await;
+        self.wait_for_holders(wanted).await.map(|()| true)
+    }
+
+    /// Takes locks without which it must not commit.
+    async fn wait_for_holders(&mut self, wanted: Vec<Lock>) -> SqlResult<()> {
         let wait = if self.settings.is_patient {
             LockWait::Patiently
         } else {
             LockWait::Briefly
         };
-        self.lock(wanted, wait).await.map(|()| true)
+        if self.lock(wanted, wait).await? {
+            return Ok(());
+        }
+        let what = "could not serialize access because the locks on changed rows are out of reach";
+        Err(SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run the transaction again."))
     }
+}
+
+/// Whether no owner can have cut its part of a listing off. Entries count as they do for owners.
+fn is_whole(entries: &[LockEntry]) -> bool {
+    let bytes = |entry: &LockEntry| {
+        let sessions = entry.waiting.as_ref().map_or(0, |wait| wait.blocked_by.len());
+        48 + entry.lock.key.0.len() + 16 * sessions
+    };
+    entries.iter().map(bytes).sum::<usize>() < WHOLE_LISTING_BYTES
+}
+
+/// The locks that exclude every holder of a row in the tables of a layer.
+fn table_locks(layer: &Layer) -> Vec<Lock> {
+    let lock = |storage: &u32| Lock {
+        key: Key(keys::table_version(*storage)),
+        mode: LockMode::Exclusive,
+    };
+    layer.tables.iter().map(lock).collect()
 }
 
 /// The keys in the tables of a layer whose locks hold up a write of this session, ascending.

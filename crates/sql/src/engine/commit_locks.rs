@@ -2,11 +2,12 @@
 //!
 //! Most take none, and queue only after an owner has refused their commit. But an owner lets a
 //! commit pass the other holders of a key that its own session holds (R24), so such a lock has to
-//! be upgraded first.
+//! be upgraded first. Nor does ACCESS SHARE hold up a commit, so schema changes ask for their lock.
 
 use std::collections::BTreeSet;
 
 use meridian_sql_executor::{Tenure, Waiting, lock_on, share_gate, table_lock, wait_event};
+use meridian_sql_ir::catalog::{FIRST_AHEAD, Table};
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::{Lock, LockMode, LockWait};
 
@@ -17,7 +18,9 @@ use super::transaction::TransactionState;
 impl TransactionState {
     /// Whether there may be such locks. Under READ COMMITTED, the statements have taken them.
     pub(super) fn needs_commit_locks(&self) -> bool {
-        !self.is_read_committed && self.scope.held.count() > 0 && self.locking_snapshot().is_some()
+        !self.is_read_committed
+            && (self.scope.held.count() > 0 || self.changes_schema())
+            && self.locking_snapshot().is_some()
     }
 
     /// Waits for them. The commit finds out what their holders have changed.
@@ -66,12 +69,25 @@ impl TransactionState {
         Ok(())
     }
 
+    /// Whether it has dropped, truncated or renamed a table, or has changed its columns.
+    fn excludes_readers(&self, old: &Table) -> bool {
+        let Some(new) = self.catalog.table(old.oid) else {
+            return true;
+        };
+        // A bulk load into an empty table changes the storage id too.
+        let is_truncated = new.storage != old.storage
+            && (new.storage < FIRST_AHEAD || self.discarded().any(|table| table.oid == old.oid));
+        is_truncated || new.name != old.name || new.schema != old.schema || new.columns != old.columns
+    }
+
     /// The locks on the tables whose definitions it has changed.
     fn schema_locks(&self) -> Vec<Lock> {
         let mut locks = Vec::new();
         for table in changed_tables(&self.before, &self.catalog) {
             let holds = |mode| self.scope.held.has(&table_lock(table.storage, mode));
-            if holds(LockMode::Share) || holds(LockMode::ShareRowExclusive) {
+            if self.excludes_readers(table) && self.is_open_to_others(table.storage) {
+                locks.push(table_lock(table.storage, LockMode::AccessExclusive));
+            } else if holds(LockMode::Share) || holds(LockMode::ShareRowExclusive) {
                 locks.push(table_lock(table.storage, LockMode::Exclusive));
             }
         }

@@ -201,3 +201,21 @@ async fn a_writer_upgrades_its_own_lock() {
         by_default(&script).await;
     }
 }
+
+#[tokio::test]
+async fn schema_changes_wait_for_access_share() {
+    let script = "
+        a: BEGIN; LOCK child IN ACCESS SHARE MODE
+        b: ALTER TABLE child ADD more int => waits
+        a: COMMIT
+        b resumes
+        a: BEGIN; LOCK child IN ACCESS SHARE MODE
+        b: TRUNCATE child => waits
+        a: COMMIT
+        b resumes
+        a: BEGIN; LOCK child IN ACCESS SHARE MODE
+        b: DROP TABLE child => waits
+        a: COMMIT
+        b resumes";
+    by_default(script).await;
+}

@@ -7,8 +7,9 @@
 use std::collections::BTreeSet;
 
 use meridian_sql_executor::{Tenure, Waiting, lock_on, share_gate, table_lock, wait_event};
-use meridian_sql_ir::catalog::{FIRST_AHEAD, Table};
+use meridian_sql_ir::catalog::{FIRST_AHEAD, Table, keys};
 use meridian_sql_types::{Context, SqlResult};
+use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{Lock, LockMode, LockWait};
 
 use super::lock;
@@ -50,6 +51,9 @@ impl TransactionState {
         if self.changes_schema() {
             locks.extend(self.schema_locks());
         }
+        if !self.is_redoable && held.count() > 0 {
+            locks.extend(self.write_locks());
+        }
         if locks.is_empty() {
             return Ok(());
         }
@@ -67,6 +71,26 @@ impl TransactionState {
         let _shown = context.backend.show_wait(wait_event(&locks));
         held.take(locks, Vec::new(), waiting).await?;
         Ok(())
+    }
+
+    /// The locks on what it writes. A commit with a token has one attempt, which waits in no queue,
+    /// so a deadlock would not be found there.
+    fn write_locks(&self) -> Vec<Lock> {
+        let mut locks = Vec::new();
+        for key in self.workspace.few_written(MAX_TXN_KEYS).unwrap_or_default() {
+            if let Some(storage) = keys::storage(&key)
+                && self.is_open_to_others(storage)
+                && self.is_unique_key(&key)
+            {
+                let mode = if self.scope.locks.excludes_key_sharers(&key) {
+                    LockMode::ForUpdate
+                } else {
+                    LockMode::ForNoKeyUpdate
+                };
+                locks.extend([table_lock(storage, LockMode::RowExclusive), lock_on(key, mode)]);
+            }
+        }
+        locks
     }
 
     /// Whether it has dropped, truncated or renamed a table, or has changed its columns.

@@ -272,7 +272,7 @@ fn watched(locks: &[Lock]) -> Vec<KeyRange> {
 
 impl TransactionState {
     /// Whether a key is a row or an entry of a unique index.
-    fn is_unique_key(&self, key: &Bytes) -> bool {
+    pub(super) fn is_unique_key(&self, key: &Bytes) -> bool {
         let table = keys::storage(key).and_then(|storage| self.shared_table(storage));
         let mut indexes = table
             .into_iter()

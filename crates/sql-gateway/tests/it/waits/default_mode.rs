@@ -219,3 +219,18 @@ async fn schema_changes_wait_for_access_share() {
         b resumes";
     by_default(script).await;
 }
+
+#[tokio::test]
+async fn the_deadlock_of_a_commit_with_a_token_is_found() {
+    let mut sessions = Sessions::by_default().await;
+    let begin = "BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE; SHOW meridian.commit_token";
+    sessions.client("a").batch_execute(begin).await.unwrap();
+    let script = "
+        b: BEGIN; SELECT FROM t WHERE id = 2 FOR UPDATE
+        a: UPDATE t SET n = 0 WHERE id = 2; COMMIT => waits
+        b: SELECT FROM t WHERE id = 1 FOR UPDATE => error 40P01
+        b: ROLLBACK
+        a resumes
+        c: SELECT n FROM t WHERE id = 2 => 0";
+    sessions.run(script).await;
+}

@@ -175,3 +175,62 @@ async fn a_snapshot_stays_if_an_earlier_result_would_differ() {
         a: COMMIT => error 40001";
     by_default(script).await;
 }
+
+#[tokio::test]
+async fn a_writer_upgrades_its_own_lock() {
+    let share = "LOCK t IN SHARE MODE";
+    let delete = "DELETE FROM t WHERE id = 1";
+    let row = |mode: &str| format!("SELECT FROM t WHERE id = 1 FOR {mode}");
+    for (own, other, write, count) in [
+        (share.to_owned(), share.to_owned(), delete, 3),
+        (share.to_owned(), row("UPDATE"), "TRUNCATE t", 0),
+        (row("UPDATE"), share.to_owned(), delete, 3),
+        (row("SHARE"), row("SHARE"), delete, 3),
+        (row("NO KEY UPDATE"), row("KEY SHARE"), delete, 3),
+    ] {
+        let script = format!(
+            "
+            a: DROP TABLE child
+            a: BEGIN; {own}
+            b: BEGIN; {other}
+            a: {write}; COMMIT => waits
+            b: ROLLBACK
+            a resumes
+            c: SELECT count(*) FROM t => {count}"
+        );
+        by_default(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn schema_changes_wait_for_access_share() {
+    let script = "
+        a: BEGIN; LOCK child IN ACCESS SHARE MODE
+        b: ALTER TABLE child ADD more int => waits
+        a: COMMIT
+        b resumes
+        a: BEGIN; LOCK child IN ACCESS SHARE MODE
+        b: TRUNCATE child => waits
+        a: COMMIT
+        b resumes
+        a: BEGIN; LOCK child IN ACCESS SHARE MODE
+        b: DROP TABLE child => waits
+        a: COMMIT
+        b resumes";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn the_deadlock_of_a_commit_with_a_token_is_found() {
+    let mut sessions = Sessions::by_default().await;
+    let begin = "BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE; SHOW meridian.commit_token";
+    sessions.client("a").batch_execute(begin).await.unwrap();
+    let script = "
+        b: BEGIN; SELECT FROM t WHERE id = 2 FOR UPDATE
+        a: UPDATE t SET n = 0 WHERE id = 2; COMMIT => waits
+        b: SELECT FROM t WHERE id = 1 FOR UPDATE => error 40P01
+        b: ROLLBACK
+        a resumes
+        c: SELECT n FROM t WHERE id = 2 => 0";
+    sessions.run(script).await;
+}

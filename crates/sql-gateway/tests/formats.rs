@@ -426,16 +426,13 @@ async fn a_users_operator_precedes_that_of_btree_gist() {
 
 #[tokio::test]
 async fn expressions_of_indexes_change_their_meaning_only_with_a_reindex() {
-    let old = FakeCluster::new();
-    old.disable_locks();
-    let schema = r#"
-        CREATE EXTENSION citext;
-        CREATE FUNCTION folded(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';
-        CREATE TABLE word (id int PRIMARY KEY, s text COLLATE "C", c citext);
-        CREATE UNIQUE INDEX word_s ON word (folded(s)); CREATE INDEX word_c ON word (id) WHERE c ~<~ 'Y';
-        INSERT INTO word VALUES (1, 'É', 'x')"#;
-    rows(&old, schema).await;
-    let raised = with_raised_version(&old).await;
+    // Release 0.1.15 has stored this:
+    //   CREATE FUNCTION folded(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';
+    //   CREATE TABLE word (id int PRIMARY KEY, s text COLLATE "C", c citext);
+    //   CREATE UNIQUE INDEX word_s ON word (folded(s));
+    //   CREATE INDEX word_c ON word (id) WHERE c ~<~ 'Y';
+    //   INSERT INTO word VALUES (1, 'É', 'x');
+    let (raised, _) = load("index-collations").await;
     for is_rebuilt in [false, true] {
         if is_rebuilt {
             rows(&raised, "REINDEX TABLE word").await;

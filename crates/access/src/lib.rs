@@ -165,9 +165,26 @@ impl Access {
             .map(str::to_owned)
     }
 
+    /// Refuses a login during the backoff after wrong passwords. For programs that do not delay
+    /// their answers; they call [`Self::login_ended`] after the password was checked.
+    pub fn check_login(&self, user: &str, address: IpAddr) -> KvResult<()> {
+        self.catalogue()?;
+        let backoff = self.0.throttle.delay(user, Some(address), true, self.now());
+        if backoff.is_zero() {
+            return Ok(());
+        }
+        let what = "too many wrong passwords for this user from this address";
+        Err(KvError::overloaded(what, backoff))
+    }
+
+    /// Like [`Self::record_login`], for a login whose answer is not held back.
+    pub fn login_ended(&self, user: &str, address: IpAddr, how: &str, is_right: bool) {
+        self.record_login(user, address, how, is_right);
+    }
+
     /// Remembers wrong passwords, and writes the login into the audit log. `how`: `with a
     /// password`, for example. Returns for how long to hold back the answer to a password.
-    pub fn login_ended(&self, user: &str, address: IpAddr, how: &str, is_right: bool) -> Duration {
+    pub fn record_login(&self, user: &str, address: IpAddr, how: &str, is_right: bool) -> Duration {
         let shown: String = user.chars().take(64).collect();
         let (event, what) = if is_right {
             ("login", format!("{shown} {how}"))

@@ -77,7 +77,7 @@ impl Gate for ClusterGate {
             self.engines.count_failed_login();
         }
         self.users().map_or(Duration::ZERO, |access| {
-            access.login_ended(user, address, "with a password, for SQL", is_right)
+            access.record_login(user, address, "with a password, for SQL", is_right)
         })
     }
 

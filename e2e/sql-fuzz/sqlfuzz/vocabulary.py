@@ -155,7 +155,8 @@ FALLIBLE = _split("""
     {math}({extreme}); NULL::{type} {arithmetic} NULL::{type}; NULL::{type} {cmp} NULL::{type}
     coalesce(NULL::{type}, NULL::{type}); NULL::{type}::{type}; substr({text}, {signed}, {signed})
     make_date(2023, {int}, {int}); (SELECT generate_series(1, {small})); {jsonb} - {text}
-    jsonb_array_length({jsonb}); {jsonb}::int; ARRAY[{int[]}, {int[]}]; 'infinity'::{no_interval}""")
+    jsonb_array_length({jsonb}); {jsonb}::int; ARRAY[{int[]}, {int[]}]
+    'infinity'::{no_interval}""")
 
 # The order of their input does not matter.
 AGGREGATES = {

@@ -109,7 +109,7 @@ fn outage(plan: &Plan, rng: &mut StdRng) -> Outage {
     let node = node_of(if rng.random_bool(0.6) {
         "adjudicator-1"
     } else {
-        *pick(
+        pick::<&str>(
             rng,
             &["journal-1", "journal-3", "storage-1", "query-1", "query-2"],
         )

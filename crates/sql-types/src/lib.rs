@@ -8,6 +8,7 @@ pub mod conninfo;
 pub mod context;
 pub mod encoding;
 pub mod error;
+pub mod interrupt;
 pub mod keywords;
 pub mod memory;
 pub mod missing;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{CursorDeclaration, CursorName, Portal, Prepared, Session};
+use meridian_sql_types::session::{
+    CursorDeclaration, CursorName, NamedStatement, Portal, Prepared, Reparse, Session, Statement,
+};
 use meridian_sql_types::{Context, Datum};
 
 use crate::stop::Stop;
@@ -45,15 +47,16 @@ impl Named {
         &mut self,
         name: String,
         prepared: Arc<Prepared>,
+        reparse: impl FnOnce(&Arc<Statement>) -> Reparse,
         context: &Context,
     ) -> Result<(), Stop> {
         if name.is_empty() {
             self.unnamed = Some(prepared);
             return Ok(());
         }
-        context
-            .objects
-            .add_statement(name, prepared, false, context.clock_time())
+        let reparse = reparse(&prepared.statement);
+        NamedStatement::new(&prepared, reparse, &context.memory, context.clock_time())
+            .and_then(|named| context.objects.add_statement(name, named))
             .map_err(Stop::Refused)
     }
 
@@ -150,7 +153,7 @@ fn close(bound: &Bound, session: &mut dyn Session) {
 
 #[cfg(test)]
 mod tests {
-    use meridian_sql_types::session::{MAX_STATEMENTS, Statement};
+    use meridian_sql_types::session::MAX_STATEMENTS;
 
     use super::*;
 
@@ -163,19 +166,20 @@ mod tests {
             columns: None,
         });
         let (mut named, context) = (Named::default(), Context::default());
+        let reparse = |_: &Arc<Statement>| -> Reparse { Box::new(|| Ok(Arc::new(Statement::empty("")))) };
         for number in 0..MAX_STATEMENTS {
             assert!(
                 named
-                    .add_statement(number.to_string(), prepared.clone(), &context)
+                    .add_statement(number.to_string(), prepared.clone(), reparse, &context)
                     .is_ok()
             );
         }
-        let refused = named.add_statement("one more".to_owned(), prepared.clone(), &context);
+        let refused = named.add_statement("one more".to_owned(), prepared.clone(), reparse, &context);
         assert!(matches!(refused, Err(Stop::Refused(error)) if error.code == "54000"));
         named.remove_statement("7", &context);
         assert!(
             named
-                .add_statement("one more".to_owned(), prepared, &context)
+                .add_statement("one more".to_owned(), prepared, reparse, &context)
                 .is_ok()
         );
     }

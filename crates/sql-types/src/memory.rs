@@ -14,6 +14,7 @@
 //! allocated where a small input can lead to a large result, and otherwise right afterwards.
 
 mod budget;
+mod eviction;
 pub mod size;
 
 use std::collections::HashSet;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 pub use self::budget::Budget;
+pub(crate) use self::eviction::{Evictable, EvictionQueue};
 use crate::tenant::add_within;
 use crate::{Datum, SqlResult};
 

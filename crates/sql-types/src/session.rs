@@ -2,6 +2,7 @@
 
 mod hop;
 mod inbox;
+mod named_statement;
 mod objects;
 mod refusal;
 mod replication;
@@ -16,7 +17,8 @@ use futures::future::BoxFuture;
 
 pub use self::hop::Hop;
 pub use self::inbox::{INBOX_BYTES, Inbox, Notification};
-pub use self::objects::{CursorDeclaration, CursorName, MAX_STATEMENTS, NamedStatement, SessionObjects};
+pub use self::named_statement::{NamedStatement, Reparse};
+pub use self::objects::{CursorDeclaration, CursorName, MAX_STATEMENTS, SessionObjects};
 pub use self::refusal::Refusal;
 pub use self::replication::{Confirm, Replication, Reply, StandbyStatus, Wal, WalSender};
 use crate::memory::Held;
@@ -184,6 +186,12 @@ pub trait Session: Send {
     /// Splits a text into its statements. If one of them is malformed, it fails, and so does
     /// the transaction.
     fn parse(&mut self, text: &str) -> SqlResult<Vec<Arc<Statement>>>;
+
+    /// How to get a statement of this session back after its eviction. By default it is kept.
+    fn reparse(&self, statement: &Arc<Statement>) -> Reparse {
+        let kept = statement.clone();
+        Box::new(move || Ok(kept.clone()))
+    }
 
     /// The statements up to [`Session::sync`] came in one simple query. Outside of a transaction
     /// block they form an implicit one.

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::memory::EvictionQueue;
 use crate::settings::Settings;
 
 /// The settings with the limits of a user and of a database.
@@ -59,22 +60,29 @@ impl Usage {
     }
 }
 
+/// What a tenant has of one resource, and which of it can be evicted.
+#[derive(Debug, Default)]
+struct Counter {
+    used: AtomicUsize,
+    evictable: EvictionQueue,
+}
+
 /// The counters of the tenants that have sessions in a process, by setting and name.
 #[derive(Debug, Default)]
-pub(crate) struct Tenants(Mutex<BTreeMap<(&'static str, String), Arc<AtomicUsize>>>);
+pub(crate) struct Tenants(Mutex<BTreeMap<(&'static str, String), Arc<Counter>>>);
 
 impl Tenants {
     /// The tenant of a session that begins with these settings.
     pub(crate) fn enter(&self, user: &str, database: &str, settings: &Settings) -> Tenant {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, used| Arc::strong_count(used) > 1);
+        all.retain(|_, counter| Arc::strong_count(counter) > 1);
         let mut share = |kind, name: &str, setting| Share {
             kind,
             name: name.to_owned(),
             setting,
             limit: usize::try_from(settings.integer(setting))
                 .map_or(usize::MAX, |kib| kib.saturating_mul(1 << 10)),
-            used: all.entry((setting, name.to_owned())).or_default().clone(),
+            counter: all.entry((setting, name.to_owned())).or_default().clone(),
         };
         let [memory, temp_files] = [MEMORY_LIMITS, FILE_LIMITS].map(|[of_user, of_database]| Shares {
             user: share("role", user, of_user),
@@ -108,8 +116,8 @@ pub struct Share {
     pub setting: &'static str,
     /// In bytes. `usize::MAX`: there is none.
     pub limit: usize,
-    /// By all of its sessions, which may have begun with other limits.
-    used: Arc<AtomicUsize>,
+    /// Shared by all of its sessions, which may have begun with other limits.
+    counter: Arc<Counter>,
 }
 
 impl std::fmt::Display for Share {
@@ -123,13 +131,18 @@ impl std::fmt::Display for Share {
 }
 
 impl Shares {
+    /// The limits of both, each with its usage and its evictable values.
+    pub(crate) fn limits(&self) -> [(usize, &AtomicUsize, &EvictionQueue); 2] {
+        [&self.user, &self.database].map(|share| (share.limit, &share.counter.used, &share.counter.evictable))
+    }
+
     /// Counts bytes for both, or returns the one that is exhausted. `usable`: how much of a limit
     /// may be in use afterwards.
     pub fn take(&self, bytes: usize, usable: impl Fn(usize) -> usize) -> Result<Usage, &Share> {
-        let add = |share: &Share| add_within(&share.used, bytes, usable(share.limit));
+        let add = |share: &Share| add_within(&share.counter.used, bytes, usable(share.limit));
         let user = add(&self.user).ok_or(&self.user)?;
         let Some(database) = add(&self.database) else {
-            self.user.used.fetch_sub(bytes, Relaxed);
+            self.user.counter.used.fetch_sub(bytes, Relaxed);
             return Err(&self.database);
         };
         Ok(Usage { user, database })
@@ -137,8 +150,8 @@ impl Shares {
 
     /// Counts less.
     pub fn give_back(&self, bytes: usize) {
-        self.user.used.fetch_sub(bytes, Relaxed);
-        self.database.used.fetch_sub(bytes, Relaxed);
+        self.user.counter.used.fetch_sub(bytes, Relaxed);
+        self.database.counter.used.fetch_sub(bytes, Relaxed);
     }
 
     /// The one with the lower limit.
@@ -149,7 +162,7 @@ impl Shares {
     /// Whether one of them has more than this part of its limit.
     pub(crate) fn exceeds(&self, part: impl Fn(usize) -> usize) -> bool {
         let is_over =
-            |share: &Share| share.limit != usize::MAX && share.used.load(Relaxed) > part(share.limit);
+            |share: &Share| share.limit != usize::MAX && share.counter.used.load(Relaxed) > part(share.limit);
         is_over(&self.user) || is_over(&self.database)
     }
 }

@@ -100,6 +100,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+pub(crate) use self::plans::CachedPlan;
 use futures::future::BoxFuture;
 use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, TempSpace, release_left};
 use meridian_sql_ir::catalog::{Catalog, Database, Job};

@@ -1,13 +1,15 @@
 //! Statements with their syntax trees, which the protocol server cannot see.
 
 use std::ops::Range;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 pub use meridian_sql_parser::ast::{self, Direction};
 use meridian_sql_parser::{Fingerprint, Options, Parsed, without_passwords};
 use meridian_sql_types::SqlResult;
 pub(crate) use meridian_sql_types::keywords::quote_identifier as quoted;
 use meridian_sql_types::session::{Statement, StatementKind};
+
+use crate::engine::CachedPlan;
 
 /// The limit of what statistics and the log show of a statement.
 const SHOWN_BYTES: usize = 8 << 10;
@@ -19,6 +21,8 @@ struct Syntax {
     options: Options,
     /// The statements of PL/pgSQL get theirs when it is first needed.
     fingerprint: OnceLock<Fingerprint>,
+    /// The plan lies here, so that it is freed with the tree, also by an eviction.
+    plan: Mutex<Option<CachedPlan>>,
 }
 
 impl Syntax {
@@ -41,6 +45,12 @@ pub fn tree(statement: &Statement) -> Option<&ast::Statement> {
     statement.tree::<Syntax>().map(|syntax| &syntax.tree)
 }
 
+/// The place for the plan of a statement, unless it is empty.
+pub(crate) fn plan(statement: &Statement) -> Option<MutexGuard<'_, Option<CachedPlan>>> {
+    let plan = &statement.tree::<Syntax>()?.plan;
+    Some(plan.lock().unwrap_or_else(PoisonError::into_inner))
+}
+
 pub(crate) fn options(statement: &Statement) -> Options {
     statement
         .tree::<Syntax>()
@@ -55,6 +65,7 @@ pub(crate) fn statement(
     options: Options,
 ) -> Statement {
     let syntax = Syntax {
+        plan: Mutex::default(),
         tree,
         options,
         fingerprint: OnceLock::new(),
@@ -64,6 +75,7 @@ pub(crate) fn statement(
 
 pub(crate) fn of_parsed(text: Arc<str>, parsed: Parsed, options: Options) -> Statement {
     let syntax = Syntax {
+        plan: Mutex::default(),
         tree: parsed.statement,
         options,
         fingerprint: parsed.fingerprint.into(),
@@ -74,6 +86,7 @@ pub(crate) fn of_parsed(text: Arc<str>, parsed: Parsed, options: Options) -> Sta
 /// The statement inside PREPARE, with the text of that.
 pub(crate) fn prepared_by(prepare: &Statement, tree: &ast::Statement) -> Statement {
     let syntax = Syntax {
+        plan: Mutex::default(),
         tree: tree.clone(),
         options: options(prepare),
         fingerprint: fingerprint(prepare).cloned().unwrap_or_default().into(),

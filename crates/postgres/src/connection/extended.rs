@@ -74,8 +74,13 @@ impl Connection {
                 columns: None,
             }),
         };
-        self.named
-            .add_statement(name, prepared, self.channel.session.context())?;
+        let session = &self.channel.session;
+        self.named.add_statement(
+            name,
+            prepared,
+            |statement| session.reparse(statement),
+            session.context(),
+        )?;
         self.channel.io.responses.parsed();
         Ok(())
     }

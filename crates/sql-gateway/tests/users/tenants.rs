@@ -58,6 +58,48 @@ async fn the_sessions_of_a_user_share_its_memory_on_a_node() {
 }
 
 #[tokio::test]
+async fn idle_prepared_statements_give_way_and_keep_their_meaning() {
+    let (cluster, _admin) = open("ALTER ROLE ann SET meridian.user_memory_limit = '4MB'").await;
+    let idle = in_shop(&cluster, "ann").await;
+    expect(&[
+        (&idle, "CREATE TEMP TABLE t (a int)", ""),
+        (&idle, "SET standard_conforming_strings = off", ""),
+        (
+            &idle,
+            r"PREPARE every AS TABLE t; PREPARE tab (int) AS SELECT length('\t') + $1",
+            "",
+        ),
+        (&idle, "RESET standard_conforming_strings", ""),
+    ])
+    .await;
+    let empty = idle.prepare("").await.unwrap();
+    let preparing = idle.prepare("PREPARE late AS SELECT 7").await.unwrap();
+    // The trees of these count as 10 MB.
+    let mut lists = Vec::new();
+    for length in 1_000..1_020 {
+        let text = format!("SELECT cardinality(ARRAY[$1::int{}])", ", 0".repeat(length - 1));
+        lists.push((length, idle.prepare(&text).await.unwrap()));
+    }
+    let other = cluster.connect(0, "ann").await;
+    let keep = "DECLARE c CURSOR WITH HOLD FOR SELECT repeat('x', 10000 + g) FROM generate_series(1, 100) g";
+    expect(&[(&other, keep, "")]).await;
+    for (length, statement) in &lists {
+        let row = idle.query_one(statement, &[&1]).await.unwrap();
+        assert_eq!(usize::try_from(row.get::<_, i32>(0)), Ok(*length));
+    }
+    idle.execute(&empty, &[]).await.unwrap();
+    idle.execute(&preparing, &[]).await.unwrap();
+    expect(&[
+        (&idle, "EXECUTE tab (10)", "11"),
+        (&idle, "EXECUTE late", "7"),
+        (&idle, "ALTER TABLE t ADD b int", ""),
+        (&idle, "EXECUTE every", "0A000"),
+        (&idle, "SELECT count(*) FROM pg_prepared_statements", "25"),
+    ])
+    .await;
+}
+
+#[tokio::test]
 async fn the_users_of_a_database_share_its_memory() {
     let (cluster, _admin) = open("ALTER DATABASE shop SET meridian.database_memory_limit = '32MB'").await;
     let ann = in_shop(&cluster, "ann").await;

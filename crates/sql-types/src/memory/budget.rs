@@ -1,9 +1,10 @@
 //! The memory of a process, and the part of it that the tenant of a session may have.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use super::{Held, Memory, SMALL, Scratch};
+use super::{Evictable, EvictionQueue, Held, Memory, SMALL, Scratch};
 use crate::error::state;
 use crate::settings::Settings;
 use crate::tenant::{Share, Shares, Tenant, Tenants, add_within};
@@ -28,6 +29,7 @@ enum Scope {
 struct Pool {
     limit: usize,
     used: AtomicUsize,
+    evictable: EvictionQueue,
     tenants: Tenants,
 }
 
@@ -49,6 +51,7 @@ impl Budget {
         Self(Scope::Process(Pool {
             limit,
             used: AtomicUsize::new(0),
+            evictable: EvictionQueue::default(),
             tenants: Tenants::default(),
         }))
     }
@@ -109,8 +112,33 @@ impl Budget {
                 .is_some_and(|shares| shares.exceeds(spill_threshold))
     }
 
+    /// The limits of the tenant and of the process, each with its usage and its evictable values.
+    fn limits(&self) -> impl Iterator<Item = (usize, &AtomicUsize, &EvictionQueue)> {
+        let pool = self.pool();
+        let of_tenant = self.shares().into_iter().flat_map(Shares::limits);
+        of_tenant.chain([(pool.limit, &pool.used, &pool.evictable)])
+    }
+
+    /// Keeps a value, which holds memory of this budget, as long as no one needs that.
+    pub(crate) fn cache(&self, value: Box<dyn Any + Send>) -> Arc<Evictable> {
+        let cached = Evictable::new(value);
+        self.limits().for_each(|(_, _, queue)| queue.push(&cached));
+        cached
+    }
+
+    /// Evicts cached values before a statement would have to spill or fail because of them.
+    fn make_room(&self, bytes: usize) {
+        for (limit, used, queue) in self.limits() {
+            let is_scarce = || used.load(Relaxed).saturating_add(bytes) > spill_threshold(limit);
+            if is_scarce() {
+                queue.evict_while(is_scarce);
+            }
+        }
+    }
+
     /// Counts bytes for an owner that has `total` with them.
     pub(super) fn take(&self, bytes: usize, total: usize) -> SqlResult<()> {
+        self.make_room(bytes);
         let usable = |limit: usize| match total <= SMALL {
             true => limit,
             false => limit - limit / RESERVED_PART,
@@ -260,6 +288,24 @@ mod tests {
         assert!(ann.reserve(20 * MIB).unwrap_err().message.contains("for SQL"));
         drop(of_process);
         ann.reserve(25 * MIB).unwrap();
+    }
+
+    #[test]
+    fn idle_values_are_evicted_first_and_only_for_a_limit_that_they_count_against() {
+        let process = Arc::new(Budget::new(100 * MIB));
+        let ann = session(&process, ("ann", Some(40)), ("shop", None));
+        let bob = session(&process, ("bob", None), ("shop", None));
+        let cached = [&bob, &ann, &ann].map(|budget| {
+            let value = Arc::new(budget.reserve(10 * MIB).unwrap());
+            (Arc::downgrade(&value), budget.cache(Box::new(value)))
+        });
+        let alive = || cached.each_ref().map(|(value, _)| value.strong_count() > 0);
+        cached[1].1.touch();
+        ann.reserve(15 * MIB).unwrap();
+        assert_eq!(alive(), [true, true, false]);
+        let _large = bob.reserve(70 * MIB).unwrap();
+        assert_eq!(alive(), [false; 3]);
+        assert!(!bob.is_scarce());
     }
 
     #[test]

@@ -5,27 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use super::{Hop, Inbox, Notice, Prepared, Statement};
+use super::{Hop, Inbox, NamedStatement, Notice, Prepared, Statement};
 use crate::error::state;
 use crate::{SqlError, SqlResult};
 
-/// Bounds the memory of a session: short statements of the protocol are not counted otherwise.
+/// Stops a driver that leaks statements before it takes the memory of other sessions.
 pub const MAX_STATEMENTS: usize = 10_000;
 /// The notices of a statement wait for its end. Those beyond so many bytes are left out.
 const MAX_NOTICE_BYTES: usize = 32 << 20;
-
-/// A prepared statement that has a name.
-#[derive(Clone, Debug)]
-pub struct NamedStatement {
-    /// The statement.
-    pub prepared: Arc<Prepared>,
-    /// Whether PREPARE made it, rather than a Parse message.
-    pub is_from_sql: bool,
-    /// When it was prepared: microseconds since 2000-01-01 UTC.
-    pub prepared_at: i64,
-    /// How often it was executed.
-    pub executions: i64,
-}
 
 /// How a cursor was declared.
 #[derive(Clone, Debug)]
@@ -113,38 +100,28 @@ impl SessionObjects {
     }
 
     /// Gives a name to a prepared statement.
-    pub fn add_statement(
-        &self,
-        name: String,
-        prepared: Arc<Prepared>,
-        is_from_sql: bool,
-        now: i64,
-    ) -> SqlResult<()> {
+    pub fn add_statement(&self, name: String, named: NamedStatement) -> SqlResult<()> {
         let mut statements = self.statements();
         if statements.contains_key(&name) {
             let what = format!("prepared statement \"{name}\" already exists");
             return Err(SqlError::new(state::DUPLICATE_PREPARED_STATEMENT, what));
         }
-        if !is_from_sql && statements.len() >= MAX_STATEMENTS {
+        if !named.is_from_sql && statements.len() >= MAX_STATEMENTS {
             let what = "the session has too many prepared statements";
             return Err(
                 SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint("Close some, or use DEALLOCATE.")
             );
         }
-        let named = NamedStatement {
-            prepared,
-            is_from_sql,
-            prepared_at: now,
-            executions: 0,
-        };
         statements.insert(name, named);
         Ok(())
     }
 
     /// The prepared statement with this name.
     pub fn statement(&self, name: &str) -> SqlResult<Arc<Prepared>> {
-        let found = self.statements().get(name).map(|named| named.prepared.clone());
-        found.ok_or_else(|| no_statement(name))
+        self.statements()
+            .get_mut(name)
+            .ok_or_else(|| no_statement(name))?
+            .prepared()
     }
 
     /// Like [`Self::statement`], and counts an execution.
@@ -152,7 +129,7 @@ impl SessionObjects {
         let mut statements = self.statements();
         let named = statements.get_mut(name).ok_or_else(|| no_statement(name))?;
         named.executions += 1;
-        Ok(named.prepared.clone())
+        named.prepared()
     }
 
     /// Removes a prepared statement that must exist.

@@ -30,7 +30,6 @@ use super::contention::Lost;
 use super::copy::{CopyIn, CopyOut};
 use super::cursor::Cursor;
 use super::notifications::Listener;
-use super::plans::CachedPlan;
 use super::portal::OpenPortal;
 use super::replay::Step;
 use super::replication::Export;
@@ -100,7 +99,8 @@ pub struct EngineSession {
     is_replication: bool,
     /// Lasts until the next command of a replication connection.
     pub(super) export: Option<Export>,
-    pub(super) plans: HashMap<usize, CachedPlan>,
+    /// The statements that have a cached plan.
+    pub(super) planned: Vec<Weak<Prepared>>,
     pub(super) tracker: Tracker,
     /// The statement that this transaction has described, if it has executed no other since.
     pub(super) described: Weak<Prepared>,
@@ -162,7 +162,7 @@ impl EngineSession {
             listener: None,
             is_replication: false,
             export: None,
-            plans: HashMap::new(),
+            planned: Vec::new(),
             described: Weak::new(),
             is_alone: false,
             is_autocommit: false,

@@ -22,6 +22,7 @@ use super::cursor::{CursorPlan, RowKeys};
 use super::frame::Frame;
 use super::statement::Command;
 use super::statistics::{Assumptions, Shown, StatementMetadata, has_choice, scanned_tables};
+use crate::syntax;
 
 /// The capacity of a session's plan cache.
 const MAX_PLANS: usize = 500;
@@ -80,7 +81,7 @@ pub(super) struct Properties {
 }
 
 /// A plan with all that its binding has read.
-pub(super) struct CachedPlan {
+pub(crate) struct CachedPlan {
     prepared: Weak<Prepared>,
     /// Its version would not do: two transactions may give the same one to different catalogs, and
     /// only one of them can commit.
@@ -302,19 +303,25 @@ pub(super) fn check_result_type<'a>(
     .names(names))
 }
 
+/// The plan with which a statement ran last, even if that is no longer valid.
+pub(super) fn last_plan(prepared: &Prepared) -> Option<Arc<StatementPlan>> {
+    Some(syntax::plan(&prepared.statement)?.as_ref()?.plan.clone())
+}
+
 impl EngineSession {
     pub(super) fn cached_plan(
         &self,
         prepared: &Arc<Prepared>,
         catalog: &Arc<Catalog>,
-    ) -> Option<&Arc<StatementPlan>> {
-        let cached = self.plans.get(&(Arc::as_ptr(prepared) as usize))?;
+    ) -> Option<Arc<StatementPlan>> {
+        let place = syntax::plan(&prepared.statement)?;
+        let cached = place.as_ref()?;
         let is_valid = std::ptr::eq(cached.catalog.as_ptr(), Arc::as_ptr(catalog))
-            && cached.prepared.strong_count() > 0
+            && std::ptr::eq(cached.prepared.as_ptr(), Arc::as_ptr(prepared))
             && Arc::ptr_eq(&cached.roles, &self.context.roles)
             && cached.settings.binds_like(&self.context.settings)
             && cached.search_path == self.search_path(catalog);
-        is_valid.then_some(&cached.plan)
+        is_valid.then(|| cached.plan.clone())
     }
 
     /// The plan of a statement from an earlier execution.
@@ -323,10 +330,13 @@ impl EngineSession {
             .map(|planned| planned.plan.clone())
     }
 
-    /// The plan with which a statement ran last, even if that is no longer valid.
-    pub(super) fn last_plan(&self, prepared: &Arc<Prepared>) -> Option<&StatementPlan> {
-        let cached = self.plans.get(&(Arc::as_ptr(prepared) as usize));
-        cached.map(|cached| &*cached.plan)
+    /// Empties the plan cache.
+    pub(super) fn discard_plans(&mut self) {
+        for prepared in self.planned.drain(..).filter_map(|prepared| prepared.upgrade()) {
+            if let Some(mut place) = syntax::plan(&prepared.statement) {
+                *place = None;
+            }
+        }
     }
 
     /// The plan of a frame's statement; cached for its next execution.
@@ -335,15 +345,15 @@ impl EngineSession {
         if let Some(plan) =
             cached.filter(|plan| plan.assumptions.hold(frame) && plan.parameters.hold(&frame.env))
         {
-            return Ok(plan.clone());
+            return Ok(plan);
         }
         let began = self.tracker.begin_planning(&self.context);
         let plan = Box::pin(frame.plan_prepared(body)).await?;
         self.tracker.planned(&frame.env, began);
-        if self.plans.len() >= MAX_PLANS {
-            self.plans.retain(|_, cached| cached.prepared.strong_count() > 0);
-            if self.plans.len() >= MAX_PLANS {
-                self.plans.clear();
+        if self.planned.len() >= MAX_PLANS {
+            self.planned.retain(|prepared| prepared.strong_count() > 0);
+            if self.planned.len() >= MAX_PLANS {
+                self.discard_plans();
             }
         }
         let cached = CachedPlan {
@@ -354,7 +364,10 @@ impl EngineSession {
             settings: frame.env.context.settings.clone(),
             plan: plan.clone(),
         };
-        self.plans.insert(Arc::as_ptr(&frame.prepared) as usize, cached);
+        let former = syntax::plan(&frame.prepared.statement).and_then(|mut place| place.replace(cached));
+        if former.is_none() {
+            self.planned.push(Arc::downgrade(&frame.prepared));
+        }
         Ok(plan)
     }
 }

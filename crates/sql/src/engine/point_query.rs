@@ -70,7 +70,7 @@ impl EngineSession {
         catalog: Arc<Catalog>,
     ) -> SqlResult<Option<Execution>> {
         let planned = self.cached_plan(prepared, &catalog);
-        let planned = planned.and_then(|planned| Some((lookups::reads(&planned.plan)?, planned.clone())));
+        let planned = planned.and_then(|planned| Some((lookups::reads(&planned.plan)?, planned)));
         let Some((reads, planned)) = planned else {
             return Ok(None);
         };

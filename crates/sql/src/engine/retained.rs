@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use meridian_sql_parser::{Options, ast, count_tokens, parse_with};
-use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Budget, Held, Memory, size};
-use meridian_sql_types::session::{Notice, Statement};
+use meridian_sql_types::session::{Notice, Reparse, Statement};
 use meridian_sql_types::settings::Settings;
+use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Engine;
 use super::lock_table::lock_of;
@@ -16,7 +16,7 @@ use super::replay::Step;
 use super::transaction::TransactionState;
 use crate::syntax;
 
-/// Shorter texts are not counted. A session has a limited number of them.
+/// Shorter texts count only when a name or a transaction keeps them.
 const COUNTED_TEXT: usize = 512;
 /// The memory for each token while a text is parsed and planned, and that of its tree and plan.
 const PARSING_BYTES: usize = 600;
@@ -50,10 +50,36 @@ impl Engine {
             backslash_quote: settings.text("backslash_quote") != "off",
             escape_string_warning: settings.is_on("escape_string_warning"),
         };
+        self.parser(options, budget).parse(text, notices)
+    }
+
+    pub(super) fn parser(&self, options: Options, budget: &Arc<Budget>) -> CountingParser {
+        CountingParser {
+            options,
+            budget: budget.clone(),
+            limit: self.options.memory,
+        }
+    }
+}
+
+/// Makes the statements of one session, and counts their memory.
+pub(super) struct CountingParser {
+    options: Options,
+    budget: Arc<Budget>,
+    limit: usize,
+}
+
+impl CountingParser {
+    fn hold(&self) -> Held {
+        Memory::within(self.budget.clone(), self.limit).hold()
+    }
+
+    fn parse(&self, text: &str, notices: &mut Vec<Notice>) -> SqlResult<Vec<Arc<Statement>>> {
+        let options = self.options;
         let (parsed, memory) = if text.len() < COUNTED_TEXT {
             (parse_with(text, options)?, None)
         } else {
-            let (tokens, mut held) = (count_tokens(text)?, self.memory_in(budget).hold());
+            let (tokens, mut held) = (count_tokens(text)?, self.hold());
             held.set(tokens * PARSING_BYTES + text.len() * 4)?;
             let parsed = parse_with(text, options)?;
             held.set(tokens * TREE_BYTES + text.len() * 3)?;
@@ -77,19 +103,36 @@ impl Engine {
     }
 
     /// The statement inside PREPARE, which keeps the text of the whole message.
-    pub(super) fn retain(
-        &self,
-        prepare: &Statement,
-        tree: &ast::Statement,
-        budget: &Arc<Budget>,
-    ) -> SqlResult<Arc<Statement>> {
-        let (source, mut held) = (syntax::source(prepare), self.memory_in(budget).hold());
+    pub(super) fn retain(&self, prepare: &Statement, tree: &ast::Statement) -> SqlResult<Arc<Statement>> {
+        let (source, mut held) = (syntax::source(prepare), self.hold());
         held.set(
             STATEMENT_BYTES + count_tokens(source)? * TREE_BYTES + prepare.text.len() + source.len() * 2,
         )?;
         let mut statement = syntax::prepared_by(prepare, tree);
         statement.memory = Some(Arc::new(held));
         Ok(Arc::new(statement))
+    }
+
+    /// How to make a statement again from its text.
+    pub(super) fn reparse(self, statement: &Statement) -> Reparse {
+        let text = statement.text.clone();
+        if statement.is_empty() {
+            return Box::new(move || Ok(Arc::new(Statement::empty(&text))));
+        }
+        let source = statement.source.clone();
+        let is_prepare = matches!(syntax::tree(statement), Some(ast::Statement::Prepare(_)));
+        Box::new(move || {
+            // The client has had the notices already.
+            let all = self.parse(&text, &mut Vec::new())?;
+            let found = all.into_iter().find(|parsed| parsed.source == source);
+            let found = found.ok_or_else(|| SqlError::internal("a prepared statement is not in its text"))?;
+            match syntax::tree(&found) {
+                Some(ast::Statement::Prepare(prepare)) if !is_prepare => {
+                    self.retain(&found, &prepare.statement)
+                }
+                _ => Ok(found),
+            }
+        })
     }
 }
 

@@ -44,6 +44,7 @@ use self::recorder::{Recorder, Sample};
 pub(crate) use self::table::{Key as StatementKey, Table as StatementTable};
 use super::client::EngineSession;
 use super::explain::plain_text;
+use super::plans::last_plan;
 use crate::syntax;
 
 /// A statement of a client that has ended.
@@ -281,9 +282,9 @@ impl EngineSession {
             return false;
         }
         match syntax::tree(&prepared.statement) {
-            Some(Tree::Dml(Dml::Query(_))) => self
-                .last_plan(prepared)
-                .is_some_and(|plan| !plan.properties.uses_user_objects),
+            Some(Tree::Dml(Dml::Query(_))) => {
+                last_plan(prepared).is_some_and(|plan| !plan.properties.uses_user_objects)
+            }
             Some(
                 Tree::Transaction(_) | Tree::Set { .. } | Tree::Reset(_) | Tree::Show(_) | Tree::Discard(_),
             ) => true,
@@ -319,7 +320,7 @@ impl EngineSession {
             planning_micros: ended.planning_micros,
         };
         let wants_plan = self.tracker.recorder.record(&self.context, statement, &sample);
-        if wants_plan && let Some(plan) = self.last_plan(&ended.prepared) {
+        if wants_plan && let Some(plan) = last_plan(&ended.prepared) {
             let text = plain_text(&plan.plan, self.context.clone(), self.engine.known_catalog());
             self.tracker.recorder.keep_plan(&self.context, statement, text);
         }

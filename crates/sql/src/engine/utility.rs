@@ -8,7 +8,7 @@ use meridian_sql_binder::Clause;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{Execution, Notice, Prepared};
+use meridian_sql_types::session::{Execution, NamedStatement, Notice, Prepared};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -113,20 +113,20 @@ impl EngineSession {
         let frame = self.frame(outer, Vec::new()).await?;
         let resolve = |ty| Ok(frame.binder(&outer.statement.text).data_type(ty)?.oid);
         let types: Vec<Oid> = types.iter().map(resolve).collect::<SqlResult<_>>()?;
-        let statement = self
+        let parser = self
             .engine
-            .retain(&outer.statement, statement, &self.context.memory)?;
+            .parser(crate::syntax::options(&outer.statement), &self.context.memory);
+        let statement = parser.retain(&outer.statement, statement)?;
         let prepared = Arc::new(self.infer_types(&statement, &types).await?);
         if let Some(index) = prepared.parameters.iter().position(|ty| *ty == Oid::UNKNOWN) {
             let what = format!("could not determine data type of parameter ${}", index + 1);
             return Err(SqlError::new(state::INDETERMINATE_DATATYPE, what).hint("Cast it, or list its type."));
         }
-        self.context.objects.add_statement(
-            name.value.clone(),
-            prepared,
-            true,
-            self.context.statement_time,
-        )?;
+        let context = &self.context;
+        let reparse = parser.reparse(&statement);
+        let mut named = NamedStatement::new(&prepared, reparse, &context.memory, context.statement_time)?;
+        named.is_from_sql = true;
+        context.objects.add_statement(name.value.clone(), named)?;
         Ok("PREPARE")
     }
 
@@ -178,7 +178,7 @@ impl EngineSession {
             self.locks.release_all().await?;
         }
         if matches!(what, All | Plans) {
-            self.plans.clear();
+            self.discard_plans();
         }
         if matches!(what, All | Sequences) {
             self.sequences = Arc::default();

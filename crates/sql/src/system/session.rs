@@ -87,9 +87,9 @@ pub(super) static RELATIONS: &[Relation] = &[
         PG_CATALOG.pg_prepared_statements = 12095;
         |env| for (name, named) in env.context.objects.statements().iter();
         name: text = name,
-        statement: text = Datum::Text(named.prepared.statement.text.clone()),
+        statement: text = Datum::Text(named.text.clone()),
         prepare_time: timestamptz = Datum::TimestampTz(named.prepared_at),
-        parameter_types: regtype_array = named.prepared.parameters.clone(),
+        parameter_types: regtype_array = named.parameters.clone(),
         from_sql: bool = named.is_from_sql,
         // Plans never depend on the values of parameters.
         generic_plans: int8 = named.executions,

@@ -12,7 +12,8 @@ use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Login;
 use meridian_sql_types::session::{
-    Batch, Execution, Notice, Portal, Prepared, Reply, ResultColumn, Session, Statement, TransactionStatus,
+    Batch, Execution, Notice, Portal, Prepared, Reparse, Reply, ResultColumn, Session, Statement,
+    TransactionStatus,
 };
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -69,6 +70,13 @@ impl Session for EngineSession {
 
     fn begin_implicit_block(&mut self) {
         self.is_implicit_block = true;
+    }
+
+    fn reparse(&self, statement: &Arc<Statement>) -> Reparse {
+        let options = crate::syntax::options(statement);
+        self.engine
+            .parser(options, &self.context.memory)
+            .reparse(statement)
     }
 
     fn prepare<'a>(

@@ -1,0 +1,99 @@
+//! A prepared statement that has a name.
+//!
+//! Drivers keep hundreds for each connection, and a syntax tree with its plan is a hundred times as
+//! large as its text. So these can be evicted, and the next use parses the text again.
+
+use std::sync::{Arc, Weak};
+
+use super::{Prepared, ResultColumn, Statement};
+use crate::memory::{Budget, Evictable, Held};
+use crate::{Oid, SqlResult};
+
+/// The memory of the tree and plan of a short statement, which does not count it by itself, for
+/// each byte of its text.
+const TREE_BYTES_PER_BYTE: usize = 80;
+
+/// Parses a statement again, with the settings of the first time.
+pub type Reparse = Box<dyn Fn() -> SqlResult<Arc<Statement>> + Send + Sync>;
+
+/// What a session keeps of a prepared statement.
+pub struct NamedStatement {
+    /// The text of the message that has prepared it.
+    pub text: Arc<str>,
+    /// The types of its parameters.
+    pub parameters: Vec<Oid>,
+    /// Whether PREPARE made it, rather than a Parse message.
+    pub is_from_sql: bool,
+    /// When it was prepared: microseconds since 2000-01-01 UTC.
+    pub prepared_at: i64,
+    /// How often it was executed.
+    pub executions: i64,
+    /// The columns that the client was told, which no later plan may change.
+    columns: Option<Vec<ResultColumn>>,
+    /// Lives as long as `cached`, a portal or a transaction keeps it.
+    prepared: Weak<Prepared>,
+    cached: Arc<Evictable>,
+    reparse: Reparse,
+    budget: Arc<Budget>,
+    /// Counts what an eviction leaves.
+    _memory: Held,
+}
+
+impl NamedStatement {
+    /// A statement of a Parse message.
+    pub fn new(
+        prepared: &Arc<Prepared>,
+        reparse: Reparse,
+        budget: &Arc<Budget>,
+        prepared_at: i64,
+    ) -> SqlResult<Self> {
+        let columns = prepared.columns.iter().flatten();
+        let column_bytes: usize = columns
+            .map(|column| size_of_val(column) + column.name.len())
+            .sum();
+        let text = prepared.statement.text.clone();
+        let bytes = 2 * size_of::<Self>() + text.len() + size_of_val(&*prepared.parameters) + column_bytes;
+        Ok(Self {
+            _memory: budget.reserve(bytes)?,
+            text,
+            parameters: prepared.parameters.clone(),
+            is_from_sql: false,
+            prepared_at,
+            executions: 0,
+            columns: prepared.columns.clone(),
+            prepared: Arc::downgrade(prepared),
+            cached: cache(prepared, budget)?,
+            reparse,
+            budget: budget.clone(),
+        })
+    }
+
+    /// The statement with its syntax tree.
+    pub(super) fn prepared(&mut self) -> SqlResult<Arc<Prepared>> {
+        if let Some(prepared) = self.prepared.upgrade() {
+            self.cached.touch();
+            return Ok(prepared);
+        }
+        let prepared = Arc::new(Prepared {
+            statement: (self.reparse)()?,
+            parameters: self.parameters.clone(),
+            columns: self.columns.clone(),
+        });
+        self.cached = cache(&prepared, &self.budget)?;
+        self.prepared = Arc::downgrade(&prepared);
+        Ok(prepared)
+    }
+}
+
+impl std::fmt::Debug for NamedStatement {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("NamedStatement").field(&self.text).finish()
+    }
+}
+
+fn cache(prepared: &Arc<Prepared>, budget: &Arc<Budget>) -> SqlResult<Arc<Evictable>> {
+    let statement = &prepared.statement;
+    let is_counted = statement.memory.is_some() || statement.is_empty();
+    let memory = (!is_counted).then(|| budget.reserve(statement.text.len() * TREE_BYTES_PER_BYTE));
+    Ok(budget.cache(Box::new((prepared.clone(), memory.transpose()?))))
+}

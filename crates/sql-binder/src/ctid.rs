@@ -21,7 +21,7 @@ static AS_CTID: Descriptor = Descriptor::pure("as_ctid", &[Oid::ANY], Oid::ANY, 
     };
     let mut texts = values.iter().filter_map(Datum::as_text).map(str::trim);
     // `(0,0)` precedes all rows here, too, so a loop over batches may begin with it.
-    match texts.find(|text| text.starts_with('(') && text.replace(' ', "") != "(0,0)") {
+    match texts.find(|text| is_location(text) && text.replace(' ', "") != "(0,0)") {
         Some(location) => Err(SqlError::unsupported(format!(
             "comparing ctid with the physical location {location}"
         ))
@@ -30,6 +30,14 @@ static AS_CTID: Descriptor = Descriptor::pure("as_ctid", &[Oid::ANY], Oid::ANY, 
         None => Ok(args.first().cloned().unwrap_or_default()),
     }
 });
+
+/// Whether a text has the form `(page,item)`.
+fn is_location(text: &str) -> bool {
+    let parts = text
+        .strip_prefix('(')
+        .and_then(|rest| rest.strip_suffix(')')?.split_once(','));
+    parts.is_some_and(|(page, item)| [page, item].iter().all(|part| part.trim().parse::<i64>().is_ok()))
+}
 
 impl Binder<'_> {
     pub(crate) fn ctid_of(&mut self, range: &Range) -> Expr {

@@ -19,6 +19,7 @@ async fn ctid_is_not_compared_with_physical_locations() {
         a: WITH w AS (SELECT ctid FROM t) SELECT * FROM w WHERE ctid < '(1,0)' => error 0A000
         a: SELECT id FROM t WHERE ctid > '(0,0)' ORDER BY ctid LIMIT 2 => 1 2
         a: SELECT count(*) FROM t WHERE ctid = ANY (ARRAY(SELECT ctid FROM t LIMIT 2)) => 2
+        a: SELECT count(*) FROM t WHERE '(a)' || ctid::text <> '(a)' => 3
         a: SELECT count(*) FROM t JOIN saved ON t.ctid = place => 3"#;
     nodes.run(script).await;
     let first: String = nodes

@@ -160,13 +160,14 @@ impl<'a> Migration<'a> {
         findings.extend(moved.iter().copied().flat_map(check::relation));
         findings.extend(left_out.iter().copied().map(check::left_out));
         let ours = reader.read(target).await?;
-        let differences = definitions::differences(&theirs, &ours);
+        let mut differences = definitions::differences(&theirs, &ours);
+        let accepted = differences.iter().map(Difference::fingerprint).collect();
         // A problem such as a missing role causes many of them.
         if !findings.iter().any(Finding::is_problem) {
+            definitions::drop_spellings(&mut differences, source, target).await?;
             findings.extend(surroundings::differences(&differences, !args.data_only));
         }
         let left_out = left_out.iter().map(|relation| relation.name.clone()).collect();
-        let accepted = differences.iter().map(Difference::fingerprint).collect();
         let mut state = State::create(source, target, left_out, args.no_owner, accepted).await?;
         suspension::suspend(source, target, &mut state).await?;
         findings.extend(check::behaviour(source, target, &moved).await?);

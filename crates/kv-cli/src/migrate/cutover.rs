@@ -137,7 +137,9 @@ async fn compare_definitions(migration: &Migration<'_>, state: &mut State) -> Re
     let mut differences = definitions::differences(&theirs, &ours);
     differences.retain(|found| !state.accepted.contains(&found.fingerprint()));
     differences.retain(|found| !found.repeats(&servers) && !found.stops_writers());
+    target.run("BEGIN").await?;
     definitions::drop_spellings(&mut differences, source, target).await?;
+    target.run("ROLLBACK").await?;
     let lines = differences.iter().map(ToString::to_string);
     if differences.is_empty() || args.accept_definitions {
         return Ok(lines.collect());

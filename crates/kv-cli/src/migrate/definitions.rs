@@ -95,7 +95,8 @@ pub(super) fn differences<'a>(source: &'a Definitions, target: &'a Definitions) 
     all.filter(|found| found.source != found.target).collect()
 }
 
-/// Removes the differences that vanish when Meridian writes both definitions.
+/// Removes the differences that vanish when Meridian writes both definitions. The target must have
+/// an open transaction.
 pub(super) async fn drop_spellings(
     all: &mut Vec<Difference<'_>>,
     source: &Server,
@@ -106,7 +107,6 @@ pub(super) async fn drop_spellings(
     }
     let theirs = by_name(source, include_str!("probes.sql")).await?;
     let ours = by_name(target, include_str!("probes.sql")).await?;
-    target.run("BEGIN").await?;
     for found in std::mem::take(all) {
         if let (Some(theirs), Some(ours)) = (theirs.get(found.name), ours.get(found.name))
             && let Ok(theirs) = target.rehearse(theirs).await?
@@ -116,7 +116,7 @@ pub(super) async fn drop_spellings(
         }
         all.push(found);
     }
-    target.run("ROLLBACK").await
+    Ok(())
 }
 
 impl Difference<'_> {

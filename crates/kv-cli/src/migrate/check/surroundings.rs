@@ -84,7 +84,7 @@ pub(super) async fn generated(source: &Server, target: &Server) -> Result<Vec<Fi
 }
 
 /// Reports what differs from the start. `is_dumped`: the schema comes from the source's dump, so
-/// what it lacks is reported already, and two definitions of an object differ only in spelling.
+/// what it lacks is reported already.
 pub(in crate::migrate) fn differences(all: &[Difference<'_>], is_dumped: bool) -> Vec<Finding> {
     let lacks = |name: &str| {
         all.iter()
@@ -119,6 +119,7 @@ pub(in crate::migrate) fn differences(all: &[Difference<'_>], is_dumped: bool) -
             _ if object.is_some_and(lacks) => {}
             _ if !is_dumped || concerns_roles(found.name) => notes.push(found),
             _ if found.target.is_none() && found.name.starts_with("setting ") => notes.push(found),
+            (_, Some(_)) if found.target.is_some() => notes.push(found),
             _ => {}
         }
     }

@@ -99,7 +99,9 @@ fn types() -> String {
         ]
     });
     let pseudo = all.iter().filter(|ty| is_pseudo(ty.category)).map(|ty| ty.name);
-    table(["type", "name in SQL", "OID"], rows) + &list("Pseudo-types:", pseudo)
+    table(["type", "name in SQL", "OID"], rows)
+        + "\n`tid` exists only for the catalogs, and has no values.\n"
+        + &list("Pseudo-types:", pseudo)
 }
 
 fn callables(all: impl Iterator<Item = &'static Descriptor>) -> String {
@@ -156,12 +158,18 @@ fn settings() -> String {
 }
 
 fn relations() -> String {
-    let of = |schema| {
+    let of = |schema, is_empty| {
         let all = builtins().relations();
-        all.filter(move |relation| relation.schema == schema)
+        all.filter(move |relation| relation.schema == schema && relation.is_empty == is_empty)
             .map(|relation| relation.name)
     };
-    let text =
-        list("In `pg_catalog`:", of(PG_CATALOG)) + &list("In `information_schema`:", of(INFORMATION_SCHEMA));
+    let mut text = String::new();
+    for (name, schema) in [
+        ("pg_catalog", PG_CATALOG),
+        ("information_schema", INFORMATION_SCHEMA),
+    ] {
+        text += &list(&format!("In `{name}`:"), of(schema, false));
+        text += &list("These exist there too, but are always empty:", of(schema, true));
+    }
     text.trim_start().to_owned()
 }

@@ -93,7 +93,8 @@ impl std::fmt::Debug for NamedStatement {
 
 fn cache(prepared: &Arc<Prepared>, budget: &Arc<Budget>) -> SqlResult<Arc<Evictable>> {
     let statement = &prepared.statement;
-    let is_counted = statement.memory.is_some() || statement.is_empty();
-    let memory = (!is_counted).then(|| budget.reserve(statement.text.len() * TREE_BYTES_PER_BYTE));
+    // ROLLBACK and COMMIT free memory, so they must come back from an eviction without any.
+    let needs_memory = statement.memory.is_none() && !statement.runs_after_failure();
+    let memory = needs_memory.then(|| budget.reserve(statement.text.len() * TREE_BYTES_PER_BYTE));
     Ok(budget.cache(Box::new((prepared.clone(), memory.transpose()?))))
 }

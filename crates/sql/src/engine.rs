@@ -100,7 +100,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-pub(crate) use self::plans::CachedPlan;
 use futures::future::BoxFuture;
 use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, TempSpace, release_left};
 use meridian_sql_ir::catalog::{Catalog, Database, Job};
@@ -118,6 +117,7 @@ pub use client::EngineSession;
 pub use databases::Engines;
 pub(crate) use frame::{Frame, Nested};
 use monitor::Monitor;
+pub(crate) use plans::CachedPlan;
 use removals::Removals;
 pub(crate) use removals::stored_time as applied_removals;
 pub use replication::SlotHold;

@@ -440,6 +440,20 @@ tests:
         eval_time: 75m
         exp_samples: []
 
+  - name: a disk stalls
+    interval: 1m
+    input_series:
+      - series: 'meridian_disk_stalled_seconds{node="j1"}'
+        values: '0x9 30+60x9 0x9'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="MeridianDiskStalled", node="j1"}', value: 1}
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: []
+
   - name: the cluster has lost commits
     interval: 1m
     input_series:

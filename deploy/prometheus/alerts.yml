@@ -42,6 +42,13 @@ groups:
           summary: '{{ $labels.node }} has an internal error'
           cause: 'A bug, or a corrupt disk.'
           remedy: 'Keep the logs of the node and report the error. If it is a journal node, check its disk.'
+      - alert: MeridianDiskStalled
+        expr: 'meridian_disk_stalled_seconds > 0'
+        labels: {severity: critical}
+        annotations:
+          summary: 'the disk of {{ $labels.node }} has stalled'
+          cause: 'A write or sync does not return: the device, its network or the file system hangs.'
+          remedy: 'Check the device and the log of the kernel. Stop no other node until this one is ready again.'
       - alert: MeridianCommitsLost
         expr: 'max(meridian_journal_lost_commits_alarms) > 0'
         labels: {severity: critical}

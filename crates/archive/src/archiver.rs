@@ -77,6 +77,8 @@ struct Archiver {
     env: Env,
     owners: Owners,
     state: Sender<ArchiveState>,
+    /// Held while settings are stored. Readers of `state` must not wait for the disk.
+    adopting: tokio::sync::Mutex<()>,
     progress: Sender<Progress>,
     shutdown: CancellationToken,
 }
@@ -91,6 +93,7 @@ pub fn start(
     let failure = |what| ServiceFailure { role: ROLE, what };
     let archiver = Arc::new(Archiver {
         state: Sender::new(control::load(&config).map_err(failure)?),
+        adopting: tokio::sync::Mutex::default(),
         progress: Sender::new(Progress::new(env.clock.now().latest)),
         config,
         env,

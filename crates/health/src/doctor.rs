@@ -6,6 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use meridian_client::proto::{NodeStatus, ServiceStatus};
+use meridian_rpc::disk_stall;
 
 use crate::ranges;
 use crate::status::{answering, committed, services};
@@ -13,6 +14,7 @@ use crate::text::grouped;
 
 pub mod archive;
 mod clocks;
+mod disk_stalls;
 pub(crate) mod journal;
 pub(crate) mod links;
 mod lost_commits;
@@ -84,6 +86,7 @@ impl Findings {
 pub fn examine(nodes: &[NodeStatus]) -> Vec<Finding> {
     let mut found = Findings(Vec::new());
     lost_commits::examine(&mut found, nodes);
+    disk_stalls::examine(&mut found, nodes);
     reachable(&mut found, nodes);
     links::examine(&mut found, nodes);
     versions(&mut found, nodes);
@@ -134,7 +137,8 @@ fn reachable(found: &mut Findings, nodes: &[NodeStatus]) {
     let drained = ranges::drained(nodes);
     let is_drained_router = |region: &str, role: &str| role == "router" && drained.contains(region);
     for (node, service) in services(nodes).filter(|(_, service)| service.state != "ready") {
-        if is_drained_router(&node.region, &service.role) || service.state == lost_commits::DIVERGED {
+        let has_own_finding = [lost_commits::DIVERGED, disk_stall::STATE].contains(&service.state.as_str());
+        if is_drained_router(&node.region, &service.role) || has_own_finding {
             continue;
         }
         let what = format!(

@@ -33,6 +33,7 @@ use meridian_metrics::{Counter, names};
 use meridian_protocol::divergence::Verdict;
 use meridian_protocol::fencing::ReplicaLog;
 use meridian_rpc::KvError;
+use meridian_rpc::disk_stall::StallDetector;
 use meridian_rpc::internal::{AppendReply, AppendReplyBatch, FenceResponse};
 use meridian_types::{Epoch, Lsn, NodeName, Position, StreamId, Timestamp};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -87,6 +88,8 @@ pub struct Journal {
     pub comparison_due: Notify,
     /// Notified when entries are committed while a voter lags: one older disk could lose them.
     pub voter_lags: Notify,
+    /// Times the log's writer.
+    pub stall: StallDetector,
 }
 
 struct JournalState {
@@ -231,6 +234,7 @@ impl Journal {
             ended,
             comparison_due: Notify::new(),
             voter_lags: Notify::new(),
+            stall: StallDetector::default(),
             started_at: Instant::now(),
         }
     }

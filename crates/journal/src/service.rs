@@ -61,12 +61,13 @@ impl Service for JournalService {
     fn status(&self) -> ServiceStatus {
         let mut status = self.journal.status(crate::ROLE);
         status.figures.extend(self.divergence.figures());
-        status
+        self.journal.stall.added_to(status)
     }
 
     fn is_ready(&self) -> bool {
         // A supervisor must not restart or replace a node for its quarantine.
-        self.journal.check_serving().is_ok() || self.journal.has_diverged()
+        let runs = self.journal.check_serving().is_ok() || self.journal.has_diverged();
+        runs && self.journal.stall.stalled_for().is_none()
     }
 }
 
@@ -170,6 +171,13 @@ impl DivergenceRpc for JournalService {
 #[tonic::async_trait]
 impl CommitLog for JournalService {
     async fn fetch(&self, request: Request<FetchRequest>) -> Result<Response<FetchResponse>, Status> {
+        if self.journal.stall.stalled_for().is_some() {
+            // After an empty answer, the reader would wait for this node before it asks another one.
+            return Err(KvError::unavailable(
+                "the disk of the journal node has stalled: run `kv-cli doctor`",
+            )
+            .into());
+        }
         Ok(Response::new(self.journal.fetch_commits(request.get_ref())?))
     }
 

@@ -74,6 +74,7 @@ impl LogWriter {
         loop {
             match self.journal.wait_for_work(max_wait) {
                 Work::Write(group) => {
+                    self.journal.stall.begin();
                     let began = Instant::now();
                     let written = self.write(group);
                     self.acknowledge(written)?;
@@ -96,6 +97,7 @@ impl LogWriter {
         loop {
             match self.journal.next_work() {
                 Work::Write(group) => {
+                    self.journal.stall.begin();
                     let delay = self.wal.delay();
                     if delay > Duration::ZERO {
                         tokio::time::sleep(delay).await;
@@ -149,6 +151,7 @@ impl LogWriter {
             records,
             result,
         } = written;
+        self.journal.stall.end();
         match result {
             Ok(locations) => self.journal.complete(messages, records, locations),
             Err(WriteError::Full(why)) => self.journal.refuse(&format!("disk full: {why}")),
@@ -158,10 +161,10 @@ impl LogWriter {
     }
 
     fn sync_mark(&mut self) -> Result<(), String> {
-        match self.wal.sync_mark() {
-            Ok(()) => Ok(()),
-            Err(error) => self.fail(error.to_string()),
-        }
+        self.journal.stall.begin();
+        let synced = self.wal.sync_mark();
+        self.journal.stall.end();
+        synced.or_else(|error| self.fail(error.to_string()))
     }
 
     fn end(mut self) -> Result<(), String> {

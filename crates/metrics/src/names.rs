@@ -140,6 +140,8 @@ families! {
         "Size of the file system that holds the data directory.";
     DISK_FREE: GAUGE "meridian_disk_free_bytes" [] ALL_ROLES KEEPS_FILES,
         "Free space of that file system for this process.";
+    DISK_STALLED: GAUGE "meridian_disk_stalled_seconds" [] ALL_ROLES ALWAYS,
+        "How long a write of the journal or of storage has been waiting for the disk. 0 below 5 seconds.";
     READY: GAUGE "meridian_service_ready" ["role"] ALL_ROLES ALWAYS,
         "1 while the service with this role can do its work.";
 

@@ -126,7 +126,7 @@ impl Drop for Carrying {
 }
 
 /// Gives the tasks of this thread's queue to the runtime, and takes no more.
-fn stop_carrying() {
+pub(crate) fn stop_carrying() {
     CARRIER.with_borrow_mut(|carrier| carrier.runtime = None);
     while let Some(task) = CARRIER.with_borrow_mut(|carrier| carrier.queue.pop_front()) {
         task.wake_home();

@@ -16,13 +16,14 @@ use std::time::Duration;
 
 use meridian_protocol::events;
 use meridian_rpc::Env;
+use meridian_rpc::disk_stall::blocking_steps;
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::FeedBatch;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{NodeName, RangeMap, StreamId};
 use prost::Message;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::error::{FeedFault, StoreError};
 use crate::feeds::{FeedEnd, FeedId, Feeds, Restore, URGENT_FOR, UrgentStreams};
@@ -35,6 +36,10 @@ use crate::store::AppliedBatch;
 const MAX_MESSAGES: usize = 64;
 /// After a batch that took this long, other tasks run first.
 const LONG_BATCH: Duration = Duration::from_micros(200);
+/// The pause between two looks at a store in a write stall.
+const STALL_PAUSE: Duration = Duration::from_millis(2);
+/// A write stall of this length closes the feeds.
+const LONG_STALL: Duration = Duration::from_secs(3);
 
 pub(crate) struct Applier {
     shared: Arc<Shared>,
@@ -108,7 +113,7 @@ impl Applier {
     }
 
     async fn restore_at_start(&mut self) -> Result<(), RestoreError> {
-        if self.restorer().at_start().await? {
+        if blocking_steps(self.restorer().at_start()).await? {
             self.begin()?;
         }
         Ok(())
@@ -127,7 +132,7 @@ impl Applier {
                 self.intake.lsn(trimmed.stream)
             ));
         }
-        let filled = self.restorer().on_trimmed(trimmed).await;
+        let filled = blocking_steps(self.restorer().on_trimmed(trimmed)).await;
         filled.map_err(|error| error.to_string())?;
         self.begin().map_err(|error| error.to_string())
     }
@@ -149,7 +154,7 @@ impl Applier {
         }
         tracing::error!(node = %self.shared.node, what, "the store is restored to match the journal");
         tracing::trace!(target: PATHS, path = "other-history");
-        let filled = self.restorer().on_other_history().await;
+        let filled = blocking_steps(self.restorer().on_other_history()).await;
         filled.map_err(|error| error.to_string())?;
         self.begin().map_err(|error| error.to_string())
     }
@@ -190,6 +195,9 @@ impl Applier {
         let mut expiry = interval(URGENT_FOR);
         expiry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            if self.shared.store.is_write_stalled() {
+                self.wait_for_store().await;
+            }
             let may_read = self.feeds.may_read(&self.intake);
             tokio::select! {
                 biased;
@@ -209,6 +217,23 @@ impl Applier {
                     self.apply_gathered().await?;
                 }
             }
+        }
+    }
+
+    /// Waits for the end of a write stall. Feeds that stayed open and unread for long would fill
+    /// the flow-control windows of their connections, which the other roles of the process share.
+    async fn wait_for_store(&mut self) {
+        let store = self.shared.store.clone();
+        let mut has_room = std::pin::pin!(async move {
+            while store.is_write_stalled() {
+                sleep(STALL_PAUSE).await;
+            }
+        });
+        if timeout(LONG_STALL, &mut has_room).await.is_err() {
+            tracing::warn!(node = %self.shared.node, "the store waits for its disk: leaving the feeds meanwhile");
+            self.feeds.close();
+            has_room.await;
+            self.subscribe();
         }
     }
 

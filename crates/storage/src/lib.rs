@@ -27,6 +27,7 @@ mod applier;
 mod checkpoint;
 mod closure_requests;
 mod config;
+mod disk_check;
 mod disks;
 mod ended_streams;
 mod error;

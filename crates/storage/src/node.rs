@@ -18,6 +18,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::checkpoint::Reports;
 use crate::config::Config;
+use crate::disk_check::DiskFindings;
 use crate::pins::Pins;
 use crate::reads::Pace;
 use crate::shared::{Shared, lock};
@@ -104,6 +105,7 @@ pub(crate) struct Node {
     pub config: Config,
     pub owners: Owners,
     pub common: Arc<Common>,
+    pub disk: Arc<DiskFindings>,
     pub table: watch::Sender<Table>,
     /// The tasks of all connections. The node ends after them.
     pub connections: TaskTracker,
@@ -127,6 +129,7 @@ impl Node {
             config,
             owners,
             common,
+            disk: Arc::default(),
             table: watch::Sender::default(),
             connections: TaskTracker::new(),
             shutdown,

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use meridian_rpc::thread::run_on_thread;
 use meridian_rpc::{Env, carry};
 use meridian_types::NodeName;
 use tokio::sync::mpsc;
@@ -15,7 +17,7 @@ use tracing::{Instrument, Span};
 use crate::applier::Applier;
 use crate::checkpoint::{self, Checkpoints};
 use crate::closure_requests::ClosedTsRequester;
-use crate::config::Config;
+use crate::config::{Config, Writer};
 use crate::disks::{OpenError, ReplicaDisk};
 use crate::node::Node;
 use crate::retention::Retention;
@@ -146,9 +148,23 @@ fn spawn_tasks(
     let requester = ClosedTsRequester::new(shared.clone(), env.clone(), to_applier);
     workers.spawn(carry::carried(requester.run().instrument(span.clone())));
     workers.spawn(ended_streams::run(shared.clone()).instrument(span.clone()));
-    workers.spawn(Retention::new(shared.clone()).run().instrument(span.clone()));
+    let retention = Retention::new(shared.clone()).run().instrument(span.clone());
+    workers.spawn(run_writer(
+        shared.clone(),
+        "storage-retention",
+        Box::pin(retention),
+    ));
     workers.spawn(usage::run(shared.clone()).instrument(span.clone()));
     Ok(workers)
+}
+
+/// Runs work that syncs files: on a thread of this name, or in a simulation in the calling task.
+pub(crate) async fn run_writer(shared: Arc<Shared>, name: &'static str, work: BoxFuture<'static, ()>) {
+    if shared.config.checkpoint_writer == Writer::Task {
+        work.await;
+    } else if let Err(why) = run_on_thread(name, work).await {
+        shared.fail(format!("the thread {name}: {why}"));
+    }
 }
 
 /// Waits until something has failed and its tasks had time to end. A task that waits for the engine

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
 
 use crate::config::Config;
+use crate::disk_check;
 use crate::disks::{Disks, OpenError, RealDisks, ReplicaDisk};
 use crate::error::StoreError;
 use crate::node::{Common, Node};
@@ -105,6 +106,7 @@ fn launch(
         journals: journals.to_vec(),
         disks,
     })?;
+    disk_check::start(&node);
     let reports = node.common.reports.clone();
     tokio::spawn(reports.run(
         env.network.clone(),
@@ -174,13 +176,14 @@ impl Service for StorageService {
     }
 
     fn status(&self) -> ServiceStatus {
+        let status = status::of(&self.node, self.clock.now().latest);
         ServiceStatus {
             role: ROLE.to_owned(),
-            ..status::of(&self.node, self.clock.now().latest)
+            ..self.node.disk.stall.added_to(status)
         }
     }
 
     fn is_ready(&self) -> bool {
-        status::is_ready(&self.node)
+        status::is_ready(&self.node) && self.node.disk.stall.stalled_for().is_none()
     }
 }

@@ -8,10 +8,8 @@ use meridian_rpc::v1::{AppliedStatus, ReplicaStatus, ServiceStatus};
 use meridian_types::{RangeMap, ReplicaId, Timestamp};
 use tokio::time::Instant;
 
-use crate::disks;
 use crate::node::{Node, Slot, Table};
 use crate::shared::{Figures, Shared, lock};
-use crate::store::aside;
 
 const READY: &str = "ready";
 
@@ -121,10 +119,6 @@ fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
     };
     let count = |has: fn(&Slot) -> bool| table.slots.values().filter(|slot| has(slot)).count() as u64;
     let (common, config) = (&node.common, &node.config);
-    let placed = table.running().filter(|shared| shared.is_placed());
-    let dirs = placed
-        .map(|shared| &shared.config.data_dir)
-        .chain([&config.data_dir]);
     let horizon = table.running().map(|shared| shared.horizon().0).max();
     let mut totals = table.past.clone();
     // A node without replicas has all figures too.
@@ -148,8 +142,8 @@ fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
             lowest_needed(|of| &of.recoverable).unwrap_or(u64::from(!table.awaits_map)),
         ),
         ("horizon", horizon.unwrap_or_default()),
-        ("stores_aside", dirs.map(|dir| aside::count(dir)).sum()),
-        ("kept_checkpoints", disks::count_kept(&config.data_dir)),
+        ("stores_aside", load(&node.disk.stores_aside)),
+        ("kept_checkpoints", load(&node.disk.kept_checkpoints)),
         ("cache_bytes", config.cache_bytes),
         ("newest_cache_bytes", config.newest_cache_bytes),
         ("reads_open", common.reads_open.load(Ordering::Relaxed) as u64),

@@ -33,6 +33,7 @@ mod rolling;
 mod scaling;
 mod security;
 mod sql_peers;
+mod stalled_disk;
 mod takeover;
 mod verify;
 mod voters;

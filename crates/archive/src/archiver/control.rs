@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_files::read_exact_at;
+use meridian_rpc::disk_stall::blocking;
 use meridian_rpc::internal::archiver_client::ArchiverClient;
 use meridian_rpc::internal::archiver_server;
 use meridian_rpc::v1::archive_server::{Archive, ArchiveServer};
@@ -103,24 +104,19 @@ async fn exchange<'a>(
 
 impl Archiver {
     /// Puts settings in force, durably, if they are later than the present ones.
-    fn adopt(&self, offered: ArchiveState) -> Result<(), KvError> {
-        let mut stored = Ok(());
-        self.state.send_if_modified(|state| {
-            if offered.changed <= state.changed || self.config.configured.is_some() {
-                return false;
-            }
-            stored = store(&self.config, &offered);
-            if stored.is_ok() {
-                *state = offered;
-            }
-            stored.is_ok()
-        });
-        stored.map_err(|error| {
+    async fn adopt(&self, offered: ArchiveState) -> Result<(), KvError> {
+        let _turn = self.adopting.lock().await;
+        if offered.changed <= self.state.borrow().changed || self.config.configured.is_some() {
+            return Ok(());
+        }
+        blocking(|| store(&self.config, &offered)).map_err(|error| {
             KvError::invalid(format!(
                 "{} cannot store the settings of the archive: {error}",
                 self.env.node
             ))
-        })
+        })?;
+        self.state.send_replace(offered);
+        Ok(())
     }
 
     /// Opens or creates the archive of a request.
@@ -151,7 +147,7 @@ impl Archiver {
         let mut others = self.env.network.archivers(&self.config.archivers);
         others.retain(|node| *node != self.env.node);
         for (_, state) in exchange(&self.env.network, &others, &own).await {
-            if let Err(error) = self.adopt(state) {
+            if let Err(error) = self.adopt(state).await {
                 tracing::warn!(%error, "later settings of the archive are ignored");
             }
         }
@@ -180,13 +176,13 @@ impl archiver_server::Archiver for Archiver {
             .changed
             .saturating_add(1)
             .max(self.env.clock.now().latest.0);
-        self.adopt(ArchiveState { settings, changed })?;
+        self.adopt(ArchiveState { settings, changed }).await?;
         self.exchange_settings().await;
         Ok(Response::new(self.state.borrow().clone()))
     }
 
     async fn exchange(&self, request: Request<ArchiveState>) -> Answer {
-        self.adopt(request.into_inner())?;
+        self.adopt(request.into_inner()).await?;
         Ok(Response::new(self.state.borrow().clone()))
     }
 }

@@ -3,6 +3,7 @@
 
 use meridian_clock::BoundSource;
 use meridian_metrics::{Family, Kind, names};
+use meridian_rpc::disk_stall;
 use meridian_rpc::v1::{NodeStatus, OwnedRangeStatus, ServiceStatus};
 use metrics_exporter_prometheus::BuildError;
 
@@ -178,6 +179,15 @@ fn record(status: &NodeStatus) {
         set(&names::DISK, &[], status.disk_bytes);
         set(&names::DISK_FREE, &[], status.disk_free_bytes);
     }
+    let stalls = status
+        .services
+        .iter()
+        .filter_map(|service| service.figures.get(disk_stall::FIGURE));
+    set(
+        &names::DISK_STALLED,
+        &[],
+        stalls.max().copied().unwrap_or_default(),
+    );
     for service in &status.services {
         let is_ready = u64::from(service.state == "ready");
         set(&names::READY, &[&service.role], is_ready);

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_rpc::Env;
-use meridian_rpc::thread::run_on_thread;
 use meridian_types::{NodeName, Timestamp};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -18,7 +17,8 @@ use super::replay::{Journals, Logs};
 use super::thinning::Extent;
 use super::writer::{self, WriteError, Written};
 use super::{Throttle, changes, is_incremental};
-use crate::config::{Config, Writer};
+use crate::config::Config;
+use crate::replica::run_writer;
 use crate::shared::{Figures, Shared};
 
 /// Copies of the whole store take at most 1/`SHARE` of the time.
@@ -74,21 +74,9 @@ enum Cause {
 
 /// Starts the scheduler on a thread or in a task, as configured.
 pub(crate) fn spawn(workers: &mut JoinSet<()>, worker: CheckpointScheduler, span: tracing::Span) {
-    if worker.shared.config.checkpoint_writer == Writer::Task {
-        workers.spawn(tracing::Instrument::instrument(worker.run(), span));
-        return;
-    }
     let shared = worker.shared.clone();
-    workers.spawn(async move {
-        let ended = run_on_thread(
-            "storage-checkpoint",
-            Box::pin(tracing::Instrument::instrument(worker.run(), span)),
-        )
-        .await;
-        if let Err(why) = ended {
-            shared.fail(format!("the thread that writes checkpoints: {why}"));
-        }
-    });
+    let work = tracing::Instrument::instrument(worker.run(), span);
+    workers.spawn(run_writer(shared, "storage-checkpoint", Box::pin(work)));
 }
 
 impl CheckpointScheduler {

@@ -237,14 +237,14 @@ impl Feed {
         let pause = Duration::from_millis(shared.config.feed_return_ms);
         let quiet = Duration::from_millis(shared.config.feed_quiet_ms);
         let pause = pause.mul_f64(parts.rng.random_range(0.5..=1.0));
-        let (selector, index) = (self.selector(parts), self.index());
+        let selector = self.selector(parts);
         let better = async move {
             tokio::select! {
                 biased;
-                nearer = selector.clone().wait_for_nearer(index, pause) => nearer,
-                other = selector.clone().wait_for_one_ahead(index) => {
+                nearer = selector.wait_for_nearer(&journal, pause) => nearer,
+                other = selector.wait_for_faster(&journal) => {
                     let node = &selector.shared.node;
-                    tracing::warn!(%node, %journal, "another journal node has more entries: switching to its feed");
+                    tracing::warn!(%node, %journal, "another journal node delivers sooner: switching to its feed");
                     other
                 }
             }

@@ -63,7 +63,12 @@ impl Opening {
     async fn check(&self, history: &JournalHistory) -> Result<(), FeedEnd> {
         let broken = |why: &str| FeedEnd::Broken(why.to_owned());
         let no_answer = || broken("it does not answer what it holds");
-        let state = self.group.state(&self.journal).await.ok_or_else(no_answer)?;
+        let state = self
+            .group
+            .race()
+            .state(&self.journal)
+            .await
+            .ok_or_else(no_answer)?;
         if state.rejoining && !self.takes_any {
             return Err(broken("it is being rebuilt"));
         }

@@ -1,26 +1,24 @@
 //! Chooses the node of a journal group whose feed is followed: the nearest one that keeps up.
 //!
-//! The node returns to a nearer journal node when that one holds everything that is applied here.
-//! It leaves the current one when reads wait for entries that another journal node has and the
-//! current one lacks, for example because it is cut off from an owner or its replaced disk is being
-//! rebuilt. The same holds for the end of a retired stream, which every later read needs.
+//! While reads wait, or the end of a retired stream is missing, the followed node has to
+//! [race](super::race) the others. It may be slow, be cut off from an owner, or have
+//! a stalled disk. The node returns to a nearer one when that keeps up again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use meridian_rpc::Network;
-use meridian_rpc::internal::journal_client::JournalClient;
-use meridian_rpc::internal::{StateRequest, StateResponse};
-use meridian_types::{Lsn, NodeName, RangeId, StreamId, Timestamp};
-use tokio::time::{sleep, timeout};
+use meridian_rpc::network::links::Fitness;
+use meridian_types::{NodeName, RangeId, Timestamp};
+use tokio::time::sleep;
 
+use super::race::{Lsns, Race};
 use super::subscription::Subscription;
 use crate::shared::Shared;
 
-/// The timeout of a state request to a journal node.
-const STATE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The margin of a race is this part of `feed_quiet_ms`.
+const MARGIN_PART: u32 = 10;
 
 /// Compares the nodes of a group with one another and with this node.
 #[derive(Clone)]
@@ -30,86 +28,81 @@ pub(super) struct FeedSelector {
     pub subscription: Arc<Subscription>,
 }
 
-/// The last committed entry of each stream.
-type Committed = BTreeMap<StreamId, Lsn>;
-
 impl FeedSelector {
-    /// Waits until a nearer journal node than the one at `index` has everything that is applied
-    /// here, and returns its index. Checks every `pause`.
-    pub async fn wait_for_nearer(self, index: usize, pause: Duration) -> usize {
-        if index == 0 {
+    /// Waits until a nearer journal node keeps up with the followed one, and returns its index.
+    /// Checks every `pause`.
+    pub async fn wait_for_nearer(&self, followed: &NodeName, pause: Duration) -> usize {
+        let journals = &self.subscription.journals;
+        let Some(index @ 1..) = journals.iter().position(|journal| journal == followed) else {
             return std::future::pending().await;
-        }
+        };
+        let race = self.race();
         loop {
             sleep(pause).await;
-            for (nearer, journal) in self.subscription.journals.iter().enumerate().take(index) {
-                let mut applied = self.shared.applied();
-                applied.retain(|stream, _| self.subscription.has(*stream));
-                if let Some(committed) = self.committed(journal).await
-                    && !is_ahead(&applied, &committed)
-                {
+            for (nearer, journal) in journals.iter().enumerate().take(index) {
+                if race.keeps_up(journal, followed, &self.applied()).await {
                     return nearer;
                 }
             }
         }
     }
 
-    /// Waits until another journal node has had entries that reads here wait for, for longer than a
-    /// normal delay, while the one at `index` lacks them. Returns the index of the other node.
-    pub async fn wait_for_one_ahead(self, index: usize) -> usize {
-        let quiet = Duration::from_millis(self.shared.config.feed_quiet_ms);
+    /// Waits until another journal node is clearly faster than the followed one, and returns its
+    /// index.
+    pub async fn wait_for_faster(&self, followed: &NodeName) -> usize {
+        let race = self.race();
         loop {
-            let before = self.waiting();
-            sleep(quiet).await;
-            if !self.is_stuck(&before) {
-                continue;
-            }
-            let others: Vec<_> = (0..self.subscription.journals.len())
-                .filter(|other| *other != index)
-                .collect();
-            let asked = others
-                .iter()
-                .filter_map(|other| self.subscription.journals.get(*other));
-            let committed = join_all(asked.map(|journal| self.committed(journal))).await;
-            let applied = self.shared.applied();
-            let further = others.into_iter().zip(committed).find_map(|(other, committed)| {
-                let committed = committed?;
-                is_ahead(&committed, &applied).then_some((other, committed))
-            });
-            let Some((other, committed)) = further else {
-                continue;
-            };
-            // Wait once more: a delay between regions is normal.
-            sleep(quiet).await;
-            if !self.is_stuck(&before) || !is_ahead(&committed, &self.shared.applied()) {
-                continue;
-            }
-            // Stay with a journal node that has the entries and only sends them slowly.
-            let present = match self.subscription.journals.get(index) {
-                Some(journal) => self.committed(journal).await,
-                None => None,
-            };
-            if present.is_none_or(|present| is_ahead(&committed, &present)) {
+            sleep(self.quiet()).await;
+            if self.is_suspect(followed, race.margin).await
+                && let Some(other) = race
+                    .faster(followed, &self.subscription.journals, &self.applied())
+                    .await
+            {
                 return other;
             }
         }
     }
 
-    /// The ranges that reads wait for, with their closed timestamps.
-    fn waiting(&self) -> BTreeMap<RangeId, Timestamp> {
-        let closed = self.shared.closed.borrow();
-        let open = self.shared.wanted.open(&closed);
-        open.into_keys()
-            .map(|range| (range, closed.closed(range)))
-            .collect()
+    pub fn race(&self) -> Race {
+        Race {
+            network: self.network.clone(),
+            streams: self.subscription.streams.clone(),
+            margin: self.quiet() / MARGIN_PART,
+        }
     }
 
-    /// Whether reads still wait for one of these ranges and its closed timestamp has not risen, or
-    /// the end of a retired stream is missing.
-    fn is_stuck(&self, before: &BTreeMap<RangeId, Timestamp>) -> bool {
-        let now = self.waiting();
-        let is_stuck = |(range, closed): (&RangeId, &Timestamp)| now.get(range) == Some(closed);
-        before.iter().any(is_stuck) || self.lacks_an_end()
+    fn quiet(&self) -> Duration {
+        Duration::from_millis(self.shared.config.feed_quiet_ms)
+    }
+
+    fn applied(&self) -> Lsns {
+        let mut applied = self.shared.applied();
+        applied.retain(|stream, _| self.subscription.has(*stream));
+        applied
+    }
+
+    /// Whether a race is worth its messages. Reads need not wait for a slow node: the automatic
+    /// lead (R16) may make commits wait instead. So its fitness counts too.
+    async fn is_suspect(&self, followed: &NodeName, margin: Duration) -> bool {
+        if self.lacks_an_end() || self.network.links().fitness(followed) != Fitness::Steady {
+            return true;
+        }
+        let awaited = self.awaited();
+        if awaited.is_empty() {
+            return false;
+        }
+        sleep(margin).await;
+        awaited
+            .into_iter()
+            .any(|(range, at)| self.shared.closed(range) < at)
+    }
+
+    /// The closed timestamps that reads wait for.
+    fn awaited(&self) -> BTreeMap<RangeId, Timestamp> {
+        let open = self.shared.wanted.open(&self.shared.closed.borrow());
+        open.into_iter()
+            .map(|(range, wanted)| (range, wanted.at))
+            .collect()
     }
 
     fn lacks_an_end(&self) -> bool {
@@ -119,32 +112,4 @@ impl FeedSelector {
             self.subscription.has(*stream) && self.shared.applied_of(*stream) < retired.last
         })
     }
-
-    /// The journal node's committed entries. `None` if it does not answer or is being rebuilt.
-    async fn committed(&self, journal: &NodeName) -> Option<Committed> {
-        let state = self.state(journal).await.filter(|state| !state.rejoining)?;
-        let streams = state.streams.into_iter();
-        Some(
-            streams
-                .map(|state| (StreamId(state.stream), Lsn(state.committed_lsn)))
-                .collect(),
-        )
-    }
-
-    /// The state of the group's streams at one of its nodes. `None` if it does not answer.
-    pub async fn state(&self, journal: &NodeName) -> Option<StateResponse> {
-        let request = StateRequest {
-            streams: self.subscription.streams.iter().map(|stream| stream.0).collect(),
-            ..StateRequest::default()
-        };
-        let mut client = JournalClient::new(self.network.transport(journal));
-        let answer = timeout(STATE_TIMEOUT, client.state(request)).await;
-        Some(answer.ok()?.ok()?.into_inner())
-    }
-}
-
-/// Whether `one` has more entries than `other` in any stream.
-fn is_ahead(one: &Committed, other: &Committed) -> bool {
-    let mut streams = one.iter();
-    streams.any(|(stream, lsn)| *lsn > other.get(stream).copied().unwrap_or_default())
 }

@@ -117,6 +117,10 @@ impl VersionStore for HidingStore {
         Ok(())
     }
 
+    fn is_write_stalled(&self) -> bool {
+        self.store.is_write_stalled()
+    }
+
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>> {
         let Some(live) = self.live() else {
             return self.newest_stored(key, at);

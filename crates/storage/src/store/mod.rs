@@ -174,6 +174,11 @@ pub trait VersionStore: Send + Sync + 'static {
     /// afterwards: a crash may lose the last batches, but never one before another.
     fn apply(&self, batch: &AppliedBatch) -> Result<(), StoreError>;
 
+    /// Whether [`Self::apply`] would wait until earlier batches are on the disk. Only a hint.
+    fn is_write_stalled(&self) -> bool {
+        false
+    }
+
     /// R6: the newest version with `timestamp <= at`, which may be a tombstone.
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>, StoreError>;
 

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_rpc::Env;
+use meridian_rpc::disk_stall::blocking;
 use meridian_types::mutation::PATHS;
 use meridian_types::{KeyRange, NodeName, ReplicaId};
 use tokio::time::{Instant, sleep, timeout};
@@ -108,7 +109,7 @@ impl Keeper {
             disks.open(&wanted)
         });
         let disk = opened.await?;
-        Running::start(&self.node, config, &self.env, &self.journals, disk)
+        blocking(|| Running::start(&self.node, config, &self.env, &self.journals, disk))
     }
 
     /// Lets reads find a replica that has started.
@@ -152,7 +153,7 @@ impl Keeper {
         if node.shutdown.is_cancelled() {
             // Do not touch a failed store: it may hang.
             if failure.is_none()
-                && let Err(error) = running.store.flush()
+                && let Err(error) = blocking(|| running.store.flush())
             {
                 node.fail(error.to_string());
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meridian_rpc::internal::entry::Kind;
 use meridian_storage::store::{MemoryStore, VersionStore};
+use tokio::time::Instant;
 
 use crate::journal::{Fact, Mood};
 use crate::owner::Manner;
@@ -173,6 +174,55 @@ async fn the_node_switches_to_a_journal_node_that_has_what_reads_wait_for() {
     assert_eq!(world.journals[0].subscriptions(), [0], "not before it is in step");
     world.journals[0].mood.send_replace(Mood::Well);
     eventually("followed again", || world.journals[0].subscriptions() == [0, 2]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_journal_node_is_left_while_another_one_is_faster() {
+    const LATE: Duration = Duration::from_millis(300);
+    let world = World::new();
+    let node = world.start(meridian_storage::Config {
+        feed_quiet_ms: 500,
+        sweep_interval_ms: 60_000,
+        close_again_ms: 1_000,
+        ..world.config()
+    });
+    let mut reader = node.reader().await;
+    let mut at = AGO;
+    let mut slowest_read = async |delays: [Duration; 2], seconds| {
+        for (journal, delay) in world.journals.iter().zip(delays) {
+            journal.delay.send_replace(delay);
+        }
+        let end = Instant::now() + Duration::from_secs(seconds);
+        let mut slowest = Duration::ZERO;
+        while Instant::now() < end {
+            at += 1;
+            world.commit(at, &[("k", Some("v"))]);
+            let began = Instant::now();
+            reader.get("k", at).await.unwrap();
+            slowest = slowest.max(began.elapsed());
+            tokio::time::sleep(Duration::from_millis(70)).await;
+        }
+        slowest
+    };
+    let feeds = || {
+        world
+            .journals
+            .each_ref()
+            .map(|journal| journal.subscriptions().len())
+    };
+    let asked = || *world.journals[1].states_asked.borrow();
+
+    slowest_read([Duration::ZERO; 2], 1).await;
+    let at_start = asked();
+    slowest_read([Duration::ZERO; 2], 3).await;
+    assert_eq!(asked(), at_start, "a healthy feed costs the others nothing");
+    slowest_read([LATE; 2], 10).await;
+    assert_eq!(feeds(), [1, 0], "all are slow");
+    slowest_read([LATE, Duration::ZERO], 4).await;
+    assert!(slowest_read([LATE, Duration::ZERO], 12).await < LATE / 10);
+    assert_eq!(feeds(), [1, 1]);
+    slowest_read([Duration::ZERO; 2], 6).await;
+    assert_eq!(feeds(), [2, 1], "the nearest keeps up again");
 }
 
 #[tokio::test]

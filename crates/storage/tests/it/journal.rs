@@ -112,6 +112,10 @@ pub struct FakeJournal {
     pub base: Arc<watch::Sender<u64>>,
     /// The newest list of voters in its log.
     pub voters: Arc<watch::Sender<Option<Voters>>>,
+    /// How late its feeds and its state arrive.
+    pub delay: Arc<watch::Sender<Duration>>,
+    /// How often it was asked for its state.
+    pub states_asked: Arc<watch::Sender<u64>>,
 }
 
 impl FakeJournal {
@@ -123,6 +127,15 @@ impl FakeJournal {
             reported: Arc::default(),
             base: Arc::new(watch::Sender::new(0)),
             voters: Arc::default(),
+            delay: Arc::default(),
+            states_asked: Arc::default(),
+        }
+    }
+
+    async fn travel(&self) {
+        let delay = *self.delay.borrow();
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
         }
     }
 
@@ -160,6 +173,7 @@ impl FakeJournal {
                 next += 1;
                 events.extend(pass(&mut gate, fact, after, current));
             }
+            self.travel().await;
             let chatters = current == Mood::Behind;
             if (chatters || !events.is_empty()) && out.send(Ok(FeedBatch { events })).await.is_err() {
                 return;
@@ -312,6 +326,8 @@ impl Journal for FakeJournal {
         };
         let streams = request.into_inner().streams;
         let streams = if streams.is_empty() { vec![1] } else { streams };
+        self.states_asked.send_modify(|count| *count += 1);
+        self.travel().await;
         Ok(Response::new(StateResponse {
             streams: streams.into_iter().map(state).collect(),
             rejoining: is_rebuilt,

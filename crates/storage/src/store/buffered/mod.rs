@@ -22,6 +22,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use meridian_rpc::disk_stall::blocking;
+
 use super::Direction;
 use super::superseded::Superseded;
 use super::tree::{Fault, MergeHorizon, Tree};
@@ -116,6 +118,14 @@ impl<S> State<S> {
         if self.frozen.is_none() && self.active.bytes() > 0 {
             self.frozen = Some(std::mem::take(&mut self.active));
         }
+    }
+
+    fn is_full(&self, limits: &BufferLimits) -> bool {
+        self.active.bytes() >= limits.table_bytes
+    }
+
+    fn is_stalled(&self, limits: &BufferLimits) -> bool {
+        self.is_full(limits) && self.frozen.is_some() && self.failure.is_none()
     }
 
     fn check(&self) -> Result<(), Failure> {
@@ -282,13 +292,13 @@ impl<T: Tree> Tree for Buffered<T> {
 
     fn commit(&self, batch: Self::Batch) -> Result<(), Failure> {
         let Shared { limits, changed, .. } = &*self.shared;
-        let is_full = |state: &State<_>| state.active.bytes() >= limits.table_bytes;
-        let state = changed.wait_while(self.shared.lock(), |state| {
-            is_full(state) && state.frozen.is_some() && state.failure.is_none()
-        });
-        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.shared.lock();
+        if state.is_stalled(limits) {
+            let waited = blocking(|| changed.wait_while(state, |state| state.is_stalled(limits)));
+            state = waited.unwrap_or_else(PoisonError::into_inner);
+        }
         state.check()?;
-        if is_full(&state) {
+        if state.is_full(limits) {
             state.freeze();
         }
         if state.active.bytes() == 0 {
@@ -296,6 +306,10 @@ impl<T: Tree> Tree for Buffered<T> {
         }
         state.active.extend(batch);
         Ok(())
+    }
+
+    fn is_write_stalled(&self) -> bool {
+        self.shared.lock().is_stalled(&self.shared.limits)
     }
 
     fn ingest(&self, records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<(), Failure> {

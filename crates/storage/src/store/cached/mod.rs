@@ -149,6 +149,10 @@ impl VersionStore for CachedStore {
         self.after(self.engine.load(sorted), Self::forget)
     }
 
+    fn is_write_stalled(&self) -> bool {
+        self.engine.is_write_stalled()
+    }
+
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>> {
         let found = self.shard(key).look_up(key, at);
         let count = match found {

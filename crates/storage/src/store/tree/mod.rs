@@ -114,6 +114,11 @@ pub trait Tree: Sized + Send + Sync + 'static {
     /// never one before another.
     fn commit(&self, batch: Self::Batch) -> std::result::Result<(), Self::Error>;
 
+    /// See [`VersionStore::is_write_stalled`].
+    fn is_write_stalled(&self) -> bool {
+        false
+    }
+
     /// Bulk-loads records with ascending keys, after all committed batches.
     fn ingest(
         &self,
@@ -300,6 +305,10 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         }
         self.cleared(None);
         self.ok(self.tree.commit(batch))
+    }
+
+    fn is_write_stalled(&self) -> bool {
+        self.tree.is_write_stalled()
     }
 
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>> {

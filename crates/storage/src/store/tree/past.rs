@@ -2,6 +2,7 @@
 
 use std::ops::Bound;
 
+use meridian_rpc::disk_stall::blocking;
 use meridian_types::Timestamp;
 use meridian_types::mutation::{Rule, is_broken};
 
@@ -44,10 +45,12 @@ impl<T: Tree> TreeStore<T> {
         let Some(runs) = self.tree.superseded().filter(|runs| runs.is_wanted()) else {
             return Ok(());
         };
-        self.io(runs.create())?;
-        self.note(encoding::FORMAT_KEY, encoding::FORMAT.to_be_bytes().to_vec())?;
-        self.flush()?;
-        self.io(runs.open())
+        blocking(|| {
+            self.io(runs.create())?;
+            self.note(encoding::FORMAT_KEY, encoding::FORMAT.to_be_bytes().to_vec())?;
+            self.flush()?;
+            self.io(runs.open())
+        })
     }
 
     /// Tells compactions that a restore removes the versions up to `cleared`, and deletes all runs.

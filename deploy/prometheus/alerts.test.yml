@@ -454,6 +454,20 @@ tests:
         eval_time: 25m
         exp_samples: []
 
+  - name: no node reports on the slots
+    interval: 1m
+    input_series:
+      - series: 'meridian_journal_slots_unreported_seconds{node="j1"}'
+        values: '0+60x9 5x9'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="MeridianSlotsUnreported", node="j1"}', value: 1}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+
   - name: the cluster has lost commits
     interval: 1m
     input_series:

@@ -376,6 +376,13 @@ groups:
           summary: '{{ $labels.node }} has little room left for temporary files'
           cause: 'Large sorts, joins or transactions run concurrently.'
           remedy: 'Set meridian.user_temp_file_limit, or raise settings.sql_temp_bytes.'
+      - alert: MeridianSlotsUnreported
+        expr: 'meridian_journal_slots_unreported_seconds >= 300'
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.node }} hears nothing of the replication slots, so its log grows'
+          cause: 'All SQL nodes are down, or the node has reached too few journal nodes since its start.'
+          remedy: 'Start a node with the role sql. If the cluster has none, start or upgrade the other journal nodes.'
       - alert: MeridianSlotHold
         expr: 'max(meridian_journal_slot_held_bytes / meridian_journal_slot_limit_bytes) >= 0.5'
         for: 1m

@@ -32,7 +32,7 @@ use crate::config::Writer;
 use crate::error::StartError;
 use crate::files::is_full;
 use crate::journal::Journal;
-use crate::journal::history::{Histories, Removal};
+use crate::journal::history::{Clearance, Histories, Removal};
 use crate::kept;
 
 /// The pause before unfinished work is tried again.
@@ -117,8 +117,8 @@ impl Divergence {
     }
 
     /// Copies the commits that appends would remove, unless another node has them as committed.
-    /// After an error the appends must be refused.
-    pub async fn keep(self: &Arc<Self>, mut removals: Vec<Removal>) -> io::Result<()> {
+    pub async fn keep(self: &Arc<Self>, mut removals: Vec<Removal>) -> Vec<Clearance> {
+        let wanted = Vec::from_iter(removals.iter().map(|removal| removal.span));
         if removals.iter().any(|removal| removal.is_restart) {
             self.compare_with(&self.peers(), usize::MAX).await;
         }
@@ -127,20 +127,31 @@ impl Divergence {
             let shared = self.committed_elsewhere(StreamId(span.stream));
             span.after_lsn = span.after_lsn.max(shared.0);
         }
-        for Removal { span, .. } in removals {
-            let id = StreamId(span.stream);
-            let after = Lsn(span.after_lsn);
-            self.journal.check_serving().map_err(io::Error::other)?;
-            self.journal.check_undisputed(&[id.0]).map_err(io::Error::other)?;
-            let Some((span, commits)) = self.journal.commits_after(id, after) else {
-                continue;
-            };
-            let name = kept::replaced_name(&span);
-            let file = self.journal.files().describe(&name);
-            self.write(move |this| kept::write(&this.journal, &name, &[span]))
-                .await?;
-            tracing::info!(stream = %id, commits, file, "an owner replaces the end of the log, which is kept");
+        let mut clearances = Vec::new();
+        for (span, unshared) in wanted.into_iter().zip(removals) {
+            let copied = self
+                .copy_end(StreamId(span.stream), Lsn(unshared.span.after_lsn))
+                .await;
+            clearances.push(Clearance { span, copied });
         }
+        clearances
+    }
+
+    async fn copy_end(self: &Arc<Self>, id: StreamId, after: Lsn) -> io::Result<()> {
+        self.journal.check_serving().map_err(io::Error::other)?;
+        self.journal.check_undisputed(&[id.0]).map_err(io::Error::other)?;
+        let Some((span, commits)) = self.journal.commits_after(id, after) else {
+            return Ok(());
+        };
+        let name = kept::replaced_name(&span);
+        let file = self.journal.files().describe(&name);
+        self.write(move |this| kept::write(&this.journal, &name, &[span]))
+            .await?;
+        tracing::warn!(
+            stream = %id, commits, file,
+            "an owner replaces the end of the log, which is kept. That is normal after a takeover; if a journal \
+             node has run on an older copy of its disk, review it with `kv-cli lost-commits export`"
+        );
         Ok(())
     }
 
@@ -161,6 +172,7 @@ impl Divergence {
         let mut nodes = self.peers();
         loop {
             self.compare_with(&nodes, usize::MAX).await;
+            self.pass_on_slots();
             self.judge();
             if self.journal.verdict() == Verdict::Diverged {
                 self.raise_alarm();
@@ -267,7 +279,7 @@ impl Divergence {
 
     async fn record_committed(self: &Arc<Self>) {
         loop {
-            self.journal.voter_lags.notified().await;
+            self.journal.record_due.notified().await;
             // On a full disk, the leases in the log still tell most of it.
             let _ = self.write(|this| this.journal.record_committed()).await;
             sleep(SHORTEST_PAUSE).await;

@@ -86,8 +86,9 @@ pub struct Journal {
     started_at: Instant,
     /// Notified when the logs should be compared with those of the other nodes.
     pub comparison_due: Notify,
-    /// Notified when entries are committed while a voter lags: one older disk could lose them.
-    pub voter_lags: Notify,
+    /// Notified when the committed positions should be recorded, such as while a voter lags: one
+    /// older disk could then lose entries.
+    pub record_due: Notify,
     /// Times the log's writer.
     pub stall: StallDetector,
 }
@@ -233,7 +234,7 @@ impl Journal {
             stopped: ended.child_token(),
             ended,
             comparison_due: Notify::new(),
-            voter_lags: Notify::new(),
+            record_due: Notify::new(),
             stall: StallDetector::default(),
             started_at: Instant::now(),
         }

@@ -87,7 +87,7 @@ async fn launch(
     };
     let journal = Arc::new(Journal::new(parts, streams));
     journal.recover_committed();
-    journal.expect_slot_reports(sql);
+    journal.recover_slots(sql)?;
     journal.recover_histories()?;
     let divergence = Divergence::open(
         journal.clone(),

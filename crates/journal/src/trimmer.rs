@@ -37,9 +37,6 @@ use crate::wal::{
 const COPY_BATCH_ENTRIES: usize = 256;
 /// The bytes that one pass verifies, about.
 const VERIFIED_BYTES: u64 = 512 << 20;
-/// An empty file that exists while the cluster has replication slots. After a restart, the node
-/// then trims nothing until an SQL node has reported on them, even if it knows of no such node.
-const SLOTS_FILE: &str = "SLOTS";
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
@@ -182,8 +179,7 @@ impl Trimmer {
     fn copy(&self) -> Result<Copied, TrimError> {
         self.check_serving()?;
         let names = self.files.list()?;
-        let had_slots = names.iter().any(|name| name == SLOTS_FILE);
-        self.record_slots(had_slots);
+        self.keep_slots()?;
         let mut segments = self.measure_segments(names)?;
         self.journal.measure_slots(segments.base_bytes, &segments.sizes);
         self.verify_unread()?;
@@ -196,7 +192,7 @@ impl Trimmer {
             .journal
             .old_before(Duration::from_millis(config.trim_min_age_ms))
             .min(self.journal.held_from());
-        let held = self.journal.held_for_slots(had_slots);
+        let held = self.journal.held_for_slots();
         if held < horizon {
             match self.journal.excess_for_slots() {
                 0 => horizon = held,
@@ -244,15 +240,18 @@ impl Trimmer {
         unread.is_empty().then_some(()).ok_or(TrimError::NothingToDo)
     }
 
-    /// Creates or removes [`SLOTS_FILE`]. A failure must not keep a full disk from being trimmed.
-    fn record_slots(&self, exists: bool) {
-        let changed = match (self.journal.has_slots(), exists) {
-            (Some(true), false) => self.files.create(SLOTS_FILE).map(drop),
-            (Some(false), true) => self.files.remove(SLOTS_FILE),
-            _ => return,
-        };
-        if let Err(error) = changed.and_then(|()| self.files.sync_dir()) {
-            tracing::warn!(node = %self.label.node, %error, "cannot record whether there are replication slots");
+    /// Asks for what is not known of the replication slots, and stores what is.
+    fn keep_slots(&self) -> io::Result<()> {
+        if self.journal.awaits_slots_of_peers() {
+            self.journal.comparison_due.notify_one();
+        }
+        match self.journal.store_slots() {
+            // A full disk must still be trimmed.
+            Err(error) if is_full(&error) => {
+                tracing::warn!(node = %self.label.node, %error, "cannot record the replication slots");
+                Ok(())
+            }
+            stored => stored,
         }
     }
 

@@ -338,6 +338,8 @@ families! {
         "The log that the slowest replication slot needs. `kv-cli doctor` names slots that near the limit.";
     JOURNAL_SLOT_LIMIT: GAUGE "meridian_journal_slot_limit_bytes" [] JOURNAL ALWAYS,
         "`slot_hold_bytes`: a slot that needs more is lost.";
+    JOURNAL_SLOTS_UNREPORTED: GAUGE "meridian_journal_slots_unreported_seconds" [] JOURNAL ALWAYS,
+        "Time since the last report on the replication slots, while the node keeps its log until the next one.";
     JOURNAL_SLOTS_LOST: GAUGE "meridian_journal_lost_slots" [] JOURNAL ALWAYS,
         "Replication slots of the cluster that are lost, and not dropped yet.";
     JOURNAL_LOG: GAUGE "meridian_journal_log_bytes" [] JOURNAL ALWAYS,

@@ -158,8 +158,7 @@ impl Tasks {
         let Some(has_slots) = self.report_slots().await? else {
             return Ok(());
         };
-        // Reading the journal can take a minute. A new journal node that does not know of this
-        // server waits less than that for a report.
+        // Reading the journal can take a minute, during which a new slot must still be reported.
         tokio::select! {
             biased;
             result = self.update_slots(is_check_due, has_slots) => result,

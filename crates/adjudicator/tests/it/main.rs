@@ -16,6 +16,7 @@ mod leases;
 mod locks;
 mod map;
 mod moves;
+mod older_disks;
 mod outcomes;
 mod real_journal;
 mod takeovers;

@@ -10,6 +10,8 @@ use crate::status::{figure, services};
 /// The parts of `slot_hold_bytes` beyond which a slot is a warning, and a problem.
 const WARNING_PERCENT: u64 = 50;
 const PROBLEM_PERCENT: u64 = 90;
+/// SQL nodes report every ten seconds, and a restart of all of them takes less than this.
+const UNREPORTED_S: u64 = 300;
 
 pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
     let lost = named(nodes, "slot_lost.");
@@ -40,6 +42,17 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
                  slot_hold_bytes in [node.settings.journal] if the disk has room"
             ),
         );
+    }
+    for (node, service) in services(nodes) {
+        let seconds = figure(service, "slots_unreported_s");
+        if seconds >= UNREPORTED_S {
+            found.add(
+                Severity::Warning,
+                "slots-unreported",
+                format!("journal node {} has heard nothing of the replication slots for {seconds} s, so its log grows", node.node),
+                "start a node with the role sql; if the cluster has none, start or upgrade the other journal nodes",
+            );
+        }
     }
     for subscription in named(nodes, "subscription_fails.") {
         found.add(
@@ -78,6 +91,22 @@ mod tests {
     use meridian_client::proto::ServiceStatus;
 
     use super::*;
+
+    #[test]
+    fn a_long_wait_for_a_report_is_a_warning() {
+        for (seconds, count) in [(10, 0), (UNREPORTED_S, 1)] {
+            let node = NodeStatus {
+                services: vec![ServiceStatus {
+                    figures: [("slots_unreported_s".to_owned(), seconds)].into(),
+                    ..ServiceStatus::default()
+                }],
+                ..NodeStatus::default()
+            };
+            let mut found = Findings(Vec::new());
+            examine(&mut found, &[node]);
+            assert_eq!(found.0.len(), count);
+        }
+    }
 
     #[test]
     fn each_slot_and_subscription_in_trouble_is_named_once() {

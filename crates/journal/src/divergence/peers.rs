@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use meridian_rpc::internal::{Comparison, LostCommitsAlarm};
+use meridian_rpc::internal::{Comparison, LostCommitsAlarm, SlotHorizon};
 use meridian_rpc::lost_commits;
 use meridian_types::NodeName;
 use tokio::time::{Instant, timeout_at};
@@ -38,6 +38,7 @@ struct Answer {
     at: Instant,
     histories: Arc<Histories>,
     alarms: Vec<LostCommitsAlarm>,
+    slots: Option<SlotHorizon>,
 }
 
 impl Divergence {
@@ -93,6 +94,13 @@ impl Divergence {
         fresh.collect()
     }
 
+    /// Tells the journal what the peers know of the replication slots.
+    pub(super) fn pass_on_slots(&self) {
+        let told = |node: &NodeName| self.lock().peers.get(node)?.answer.as_ref()?.slots;
+        self.journal
+            .learn_slots(&Vec::from_iter(self.peers().iter().map(told)));
+    }
+
     /// Compares the logs with those of the nodes, and waits briefly for `wanted` answers.
     pub(super) async fn compare_with(self: &Arc<Self>, nodes: &[NodeName], mut wanted: usize) {
         let mut calls = FuturesUnordered::new();
@@ -143,10 +151,12 @@ impl Divergence {
 
     /// What this node tells others.
     pub(super) fn comparison(&self) -> Comparison {
+        let slots = Some(self.journal.slot_horizon());
         Comparison {
             node: self.network.node().0.clone(),
             streams: history::to_wire(&self.journal.histories()),
             alarms: self.lock().alarms.to_vec(),
+            slots,
         }
     }
 
@@ -159,8 +169,10 @@ impl Divergence {
                 at: Instant::now(),
                 histories: Arc::new(history::from_wire(told.streams)),
                 alarms: told.alarms,
+                slots: told.slots,
             };
             self.lock().peers.entry(node.clone()).or_default().answer = Some(answer);
+            self.pass_on_slots();
             has_news |= self.judge();
             // Only now, because requests stop waiting when enough peers are reached.
             self.lock().peers.entry(node).or_default().is_reached = true;

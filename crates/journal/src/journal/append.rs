@@ -19,6 +19,7 @@ use meridian_types::{DiskId, Epoch, LogBase, Lsn, NodeName, Position, RangeId, S
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
+use super::history::Clearance;
 use super::{Connection, Decision, Journal, JournalState, PendingMessage, PendingReply, ReplySlot};
 use crate::disk;
 use crate::stream::{Acked, OwnerInfo, Replicas, Stream, Undo};
@@ -61,6 +62,7 @@ impl Journal {
         &self,
         connection: u64,
         batch: AppendBatch,
+        clearances: &[Clearance],
         slot: ReplySlot,
         room: OwnedSemaphorePermit,
     ) -> Result<(), KvError> {
@@ -73,7 +75,7 @@ impl Journal {
         }
         let mut decided = BatchDecision::default();
         for append in batch.appends {
-            self.decide(state, connection, append, now, &mut decided)?;
+            self.decide(state, connection, append, clearances, now, &mut decided)?;
         }
         for stream in &decided.committed {
             state.commits.note(*stream);
@@ -98,29 +100,6 @@ impl Journal {
         if progress {
             self.note_progress();
         }
-        Ok(())
-    }
-
-    /// Refuses all appends of a batch, after the replies to earlier ones.
-    pub fn refuse_batch(
-        &self,
-        batch: &AppendBatch,
-        why: &str,
-        slot: ReplySlot,
-        room: OwnedSemaphorePermit,
-    ) -> Result<(), KvError> {
-        let mut decided = BatchDecision::default();
-        for append in &batch.appends {
-            decided.reply(
-                StreamId(append.stream),
-                Epoch(append.epoch),
-                Reply::Invalid(why.to_owned()),
-            );
-        }
-        let mut state = self.lock();
-        state.check_serving()?;
-        self.enqueue(&mut state, decided, slot, room);
-        self.wake_writer();
         Ok(())
     }
 
@@ -164,6 +143,7 @@ impl Journal {
         state: &mut JournalState,
         connection: u64,
         append: AppendRequest,
+        clearances: &[Clearance],
         now: Interval,
         decided: &mut BatchDecision,
     ) -> Result<(), KvError> {
@@ -172,7 +152,7 @@ impl Journal {
             Ok(_) => state.dispute(id).or_else(|| self.find_fault(&append, now)),
             Err(fault) => Some(fault),
         };
-        if let Some(what) = invalid {
+        if let Some(what) = invalid.or_else(|| state.unkept(&append, clearances)) {
             tracing::warn!(stream = %id, %epoch, what, "append refused");
             decided.reply(id, epoch, Reply::Invalid(what));
             return Ok(());
@@ -468,7 +448,7 @@ impl Journal {
         };
         let mut lsns = acked.lsns.iter().enumerate();
         if lsns.any(|(replica, lsn)| replica != own.0 && *lsn < before.max(Lsn(1))) {
-            self.voter_lags.notify_one();
+            self.record_due.notify_one();
         }
         tracing::trace!(
             target: events::TARGET, event = "counted", stream = id.0, owner_epoch = epoch.0,

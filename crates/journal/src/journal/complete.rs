@@ -115,6 +115,7 @@ impl Journal {
         let mut guard = self.lock();
         let state = &mut *guard;
         tracing::warn!(node = %self.identity.node, why, messages = state.pending.len(), "appends refused");
+        state.slots.was_disk_full = true;
         state.queue.clear();
         let refused: Vec<PendingMessage> = state.pending.drain(..).collect();
         self.refused.increment(refused.len() as u64);

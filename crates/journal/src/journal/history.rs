@@ -11,13 +11,14 @@ use meridian_types::{Epoch, Lsn, NodeName, Position, StreamId, Timestamp};
 
 use super::{Journal, JournalState, Phase};
 use crate::error::StartError;
+use crate::files::is_full;
 use crate::side_file;
 use crate::stream::Stream;
 
 /// Where the epochs began in the trimmed part of each log.
 pub const EPOCHS_FILE: &str = "EPOCHS";
-/// How far each log was committed when a voter last lagged. Without it, a node that restarts would
-/// take the commits since its last lease for entries in flight.
+/// How far each log was committed when a voter last lagged or an owner left. Without it, a node that
+/// restarts would take the commits since its last lease for entries in flight.
 pub const COMMITTED_FILE: &str = "COMMITTED";
 
 /// The history of each stream at one node.
@@ -29,6 +30,14 @@ pub struct Removal {
     pub span: KeptSpan,
     /// The log restarts at the owner's base, so most of them are usually the cluster's too.
     pub is_restart: bool,
+}
+
+/// The result of keeping the commits of a [`Removal`].
+pub struct Clearance {
+    /// That of the removal.
+    pub span: KeptSpan,
+    /// After an error the entries must stay in the log.
+    pub copied: io::Result<()>,
 }
 
 impl Journal {
@@ -120,24 +129,10 @@ impl Journal {
     /// What these appends would remove from the logs.
     pub fn removals(&self, appends: &[AppendRequest]) -> Vec<Removal> {
         let state = self.lock();
-        let removal = |append: &AppendRequest| {
-            let id = StreamId(append.stream);
-            let stream = state.streams.get(&id)?;
-            let prev = append.prev.map_or(Position::START, Position::from);
-            let entries = append
-                .entries
-                .iter()
-                .map(|entry| Position::new(entry.epoch, entry.lsn));
-            let after =
-                stream
-                    .log
-                    .would_remove_after(Epoch(append.epoch), prev, append.base.is_some(), entries)?;
-            Some(Removal {
-                span: span_after(id, stream, after),
-                is_restart: after < prev.lsn,
-            })
-        };
-        appends.iter().filter_map(removal).collect()
+        appends
+            .iter()
+            .filter_map(|append| state.removal(append))
+            .collect()
     }
 
     /// Sets the verdicts on the logs that another one contradicts. Returns whether they changed.
@@ -183,6 +178,38 @@ impl Journal {
 }
 
 impl JournalState {
+    fn removal(&self, append: &AppendRequest) -> Option<Removal> {
+        let id = StreamId(append.stream);
+        let stream = self.streams.get(&id)?;
+        let prev = append.prev.map_or(Position::START, Position::from);
+        let entries = append
+            .entries
+            .iter()
+            .map(|entry| Position::new(entry.epoch, entry.lsn));
+        let after =
+            stream
+                .log
+                .would_remove_after(Epoch(append.epoch), prev, append.base.is_some(), entries)?;
+        Some(Removal {
+            span: span_after(id, stream, after),
+            is_restart: after < prev.lsn,
+        })
+    }
+
+    /// Why the append must not remove what it would, if so. The log may have grown during the copy,
+    /// so this is checked under the same lock as the decision.
+    pub(super) fn unkept(&self, append: &AppendRequest, clearances: &[Clearance]) -> Option<String> {
+        let removal = self.removal(append)?;
+        let Some(clearance) = clearances.iter().find(|clearance| clearance.span == removal.span) else {
+            return Some("the log has changed while the entries that it replaces were kept".to_owned());
+        };
+        let error = clearance.copied.as_ref().err()?;
+        let cause = if is_full(error) { "disk full: " } else { "" };
+        Some(format!(
+            "{cause}the entries that it replaces cannot be kept: {error}"
+        ))
+    }
+
     /// The history of a log without its voters, and its last entry.
     fn history(&self, id: StreamId) -> Option<(History, Position)> {
         let Stream { log, index, .. } = self.streams.get(&id)?;

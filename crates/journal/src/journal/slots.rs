@@ -1,18 +1,26 @@
 //! Keeps the commits that the replication slots of SQL have not confirmed yet, and measures how
 //! much of the log each slot holds.
+//!
+//! SQL nodes report the slots. An old report stays safe: slots only advance, and one that it lacks
+//! begins after its snapshot. So journal nodes store the latest one, and tell each other. A node
+//! trims past that snapshot only if no member serves SQL, and it cannot have missed a report.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::io;
 
 use meridian_rpc::internal::entry::Kind;
-use meridian_rpc::internal::{MeasureHoldsResponse, SlotHoldRequest};
+use meridian_rpc::internal::{MeasureHoldsResponse, SlotHoldRequest, SlotHorizon};
 use meridian_types::{ClusterVersion, Member, NodeName, Role, Timestamp};
+use tokio::time::Instant;
 
 use super::{Journal, JournalState};
+use crate::error::StartError;
+use crate::side_file;
 
-/// A node may have the role `sql` only by its own file. After a start, such nodes get this part of
-/// `trim_min_age_ms` to report.
-const GRACE_PART: u64 = 20;
+/// Has the [`SlotHorizon`]. It is overwritten in place, which a full disk allows too.
+const HOLDS_FILE: &str = "HOLDS";
+/// An empty file that exists while the cluster has slots. Programs before 0.1.17 have only this.
+const SLOTS_FILE: &str = "SLOTS";
 
 /// What the configuration says about the nodes that report on replication slots.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +40,15 @@ pub(super) struct SlotHolds {
     pub(super) version: Option<ClusterVersion>,
     /// The latest report since the node started.
     report: Option<SlotHoldRequest>,
+    reported_at: Option<Instant>,
+    /// The latest report by any source.
+    horizon: SlotHorizon,
+    /// What the files say.
+    stored: SlotHorizon,
+    /// Whether the node has learnt what was reported before it started.
+    is_informed: bool,
+    /// Whether the disk has been full since the last report.
+    pub(super) was_disk_full: bool,
     /// For each segment, the size of the log from there on, as of the trimmer's last pass.
     bytes_from: BTreeMap<u32, u64>,
     /// What each valid slot held then.
@@ -39,6 +56,28 @@ pub(super) struct SlotHolds {
 }
 
 impl SlotHolds {
+    fn learn(&mut self, snapshot: u64, confirmed: Option<u64>) {
+        let known = &mut self.horizon;
+        if (snapshot, confirmed) > (known.snapshot, known.confirmed) {
+            known.snapshot = snapshot;
+            known.confirmed = confirmed;
+        }
+    }
+
+    fn note_informed(&mut self) {
+        self.is_informed = true;
+        self.horizon.is_established = true;
+    }
+
+    /// Whether the cluster version has slots.
+    fn are_possible(&self) -> bool {
+        self.version.max(self.configured.version) >= Some(ClusterVersion::ELASTIC)
+    }
+
+    fn awaits_peers(&self) -> bool {
+        self.are_possible() && !self.is_informed
+    }
+
     /// The figures for the node's status. A name follows a dot.
     pub(super) fn figures(&self, limit_bytes: u64) -> Vec<(String, u64)> {
         let report = self.report.iter();
@@ -61,58 +100,114 @@ impl SlotHolds {
 impl JournalState {
     /// Whether the cluster has a node that can create slots, and so reports on them.
     fn expects_slot_reports(&self) -> bool {
-        let SqlNodes { names, version } = &self.slots.configured;
+        let names = &self.slots.configured.names;
         let is_sql = |member: &Member| member.has(Role::Sql) || names.contains(&member.name);
         let has_sql = match self.members.members.stored() {
             Some(stored) => stored.present().any(is_sql),
             None => !names.is_empty(),
         };
-        has_sql && self.slots.version.max(*version) >= Some(ClusterVersion::ELASTIC)
+        has_sql && self.slots.are_possible()
     }
 }
 
 impl Journal {
-    /// Names the SQL nodes of the configuration. Must precede the trimmer's start.
-    pub fn expect_slot_reports(&self, configured: SqlNodes) {
-        self.lock().slots.configured = configured;
+    /// Reads what the disk says of the slots. Must precede the start of all tasks.
+    pub fn recover_slots(&self, configured: SqlNodes) -> Result<(), StartError> {
+        let mut horizon: SlotHorizon = side_file::load(self.files(), HOLDS_FILE)?
+            .pop()
+            .unwrap_or_default();
+        if self.files().open(SLOTS_FILE).is_ok() {
+            horizon.confirmed.get_or_insert(horizon.snapshot);
+        }
+        // Nothing was reported before the first disks of the founders.
+        horizon.is_established |=
+            !self.identity.rejoining && self.founders.voter_names().contains(&self.identity.node);
+        let slots = &mut self.lock().slots;
+        slots.configured = configured;
+        slots.horizon = horizon;
+        slots.stored = horizon;
+        Ok(())
+    }
+
+    /// Writes what has changed to the files.
+    pub fn store_slots(&self) -> io::Result<()> {
+        let horizon = self.slot_horizon();
+        if self.lock().slots.stored == horizon {
+            return Ok(());
+        }
+        let files = self.files();
+        side_file::overwrite(files, HOLDS_FILE, &[horizon])?;
+        match (horizon.confirmed, files.open(SLOTS_FILE)) {
+            (Some(_), Err(_)) => files.create(SLOTS_FILE).and_then(|_| files.sync_dir())?,
+            (None, Ok(_)) => files.remove(SLOTS_FILE).and_then(|()| files.sync_dir())?,
+            (Some(_), Ok(_)) | (None, Err(_)) => {}
+        }
+        self.lock().slots.stored = horizon;
+        Ok(())
     }
 
     /// Handles the report of an SQL node.
     pub fn hold_for_slots(&self, report: SlotHoldRequest) {
-        let known = &mut self.lock().slots.report;
-        if known
+        let slots = &mut self.lock().slots;
+        slots.learn(report.snapshot, report.confirmed);
+        slots.note_informed();
+        slots.reported_at = Some(Instant::now());
+        slots.was_disk_full = false;
+        if slots
+            .report
             .as_ref()
             .is_none_or(|known| known.snapshot <= report.snapshot)
         {
-            *known = Some(report);
+            slots.report = Some(report);
         }
     }
 
-    /// Whether the cluster has valid slots. `None`: there was no report since the node started.
-    pub fn has_slots(&self) -> Option<bool> {
-        let state = self.lock();
-        state
-            .slots
-            .report
-            .as_ref()
-            .map(|report| report.confirmed.is_some())
+    /// What this node tells the other journal nodes.
+    pub fn slot_horizon(&self) -> SlotHorizon {
+        self.lock().slots.horizon
     }
 
-    /// Commits from this timestamp on may be needed by slots. `had_slots`: what the node knew
-    /// before it started.
-    pub fn held_for_slots(&self, had_slots: bool) -> Timestamp {
-        let state = self.lock();
-        let is_expected = state.expects_slot_reports() || !self.knows_members(&state);
-        let grace = Duration::from_millis(self.config.trim_min_age_ms / GRACE_PART);
-        match &state.slots.report {
-            Some(report) => {
-                // A slot that the report has not seen begins after its snapshot.
-                let unseen = is_expected.then_some(report.snapshot);
-                report.confirmed.or(unseen).map_or(Timestamp::MAX, Timestamp)
-            }
-            None if is_expected || had_slots || self.started_at.elapsed() < grace => Timestamp::ZERO,
-            None => Timestamp::MAX,
+    /// Takes what each of the other journal nodes has told since this one started, if anything. New
+    /// disks do not count for a majority, or they could assure each other that there is no slot.
+    pub fn learn_slots(&self, peers: &[Option<SlotHorizon>]) {
+        let slots = &mut self.lock().slots;
+        for told in peers.iter().flatten() {
+            slots.learn(told.snapshot, told.confirmed);
         }
+        let all = peers.iter().flatten().chain([&slots.horizon]);
+        let established = all.filter(|horizon| horizon.is_established).count();
+        if peers.iter().all(Option::is_some) || 2 * established > peers.len() + 1 {
+            slots.note_informed();
+        }
+    }
+
+    /// Whether the other journal nodes must still be asked about the slots.
+    pub fn awaits_slots_of_peers(&self) -> bool {
+        self.lock().slots.awaits_peers()
+    }
+
+    /// Commits from this timestamp on may be needed by slots.
+    pub fn held_for_slots(&self) -> Timestamp {
+        let state = self.lock();
+        let slots = &state.slots;
+        // A report needs a read, and so a lease, which full journals cannot commit.
+        let awaits_report = state.expects_slot_reports() && !slots.was_disk_full;
+        let may_miss_one = awaits_report || slots.awaits_peers() || !self.knows_members(&state);
+        let unseen = may_miss_one.then_some(slots.horizon.snapshot);
+        slots
+            .horizon
+            .confirmed
+            .or(unseen)
+            .map_or(Timestamp::MAX, Timestamp)
+    }
+
+    /// For how many seconds the node has kept its log for want of a report.
+    pub(super) fn slots_unreported_s(&self, state: &JournalState) -> u64 {
+        let slots = &state.slots;
+        if slots.horizon.confirmed.is_none() && !slots.awaits_peers() && !state.expects_slot_reports() {
+            return 0;
+        }
+        slots.reported_at.unwrap_or(self.started_at).elapsed().as_secs()
     }
 
     /// By how many bytes the log exceeds what is kept for slots.

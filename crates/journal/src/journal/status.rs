@@ -160,6 +160,7 @@ impl Journal {
             ("log_bytes".to_owned(), state.figures.log_bytes),
             ("replaced_bytes".to_owned(), state.figures.replaced_bytes),
             ("archive_hold_bytes".to_owned(), self.config.archive_hold_bytes),
+            ("slots_unreported_s".to_owned(), self.slots_unreported_s(&state)),
             ("waiting_messages".to_owned(), state.pending.len() as u64),
         ]);
         let counted = state

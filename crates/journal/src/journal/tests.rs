@@ -90,7 +90,14 @@ impl Bench {
         };
         let slot = replies.clone().try_reserve_owned().ok().unwrap();
         let room = self.journal.room.clone().try_acquire_many_owned(1).unwrap();
-        self.journal.append(self.connection, batch, slot, room).unwrap();
+        let removals = self.journal.removals(&batch.appends).into_iter();
+        let cleared = Vec::from_iter(removals.map(|removal| history::Clearance {
+            span: removal.span,
+            copied: Ok(()),
+        }));
+        self.journal
+            .append(self.connection, batch, &cleared, slot, room)
+            .unwrap();
     }
 
     /// Sends the entries of an owner's log after the first `from`.
@@ -240,7 +247,7 @@ fn replies_have_the_order_of_the_appends() {
             };
             let slot = sender.clone().try_reserve_owned().ok().unwrap();
             let room = journal.room.clone().try_acquire_many_owned(1).unwrap();
-            journal.append(connection, batch, slot, room).unwrap();
+            journal.append(connection, batch, &[], slot, room).unwrap();
             // The second one comes right when the first one's sync has ended.
             while !journal.lock().pending.is_empty() {
                 std::thread::yield_now();
@@ -306,7 +313,10 @@ fn the_tails_of_many_streams_share_bounded_memory() {
         };
         let slot = sender.clone().try_reserve_owned().ok().unwrap();
         let room = bench.journal.room.clone().try_acquire_many_owned(1).unwrap();
-        bench.journal.append(bench.connection, batch, slot, room).unwrap();
+        bench
+            .journal
+            .append(bench.connection, batch, &[], slot, room)
+            .unwrap();
         let Work::Write(group) = bench.journal.next_work() else {
             panic!("nothing to write")
         };

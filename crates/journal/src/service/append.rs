@@ -16,7 +16,6 @@ use tonic::Status;
 
 use super::stopped_status;
 use crate::divergence::Divergence;
-use crate::files::is_full;
 use crate::journal::{Journal, MAX_OWNER_BYTES};
 
 /// The approximate memory of an append or an entry without its payload, in bytes.
@@ -44,6 +43,8 @@ async fn receive(
     let ended = receive_all(&journal, &divergence, &mut input, &replies, &mut connection).await;
     if let Some(connection) = connection {
         journal.disconnect(connection);
+        // No lease of this owner will say that its last entries are committed.
+        journal.record_due.notify_one();
         // It may be this node that is cut off.
         journal.comparison_due.notify_one();
     }
@@ -96,14 +97,8 @@ async fn receive_all(
         };
         // The peer closed its side.
         let Ok(slot) = slot else { return Ok(()) };
-        match divergence.keep(journal.removals(&batch.appends)).await {
-            Ok(()) => journal.append(id, batch, slot, room)?,
-            Err(error) => {
-                let cause = if is_full(&error) { "disk full: " } else { "" };
-                let why = format!("{cause}the entries that it replaces cannot be kept: {error}");
-                journal.refuse_batch(&batch, &why, slot, room)?;
-            }
-        }
+        let clearances = divergence.keep(journal.removals(&batch.appends)).await;
+        journal.append(id, batch, &clearances, slot, room)?;
     }
 }
 

@@ -268,6 +268,61 @@ async fn entries_that_may_have_been_in_flight_are_kept_without_an_alarm() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_copy_without_room_delays_no_other_stream() {
+    let world = World::default();
+    let files = disk_with("j2", &log(1, 0, 5), 3, "j3").await;
+    let _node = start(&world, "j2", &files).await;
+    files.set_fault(Fault {
+        full_writes: 1,
+        ..Fault::default()
+    });
+    let cutting = append(2, (1, 3), present()[3..5].to_vec(), 0);
+    let other = AppendRequest {
+        stream: STREAM + 1,
+        ..append(1, (0, 0), log(1, 0, 1), 0)
+    };
+    let mut link = Link::open(world.client("j2"), "a2").await;
+    link.send(vec![cutting, other], Vec::new()).await;
+    let replies = link.replies().await.unwrap();
+    assert!(matches!(&replies[0].result, Some(Reply::Invalid(why)) if why.starts_with("disk full")));
+    assert_eq!(replies[1].result, Some(matched(1, 1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_that_arrive_between_the_copy_and_the_cut_are_kept_too() {
+    let world = World::default();
+    let files = disk_with("j2", &log(1, 0, 5), 3, "j3").await;
+    let _node = start(&world, "j2", &files).await;
+    let late = append(1, (1, 5), log(1, 0, 6)[5..].to_vec(), 0);
+    let cutting = append(2, (1, 3), present()[3..5].to_vec(), 0);
+    let mut link = Link::open(world.client("j2"), "a2").await;
+    link.send(vec![late, cutting.clone()], Vec::new()).await;
+    assert_eq!(link.replies().await.unwrap()[0].result, Some(matched(1, 6)));
+    assert_eq!(link.append(cutting).await, matched(2, 5));
+    assert!(kept_commits(&files).contains(&(6, false)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_loss_of_only_the_last_commit_raises_the_alarm_after_a_restart() {
+    let world = World::default();
+    let files = disk_with("j2", &log(1, 0, 3), 3, "").await;
+    let holder = start(&world, "j2", &files).await;
+    let mut link = Link::open(world.client("j2"), "a1").await;
+    let mut last = append(1, (1, 3), vec![commit(1, 4, b"lost")], 3);
+    last.acked[0].lsn = 4;
+    assert_eq!(link.append(last).await, matched(1, 4));
+    drop(link);
+    sleep(SETTLE).await;
+    holder.stop().await;
+
+    let (other, _) = start_present(&world, "j1").await;
+    let _third = start_present(&world, "j3").await;
+    let _holder = start(&world, "j2", &files).await;
+    sleep(SETTLE).await;
+    assert_eq!(alarm(&other), Some(1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_only_lags_keeps_nothing() {
     let world = World::default();
     let (_other, base) = start_trimmed(&world, "j1").await;

@@ -768,6 +768,75 @@ async fn a_new_disk_trims_only_up_to_what_an_sql_node_has_seen() {
     assert!(trimmed(&world).await.last_commit > snapshot);
 }
 
+/// A cluster whose version has slots, and in which these members have the role `sql`.
+fn with_slots(sql: &[&str]) -> World {
+    let mut world = World::default();
+    world.sql.names = sql.iter().map(|name| (*name).into()).collect();
+    world.sql.version = Some(ClusterVersion::ELASTIC);
+    world
+}
+
+fn unreported_s(node: &Node) -> u64 {
+    node.started.service.status().figures["slots_unreported_s"]
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_known_sql_node_the_holds_come_from_an_established_peer() {
+    let needed = NOW - AGE + 25;
+    for confirmed in [Some(needed), None] {
+        let world = with_slots(&[]);
+        let files = registered("j2", 2);
+        let peer = world.start("j2", &files).await;
+        let report = SlotHoldRequest {
+            snapshot: needed,
+            confirmed,
+            ..SlotHoldRequest::default()
+        };
+        let mut client = CommitLogClient::new(world.env("q1").network.transport(&"j2".into()));
+        client.hold_for_slots(report).await.unwrap();
+        tokio::time::sleep(std::time::Duration::from_secs(6)).await;
+        peer.stop().await;
+
+        let replaced = MemoryFiles::new();
+        let mut identity = identity("j3", 3);
+        identity.rejoining = true;
+        disk::replace_in(&replaced, &identity).unwrap();
+        let _ignorant = world.start("j3", &replaced).await;
+        let node = checkpointed(&world, config(), log()).await;
+        assert_untrimmed(&world).await;
+        assert!(unreported_s(&node) >= 3);
+
+        let _peer = world.start("j2", &files).await;
+        assert_eq!(trimmed(&world).await.last_commit <= needed, confirmed.is_some());
+        assert_eq!(unreported_s(&node) > 0, confirmed.is_some());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn while_sql_is_down_a_restarted_node_trims_to_the_last_report_and_a_full_one_beyond() {
+    let world = with_slots(&["q1"]);
+    let files = registered("j1", 1);
+    let _peer = world.start("j2", &registered("j2", 2)).await;
+    let (node, _) = filled(&world, &files).await;
+    let snapshot = NOW - AGE + 25;
+    assert_untrimmed(&world).await;
+    hold_for_slots(&world, snapshot, None).await;
+    assert_untrimmed(&world).await;
+    node.stop().await;
+
+    let _node = start(&world, &files).await;
+    report_all(&world).await;
+    trimmed(&world).await;
+    assert!(trimmed(&world).await.last_commit <= snapshot);
+    files.set_fault(Fault {
+        full_writes: 1,
+        ..Fault::default()
+    });
+    assert!(world.try_fence("j1", 2, "a2").await.is_err());
+    trimmed(&world).await;
+    assert!(trimmed(&world).await.last_commit > snapshot);
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_archiver_that_knows_of_no_archive_does_not_speak_for_the_others() {
     let world = World::default();

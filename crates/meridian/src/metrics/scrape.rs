@@ -93,6 +93,12 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("journal", "log_bytes", &names::JOURNAL_LOG, &[]),
     ("journal", "slot_held_bytes", &names::JOURNAL_SLOT_HELD, &[]),
     ("journal", "slot_hold_bytes", &names::JOURNAL_SLOT_LIMIT, &[]),
+    (
+        "journal",
+        "slots_unreported_s",
+        &names::JOURNAL_SLOTS_UNREPORTED,
+        &[],
+    ),
     ("journal", "lost_slots", &names::JOURNAL_SLOTS_LOST, &[]),
     ("journal", "tail_bytes", &names::JOURNAL_TAIL, &[]),
     ("storage", "entries_applied", &names::STORAGE_ENTRIES, &[]),

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered, SelectAll};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use meridian_clock::wait_until_past;
@@ -24,7 +24,9 @@ use meridian_rpc::closure_streams::ClosureStreams;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::feed_event::Event;
 use meridian_rpc::internal::journal_client::JournalClient;
-use meridian_rpc::internal::{CloseThroughRequest, Closure, FeedBatch, FeedRequest, FeedStart, FetchRequest};
+use meridian_rpc::internal::{CloseThroughRequest, Closure, FeedBatch, FeedRequest, FeedStart};
+use meridian_rpc::journals::race::{Lsns, MARGIN, Race};
+use meridian_rpc::network::links::Fitness;
 use meridian_rpc::{Env, direct};
 use meridian_types::limits::MAX_MESSAGE_BYTES;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
@@ -35,7 +37,7 @@ use tonic::Status;
 
 use crate::cut::{self, Cut};
 use crate::marks::Marks;
-use crate::reader::{self, CommitReader, ReadError};
+use crate::reader::{CommitReader, ReadError};
 use crate::{Batch, Transaction};
 
 /// All owners are asked this often. So their ranges stay in use and are closed periodically.
@@ -51,8 +53,10 @@ const REQUEST_INTERVAL: Duration = Duration::from_micros(500);
 const REQUEST_BURST: Duration = Duration::from_millis(10);
 /// The pause after a failure that may repeat immediately.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How often an avoided journal node is asked whether it has recovered.
+/// How often the followed journal nodes are compared with others, if there is a reason.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// A commit that arrives this long after its timestamp is such a reason.
+const LATE: Duration = Duration::from_millis(150);
 
 /// Whether the caller waits for a transaction, so that it is worth requests to owners.
 pub type IsAwaited<'a> = &'a (dyn Fn(&Transaction) -> bool + Sync);
@@ -101,6 +105,8 @@ enum Answer {
     Closed(StreamId, Option<Closure>),
     /// The avoided journal node that was asked, if it has recovered.
     Probed(Option<NodeName>),
+    /// The followed journal node that was compared, if another one is faster.
+    Outrun(Option<NodeName>),
 }
 
 /// The feeds for one version of the range map.
@@ -109,6 +115,8 @@ struct Following {
     streams: BTreeMap<RangeId, StreamId>,
     /// The journal node from which each stream comes.
     sources: BTreeMap<StreamId, NodeName>,
+    /// The streams with a late commit since the last probe, each with the entry before it.
+    late: Lsns,
     feeds: SelectAll<Feed>,
     marks: Marks,
     /// The newest transaction that the caller waits for.
@@ -160,6 +168,7 @@ impl Following {
             maps,
             streams: map.entries.iter().map(|range| (range.id, range.stream)).collect(),
             sources,
+            late: Lsns::new(),
             feeds: stream::select_all(feeds),
             marks,
             wanted: position,
@@ -232,6 +241,7 @@ impl Following {
         batch: FeedBatch,
         is_awaited: IsAwaited<'_>,
     ) -> Result<(), String> {
+        let late_before = reader.env.clock.now().earliest.saturating_sub(LATE);
         // The first new commit of each stream.
         let mut arrived: BTreeMap<StreamId, Timestamp> = BTreeMap::new();
         for event in batch.events {
@@ -242,6 +252,9 @@ impl Following {
                     if entry.kind() == Kind::Commit {
                         commit = Timestamp(entry.timestamp);
                         arrived.entry(stream).or_insert(commit);
+                        if commit < late_before {
+                            self.late.insert(stream, reader.merge.last(stream));
+                        }
                         self.waiting_bytes += entry.payload.len();
                     }
                     reader.merge.add(stream, Lsn(0), [entry])?;
@@ -294,7 +307,12 @@ impl Following {
                 reader.avoided.retain(|avoided| *avoided != journal);
                 return Err(format!("{journal} is nearer"));
             }
-            Answer::Probed(None) => {}
+            Answer::Outrun(Some(journal)) => {
+                let why = format!("{journal} is slow");
+                reader.avoid(journal);
+                return Err(why);
+            }
+            Answer::Probed(None) | Answer::Outrun(None) => {}
         }
         Ok(())
     }
@@ -304,6 +322,7 @@ impl Following {
         if now >= self.probe_at {
             self.probe_at = now + PROBE_INTERVAL;
             self.probe(reader);
+            self.race_late_sources(reader);
         }
         if now >= self.heartbeat_at {
             self.heartbeat_at = now + HEARTBEAT;
@@ -346,31 +365,51 @@ impl Following {
         }
     }
 
-    /// Asks the nearest journal nodes that are not followed whether they have the last entries.
+    /// Finds out whether the nearest journal nodes that are not followed keep up again.
     fn probe(&mut self, reader: &CommitReader) {
         let map = reader.owners.map();
-        let mut requests: BTreeMap<NodeName, Vec<FetchRequest>> = BTreeMap::new();
+        let is_steady = |node: &NodeName| reader.env.network.links().fitness(node) == Fitness::Steady;
+        let mut pairs: BTreeMap<(NodeName, NodeName), Lsns> = BTreeMap::new();
         for (stream, source) in &self.sources {
             let nearest = reader.journals.voters(&map, *stream).into_iter().next();
-            if let Some(nearest) = nearest.filter(|nearest| nearest != source) {
-                requests.entry(nearest).or_default().push(FetchRequest {
-                    stream: stream.0,
-                    after_lsn: reader.merge.last(*stream).0.saturating_sub(1),
-                    after_commit: 0,
-                });
+            if let Some(nearest) = nearest.filter(|nearest| nearest != source && is_steady(nearest)) {
+                let read = pairs.entry((nearest, source.clone())).or_default();
+                read.insert(*stream, reader.merge.last(*stream));
             }
         }
-        for (journal, requests) in requests {
-            let network = &reader.env.network;
-            let ask = |request| reader::ask(network.transport(&journal), request);
-            let answers = join_all(requests.into_iter().map(ask));
+        for ((nearest, source), read) in pairs {
+            let race = race_for(reader, &read);
             let answer = async move {
-                let mut answers = answers.await.into_iter();
-                let has_all = answers.all(|answer| answer.is_ok_and(|answer| !answer.entries.is_empty()));
-                Answer::Probed(has_all.then_some(journal))
+                let keeps_up = race.keeps_up(&nearest, &source, &read).await;
+                Answer::Probed(keeps_up.then_some(nearest))
             };
             self.answers.push(answer.boxed());
         }
+    }
+
+    /// Finds out whether others are faster than the journal nodes whose commits came late.
+    fn race_late_sources(&mut self, reader: &CommitReader) {
+        let late = std::mem::take(&mut self.late).into_iter();
+        let one_of_each =
+            late.filter_map(|(stream, lsn)| Some((self.sources.get(&stream)?.clone(), (stream, lsn))));
+        for (source, (stream, lsn)) in BTreeMap::from_iter(one_of_each) {
+            let read = Lsns::from([(stream, lsn)]);
+            let race = race_for(reader, &read);
+            let group = reader.voters(stream);
+            let answer = async move {
+                let faster = race.faster(&source, &group, &read).await;
+                Answer::Outrun(faster.map(|_| source))
+            };
+            self.answers.push(answer.boxed());
+        }
+    }
+}
+
+fn race_for(reader: &CommitReader, read: &Lsns) -> Race {
+    Race {
+        network: reader.env.network.clone(),
+        streams: read.keys().copied().collect(),
+        margin: MARGIN,
     }
 }
 

@@ -176,7 +176,10 @@ impl CommitReader {
     /// The journal nodes of the stream, in the order in which they are asked.
     pub(crate) fn voters(&self, stream: StreamId) -> Vec<NodeName> {
         let mut voters = self.journals.voters(&self.owners.map(), stream);
-        voters.sort_by_key(|voter| self.avoided.iter().position(|avoided| avoided == voter));
+        voters.sort_by_cached_key(|voter| {
+            let avoided = self.avoided.iter().position(|avoided| avoided == voter);
+            (avoided, self.env.network.links().fitness(voter))
+        });
         voters
     }
 
@@ -190,7 +193,7 @@ impl CommitReader {
 }
 
 /// One request to one journal node.
-pub(crate) async fn ask(journal: Transport, request: FetchRequest) -> Result<FetchResponse, String> {
+async fn ask(journal: Transport, request: FetchRequest) -> Result<FetchResponse, String> {
     let mut client = CommitLogClient::new(journal).max_decoding_message_size(MAX_MESSAGE_BYTES);
     match timeout(FETCH_TIMEOUT, client.fetch(request)).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),

@@ -5,6 +5,8 @@
 //! entries; the next one has them before the map names it. With an old map a reader asks former
 //! voters, which lag for ever but tell nothing wrong.
 
+pub mod race;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

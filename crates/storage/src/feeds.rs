@@ -6,7 +6,6 @@
 //! | `feed` | the states of one feed |
 //! | `opening` | checks a journal node, and opens its feed |
 //! | `selection` | finds a better node of the group |
-//! | `race` | compares the speed of two nodes |
 //!
 //! A stream that moves changes from one feed to another at its last accepted entry. That takes one
 //! round trip to the nearest node, because a stream that was just being fed needs no new check.
@@ -16,7 +15,6 @@
 
 mod feed;
 mod opening;
-mod race;
 mod selection;
 mod subscription;
 

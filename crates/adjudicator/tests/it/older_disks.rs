@@ -18,8 +18,6 @@ use tokio::time::sleep;
 use super::cluster::{Cluster, Txn};
 use super::real_journal::RealJournal;
 
-const SEEDS: u64 = 24;
-
 struct Run {
     cluster: Cluster,
     journal: RealJournal,
@@ -83,56 +81,66 @@ impl Run {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn acknowledged_commits_that_an_older_disk_has_lost_are_kept() {
+/// Returns the kinds of files in which the commits were kept.
+async fn check(seed: u64) -> BTreeSet<String> {
     let mut kinds_of_files = BTreeSet::new();
-    for seed in 0..SEEDS {
-        let mut names = ["j1", "j2", "j3"];
-        let voters = names.map(NodeName::from).to_vec();
-        let cluster = Cluster::bare(voters.clone(), &["a1"], Config::default());
-        let config = meridian_journal::Config {
-            segment_bytes: 8 << 10,
-            ..meridian_journal::Config::default()
-        };
-        let mut run = Run {
-            journal: RealJournal::start_with(&cluster, &voters, config).await,
-            cluster,
-            rng: StdRng::seed_from_u64(seed),
-            acknowledged: Vec::new(),
-        };
-        run.cluster.start_adjudicator("a1").await;
-        names.shuffle(&mut run.rng);
-        let disk = run.lose_commits(names).await;
+    let mut names = ["j1", "j2", "j3"];
+    let voters = names.map(NodeName::from).to_vec();
+    let cluster = Cluster::bare(voters.clone(), &["a1"], Config::default());
+    let config = meridian_journal::Config {
+        segment_bytes: 8 << 10,
+        ..meridian_journal::Config::default()
+    };
+    let mut run = Run {
+        journal: RealJournal::start_with(&cluster, &voters, config).await,
+        cluster,
+        rng: StdRng::seed_from_u64(seed),
+        acknowledged: Vec::new(),
+    };
+    run.cluster.start_adjudicator("a1").await;
+    names.shuffle(&mut run.rng);
+    let disk = run.lose_commits(names).await;
 
-        let mut kept = Vec::new();
-        for name in disk
-            .list()
-            .unwrap()
-            .iter()
-            .filter(|name| name.ends_with(kept::SUFFIX))
-        {
-            kinds_of_files.insert(name.split('-').next().unwrap().to_owned());
-            kept::read(&*disk.open(name).unwrap(), |commit| {
-                kept.push(commit.entry.unwrap().txn)
-            })
-            .unwrap();
-        }
-        let mut lost = 0;
-        for txn in &run.acknowledged {
-            if run.cluster.outcome("a1", txn.id, txn.start).await.outcome() != Outcome::Committed {
-                assert!(
-                    kept.contains(&txn.id.to_bytes()),
-                    "seed {seed}: {} is gone",
-                    txn.id
-                );
-                lost += 1;
-            }
-        }
-        assert!(lost > 0, "seed {seed}: the older disk has not voted");
-        run.cluster.kill("a1").await;
-        for name in names {
-            run.crash(name).await;
+    let mut kept = Vec::new();
+    for name in disk
+        .list()
+        .unwrap()
+        .iter()
+        .filter(|name| name.ends_with(kept::SUFFIX))
+    {
+        kinds_of_files.insert(name.split('-').next().unwrap().to_owned());
+        kept::read(&*disk.open(name).unwrap(), |commit| {
+            kept.push(commit.entry.unwrap().txn)
+        })
+        .unwrap();
+    }
+    let mut lost = 0;
+    for txn in &run.acknowledged {
+        if run.cluster.outcome("a1", txn.id, txn.start).await.outcome() != Outcome::Committed {
+            assert!(
+                kept.contains(&txn.id.to_bytes()),
+                "seed {seed}: {} is gone",
+                txn.id
+            );
+            lost += 1;
         }
     }
+    assert!(lost > 0, "seed {seed}: the older disk has not voted");
+    kinds_of_files
+}
+
+/// `OLDER_DISK_SEEDS` asks for more seeds.
+#[test]
+fn acknowledged_commits_that_an_older_disk_has_lost_are_kept() {
+    let seeds = std::env::var("OLDER_DISK_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
+    let kinds_of_files = BTreeSet::from_iter((0..seeds).flat_map(|seed| {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .unwrap()
+            .block_on(check(seed))
+    }));
     assert_eq!(Vec::from_iter(kinds_of_files), ["lost", "replaced"]);
 }

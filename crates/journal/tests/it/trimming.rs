@@ -818,7 +818,7 @@ async fn while_sql_is_down_a_restarted_node_trims_to_the_last_report_and_a_full_
     let files = registered("j1", 1);
     let _peer = world.start("j2", &registered("j2", 2)).await;
     let (node, _) = filled(&world, &files).await;
-    let snapshot = NOW - AGE + 25;
+    let snapshot = NOW - AGE + 10;
     assert_untrimmed(&world).await;
     hold_for_slots(&world, snapshot, None).await;
     assert_untrimmed(&world).await;

@@ -14,6 +14,7 @@ use super::CommittedWatch;
 use crate::direct::{self, Messages};
 use crate::internal::journal_client::JournalClient;
 use crate::internal::{WatchBatch, WatchRequest};
+use crate::journals::race::{Lsns, MARGIN, Race};
 use crate::network::Network;
 
 /// How long a journal node may take to start answering.
@@ -123,15 +124,15 @@ impl Follower {
         let Some(nearest) = self.journals.first().filter(|_| index > 0) else {
             return std::future::pending().await;
         };
-        let mut before = None;
         loop {
+            let before = self.watch.positions();
             tokio::time::sleep(NEAREST_RETRY_INTERVAL.mul_f64(rng.random_range(0.5..=1.0))).await;
             let mut wanted = self.watched(self.watch.positions());
             // An idle stream may be known further here than on a node that has not heard from its
             // owner since. Such streams do not count.
-            let before = before.get_or_insert_with(|| wanted.clone());
             wanted.retain(|stream, last| before.get(stream) != Some(last));
-            if let Ok(mut stream) = self.open(nearest).await
+            if !self.is_outrun(nearest, index, &before).await
+                && let Ok(mut stream) = self.open(nearest).await
                 && self.reports_all(&mut stream, wanted).await
             {
                 return stream;
@@ -144,6 +145,9 @@ impl Follower {
     async fn node_ahead(&self, index: usize, rng: &mut StdRng) -> (usize, Messages<WatchBatch>) {
         loop {
             tokio::time::sleep(LONG_WAIT).await;
+            if let Some(faster) = self.faster_node(index).await {
+                return faster;
+            }
             let awaited = || self.watched(self.watch.overdue_since(Instant::now() - LONG_WAIT));
             if awaited().is_empty() {
                 continue;
@@ -160,6 +164,34 @@ impl Follower {
             }
             // The other nodes do not know more: the owner is slow or gone.
             tokio::time::sleep(NEAREST_RETRY_INTERVAL.mul_f64(rng.random_range(0.5..=1.0))).await;
+        }
+    }
+
+    /// A node that is clearly faster than the one at `index`, if a task waits longer than usual.
+    async fn faster_node(&self, index: usize) -> Option<(usize, Messages<WatchBatch>)> {
+        let overdue = self.watch.overdue_since(Instant::now() - 2 * MARGIN);
+        if self.watched(overdue).is_empty() {
+            return None;
+        }
+        let read = lsns(&self.watch.positions());
+        let other = self
+            .race()
+            .faster(self.journals.get(index)?, &self.journals, &read)
+            .await?;
+        Some((other, self.open(&self.journals[other]).await.ok()?))
+    }
+
+    /// Whether the node at `index` is clearly faster than `node` with what follows `read`.
+    async fn is_outrun(&self, node: &NodeName, index: usize, read: &BTreeMap<StreamId, Position>) -> bool {
+        let rival = &self.journals[index..=index];
+        self.race().faster(node, rival, &lsns(read)).await.is_some()
+    }
+
+    fn race(&self) -> Race {
+        Race {
+            network: self.network.clone(),
+            streams: self.streams.clone(),
+            margin: MARGIN,
         }
     }
 
@@ -212,6 +244,10 @@ impl Follower {
             }
         }
     }
+}
+
+fn lsns(positions: &BTreeMap<StreamId, Position>) -> Lsns {
+    positions.iter().map(|(stream, at)| (*stream, at.lsn)).collect()
 }
 
 /// Whether the batch says that the stream is committed up to `wanted`.

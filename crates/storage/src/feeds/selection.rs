@@ -1,7 +1,7 @@
 //! Chooses the node of a journal group whose feed is followed: the nearest one that keeps up.
 //!
 //! While reads wait, or the end of a retired stream is missing, the followed node has to
-//! [race](super::race) the others. It may be slow, be cut off from an owner, or have
+//! [race](meridian_rpc::journals::race) the others. It may be slow, be cut off from an owner, or have
 //! a stalled disk. The node returns to a nearer one when that keeps up again.
 
 use std::collections::BTreeMap;
@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::Network;
+use meridian_rpc::journals::race::{Lsns, Race};
 use meridian_rpc::network::links::Fitness;
 use meridian_types::{NodeName, RangeId, Timestamp};
 use tokio::time::sleep;
 
-use super::race::{Lsns, Race};
 use super::subscription::Subscription;
 use crate::shared::Shared;
 

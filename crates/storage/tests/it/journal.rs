@@ -173,7 +173,9 @@ impl FakeJournal {
                 next += 1;
                 events.extend(pass(&mut gate, fact, after, current));
             }
-            self.travel().await;
+            if !events.is_empty() {
+                self.travel().await;
+            }
             let chatters = current == Mood::Behind;
             if (chatters || !events.is_empty()) && out.send(Ok(FeedBatch { events })).await.is_err() {
                 return;

@@ -13,24 +13,28 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use meridian_rpc::Network;
-use meridian_rpc::internal::journal_client::JournalClient;
-use meridian_rpc::internal::{StateRequest, StateResponse};
 use meridian_types::{Lsn, NodeName, StreamId};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::internal::journal_client::JournalClient;
+use crate::internal::{StateRequest, StateResponse};
+use crate::network::Network;
+
+/// The usual [`Race::margin`]: far more than a sync takes.
+pub const MARGIN: Duration = Duration::from_millis(50);
 /// A result must repeat so often, because one slow sync is no reason to change the node.
 const ROUNDS: usize = 3;
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The last entry of each stream.
-pub(super) type Lsns = BTreeMap<StreamId, Lsn>;
+pub type Lsns = BTreeMap<StreamId, Lsn>;
 
 /// Compares journal nodes for one reader.
-pub(super) struct Race {
+#[derive(Clone)]
+pub struct Race {
     /// The reader's network.
     pub network: Network,
-    /// The streams that it reads.
+    /// The streams that it reads. Empty: all.
     pub streams: Vec<StreamId>,
     /// By how much a node may be later than another one.
     pub margin: Duration,

@@ -12,6 +12,7 @@ mod disks;
 mod fake_journal;
 mod handovers;
 mod journal_faults;
+mod late_readers;
 mod leases;
 mod locks;
 mod map;

@@ -172,7 +172,8 @@ impl DivergenceRpc for JournalService {
 impl CommitLog for JournalService {
     async fn fetch(&self, request: Request<FetchRequest>) -> Result<Response<FetchResponse>, Status> {
         if self.journal.stall.stalled_for().is_some() {
-            // After an empty answer, the reader would wait for this node before it asks another one.
+            // After an empty answer, the reader would wait for this node before it asks another
+            // one.
             return Err(KvError::unavailable(
                 "the disk of the journal node has stalled: run `kv-cli doctor`",
             )

@@ -1,4 +1,5 @@
-//! The format of the files beside the log: `ALARMS`, `COMMITTED`, `EPOCHS`, `HOLDS` and `….commits`.
+//! The format of the files beside the log: `ALARMS`, `COMMITTED`, `EPOCHS`, `HOLDS` and
+//! `….commits`.
 //!
 //! ```text
 //! file     "meridian-records-1\n", records, eight bytes 0xff

@@ -97,8 +97,8 @@ pub struct Config {
     /// The maximum backoff before a broken feed is reopened, in milliseconds.
     pub feed_backoff_max_ms: u64,
     /// After this many milliseconds without a message, the node leaves a feed if an owner has said
-    /// that there is more, and follows another journal node. While reads wait, it also leaves a node
-    /// that is later than another one by a tenth of this.
+    /// that there is more, and follows another journal node. While reads wait, it also leaves a
+    /// node that is later than another one by a tenth of this.
     pub feed_quiet_ms: u64,
     /// How often a node that does not follow the nearest journal node checks whether it can return
     /// to a nearer one, in milliseconds.

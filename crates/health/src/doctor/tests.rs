@@ -280,6 +280,7 @@ fn every_finding_is_in_docs_alarms() {
         include_str!("../doctor.rs"),
         include_str!("archive.rs"),
         include_str!("clocks.rs"),
+        include_str!("disk_stalls.rs"),
         include_str!("journal.rs"),
         include_str!("links.rs"),
         include_str!("lost_commits.rs"),

@@ -17,8 +17,8 @@ use crate::stream::Stream;
 
 /// Where the epochs began in the trimmed part of each log.
 pub const EPOCHS_FILE: &str = "EPOCHS";
-/// How far each log was committed when a voter last lagged or an owner left. Without it, a node that
-/// restarts would take the commits since its last lease for entries in flight.
+/// How far each log was committed when a voter last lagged or an owner left. Without it, a node
+/// that restarts would take the commits since its last lease for entries in flight.
 pub const COMMITTED_FILE: &str = "COMMITTED";
 
 /// The history of each stream at one node.

@@ -1,8 +1,8 @@
 //! Chooses the node of a journal group whose feed is followed: the nearest one that keeps up.
 //!
 //! While reads wait, or the end of a retired stream is missing, the followed node has to
-//! [race](meridian_rpc::journals::race) the others. It may be slow, be cut off from an owner, or have
-//! a stalled disk. The node returns to a nearer one when that keeps up again.
+//! [race](meridian_rpc::journals::race) the others. It may be slow, be cut off from an owner, or
+//! have a stalled disk. The node returns to a nearer one when that keeps up again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -33,6 +33,7 @@ use meridian_metrics::{Counter, names};
 use meridian_protocol::divergence::Verdict;
 use meridian_protocol::fencing::ReplicaLog;
 use meridian_rpc::KvError;
+use meridian_rpc::disk_stall::StallDetector;
 use meridian_rpc::internal::{AppendReply, AppendReplyBatch, FenceResponse};
 use meridian_types::{Epoch, Lsn, NodeName, Position, StreamId, Timestamp};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -85,8 +86,11 @@ pub struct Journal {
     started_at: Instant,
     /// Notified when the logs should be compared with those of the other nodes.
     pub comparison_due: Notify,
-    /// Notified when entries are committed while a voter lags: one older disk could lose them.
-    pub voter_lags: Notify,
+    /// Notified when the committed positions should be recorded, such as while a voter lags: one
+    /// older disk could then lose entries.
+    pub record_due: Notify,
+    /// Times the log's writer.
+    pub stall: StallDetector,
 }
 
 struct JournalState {
@@ -230,7 +234,8 @@ impl Journal {
             stopped: ended.child_token(),
             ended,
             comparison_due: Notify::new(),
-            voter_lags: Notify::new(),
+            record_due: Notify::new(),
+            stall: StallDetector::default(),
             started_at: Instant::now(),
         }
     }

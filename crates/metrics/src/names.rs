@@ -140,6 +140,8 @@ families! {
         "Size of the file system that holds the data directory.";
     DISK_FREE: GAUGE "meridian_disk_free_bytes" [] ALL_ROLES KEEPS_FILES,
         "Free space of that file system for this process.";
+    DISK_STALLED: GAUGE "meridian_disk_stalled_seconds" [] ALL_ROLES ALWAYS,
+        "How long a write of the journal or of storage has been waiting for the disk. 0 below 5 seconds.";
     READY: GAUGE "meridian_service_ready" ["role"] ALL_ROLES ALWAYS,
         "1 while the service with this role can do its work.";
 
@@ -336,6 +338,8 @@ families! {
         "The log that the slowest replication slot needs. `kv-cli doctor` names slots that near the limit.";
     JOURNAL_SLOT_LIMIT: GAUGE "meridian_journal_slot_limit_bytes" [] JOURNAL ALWAYS,
         "`slot_hold_bytes`: a slot that needs more is lost.";
+    JOURNAL_SLOTS_UNREPORTED: GAUGE "meridian_journal_slots_unreported_seconds" [] JOURNAL ALWAYS,
+        "Time since the last report on the replication slots, while the node keeps its log until the next one.";
     JOURNAL_SLOTS_LOST: GAUGE "meridian_journal_lost_slots" [] JOURNAL ALWAYS,
         "Replication slots of the cluster that are lost, and not dropped yet.";
     JOURNAL_LOG: GAUGE "meridian_journal_log_bytes" [] JOURNAL ALWAYS,

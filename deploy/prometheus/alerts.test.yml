@@ -32,6 +32,22 @@ tests:
         eval_time: 60m
         exp_samples: []
 
+  - name: a slow node and a slow link are named, but not each link to a stopped node
+    interval: 1m
+    input_series:
+      - series: 'meridian_node_slow{node="n1"}'
+        values: '0x4 1x5'
+      - series: 'meridian_link_fault{node="n2", peer="n3", fault="slow"}'
+        values: '_x5 1x5'
+      - series: 'meridian_link_fault{node="n2", peer="n4", fault="lost"}'
+        values: '1x10'
+    promql_expr_test:
+      - expr: 'count by (alertname, node, peer) (ALERTS{alertstate="firing"})'
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="MeridianNodeSlow", node="n1"}', value: 1}
+          - {labels: '{alertname="MeridianLinkFaulty", node="n2", peer="n3"}', value: 1}
+
   - name: a forgotten slot warns before it is lost
     interval: 1m
     input_series:

@@ -20,6 +20,22 @@ groups:
           summary: '{{ $labels.role }} of {{ $labels.node }} is not ready'
           cause: 'It waits for something: a majority of the journal nodes, a feed or a query processor.'
           remedy: '`kv-cli status` shows what it waits for: bring that back.'
+      - alert: MeridianNodeSlow
+        expr: 'meridian_node_slow > 0'
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.node }} answers much later than the other nodes'
+          cause: 'Its network is congested, or it lacks processor time or memory. The others have taken its work.'
+          remedy: 'Check its network, processor limits and swapping. Work returns by itself after the repair.'
+      - alert: MeridianLinkFaulty
+        expr: 'meridian_link_fault{fault!="lost"} > 0'
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'the link from {{ $labels.node }} to {{ $labels.peer }} is {{ $labels.fault }}'
+          cause: 'The network between the two is congested or cut.'
+          remedy: 'Check the firewalls, routes and lost packets between the two.'
       - alert: MeridianRestartsOften
         expr: 'resets(meridian_uptime_seconds[1h]) > 3'
         labels: {severity: warning}

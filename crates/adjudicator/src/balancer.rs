@@ -4,9 +4,9 @@
 //! every adjudicator:  commit requests ──> meter: counts and samples, per interval
 //! the first by name:  Load of all ──> policy: at most one change ──> owner of the meta stream
 //! ```
-//! It acts only while all adjudicators and journal nodes answer, so it needs no election, and adds
-//! nothing to a failure. A change names the version of the map for which it was chosen, so a
-//! late request never overrules an operator's pin.
+//! It acts only while all adjudicators and journal nodes answer and no adjudicator is slow, so it
+//! needs no election, and adds nothing to a failure. A change names the version of the map for which
+//! it was chosen, so a late request never overrules an operator's pin.
 
 mod cuts;
 mod policy;
@@ -69,6 +69,9 @@ async fn balance(ctx: &Context) {
 async fn collect(ctx: &Context, map: &RangeMap) -> Option<ClusterLoad> {
     let nodes = map.adjudicators();
     if nodes.first() != Some(&&ctx.env.node) || !map.drained.is_empty() || !map.reshaping.pending.is_empty() {
+        return None;
+    }
+    if nodes.iter().any(|node| ctx.env.network.links().is_slow(node)) {
         return None;
     }
     let ask = |node: NodeName| async move {

@@ -132,6 +132,11 @@ impl Context {
         self.map.borrow().is_drained(&self.env.node)
     }
 
+    /// Whether this node is slow (R41).
+    pub(crate) fn is_slow(&self) -> bool {
+        self.env.network.links().is_slow(&self.env.node)
+    }
+
     /// The adjudicators outside drained regions, if this node is in a drained one.
     fn elsewhere(&self, map: &RangeMap) -> Vec<NodeName> {
         let others = map

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use meridian_rpc::batch::Batches;
+use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{ExchangeBatch, ExchangeMessage};
 use meridian_rpc::{Backoff, Env};
@@ -148,8 +149,8 @@ async fn run(env: Env, node: NodeName, mut queue: mpsc::Receiver<ExchangeMessage
     }
 }
 
-/// Sends queued messages until the link breaks. Returns the reason, or `None` if no more messages
-/// can come. Messages that were handed to a broken link are lost.
+/// Sends queued messages until the link breaks or its route changes. Returns the reason, or `None`
+/// if no more messages can come. Messages that were handed to a broken link are lost.
 async fn serve(
     env: &Env,
     node: &NodeName,
@@ -165,12 +166,13 @@ async fn serve(
                 messages,
             }
         });
-    let mut client = AdjudicatorClient::new(env.network.transport(node))
-        .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
+    let transport = env.network.transport(node);
+    let mut route_changed = Dormant::new(transport.route_changed());
+    let mut client = AdjudicatorClient::new(transport).max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
     let call = client.exchange(batches);
     tokio::pin!(call);
     let mut first = Some(first);
-    loop {
+    let ended = loop {
         let sent = async {
             let Ok(permit) = outgoing.reserve().await else {
                 // The receiver is gone: the call is about to end.
@@ -185,11 +187,16 @@ async fn serve(
         };
         tokio::select! {
             biased;
-            ended = &mut call => return Some(match ended {
-                Ok(_) => "closed by the other side".to_owned(),
-                Err(status) => status.to_string(),
-            }),
+            ended = &mut call => break Some(ended),
+            () = &mut route_changed => break None,
             sent = sent => sent?,
         }
-    }
+    };
+    // The other side ends the call when it has all messages.
+    drop(outgoing);
+    let ended = match ended {
+        Some(ended) => ended,
+        None => call.await,
+    };
+    Some(ended.map_or_else(|status| status.to_string(), |_| "closed".to_owned()))
 }

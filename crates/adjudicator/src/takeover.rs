@@ -94,6 +94,10 @@ pub(crate) async fn locate_or_take_over(
     if stream != StreamId::META && !ctx.is_map_logged() {
         return Verdict::Failed("the journal has not confirmed this node's range map yet".to_owned());
     }
+    if ctx.is_slow() {
+        // Any other candidate is the better owner (R41).
+        tokio::time::sleep(ctx.config.suspect_after() / 2).await;
+    }
     tokio::time::sleep(Duration::from_micros(
         rng.random_range(0..=ctx.config.takeover_delay_ms * 1_000),
     ))

@@ -5,6 +5,7 @@
 //!   and new transactions fail back to them as soon as one answers.
 //! - If a near endpoint accepts sessions but its calls fail or get no answer, the task leaves it
 //!   and tries it again after a pause.
+//! - An endpoint that says that it is slow is used only while no other one, near or far, is better.
 //! - A client within a node keeps all its sessions at the node's own query processor while that
 //!   accepts them, so that no other node can slow it down.
 //! - A server that is about to stop asks for another session. New transactions then use the new
@@ -271,25 +272,34 @@ impl SessionTask {
         match self.open_in_group(false, near).await {
             Err(error) if self.targets.borrow().far.is_empty() => Err(error),
             Err(_) => self.open_in_group(true, far).await,
+            Ok(slow) if slow.session.is_slow => match self.open_in_group(true, far).await {
+                Ok(opened) if !opened.session.is_slow => Ok(opened),
+                Ok(_) | Err(_) => Ok(slow),
+            },
             opened => opened,
         }
     }
 
-    /// Tries each near endpoint once, or each far one.
+    /// Tries each near endpoint once, or each far one, until one is not slow.
     async fn open_in_group(&self, is_far: bool, first: usize) -> Result<Opened, KvError> {
         let targets = self.targets.borrow().clone();
         let group = if is_far { &targets.far } else { &targets.near };
         let mut last = KvError::unavailable("there is no endpoint");
+        let mut slow = None;
         for offset in 0..group.len() {
             let index = (first + offset) % group.len();
             let Some(target) = group.get(index) else { continue };
             match Session::open(target, self.sessions.patience).await {
                 Ok(session) => {
-                    return Ok(Opened {
+                    let opened = Opened {
                         is_far,
                         index,
                         session,
-                    });
+                    };
+                    if !opened.session.is_slow {
+                        return Ok(opened);
+                    }
+                    slow.get_or_insert(opened);
                 }
                 Err(error) => {
                     tracing::debug!(endpoint = %target.name, %error, "cannot open a session");
@@ -298,7 +308,7 @@ impl SessionTask {
                 }
             }
         }
-        Err(last)
+        slow.ok_or(last)
     }
 
     /// Publishes the error, for callers that find no session.
@@ -327,12 +337,13 @@ impl SessionTask {
             .borrow()
             .local()
             .filter(|local| !opened.is_far && *local != opened.index);
+        let may_improve = opened.is_far || local.is_some() || session.is_slow;
         let ended = tokio::select! {
             biased;
             () = session.lost() => Ended::Lost,
             () = session.closing() => Ended::Expired,
             Ok(()) = targets.changed() => Ended::Expired,
-            opened = self.wait_for_near(near, local, near_pause), if opened.is_far || local.is_some() => Ended::NearAgain(opened),
+            opened = self.wait_for_near(near, local, near_pause), if may_improve => Ended::NearAgain(opened),
             () = self.health.failing(), if can_go_far => Ended::Unhealthy(None),
             () = self.health.silent(&session), if can_go_far => Ended::Unhealthy(Some(session.clone())),
             () = sleep(self.sessions.lifetime.mul_f64(jitter)) => Ended::Expired,
@@ -364,6 +375,7 @@ impl SessionTask {
         loop {
             sleep(self.random.delay(&mut backoff, Some(FIRST_NEAR_CHECK))).await;
             if let Ok(opened) = self.open_in_group(false, near).await
+                && !opened.session.is_slow
                 && only.is_none_or(|only| only == opened.index)
             {
                 self.health.reset();
@@ -379,7 +391,7 @@ enum Ended {
     Lost,
     /// It has reached its lifetime, its server wants to close it, or the endpoints have changed.
     Expired,
-    /// A nearer endpoint answers again.
+    /// A nearer or faster endpoint answers again.
     NearAgain(Opened),
     /// It is open, but its calls fail. Holds the session if its calls get no answer at all.
     Unhealthy(Option<Arc<Session>>),

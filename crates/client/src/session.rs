@@ -19,6 +19,7 @@ use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use meridian_rpc::batch::Batches;
 use meridian_rpc::carry;
 use meridian_rpc::direct::{self, Messages};
+use meridian_rpc::network::links::SLOW_SESSION;
 use meridian_rpc::v1::kv_client::KvClient;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
@@ -89,6 +90,8 @@ enum ReplyTo {
 pub(crate) struct Session {
     pub(crate) hello: SessionHello,
     pub(crate) endpoint: String,
+    /// Whether the router has said that the session passes through a slow node.
+    pub(crate) is_slow: bool,
     opened: Instant,
     queue: mpsc::Sender<Outgoing>,
     room: Arc<Semaphore>,
@@ -147,12 +150,14 @@ impl Session {
             .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
             .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
         let greeted = async {
-            let mut replies = direct::replies(kv.session(request).await?);
+            let response = kv.session(request).await?;
+            let is_slow = response.metadata().contains_key(SLOW_SESSION);
+            let mut replies = direct::replies(response);
             let first = replies.try_next().await?;
-            Ok::<_, Status>((replies, first))
+            Ok::<_, Status>((replies, first, is_slow))
         };
         let name = &target.name;
-        let (replies, first) = timeout(HELLO_TIMEOUT, greeted)
+        let (replies, first, is_slow) = timeout(HELLO_TIMEOUT, greeted)
             .await
             .map_err(|_| KvError::unavailable(format!("{name} does not answer")))?
             .map_err(|status| {
@@ -175,6 +180,7 @@ impl Session {
         Ok(Self {
             hello,
             endpoint: name.clone(),
+            is_slow,
             opened: Instant::now(),
             queue,
             room: Arc::new(Semaphore::new(QUEUE_BYTES as usize)),

@@ -1,13 +1,15 @@
-//! The failure detector of a process (R38, R39). It probes the nodes that this one calls, and tells
-//! the services through [`meridian_rpc::network::links`] what it has found.
+//! The failure detector of a process (R38, R39, R41). It probes the nodes that this one calls, and
+//! tells the services through [`meridian_rpc::network::links`] what it has found.
 //!
 //! ```text
 //! probe ── no answer ──> probe through the journal nodes ── answer ──> calls take that relay
 //!                               └── none, but a majority can call this node ──> the peer has failed
 //! no majority of the journal nodes answers on any route ──> this node has failed, and says so
+//! most peers answer late, but not to each other ──> this node is slow, and says so
 //! ```
 //! The indirect probes are those of SWIM (Das, Gupta and Motivala). Probes write nothing.
 
+mod outliers;
 mod peers;
 mod probe;
 mod readiness;
@@ -19,35 +21,50 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use meridian_rpc::Network;
+use meridian_rpc::Env;
 use meridian_rpc::network::links::{Fitness, Route};
-use meridian_types::{Members, NodeName, RangeMap, Role, StreamId};
+use meridian_types::{Member, Members, NodeName, RangeMap, Role, StreamId};
+use rand::Rng;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use peers::{Group, Peers};
+use outliers::Outliers;
+use peers::{Group, Peers, Reroute};
 use probe::Finding;
 
 pub(crate) use server::LinkServer;
 
-/// The time from one probe of a peer to the next.
+/// The mean time from one probe of a peer to the next.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Watches the links of one node.
 pub(crate) struct Detector {
-    network: Network,
+    env: Env,
+    roles: Vec<Role>,
+    /// Nodes that share a process have no links.
+    is_probing: bool,
     /// The members until the range map has them.
     configured: Members,
     /// The journal group until the range map has groups.
     founders: Group,
     peers: Mutex<Peers>,
+    outliers: Mutex<Outliers>,
 }
 
 impl Detector {
-    pub(crate) fn new(network: Network, configured: Members, founders: &[NodeName]) -> Arc<Self> {
+    pub(crate) fn new(
+        env: Env,
+        roles: &[Role],
+        is_probing: bool,
+        configured: Members,
+        founders: &[NodeName],
+    ) -> Arc<Self> {
         Arc::new(Self {
-            peers: Mutex::new(Peers::new(network.node().clone())),
+            peers: Mutex::new(Peers::new(env.node.clone())),
+            outliers: Mutex::default(),
             founders: founders.iter().cloned().collect(),
-            network,
+            env,
+            roles: roles.to_vec(),
+            is_probing,
             configured,
         })
     }
@@ -56,24 +73,31 @@ impl Detector {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn outliers(&self) -> MutexGuard<'_, Outliers> {
+        self.outliers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn map(&self) -> Arc<RangeMap> {
-        self.network.map().borrow().clone()
+        self.env.network.map().borrow().clone()
     }
 
     fn members<'a>(&'a self, map: &'a RangeMap) -> &'a Members {
         map.members.stored().unwrap_or(&self.configured)
     }
 
-    /// Probes for a node with these roles, until the future is dropped.
-    pub(crate) async fn run(self: Arc<Self>, roles: Vec<Role>) {
-        if roles == [Role::Journal] {
-            // A journal node only answers.
-            return;
+    fn groups<'a>(&'a self, map: &'a RangeMap) -> Vec<&'a Group> {
+        if map.journal.groups.is_empty() {
+            return vec![&self.founders];
         }
+        map.journal.groups.values().collect()
+    }
+
+    /// Probes until the future is dropped.
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut watched = BTreeSet::new();
         let mut watches = FuturesUnordered::new();
         loop {
-            for node in self.needed(&roles) {
+            for node in self.needed() {
                 if watched.insert(node.clone()) {
                     watches.push(self.watch(node));
                 }
@@ -87,17 +111,17 @@ impl Detector {
     }
 
     /// The members that this node has called, and those that it would call after a failure.
-    fn needed(&self, roles: &[Role]) -> Vec<NodeName> {
+    fn needed(&self) -> Vec<NodeName> {
         let map = self.map();
-        let called = self.network.links().called();
+        let called = self.env.network.links().called();
         let others = self
             .members(&map)
             .present()
-            .filter(|member| member.name != *self.network.node());
+            .filter(|member| member.name != self.env.node);
         let needed = others.filter(|member| {
             member.has(Role::Journal)
-                || (member.has(Role::Adjudicator) && roles.contains(&Role::Adjudicator))
-                || (member.has(Role::Query) && roles.contains(&Role::Sql))
+                || (member.has(Role::Adjudicator) && self.roles.contains(&Role::Adjudicator))
+                || (member.has(Role::Query) && self.roles.contains(&Role::Sql))
                 || called.contains(&member.name)
         });
         needed.map(|member| member.name.clone()).collect()
@@ -105,27 +129,51 @@ impl Detector {
 
     /// Probes one node, and returns its name when it is no member any more.
     async fn watch(&self, node: NodeName) -> NodeName {
+        let mut rng = self.env.rng();
+        let mut due = Instant::now();
         loop {
-            let next = Instant::now() + PROBE_INTERVAL;
+            // A process that seldom runs may get its answers at once, but wakes up late.
+            let overslept = due.elapsed();
+            // A fixed interval could always meet such a process while it runs.
+            let next = Instant::now() + PROBE_INTERVAL.mul_f64(rng.random_range(0.6..1.4));
             let map = self.map();
-            if self.members(&map).present().all(|member| member.name != node) {
+            let Some(member) = self.members(&map).present().find(|member| member.name == node) else {
                 self.forget(&node);
                 return node;
-            }
+            };
             let relays = map.journal.voters(StreamId::META).unwrap_or(&self.founders);
             let route = self.peers().route(&node);
-            let finding = probe::examine(&self.network, &node, &route, relays).await;
+            let usual = self.outliers().usual_without(&node).unwrap_or_default();
+            let finding = probe::examine(&self.env, &node, &route, relays, usual).await;
+            self.measure(member, &finding, overslept);
             self.publish(&node, finding);
-            sleep_until(next).await;
+            due = next.max(Instant::now());
+            sleep_until(due).await;
         }
+    }
+
+    fn measure(&self, peer: &Member, finding: &Finding, overslept: Duration) {
+        let mut outliers = self.outliers();
+        let Finding::Direct(answer, timing) = finding else {
+            outliers.note_silence(&peer.name);
+            return;
+        };
+        let now = Instant::now();
+        let delay = if peer.region == self.env.region {
+            timing.round_trip
+        } else {
+            outliers.beyond_distance(&peer.region, *timing, now)
+        };
+        outliers.note(&peer.name, delay + overslept, answer.report, now);
     }
 
     /// Withdraws what was published about a node. One that only the configuration has listed may
     /// join later, and its probes then assume a direct route.
     fn forget(&self, node: &NodeName) {
-        let links = self.network.links();
+        let links = self.env.network.links();
         let route = self.peers().route(node);
         self.peers().remove(node);
+        self.outliers().remove(node);
         links.set_fitness(node, Fitness::Steady);
         if route != Route::Direct {
             links.reroute(node, Route::Direct);
@@ -134,24 +182,32 @@ impl Detector {
 
     fn publish(&self, node: &NodeName, finding: Finding) {
         let map = self.map();
-        let mut groups = Vec::from_iter(map.journal.groups.values());
-        if groups.is_empty() {
-            groups.push(&self.founders);
+        let decision = self
+            .peers()
+            .note(node, finding, &self.groups(&map), Instant::now());
+        let fitness = self.outliers().fitness(node).max(decision.fitness);
+        let mut own_fitness = self.outliers().own_fitness();
+        // A journal node does its work without calling others.
+        if self.roles != [Role::Journal] {
+            own_fitness = own_fitness.max(decision.own_fitness);
         }
-        let decision = self.peers().note(node, finding, &groups, Instant::now());
-        let links = self.network.links();
+        let links = self.env.network.links();
         // The fitness comes first, so that the callers whose calls end choose another node.
-        for (of, fitness) in [
-            (node, decision.fitness),
-            (self.network.node(), decision.own_fitness),
-        ] {
+        for (of, fitness) in [(node, fitness), (&self.env.node, own_fitness)] {
             if links.set_fitness(of, fitness) {
                 tracing::info!(%of, ?fitness, "the fitness of a node has changed");
             }
         }
-        if let Some(route) = decision.reroute {
-            tracing::warn!(to = %node, ?route, "ending the open calls to a node");
-            links.reroute(node, route);
+        match decision.reroute {
+            Some(Reroute::AllCalls(route)) => {
+                tracing::warn!(to = %node, ?route, "ending the open calls to a node");
+                links.reroute(node, route);
+            }
+            Some(Reroute::NewCalls(route)) => {
+                tracing::info!(to = %node, ?route, "new calls to a node take another route");
+                links.redirect(node, route);
+            }
+            None => {}
         }
     }
 }
@@ -159,8 +215,9 @@ impl Detector {
 #[cfg(test)]
 mod tests {
     use http::Request;
-    use meridian_rpc::{Identity, LocalNodes, TcpDialer};
-    use meridian_types::ClusterId;
+    use meridian_clock::ManualClock;
+    use meridian_rpc::{Identity, LocalNodes, Network, TcpDialer};
+    use meridian_types::{ClusterId, Timestamp};
     use tonic::Status;
     use tonic::body::Body;
     use tower::Service;
@@ -169,14 +226,20 @@ mod tests {
     use super::*;
 
     /// The node `a`, which knows no address.
-    pub(super) fn lone_node() -> (Identity, Network) {
+    pub(super) fn lone_node(founders: &[&str]) -> (Identity, Arc<Detector>) {
         let identity = Identity {
             cluster: ClusterId(Uuid::from_u128(1)),
             node: "a".into(),
             region: "north".to_owned(),
         };
         let network = Network::new(&identity, LocalNodes::default(), Arc::new(TcpDialer::default()));
-        (identity, network)
+        let clock = Arc::new(ManualClock::new(Timestamp(1_000_000), Duration::from_micros(1)));
+        let env = Env::new("a".into(), identity.region.clone(), clock, network, 1);
+        let founders = Vec::from_iter(founders.iter().copied().map(NodeName::from));
+        (
+            identity,
+            Detector::new(env, &Role::ALL, true, Members::default(), &founders),
+        )
     }
 
     async fn is_closed(network: &Network, node: &NodeName) -> bool {
@@ -187,8 +250,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_silent_node_that_is_no_member_yet_can_be_called_when_it_joins() {
-        let (_, network) = lone_node();
-        let detector = Detector::new(network.clone(), Members::default(), &["a".into()]);
+        let (_, detector) = lone_node(&["a"]);
+        let network = detector.env.network.clone();
         let node = NodeName::from("b");
         let silent = Finding::Lost {
             is_silent: true,
@@ -199,5 +262,20 @@ mod tests {
         detector.watch(node.clone()).await;
         assert!(!is_closed(&network, &node).await);
         assert_eq!(network.links().fitness(&node), Fitness::Steady);
+    }
+
+    #[tokio::test]
+    async fn a_node_is_not_ready_before_the_journal_has_answered() {
+        let (_, detector) = lone_node(&["a", "b", "c"]);
+        let ready = || {
+            [Role::Journal, Role::Query, Role::Router, Role::Sql]
+                .map(|role| detector.obstacle(role).is_none())
+        };
+        assert_eq!(ready(), [true, false, false, false]);
+        detector.publish(
+            &"b".into(),
+            Finding::Direct(probe::Answer::default(), outliers::Timing::default()),
+        );
+        assert_eq!(ready(), [true; 4]);
     }
 }

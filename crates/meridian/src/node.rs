@@ -235,13 +235,19 @@ impl Node {
         }
         let verifier = (start.roles.contains(&Role::Router))
             .then(|| services::verifier(&start, &common, draining.clone()));
-        let detector = Detector::new(common.env.network.clone(), common.configured.clone(), &journals);
+        let detector = Detector::new(
+            common.env.clone(),
+            start.roles,
+            is_process,
+            common.configured.clone(),
+            &journals,
+        );
         if is_process {
-            tokio::spawn(following.run_until_cancelled_owned(detector.clone().run(start.roles.to_vec())));
+            tokio::spawn(following.run_until_cancelled_owned(detector.clone().run()));
         }
         let link_server = LinkServer {
             identity: identity.clone(),
-            network: common.env.network.clone(),
+            detector: detector.clone(),
             process: start.clock.now().latest.0,
             has_tls: start.access.is_some(),
             is_relay: start.roles.contains(&Role::Journal),

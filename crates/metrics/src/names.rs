@@ -40,6 +40,7 @@ const SQL: &[&str] = &["sql"];
 const ALWAYS: &str = "";
 const KEEPS_FILES: &str = "it has a data directory";
 const USES_TLS: &str = "the cluster uses TLS";
+const LINK_IS_FAULTY: &str = "the link has that fault";
 const OWNS: &str = "it owns the range";
 const HAS_STREAM: &str = "it holds the stream";
 const FOLLOWS: &str = "the range map names the stream";
@@ -142,6 +143,10 @@ families! {
         "Free space of that file system for this process.";
     READY: GAUGE "meridian_service_ready" ["role"] ALL_ROLES ALWAYS,
         "1 while the service with this role can do its work.";
+    NODE_SLOW: GAUGE "meridian_node_slow" [] ALL_ROLES ALWAYS,
+        "1 while the node answers much later than the others, and so gives its work away.";
+    LINK_FAULT: GAUGE "meridian_link_fault" ["peer", "fault"] ALL_ROLES LINK_IS_FAULTY,
+        "1 for a link to another node that is slow, relayed or lost.";
 
     RPC_CALLS: COUNTER "meridian_rpc_calls_total" ["method"] ALL_ROLES ALWAYS,
         "Calls and streams that this node received.";

@@ -103,6 +103,11 @@ impl LeadTuner {
         known.push(now.latest, latency);
     }
 
+    /// Drops the measurements of a journal node for which commits are not to wait.
+    pub fn forget(&mut self, journal: usize) {
+        self.known.remove(&journal);
+    }
+
     /// Notes a read of the range by a storage node that follows the journal node's feed.
     pub fn on_read(&mut self, journal: usize, now: Interval) {
         self.read.insert(journal, now.latest);

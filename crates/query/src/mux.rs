@@ -12,7 +12,7 @@
 //! Some protocols send an early reply before the final answer. A node of the same process may
 //! answer through a shortcut, without the stream.
 //!
-//! Caveat: requests are sent in order, but answers may arrive in any order.
+//! Caveat: requests are sent in order while the route stays, but answers may arrive in any order.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -38,6 +38,8 @@ use crate::retry::{Backoff, Retry};
 
 /// How long opening a stream may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a stream on an earlier route checks whether its last call has ended.
+const DRAIN_POLL: Duration = Duration::from_millis(500);
 
 /// The outgoing side of a stream. A separate type, because the compiler cannot prove that a future
 /// is `Send` if it holds a boxed stream across a generated call.
@@ -371,12 +373,27 @@ impl<P: Protocol> Mux<P> {
     /// Runs one connection until it ends.
     async fn run(self: Arc<Self>, requests: mpsc::Receiver<P::Request>, connection: Arc<Connection<P>>) {
         let waiters = &connection.waiters;
+        let mut is_current = true;
+        let route_changed = self.transport.route_changed();
+        let drained = async {
+            route_changed.await;
+            self.state
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .connection = None;
+            is_current = false;
+            // Each call holds its connection.
+            while Arc::strong_count(&connection) > 1 {
+                tokio::time::sleep(DRAIN_POLL).await;
+            }
+        };
         let ended = tokio::select! {
             biased;
             () = Dormant::new(self.shutdown.cancelled()) => "this node is shutting down".to_owned(),
             why = self.exchange(requests, &connection) => self.named(&why),
+            () = Dormant::new(drained) => self.named("calls take another route"),
         };
-        {
+        if is_current {
             let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
             state.connection = None;
             // Reconnect soon if the connection worked, and with exponential backoff if it never

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use meridian_rpc::network::links::Fitness;
 use meridian_rpc::v1::NodeStatusRequest;
 use meridian_rpc::v1::node_client::NodeClient;
 use meridian_rpc::{Connection, Network, Transport};
@@ -152,8 +153,12 @@ impl Backends {
         let mut order = self.serving();
         let by = first.checked_rem(order.len()).unwrap_or_default();
         order.rotate_left(by);
-        order.sort_by_key(|backend| {
-            let fitness = self.network.links().fitness(&backend.node);
+        order.sort_by_cached_key(|backend| {
+            let fitness = match self.network.links().fitness(&backend.node) {
+                // From a slow node, the way to any other is slower still.
+                Fitness::Slow if backend.transport.is_to_itself() => Fitness::Steady,
+                fitness => fitness,
+            };
             (
                 !backend.is_ready(),
                 fitness,

@@ -27,6 +27,19 @@ impl Call {
         self.ended.cancel();
     }
 
+    /// Ends the call as unavailable when `event` happens.
+    pub(crate) fn end_after(
+        self: &Arc<Self>,
+        event: impl Future<Output = ()> + Send + 'static,
+        why: &'static str,
+    ) {
+        let call = self.clone();
+        tokio::spawn(self.ended.clone().run_until_cancelled_owned(async move {
+            event.await;
+            call.end(Status::unavailable(why));
+        }));
+    }
+
     /// Whether the call has ended for any reason.
     pub(crate) fn has_ended(&self) -> bool {
         self.ended.is_cancelled()

@@ -1,5 +1,6 @@
 //! Asks the client of a session to open another one, because the router is stopping, its region is
-//! drained, or the session is old. This is the only message that a router adds to a session.
+//! drained, the session is old, or there may be a faster way for it. This is the only message that
+//! a router adds to a session.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{SessionClosing, SessionReply, SessionResponse};
-use meridian_types::limits;
+use meridian_types::{NodeName, limits};
 use prost::Message;
 use tonic::Status;
 
@@ -35,11 +36,11 @@ pub(crate) struct ClosingNotice {
 }
 
 impl ClosingNotice {
-    pub(crate) fn new(router: &Router, call: &Arc<Call>) -> Self {
+    pub(crate) fn new(router: &Router, query: &NodeName, call: &Arc<Call>) -> Self {
         Self {
             phase: NoticePhase::Waiting,
             frames: MessageBorders::default(),
-            next: Dormant::new(router.session_renewal_due()),
+            next: Dormant::new(router.session_renewal_due(query)),
             call: call.clone(),
         }
     }

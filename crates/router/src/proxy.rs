@@ -19,9 +19,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response};
 use meridian_rpc::error::KvResult;
 use meridian_rpc::handle::TxnHandle;
+use meridian_rpc::network::links::SLOW_SESSION;
 use meridian_rpc::{Connection, KvError, fair, shorten};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::body::Body;
@@ -125,7 +126,7 @@ impl Proxy {
             _ => &router.cut,
         });
         let upload = Upload::new(open.0.clone(), body);
-        let (response, count) = tokio::select! {
+        let (mut response, count) = tokio::select! {
             biased;
             () = open.0.ended() => return Err(self.ended_early(kind, &open.0, &upload)),
             status = self.request_timeout(kind, &upload) => return Err(status),
@@ -145,8 +146,28 @@ impl Proxy {
             &figures.requests_served
         };
         served.fetch_add(1, Ordering::Relaxed);
+        let mut notice = None;
+        let links = router.env.network.links();
+        match &count {
+            Some(SessionCount(backend)) if kind == CallKind::Session => {
+                notice = Some(ClosingNotice::new(router, &backend.node, &open.0));
+                if links.is_slow(&router.env.node) || links.is_slow(&backend.node) {
+                    response
+                        .headers_mut()
+                        .insert(SLOW_SESSION, HeaderValue::from_static("1"));
+                }
+            }
+            // A watch has no notice. Its client resumes it, at a faster query processor.
+            Some(SessionCount(backend))
+                if backend.node != router.env.node && !links.is_slow(&backend.node) =>
+            {
+                let slowed = links.slowness_changed(std::slice::from_ref(&backend.node));
+                open.0
+                    .end_after(slowed, "the query processor has become slow; resume the watch");
+            }
+            _ => {}
+        }
         let guards: CallGuards = (permit, count);
-        let notice = (kind == CallKind::Session).then(|| ClosingNotice::new(router, &open.0));
         let broken = figures.answers_broken.clone();
         Ok(Answer::wrap(response, open, guards, notice, broken))
     }

@@ -96,12 +96,18 @@ impl Router {
     }
 
     /// Returns when the client of a session that begins now should be asked to open another one.
-    pub(crate) fn session_renewal_due(&self) -> impl Future<Output = ()> + Send + use<> {
+    /// `query` serves the session.
+    pub(crate) fn session_renewal_due(&self, query: &NodeName) -> impl Future<Output = ()> + Send + use<> {
         let age = Duration::from_millis(self.config.max_connection_age_ms);
         // A random age between three quarters and the whole, so that sessions that began together
         // do not end together.
         let age = (!age.is_zero()).then(|| age / 2 + self.backends.jitter(age / 4));
         let (mut map, region, shutdown) = (self.map.clone(), self.env.region.clone(), self.shutdown.clone());
+        let network = &self.env.network;
+        let slowness_changed = network
+            .links()
+            .slowness_changed(&[self.env.node.clone(), query.clone()]);
+        let route_changed = network.transport(query).route_changed();
         async move {
             let drained = async {
                 let is_drained = |map: &Arc<RangeMap>| map.drained.contains_key(&region);
@@ -113,6 +119,8 @@ impl Router {
                 biased;
                 () = shutdown.cancelled() => {}
                 () = drained => {}
+                () = slowness_changed => {}
+                () = route_changed => {}
                 () = async { tokio::time::sleep(age.unwrap_or_default()).await }, if age.is_some() => {}
             }
         }

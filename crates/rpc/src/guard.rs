@@ -30,7 +30,8 @@ pub use membership::Membership;
 pub(crate) use membership::listed;
 
 const CLUSTER: &str = "meridian-cluster";
-const NODE: &str = "meridian-node";
+/// The header that names the calling node.
+pub const NODE: &str = "meridian-node";
 const REGION: &str = "meridian-region";
 const FORMAT: &str = "meridian-format";
 /// The caller's address according to its own configuration.

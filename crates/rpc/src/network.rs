@@ -27,7 +27,7 @@ use crate::error::KvError;
 use crate::guard::{ADDRESS, CALLEE, Identity, JOURNAL_PATH, VOTERS, listed};
 use crate::listen::Connection;
 use crate::members;
-use links::{Link, Links, Route};
+use links::{Links, Route};
 
 pub use connector::Encryption;
 
@@ -160,7 +160,7 @@ impl Network {
                 map: watch::channel(Arc::default()).1,
                 local,
                 dialer,
-                links: Links::default(),
+                links: Links::new(identity.node.clone()),
                 channels: Mutex::default(),
             }),
         }
@@ -203,7 +203,7 @@ impl Network {
                 map,
                 local: self.inner.local.clone(),
                 dialer: self.inner.dialer.clone(),
-                links: Links::default(),
+                links: Links::new(self.node().clone()),
                 channels: Mutex::default(),
             }),
         }
@@ -243,14 +243,16 @@ impl Network {
         self.inner.map.clone()
     }
 
-    /// The active members with the role, the nearest first. `configured` until members are stored.
+    /// The active members with the role, the nearest first and slow ones last. `configured` until
+    /// members are stored.
     pub fn nearest(&self, role: Role, configured: &[NodeName]) -> Vec<NodeName> {
         let (map, own) = (self.inner.map.borrow(), &self.inner.identity);
         let Some(stored) = map.members.stored() else {
-            return configured.to_vec();
+            return self.links().slow_last(configured.to_vec());
         };
         let (near, far) = stored.near_and_far(role, &own.node, &own.region);
-        members::names(near.into_iter().chain(far))
+        self.links()
+            .slow_last(members::names(near.into_iter().chain(far)))
     }
 
     /// The members that write the archive. `configured` until members are stored.
@@ -392,6 +394,13 @@ impl Transport {
         self.target == self.network.identity.node
     }
 
+    /// Returns when new calls take another route than they do now. The caller of a lasting stream
+    /// then opens another one, and lets the requests on the old one finish.
+    #[doc(hidden)]
+    pub fn route_changed(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.network.links.outdated(&self.target).cancelled_owned()
+    }
+
     /// Sends a request as it is, on this route, for probes and relays. `None` if nothing is sent,
     /// because the route is closed or has no address.
     pub fn send(
@@ -471,7 +480,7 @@ impl Service<Request<Body>> for Transport {
             }
             None => {}
         }
-        let Link { route, calls } = self.network.links.for_call(&self.target);
+        let (route, calls) = self.network.links.for_call(&self.target, request.uri().path());
         match self.send(&route, request) {
             Some(answer) => links::until_stopped(answer, calls).boxed(),
             None if route == Route::Closed => {

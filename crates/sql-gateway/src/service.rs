@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
 use meridian_access::Access;
 use meridian_client::Client;
 use meridian_rpc::internal::sql_peer_server::SqlPeerServer;
@@ -211,8 +212,8 @@ fn client(config: &Config, env: &Env) -> Result<Client, meridian_client::Error> 
     builder.connect_lazy()
 }
 
-/// Lets the client call the query processors among the members, whenever these or their fitness
-/// change.
+/// Lets the client call the query processors among the members, whenever these, their fitness or
+/// the routes to them change.
 async fn follow_members(client: Client, config: Config, env: Env) -> std::convert::Infallible {
     let links = env.network.links();
     let mut map = env.network.map();
@@ -234,6 +235,20 @@ async fn follow_members(client: Client, config: Config, env: Env) -> std::conver
             Vec::from_iter(near.extract_if(.., |node| *node != env.node && Some(links.fitness(node)) > best));
         far.extend(spare);
         far.retain(|node| !links.has_failed(node));
+        if near.iter().all(|node| links.is_slow_peer(node)) && !near.is_empty() {
+            let faster = Vec::from_iter(far.extract_if(.., |node| !links.is_slow(node)));
+            if !faster.is_empty() {
+                far.extend(std::mem::replace(&mut near, faster));
+            }
+        }
+        // Sessions at the node's own query processor take no route.
+        let mut route_changes = FuturesUnordered::new();
+        if !near.contains(&env.node) {
+            route_changes.extend(
+                near.iter()
+                    .map(|node| env.network.transport(node).route_changed()),
+            );
+        }
         let wanted = (near, far);
         if used.as_ref() != Some(&wanted) {
             client.set_nodes(transports(&wanted.0), transports(&wanted.1));
@@ -241,6 +256,7 @@ async fn follow_members(client: Client, config: Config, env: Env) -> std::conver
         }
         tokio::select! {
             biased;
+            Some(()) = route_changes.next() => used = None,
             Ok(()) = map.changed() => {}
             Ok(()) = fitness.changed() => {}
             else => return std::future::pending().await,

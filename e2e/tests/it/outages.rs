@@ -222,6 +222,46 @@ async fn calls_with_tls_take_a_relay_and_leave_it_after_the_repair() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+async fn an_owner_that_seldom_runs_is_named_and_gives_way_until_it_has_recovered() {
+    let (cluster, _firewall, client) = start(WITH_WITNESS, false).await;
+    let until_n1_is_slow = async |is_slow: bool| {
+        let deadline = Instant::now() + 3 * TIMEOUT;
+        loop {
+            client.put("used", "yes").await.unwrap();
+            let nodes = client.cluster_status().await.unwrap().nodes;
+            let mut services = nodes
+                .iter()
+                .filter(|node| node.node == "n1")
+                .flat_map(|node| &node.services);
+            let owners = owning_nodes(&client).await;
+            if services.any(|service| service.figures.contains_key("node_slow")) == is_slow
+                && owners.get(&1).is_some_and(|owner| (owner != "n1") == is_slow)
+            {
+                return;
+            }
+            assert!(Instant::now() < deadline, "{}", cluster.log("n1"));
+            sleep(THINK_TIME).await;
+        }
+    };
+    let throttling = async {
+        loop {
+            cluster.pause("n1");
+            sleep(Duration::from_millis(400)).await;
+            cluster.resume("n1");
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        () = until_n1_is_slow(true) => cluster.resume("n1"),
+        () = throttling => {}
+    }
+    let said = doctor(&cluster);
+    assert!(said.contains("n1 answers much later"), "{said}");
+    until_n1_is_slow(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
 async fn a_sql_node_commits_through_its_own_query_processor() {
     let (cluster, _firewall, client) = start(ONE_REGION, false).await;
     let commits_at_n2 = async || -> u64 {

@@ -151,7 +151,11 @@ pub(super) fn ask_ready(
     node: NodeName,
 ) -> impl Future<Output = CallResult> + use<> {
     let mut client = AdjudicatorClient::new(ctx.env.network.transport(&node));
-    let timeout = ctx.config.suspect_after() / 2;
+    let timeout = if ctx.is_slow() {
+        ctx.config.release_timeout()
+    } else {
+        ctx.config.suspect_after() / 2
+    };
     async move {
         let call = client.ready(ReadyRequest { stream: stream.0 });
         let answer = tokio::time::timeout(timeout, call).await;

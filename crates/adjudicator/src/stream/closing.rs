@@ -152,6 +152,12 @@ impl Closing {
     pub(super) fn measure(&mut self, replication: &Replication, links: &[ReplicaLink], at: Instant) {
         let now = self.ctx.now();
         self.lead_meter.measure(replication, links, at, now);
+        // The readers of a slow journal node must not make the commits of all others wait (R41).
+        for node in self.ctx.env.network.links().slow_nodes() {
+            if let Some(journal) = self.ctx.journals.find(&node.0) {
+                self.lead_meter.forget(journal);
+            }
+        }
     }
 
     /// A storage node reads the range through this journal node's feed.

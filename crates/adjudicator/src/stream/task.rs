@@ -77,6 +77,7 @@ pub(super) struct Task {
     map: watch::Receiver<Arc<RangeMap>>,
     handover: Handover,
     placement: Placement,
+    slowness_changed: Dormant<'static>,
     /// Shutdown: when handing over must have ended.
     release_until: Option<Instant>,
     rng: StdRng,
@@ -93,6 +94,7 @@ enum Event {
     CallResult(CallResult),
     Commit(Work),
     Map,
+    Slowness,
     /// The successor has accepted the state, or has not.
     Transferred(bool),
 }
@@ -114,6 +116,7 @@ impl Task {
         let rng = ctx.env.rng();
         let map = ctx.map.clone();
         Self {
+            slowness_changed: placement::slowness_changed(&ctx),
             ctx,
             stream,
             inbox,
@@ -153,6 +156,7 @@ impl Task {
                 Event::CallResult(result) => self.on_call_result(result),
                 Event::Commit(work) => self.on_commit(work),
                 Event::Map => self.on_map(),
+                Event::Slowness => self.slowness_changed = placement::slowness_changed(&self.ctx),
                 Event::Transferred(is_accepted) => self.on_transferred(is_accepted),
             }
             self.take_queued();
@@ -176,6 +180,7 @@ impl Task {
             map,
             role,
             handover,
+            slowness_changed,
             ..
         } = self;
         let calls = match role {
@@ -189,6 +194,7 @@ impl Task {
             verdict = finished(recovery) => Event::Verdict(verdict),
             is_accepted = handover.transferred() => Event::Transferred(is_accepted),
             Ok(()) = map.changed() => Event::Map,
+            () = slowness_changed => Event::Slowness,
             () = sleep_until(wake) => Event::Timer,
             Some(question) = inbox.questions.recv() => Event::Question(question),
             Some(message) = inbox.peer_messages.recv() => Event::Peer(message),

@@ -1,10 +1,15 @@
 //! Sessions that break and endpoints that fail.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use meridian_client::fake::{FakeCluster, Fault};
 use meridian_client::{Client, Error, KeyRange, KvError, ScanOptions, TxnOptions};
+use meridian_rpc::network::links::SLOW_SESSION;
 use tokio::time::Instant;
+use tonic::body::Body;
+use tower::ServiceExt;
 
 use crate::{increment, over_tcp};
 
@@ -56,6 +61,43 @@ async fn another_endpoint_takes_over() {
     cluster.close(first);
     assert_eq!(increment(&client, "n").await.unwrap(), 2);
     assert_eq!(client.cluster_status().await.unwrap().nodes.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_endpoint_is_used_only_if_there_is_no_other() {
+    let [first, second] = [(); 2].map(|()| FakeCluster::new());
+    first.client().put("at", "first").await.unwrap();
+    second.client().put("at", "second").await.unwrap();
+    let is_slow = Arc::new(AtomicBool::new(true));
+    let says_slow = is_slow.clone();
+    let mark = move |mut response: http::Response<Body>| {
+        if says_slow.load(Ordering::Relaxed) {
+            response.headers_mut().insert(SLOW_SESSION, 1.into());
+        }
+        response
+    };
+    let slow = ServiceExt::<http::Request<Body>>::map_response(first.routes(), mark);
+    let builder = || Client::builder().transport("first", slow.clone());
+    let alone = builder().connect().await.unwrap();
+    let near = builder()
+        .transport("second", second.routes())
+        .connect()
+        .await
+        .unwrap();
+    let far = builder()
+        .far_transport("second", second.routes())
+        .connect()
+        .await
+        .unwrap();
+    let at = async |client: &Client| {
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        client.get("at").await.unwrap().unwrap()
+    };
+    assert_eq!(at(&alone).await, "first");
+    assert_eq!(at(&near).await, "second");
+    assert_eq!(at(&far).await, "second");
+    is_slow.store(false, Ordering::Relaxed);
+    assert_eq!(at(&far).await, "first");
 }
 
 #[tokio::test]

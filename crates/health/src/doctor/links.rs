@@ -23,7 +23,52 @@ pub(crate) fn relayed(node: &NodeStatus) -> impl Iterator<Item = (&str, &str)> {
         .filter_map(|link| link.split_once(','))
 }
 
+/// Whether the node has found that it is an outlier.
+pub(crate) fn is_slow(node: &NodeStatus) -> bool {
+    !reported(node, "node_slow").is_empty()
+}
+
+/// The slow links between nodes that are not slow themselves, each once.
+pub(crate) fn slow_links(nodes: &[NodeStatus]) -> BTreeSet<[&str; 2]> {
+    let mut links = BTreeSet::new();
+    for node in answering(nodes) {
+        let name = node.node.as_str();
+        links.extend(
+            reported(node, "link_slow:")
+                .into_iter()
+                .map(|peer| [name.min(peer), name.max(peer)]),
+        );
+    }
+    for slow in answering(nodes).filter(|node| is_slow(node)) {
+        links.retain(|ends| !ends.contains(&slow.node.as_str()));
+    }
+    links
+}
+
+fn examine_latencies(found: &mut Findings, nodes: &[NodeStatus]) {
+    for node in answering(nodes).filter(|node| is_slow(node)) {
+        found.add(
+            Severity::Warning,
+            "node-slow",
+            format!(
+                "{} answers much later than the other nodes, so they take its work",
+                node.node
+            ),
+            "check its network, processor time and swapping; work returns when it has been prompt for 20 s",
+        );
+    }
+    for [one, other] in slow_links(nodes) {
+        found.add(
+            Severity::Warning,
+            "link-slow",
+            format!("the link between {one} and {other} is much slower than their other links"),
+            "check the network between the two for congestion and lost packets",
+        );
+    }
+}
+
 pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
+    examine_latencies(found, nodes);
     // A node that does not answer the router either has a finding of its own.
     let runs =
         |name: &&str| answering(nodes).any(|peer| peer.node == *name && peer.uptime_s >= PROBED_AFTER_S);
@@ -77,6 +122,28 @@ mod tests {
         assert_eq!(
             found,
             ["query-a1 cannot call journal-a1, not even through another node"]
+        );
+    }
+
+    #[test]
+    fn a_slow_link_is_named_once_and_not_beside_its_slow_node() {
+        let mut nodes = cluster("journal-a1 journal-a2 journal-a3");
+        for (node, figure) in [
+            ("journal-a1", "link_slow:journal-a2"),
+            ("journal-a2", "link_slow:journal-a1"),
+            ("journal-a2", "link_slow:journal-a3"),
+            ("journal-a3", "node_slow"),
+        ] {
+            service_of(&mut nodes, node).figures.insert(figure.to_owned(), 1);
+        }
+        let mut found = Findings(Vec::new());
+        examine(&mut found, &nodes);
+        assert_eq!(
+            Vec::from_iter(found.0.iter().map(|finding| finding.what.as_str())),
+            [
+                "journal-a3 answers much later than the other nodes, so they take its work",
+                "the link between journal-a1 and journal-a2 is much slower than their other links",
+            ]
         );
     }
 }

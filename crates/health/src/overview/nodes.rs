@@ -6,13 +6,14 @@ use meridian_client::proto::NodeStatus;
 use serde_json::{Value, json};
 
 use super::{known, millis};
-use crate::doctor::{self, journal};
+use crate::doctor::{self, journal, links};
 use crate::ranges;
 use crate::status::{figure, roles};
 
 /// What is wrong with each node, in the order of the nodes.
 fn troubles(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
     let (lacking, behind) = (journal::lacking(nodes), journal::behind(nodes));
+    let slow_links = links::slow_links(nodes);
     let of = |node: &NodeStatus| {
         if !node.unreachable.is_empty() {
             return vec![node.unreachable.clone()];
@@ -29,6 +30,7 @@ fn troubles(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
             .flat_map(|service| doctor::storage_lags(nodes, service));
         let mut replicas = node.services.iter().flat_map(|service| &service.replicas);
         let others = [
+            (links::is_slow(node), "it answers much later than the other nodes"),
             (!node.clock_healthy, "its clock is not synchronised"),
             (doctor::lack_of_space(node).is_some(), "its disk is nearly full"),
             (lacking.contains_key(name), "its journal is being rebuilt"),
@@ -40,7 +42,12 @@ fn troubles(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
             ),
         ];
         let others = others.into_iter().filter(|(is_so, _)| *is_so);
-        unready.chain(others.map(|(_, what)| what.to_owned())).collect()
+        let slow_links = slow_links.iter().filter(|ends| ends.contains(&name));
+        let slow_links = slow_links.map(|[one, other]| format!("the link between {one} and {other} is slow"));
+        unready
+            .chain(others.map(|(_, what)| what.to_owned()))
+            .chain(slow_links)
+            .collect()
     };
     nodes.iter().map(of).collect()
 }

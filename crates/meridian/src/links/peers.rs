@@ -13,9 +13,11 @@ use super::probe::{Answer, Finding};
 
 /// A link counts as unsteady for this long after a fault, so that one that flaps disturbs clients
 /// only once.
-const HOLD_DOWN: Duration = Duration::from_secs(20);
+pub(super) const HOLD_DOWN: Duration = Duration::from_secs(20);
 /// Longer than the time between two answers, and shorter than a round that finds a peer lost.
 const LATELY: Duration = Duration::from_millis(1_200);
+/// A silent peer loses its open calls after so many rounds. After one, it may only be busy.
+const SILENT_ROUNDS: u32 = 2;
 
 /// The nodes of a journal group.
 pub(super) type Group = BTreeSet<NodeName>;
@@ -24,11 +26,19 @@ pub(super) fn is_majority(group: &Group, counts: impl Fn(&NodeName) -> bool) -> 
     2 * group.iter().filter(|node| counts(node)).count() > group.len()
 }
 
+/// A change for the calls to a peer, with the route of the next ones.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Reroute {
+    /// The open calls would wait in vain, and end.
+    AllCalls(Route),
+    /// The open calls may still succeed.
+    NewCalls(Route),
+}
+
 /// What to do after a round of probes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Decision {
-    /// Set if the open calls to the peer are to end: the route of the next ones.
-    pub(super) reroute: Option<Route>,
+    pub(super) reroute: Option<Reroute>,
     pub(super) fitness: Fitness,
     pub(super) own_fitness: Fitness,
 }
@@ -45,6 +55,8 @@ struct Peer {
     /// Its fitness by its last answer.
     reported: Fitness,
     has_failed: bool,
+    /// For how many rounds in a row its route has been closed.
+    closed_rounds: u32,
 }
 
 impl Peer {
@@ -61,7 +73,7 @@ impl Peer {
     /// itself may be down, and no node is better off than a peer that says that it has failed.
     fn note(&mut self, finding: Finding, has_journal: bool, now: Instant) {
         match finding {
-            Finding::Direct(answer) => {
+            Finding::Direct(answer, _) => {
                 // A restart explains the silence before it: the network has had no fault.
                 if std::mem::replace(&mut self.process, answer.process) != answer.process
                     || answer.process.is_none()
@@ -97,6 +109,8 @@ impl Peer {
     }
 
     fn note_answer(&mut self, answer: Answer, has_journal: bool, now: Instant) {
+        // After a gap, this node may itself be the reason why a peer has missed the journal.
+        self.answering.take_if(|time| time.end + LATELY <= now);
         self.answering.get_or_insert(now..now).end = now;
         self.reported = answer.fitness;
         self.has_failed = answer.fitness == Fitness::Failed && (has_journal || self.has_failed);
@@ -105,6 +119,8 @@ impl Peer {
     fn fitness(&self, now: Instant) -> Fitness {
         if self.has_failed {
             Fitness::Failed
+        } else if self.reported == Fitness::Slow {
+            Fitness::Slow
         } else if self.reported == Fitness::Unsteady || !self.is_steady(now) {
             Fitness::Unsteady
         } else {
@@ -166,14 +182,34 @@ impl Peers {
         let peer = self.probed.entry(node.clone()).or_default();
         let route = peer.route.clone();
         let had_failed = peer.has_failed;
+        let is_route_broken = match finding {
+            Finding::Relayed(..) => !matches!(route, Route::Via(_)),
+            Finding::RelayLost => true,
+            Finding::Direct(..) | Finding::Lost { .. } => false,
+        };
         peer.note(finding, has_journal, now);
+        peer.closed_rounds = if peer.route == Route::Closed {
+            peer.closed_rounds.saturating_add(1)
+        } else {
+            0
+        };
         // Calls to a peer that has lost the journal would wait there until their deadlines.
-        let ends_calls = peer.route != route || (peer.has_failed && !had_failed && peer.answering.is_some());
+        let has_lost_journal = peer.has_failed && !had_failed && peer.answering.is_some();
+        let reroute = if is_route_broken || has_lost_journal || peer.closed_rounds == SILENT_ROUNDS {
+            Some(Reroute::AllCalls(peer.route.clone()))
+        } else {
+            (peer.route != route).then(|| Reroute::NewCalls(peer.route.clone()))
+        };
         Decision {
-            reroute: ends_calls.then(|| peer.route.clone()),
+            reroute,
             fitness: peer.fitness(now),
             own_fitness: self.own_fitness(groups, now),
         }
+    }
+
+    /// Whether a majority of a journal group has answered, without the benefit of the doubt.
+    pub(super) fn has_heard_journal(&self, groups: &[&Group]) -> bool {
+        self.has_majority(groups, |peer| peer.is_some_and(|peer| peer.answering.is_some()))
     }
 
     fn own_fitness(&self, groups: &[&Group], now: Instant) -> Fitness {
@@ -196,6 +232,7 @@ impl Peers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::links::outliers::Timing;
 
     /// Notes findings at the node `a` of the journal group `a`, `b`, `c`, each at a given second.
     fn detector() -> impl FnMut(u64, &str, Finding) -> Decision {
@@ -213,10 +250,14 @@ mod tests {
     }
 
     fn direct(process: u64, fitness: Fitness) -> Finding {
-        Finding::Direct(Answer {
-            process: Some(process),
-            fitness,
-        })
+        Finding::Direct(
+            Answer {
+                process: Some(process),
+                fitness,
+                ..Answer::default()
+            },
+            Timing::default(),
+        )
     }
 
     fn silent(is_confirmed: bool) -> Finding {
@@ -233,14 +274,14 @@ mod tests {
         note(0, "b", direct(1, Fitness::Steady));
         assert_eq!(
             note(1, "b", relayed.clone()).reroute,
-            Some(Route::Via("c".into()))
+            Some(Reroute::AllCalls(Route::Via("c".into())))
         );
         assert_eq!(note(5, "b", direct(1, Fitness::Steady)).reroute, None);
         assert_eq!(note(10, "b", relayed).reroute, None);
         assert_eq!(note(29, "b", direct(1, Fitness::Steady)).reroute, None);
         assert_eq!(
             note(30, "b", direct(1, Fitness::Steady)).reroute,
-            Some(Route::Direct)
+            Some(Reroute::NewCalls(Route::Direct))
         );
     }
 
@@ -249,9 +290,15 @@ mod tests {
         for (process, fitness) in [(1, Fitness::Unsteady), (2, Fitness::Steady)] {
             let mut note = detector();
             note(0, "b", direct(1, Fitness::Steady));
-            assert_eq!(note(2, "b", silent(true)).reroute, Some(Route::Closed));
+            assert_eq!(
+                note(2, "b", silent(true)).reroute,
+                Some(Reroute::NewCalls(Route::Closed))
+            );
             let back = note(3, "b", direct(process, Fitness::Steady));
-            assert_eq!((back.reroute, back.fitness), (Some(Route::Direct), fitness));
+            assert_eq!(
+                (back.reroute, back.fitness),
+                (Some(Reroute::NewCalls(Route::Direct)), fitness)
+            );
         }
     }
 
@@ -275,9 +322,28 @@ mod tests {
         note(3, "b", direct(1, Fitness::Steady));
         assert_eq!(
             note(3, "q", direct(1, Fitness::Failed)).reroute,
-            Some(Route::Direct)
+            None,
+            "all were stopped"
         );
-        let later = note(4, "q", direct(1, Fitness::Failed));
+        note(4, "b", direct(1, Fitness::Steady));
+        assert_eq!(
+            note(5, "q", direct(1, Fitness::Failed)).reroute,
+            Some(Reroute::AllCalls(Route::Direct))
+        );
+        let later = note(6, "q", direct(1, Fitness::Failed));
         assert_eq!((later.reroute, later.fitness), (None, Fitness::Failed));
+    }
+
+    #[test]
+    fn a_silent_peer_loses_its_open_calls_only_in_the_second_round() {
+        let mut note = detector();
+        assert_eq!(
+            [2, 4, 6].map(|second| note(second, "b", silent(true)).reroute),
+            [
+                Some(Reroute::NewCalls(Route::Closed)),
+                Some(Reroute::AllCalls(Route::Closed)),
+                None
+            ]
+        );
     }
 }

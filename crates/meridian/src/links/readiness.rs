@@ -21,10 +21,15 @@ impl Detector {
     }
 
     /// Why the links keep this role from its work, if they do.
-    fn obstacle(&self, role: Role) -> Option<&'static str> {
-        let own = self.network.node();
-        let has_failed = self.network.links().has_failed(own);
+    pub(super) fn obstacle(&self, role: Role) -> Option<&'static str> {
+        let own = &self.env.node;
+        let has_failed = self.env.network.links().has_failed(own);
+        let is_unproven = || !self.peers().has_heard_journal(&self.groups(&self.map()));
         match role {
+            Role::Journal | Role::Archive => None,
+            _ if self.is_probing && !has_failed && is_unproven() => {
+                Some("waits for a majority of the journal nodes to answer")
+            }
             Role::Adjudicator | Role::Storage | Role::Query => {
                 has_failed.then_some("cannot call a majority of the journal nodes")
             }
@@ -43,7 +48,7 @@ impl Detector {
                     .then_some("cannot call a query processor that reaches the journal")
             }
             // A router follows the readiness of its query processors by itself.
-            Role::Journal | Role::Router | Role::Archive => None,
+            Role::Router => None,
         }
     }
 }
@@ -70,9 +75,9 @@ impl Service for Observed {
         {
             obstacle.clone_into(&mut status.state);
         }
-        status
-            .figures
-            .extend(self.detector.peers().faults().map(|fault| (fault, 1)));
+        let mut faults = self.detector.outliers().faults();
+        faults.extend(self.detector.peers().faults());
+        status.figures.extend(faults.into_iter().map(|fault| (fault, 1)));
         status
     }
 

@@ -5,13 +5,14 @@
 //! serves only connections with a node's certificate, also while the cluster still admits others.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
 use meridian_rpc::network::links::{self, Route};
-use meridian_rpc::{Connection, Identity, KvError, Network};
+use meridian_rpc::{Connection, Identity, KvError, guard};
 use meridian_tls::Peer;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -19,6 +20,7 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::Service;
 
+use super::Detector;
 use super::probe::{Answer, PROBE_PATH, RELAYED};
 use crate::front::KV;
 
@@ -27,7 +29,7 @@ use crate::front::KV;
 #[derive(Clone)]
 pub(crate) struct LinkServer {
     pub(crate) identity: Identity,
-    pub(crate) network: Network,
+    pub(crate) detector: Arc<Detector>,
     /// Differs from that of the node's earlier processes.
     pub(crate) process: u64,
     pub(crate) has_tls: bool,
@@ -48,11 +50,21 @@ impl LinkServer {
             return Err(KvError::denied("only nodes of the cluster may call this").into());
         }
         self.identity.check(request.uri().path(), request.headers())?;
+        let env = &self.detector.env;
         if request.uri().path() == PROBE_PATH {
+            let caller = request
+                .headers()
+                .get(guard::NODE)
+                .and_then(|name| name.to_str().ok());
             let mut response = Status::ok("").into_http();
             let answer = Answer {
                 process: Some(self.process),
-                fitness: self.network.links().fitness(self.network.node()),
+                fitness: env.network.links().fitness(&env.node),
+                report: self
+                    .detector
+                    .outliers()
+                    .report_to(&caller.unwrap_or_default().into()),
+                now: Some(env.clock.now()),
             };
             answer.write(response.headers_mut());
             return Ok(response);
@@ -60,7 +72,7 @@ impl LinkServer {
         let target = links::unwrap_at_relay(&mut request)
             .filter(|_| self.is_relay)
             .ok_or_else(|| Status::unimplemented("unknown call"))?;
-        let mut transport = self.network.transport(&target);
+        let mut transport = env.network.transport(&target);
         if let Some(client) = connection.filter(|_| request.uri().path().starts_with(KV)) {
             // As behind a router, a client that reads no answers must stall only its own calls.
             transport = transport.for_client(client);
@@ -108,16 +120,16 @@ mod tests {
     #[tokio::test]
     async fn only_a_relay_tries_to_pass_a_call_on() {
         for (is_relay, code) in [(true, Code::Unavailable), (false, Code::Unimplemented)] {
-            let (identity, network) = lone_node();
+            let (identity, detector) = lone_node(&["a"]);
             let mut request = Request::builder()
                 .uri("/meridian.internal.v1.Links/Relay/meridian.internal.v1.Journal/Fence")
                 .header("meridian-target", "b")
                 .body(Body::empty())
                 .unwrap();
-            network.identify(request.headers_mut());
+            detector.env.network.identify(request.headers_mut());
             let server = LinkServer {
                 identity,
-                network,
+                detector,
                 process: 1,
                 has_tls: false,
                 is_relay,

@@ -182,6 +182,7 @@ fn record(status: &NodeStatus) {
         let is_ready = u64::from(service.state == "ready");
         set(&names::READY, &[&service.role], is_ready);
         record_figures(service);
+        record_links(service);
         match service.role.as_str() {
             "adjudicator" => record_ranges(&service.ranges, status),
             "journal" => record_streams(service),
@@ -208,6 +209,19 @@ fn record_figures(service: &ServiceStatus) {
             values,
             service.figures.get(*figure).copied().unwrap_or_default(),
         );
+    }
+}
+
+/// Records the findings of the failure detector, which the services of all roles repeat.
+fn record_links(service: &ServiceStatus) {
+    let is_slow = names::NODE_SLOW.gauge(&[]);
+    if service.figures.contains_key("node_slow") {
+        is_slow.set(1.0);
+    }
+    let figures = service.figures.keys();
+    for (fault, nodes) in figures.filter_map(|figure| figure.strip_prefix("link_")?.split_once(':')) {
+        let peer = nodes.split_once(',').map_or(nodes, |(peer, _relay)| peer);
+        set(&names::LINK_FAULT, &[peer, fault], 1);
     }
 }
 

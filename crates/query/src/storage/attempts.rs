@@ -51,31 +51,39 @@ struct Request<'a> {
 /// The holders of a part in the order of one read.
 #[derive(Clone, Copy)]
 struct Order<'a> {
-    holders: &'a Holders,
-    /// The index of the first node that is not avoided, and if possible steady (R39).
+    /// Those of this region, unless all of them are slow (R41).
+    near: &'a [Arc<Node>],
+    /// The last resort.
+    far: &'a [Arc<Node>],
+    /// The index of the fittest near node that is not avoided.
     first: usize,
 }
 
 impl<'a> Order<'a> {
-    fn new(holders: &'a Holders, network: &Network) -> Self {
-        let is_steady = |node: &Node| {
-            node.name == *network.node() || network.links().fitness(&node.name) == Fitness::Steady
+    fn new(Holders { near, far }: &'a Holders, network: &Network) -> Self {
+        let fitness = |node: &Arc<Node>| {
+            if node.name == *network.node() {
+                Fitness::Steady
+            } else {
+                network.links().fitness(&node.name)
+            }
         };
-        let first = holders
-            .near
-            .iter()
-            .position(|node| !node.is_avoided() && is_steady(node));
-        let first = first.or_else(|| holders.near.iter().position(|node| !node.is_avoided()));
-        let first = first.unwrap_or_default();
-        Self { holders, first }
+        let is_slow = |node: &Arc<Node>| fitness(node) >= Fitness::Slow;
+        let is_far_faster = !far.is_empty() && near.iter().all(is_slow) && !far.iter().all(is_slow);
+        let (near, far) = if is_far_faster { (far, near) } else { (near, far) };
+        let usable = near.iter().enumerate().filter(|(_, node)| !node.is_avoided());
+        let steady = usable.clone().find(|(_, node)| fitness(node) == Fitness::Steady);
+        let fittest = steady.or_else(|| usable.min_by_key(|(_, node)| fitness(node)));
+        let first = fittest.map_or(0, |(index, _)| index);
+        Self { near, far, first }
     }
 
     fn count(self) -> usize {
-        self.holders.near.len() + self.holders.far.len()
+        self.near.len() + self.far.len()
     }
 
     fn nth(self, index: usize) -> &'a Arc<Node> {
-        let Holders { near, far } = self.holders;
+        let Self { near, far, .. } = self;
         match index.checked_sub(near.len()) {
             None => &near[(self.first + index) % near.len()],
             Some(index) => &far[index],
@@ -84,7 +92,7 @@ impl<'a> Order<'a> {
 
     /// The node for a hedge. Another region is too far.
     fn second(self) -> Option<&'a Arc<Node>> {
-        let mut others = (1..self.holders.near.len()).map(|index| self.nth(index));
+        let mut others = (1..self.near.len()).map(|index| self.nth(index));
         others.find(|node| !node.is_avoided())
     }
 }
@@ -100,7 +108,7 @@ impl StorageNodes {
         context: &Context<'_>,
     ) -> KvResult<Option<Answer>> {
         let order = Order::new(routes.holders(key).ok_or_else(|| no_holder(key))?, &self.network);
-        let (deadline, near) = (context.deadline, &order.holders.near);
+        let (deadline, near) = (context.deadline, order.near);
         for skipped in near.iter().take(order.first) {
             self.probe(skipped, read, context);
         }

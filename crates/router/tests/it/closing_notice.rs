@@ -1,14 +1,15 @@
 //! Tests the notice that asks clients to open another session: when the router stops, when the
-//! session is old, and in a drained region.
+//! session is old, in a drained region, and when there is a faster way.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_router::Config;
+use meridian_rpc::network::links::{Fitness, Route};
 use meridian_types::RangeMap;
 
 use crate::sessions::Session;
-use crate::world::{WIRES, World, assert_not_applied, begin, config, until, within};
+use crate::world::{WIRES, Wire, World, assert_not_applied, begin, config, until, within};
 
 fn patient() -> Config {
     Config {
@@ -31,6 +32,23 @@ async fn a_stopping_router_sends_the_notice_and_stops_when_its_clients_have_left
         assert_not_applied(&Session::open(&router.client()).await.err().unwrap());
         drop(session);
         within(router.stopped).await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_session_gets_the_notice_and_continues_when_a_node_becomes_slow_or_its_route_changes() {
+    let world = World::new(Wire::Tcp, &["qp-1"]).await;
+    let router = world.router("router", patient()).await;
+    let links = router.network.links();
+    for slow in [Some("qp-1"), Some("router"), None] {
+        let mut session = Session::open(&router.client()).await.unwrap();
+        session.echo(1).await;
+        match slow {
+            Some(node) => assert!(links.set_fitness(&node.into(), Fitness::Slow)),
+            None => links.redirect(&"qp-1".into(), Route::Closed),
+        }
+        session.is_asked_to_close().await;
+        session.echo(2).await;
     }
 }
 

@@ -168,9 +168,10 @@ impl World {
             disk: None,
             state: MemberState::Active,
         });
+        let env = self.env(name);
         let started = meridian_router::start(
             config,
-            self.env(name),
+            env.clone(),
             self.queries(),
             nodes.collect(),
             self.map.subscribe(),
@@ -196,6 +197,7 @@ impl World {
             }
         };
         RouterNode {
+            network: env.network,
             address,
             transport: network.transport(&name.into()),
             service: started.service,
@@ -275,6 +277,8 @@ async fn pass(
 
 /// A running router.
 pub struct RouterNode {
+    /// How the router calls the backends.
+    pub network: Network,
     /// The address of its socket, if it has one.
     address: Option<String>,
     pub transport: Transport,

@@ -1,6 +1,6 @@
 //! What a node knows about its links to the others: the route of its calls to each, and which nodes
-//! should get work (R38, R39). The node's failure detector writes both. They are hints, on which
-//! safety does not depend.
+//! should get work (R38, R39, R41). The node's failure detector writes both. They are hints, on
+//! which safety does not depend.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -24,6 +24,16 @@ use crate::dormant::Dormant;
 const RELAY_PATH: &str = "/meridian.internal.v1.Links/Relay";
 /// The node that a relayed call is meant for.
 const TARGET: &str = "meridian-target";
+/// A router sets this header on a session that passes through a slow node.
+pub const SLOW_SESSION: &str = "meridian-slow";
+/// Calls that never end by themselves, and that their callers resume without any loss.
+const RESUMABLE: [&str; 5] = [
+    "/meridian.internal.v1.Journal/Append",
+    "/meridian.internal.v1.Journal/Feed",
+    "/meridian.internal.v1.Journal/Watch",
+    "/meridian.internal.v1.Closures/CloseThrough",
+    "/meridian.v1.Kv/Watch",
+];
 
 /// How calls reach a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,46 +55,95 @@ pub enum Fitness {
     Steady,
     /// It has had a network fault lately, which may return.
     Unsteady,
+    /// It answers much later than other nodes do.
+    Slow,
     /// It cannot call a majority of the journal nodes, or they cannot call it.
     Failed,
 }
 
-#[derive(Clone, Default)]
-pub(super) struct Link {
-    pub(super) route: Route,
-    /// Cancelled to end the calls that are open.
-    pub(super) calls: CancellationToken,
+struct Link {
+    route: Route,
+    /// Cancelled to end the calls that are open, also those on earlier routes.
+    calls: CancellationToken,
+    /// Cancelled with `calls`, and when new calls take another route.
+    outdated: CancellationToken,
+}
+
+impl Link {
+    fn new(route: Route, calls: CancellationToken) -> Self {
+        Self {
+            route,
+            outdated: calls.child_token(),
+            calls,
+        }
+    }
+}
+
+impl Default for Link {
+    fn default() -> Self {
+        Self::new(Route::Direct, CancellationToken::new())
+    }
 }
 
 /// The links of one node.
 #[derive(Default)]
 pub struct Links {
+    own: NodeName,
     called: Mutex<BTreeMap<NodeName, Link>>,
     /// Has only the nodes that are not steady.
     fitness: watch::Sender<BTreeMap<NodeName, Fitness>>,
 }
 
 impl Links {
+    pub(super) fn new(own: NodeName) -> Self {
+        Self {
+            own,
+            ..Self::default()
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeName, Link>> {
         self.called.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn for_call(&self, node: &NodeName) -> Link {
-        self.lock().entry(node.clone()).or_default().clone()
+    /// The route of a call, and the token that ends it.
+    pub(super) fn for_call(&self, node: &NodeName, path: &str) -> (Route, CancellationToken) {
+        let mut called = self.lock();
+        let link = called.entry(node.clone()).or_default();
+        let stop = if RESUMABLE.contains(&path) {
+            &link.outdated
+        } else {
+            &link.calls
+        };
+        (link.route.clone(), stop.clone())
     }
 
-    /// The nodes of other processes that this one has called.
+    pub(super) fn outdated(&self, node: &NodeName) -> CancellationToken {
+        self.lock().entry(node.clone()).or_default().outdated.clone()
+    }
+
+    /// The nodes that this one has called.
     pub fn called(&self) -> Vec<NodeName> {
         self.lock().keys().cloned().collect()
     }
 
     /// Ends the open calls to the node as a broken connection would. New ones take this route.
     pub fn reroute(&self, node: &NodeName, route: Route) {
-        let calls = CancellationToken::new();
-        let before = self.lock().insert(node.clone(), Link { route, calls });
+        let link = Link::new(route, CancellationToken::new());
+        let before = self.lock().insert(node.clone(), link);
         if let Some(before) = before {
             before.calls.cancel();
         }
+    }
+
+    /// New calls to the node take this route. Open ones go on, unless they are resumable.
+    pub fn redirect(&self, node: &NodeName, route: Route) {
+        let mut called = self.lock();
+        let link = called.entry(node.clone()).or_default();
+        let next = Link::new(route, link.calls.clone());
+        let before = std::mem::replace(link, next);
+        drop(called);
+        before.outdated.cancel();
     }
 
     /// The fitness of a node, which may be this one.
@@ -97,12 +156,51 @@ impl Links {
         self.fitness(node) == Fitness::Failed
     }
 
+    /// Whether the node's fitness is [`Fitness::Slow`].
+    pub fn is_slow(&self, node: &NodeName) -> bool {
+        self.fitness(node) == Fitness::Slow
+    }
+
+    /// Whether it is another node, and slow. A slow node gains nothing by avoiding itself.
+    pub fn is_slow_peer(&self, node: &NodeName) -> bool {
+        self.is_slow(node) && *node != self.own
+    }
+
+    /// The slow nodes, which may include this one.
+    pub fn slow_nodes(&self) -> Vec<NodeName> {
+        let all = self.fitness.borrow();
+        let slow = all.iter().filter(|(_, fitness)| **fitness == Fitness::Slow);
+        slow.map(|(node, _)| node.clone()).collect()
+    }
+
+    /// Moves the slow peers to the end of a list.
+    pub(super) fn slow_last(&self, mut nodes: Vec<NodeName>) -> Vec<NodeName> {
+        nodes.sort_by_cached_key(|node| self.is_slow_peer(node));
+        nodes
+    }
+
+    /// Returns when one of these nodes has become slow since this call, or is so no longer.
+    pub fn slowness_changed(&self, nodes: &[NodeName]) -> impl Future<Output = ()> + Send + use<> {
+        let before = Vec::from_iter(nodes.iter().map(|node| (node.clone(), self.is_slow(node))));
+        let mut changes = self.fitness_changes();
+        async move {
+            let differs = |all: &BTreeMap<NodeName, Fitness>| {
+                before
+                    .iter()
+                    .any(|(node, was_slow)| (all.get(node) == Some(&Fitness::Slow)) != *was_slow)
+            };
+            if changes.wait_for(differs).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
     /// Records the fitness of a node. Returns whether it has changed.
     pub fn set_fitness(&self, node: &NodeName, fitness: Fitness) -> bool {
         self.fitness.send_if_modified(|all| {
             let before = match fitness {
                 Fitness::Steady => all.remove(node),
-                Fitness::Unsteady | Fitness::Failed => all.insert(node.clone(), fitness),
+                Fitness::Unsteady | Fitness::Slow | Fitness::Failed => all.insert(node.clone(), fitness),
             };
             before.unwrap_or_default() != fitness
         })

@@ -69,6 +69,11 @@ impl LeadMeter {
         }
     }
 
+    /// Leaves a journal node out of the lead until it is measured again.
+    pub(crate) fn forget(&mut self, journal: usize) {
+        self.tuner.forget(journal);
+    }
+
     /// A storage node reads the range through this journal node's feed.
     pub(crate) fn on_read(&mut self, journal: usize, now: Interval) {
         self.tuner.on_read(journal, now);

@@ -113,9 +113,9 @@ impl Handover {
     }
 
     /// The stream is to be moved.
-    pub(in crate::stream) fn begin_move(&mut self, to: NodeName, permit: OwnedSemaphorePermit) {
+    pub(in crate::stream) fn begin_move(&mut self, to: NodeName, permit: Option<OwnedSemaphorePermit>) {
         self.goal = Some(Goal::Move(to));
-        self.permit = Some(permit);
+        self.permit = permit;
     }
 
     /// The stream is to end.

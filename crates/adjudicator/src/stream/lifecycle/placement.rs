@@ -8,7 +8,7 @@
 //! The owner asks and decides, so that candidates do not compete for a range that is served. It
 //! knows how far every replica has the log: the newest entries must have arrived in the preferred
 //! region, or commits there would have to wait for them. A range that is not in use stays where it
-//! is, unless that is in a drained region.
+//! is, unless that is in a drained region or on a slow node.
 
 use std::time::Duration;
 

@@ -3,19 +3,45 @@
 use std::time::Duration;
 
 use futures::FutureExt;
+use meridian_rpc::dormant::Dormant;
 use meridian_rpc::internal::ReadyResponse;
 use meridian_rpc::network::links::Fitness;
-use meridian_types::NodeName;
+use meridian_types::{NodeName, StreamId};
 use rand::Rng;
 use tokio::time::Instant;
 
 use super::{Role, Task};
+use crate::context::Context;
 use crate::stream::calls;
 
 /// About how long to wait between two questions.
 const QUESTION_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Wakes the task of an idle range when this node becomes slow.
+pub(super) fn slowness_changed(ctx: &Context) -> Dormant<'static> {
+    Dormant::new(
+        ctx.env
+            .network
+            .links()
+            .slowness_changed(std::slice::from_ref(&ctx.env.node)),
+    )
+}
+
 impl Task {
+    /// The node to which a slow owner gives way (R41).
+    fn fittest_candidate(&self) -> Option<NodeName> {
+        let map = self.ctx.map.borrow().clone();
+        let mut candidates = match self.stream {
+            StreamId::META => map.adjudicators().into_iter().cloned().collect(),
+            stream => map.candidates(stream),
+        };
+        let links = self.ctx.env.network.links();
+        candidates.retain(|node| {
+            *node != self.ctx.env.node && !map.is_drained(node) && links.fitness(node) < Fitness::Slow
+        });
+        candidates.into_iter().min_by_key(|node| links.fitness(node))
+    }
+
     /// The preferred owner, if it is another node and the range may move there.
     fn preferred_owner(&self, at: Instant) -> Option<NodeName> {
         let Role::Owner(owner) = &self.role else {
@@ -25,7 +51,18 @@ impl Task {
         if !may_move || self.handover.goal().is_some() || self.release_until.is_some() {
             return None;
         }
-        let first = owner.candidates().first()?;
+        if self.ctx.is_slow()
+            && let Some(fittest) = self.fittest_candidate()
+        {
+            return Some(fittest);
+        }
+        let links = self.ctx.env.network.links();
+        let mut first = owner.candidates().first()?;
+        if links.is_slow(first) {
+            let is_better =
+                |node: &&NodeName| !links.is_slow(node) && !self.ctx.map.borrow().is_drained(node);
+            first = owner.candidates().iter().find(is_better).unwrap_or(first);
+        }
         let is_wanted = self.placement.is_wanted(at) || owner.is_in_use(at) || self.ctx.is_drained();
         (*first != self.ctx.env.node && is_wanted).then(|| first.clone())
     }
@@ -65,13 +102,23 @@ impl Task {
             return;
         }
         let Role::Owner(owner) = &self.role else { return };
+        let fitness = self.ctx.env.network.links().fitness(node);
+        if self.ctx.is_slow() && fitness < Fitness::Slow {
+            // All ranges leave at once, as at a shutdown: each move takes long from here.
+            if answer.is_some_and(|answer| answer.ready) {
+                tracing::warn!(stream = %self.stream, to = %node, "giving way, because this node is slow");
+                self.handover.begin_move(node.clone(), None);
+            }
+            return;
+        }
         let needed = self.placement.needed_lsn(at);
         let is_ready =
             answer.is_some_and(|answer| answer.ready && owner.log().is_on(&answer.journal, needed));
-        let is_fit = match self.ctx.env.network.links().fitness(node) {
+        let is_fit = match fitness {
             Fitness::Steady => true,
             // A fault that flaps would stop the range again each time (R39).
             Fitness::Unsteady => self.placement.is_requested(at) || self.ctx.is_drained(),
+            Fitness::Slow => self.ctx.is_drained() || !owner.candidates().contains(&self.ctx.env.node),
             Fitness::Failed => false,
         };
         if !self.placement.on_answer(is_ready && is_fit, at) {
@@ -83,6 +130,6 @@ impl Task {
         };
         self.placement.on_move(at);
         tracing::info!(stream = %self.stream, to = %node, "the preferred owner is ready");
-        self.handover.begin_move(node.clone(), permit);
+        self.handover.begin_move(node.clone(), Some(permit));
     }
 }

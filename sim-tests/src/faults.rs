@@ -19,6 +19,7 @@ use crate::seams::derive;
 mod clocks;
 mod deaths;
 mod disks;
+mod gray;
 mod links;
 mod locks;
 mod older_disks;
@@ -26,13 +27,17 @@ mod points;
 mod processes;
 mod regions;
 mod stores;
+mod timeline;
 
 pub use clocks::FARTHEST;
+pub use gray::Gray;
+use gray::Grays;
 pub use links::Cut;
 use links::Links;
 use locks::LockLosses;
 use older_disks::OlderDisks;
 use regions::RepeatedCut;
+use timeline::Timeline;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,6 +108,10 @@ pub struct Faults {
     has_lost_storage: bool,
     older_disks: OlderDisks,
     lock_losses: LockLosses,
+    grays: Grays,
+    timeline: Timeline,
+    /// When the random faults end.
+    chaos_end: Duration,
     /// How many faults of each kind there were.
     counts: BTreeMap<String, u64>,
 }
@@ -121,6 +130,9 @@ impl Faults {
             rng,
             older_disks: OlderDisks::new(&shared.plan),
             lock_losses: LockLosses::new(&shared.plan),
+            grays: Grays::new(&shared.plan),
+            timeline: Timeline::default(),
+            chaos_end: Duration::ZERO,
             shared,
             next: BTreeMap::new(),
             repairs: Vec::new(),
@@ -175,6 +187,8 @@ impl Faults {
             (FaultKind::Firewall, faults.firewall),
         ];
         let now = self.shared.time.elapsed();
+        self.chaos_end = now + self.shared.plan.chaos;
+        self.hold_takeovers();
         for (kind, mean) in kinds {
             if let Some(mean) = mean {
                 let at = now + spread(&mut self.rng, mean);
@@ -198,6 +212,7 @@ impl Faults {
         self.shared.cuts.active.store(false, Ordering::Relaxed);
         self.shared.messages.set_active(false);
         self.shared.points.disarm();
+        self.hold_takeovers();
         self.next.clear();
         self.next_death = None;
         self.older_disks.end();
@@ -242,11 +257,13 @@ impl Faults {
         }
         self.step_older_disks(sim, cluster);
         self.lose_locks();
+        self.step_grays(sim, cluster);
+        self.record_timeline(cluster);
     }
 
     /// Cuts the links between these hosts until this time, or until all faults end.
     pub fn cut_until(&mut self, sim: &Sim<'_>, cut: Cut, from: &[String], to: &[String], until: Duration) {
-        let index_of = |name: &String| self.links.hosts().iter().position(|host| host == name);
+        let index_of = |name: &String| self.links.index_of(name);
         let [from, to] = [from, to].map(|names| Vec::from_iter(names.iter().filter_map(index_of)));
         let id = self.links.cut(sim, cut, from, to);
         self.repairs.push((until, Repair::Uncut(id)));
@@ -361,7 +378,9 @@ impl Faults {
             let mut seen = BTreeSet::new();
             return hosts.into_iter().partition(|host| seen.insert(role(host)));
         }
-        let first = *[1, 1, 2, hosts.len() / 2].choose(&mut self.rng).unwrap_or(&1);
+        hosts.sort_by_key(|host| self.is_spared(*host));
+        let victims = hosts.partition_point(|host| !self.is_spared(*host));
+        let first = victims.min(*[1, 1, 2, hosts.len() / 2].choose(&mut self.rng).unwrap_or(&1));
         // Leave at least one host for the second group.
         let rest = hosts.split_off(first.min(hosts.len().saturating_sub(1)));
         // Cut the first group off from all other hosts, or from some of them.
@@ -370,6 +389,11 @@ impl Faults {
             false => self.rng.random_range(1..=rest.len()),
         };
         (hosts, rest.into_iter().take(second).collect())
+    }
+
+    fn is_spared(&self, host: usize) -> bool {
+        let victims = self.shared.plan.faults.victims;
+        !victims.is_empty() && !victims.contains(&self.links.hosts()[host].as_str())
     }
 
     fn count(&mut self, what: String) {

@@ -253,18 +253,6 @@ impl History {
         inner.txns.get(id).is_some_and(|txn| !txn.effects().is_empty())
     }
 
-    /// When the client learned of each of its commits, in ascending order.
-    pub fn commit_times(&self, client: &str) -> Vec<Duration> {
-        let inner = self.inner.borrow();
-        let commits = inner
-            .txns
-            .iter()
-            .filter(|txn| txn.client == client && txn.is_committed());
-        let mut times: Vec<Duration> = commits.filter_map(|txn| Some(txn.ended?.at)).collect();
-        times.sort_unstable();
-        times
-    }
-
     /// Time since the run began.
     pub fn now(&self) -> Duration {
         (self.elapsed)()

@@ -24,7 +24,7 @@ use clap::Parser;
 use sim_tests::driver::{self, Job};
 use sim_tests::invariants::coverage;
 use sim_tests::mutation::Mutation;
-use sim_tests::plan::{Plan, Scenario};
+use sim_tests::plan::{FAILURES, Plan, Scenario};
 use sim_tests::regressions::Regression;
 use sim_tests::run::{self, Report};
 use sim_tests::{regressions, table, trace};
@@ -42,8 +42,11 @@ struct Args {
     #[arg(long, conflicts_with_all = ["seeds", "minutes", "mutations", "regressions"])]
     seed: Option<u64>,
     /// Run a scenario in place of the usual plans. Only `outage` takes --seeds and --minutes.
-    #[arg(long, conflicts_with_all = ["mutation", "mutations", "regressions", "plans"])]
+    #[arg(long, conflicts_with_all = ["mutation", "mutations", "regressions"])]
     scenario: Option<Scenario>,
+    /// With --scenario outage: give every seed this fault.
+    #[arg(long, requires = "scenario", value_parser = FAILURES.map(|(name, _)| name))]
+    fault: Option<String>,
     /// Run the seeds FIRST..END.
     #[arg(long, value_parser = parse_range, default_value = "0..20")]
     seeds: Range<u64>,
@@ -92,6 +95,27 @@ struct Args {
     except: Option<Range<u64>>,
 }
 
+impl Args {
+    fn plan(&self, seed: u64) -> Plan {
+        match (self.scenario, self.mutation) {
+            (Some(Scenario::Outage), _) => Plan::of_outage(seed, seed, self.fault.as_deref()),
+            (Some(scenario), _) => scenario.plan(seed),
+            (None, None) => Plan::outage_in_series(seed).unwrap_or_else(|| Plan::new(seed, None)),
+            (None, mutation) => Plan::new(seed, mutation),
+        }
+    }
+
+    /// The options that choose the plan of a seed.
+    fn plan_options(&self) -> impl Iterator<Item = String> {
+        let mutation = self.mutation.map(|mutation| format!("--mutation={mutation}"));
+        let scenario = self
+            .scenario
+            .map(|scenario| format!("--scenario={scenario:?}").to_lowercase());
+        let fault = self.fault.as_ref().map(|fault| format!("--fault={fault}"));
+        [mutation, scenario, fault].into_iter().flatten()
+    }
+}
+
 fn parse_range(text: &str) -> Result<Range<u64>, String> {
     let (first, end) = text
         .split_once("..")
@@ -108,7 +132,7 @@ fn main() -> ExitCode {
     if args.plans {
         args.seeds
             .clone()
-            .for_each(|seed| println!("{:?}", Plan::new(seed, args.mutation)));
+            .for_each(|seed| println!("{:?}", args.plan(seed)));
         return ExitCode::SUCCESS;
     }
     let runs_once = matches!(args.scenario, Some(Scenario::Small | Scenario::Large));
@@ -134,11 +158,14 @@ fn one(args: &Args, seed: u64) -> Result<bool, String> {
         print: args.trace.then_some(level),
         file: args.trace_file.clone(),
     };
-    let report = run::run(seed, args.mutation, args.scenario, &options)?;
+    let report = run::run(args.plan(seed), &options)?;
     if args.history {
         for txn in &report.txns {
             println!("{txn}");
         }
+    }
+    for line in &report.measured {
+        println!("{line}");
     }
     print_violations(&report, args);
     println!("{}", driver::summary(&report));
@@ -171,24 +198,16 @@ fn print_violations(report: &Report, args: &Args) {
         }
     }
     if !named.is_empty() {
-        let mutation = args.mutation.map(|mutation| format!(" --mutation {mutation}"));
-        let scenario = args
-            .scenario
-            .map(|scenario| format!(" --scenario {scenario:?}").to_lowercase());
-        let option = mutation.or(scenario).unwrap_or_default();
+        let options = Vec::from_iter(args.plan_options().chain(["--trace".to_owned()])).join(" ");
         println!(
-            "run it again: cargo run --release -p sim-tests -- --seed {}{option} --trace",
+            "run it again: cargo run --release -p sim-tests -- --seed {} {options}",
             report.seed
         );
     }
 }
 
 fn many(args: &Args) -> Result<bool, String> {
-    let mut options = args.mutation.map(with).unwrap_or_default();
-    options.extend(
-        args.scenario
-            .map(|scenario| OsString::from(format!("--scenario={scenario:?}").to_lowercase())),
-    );
+    let options = args.plan_options().map(OsString::from).collect();
     let end = if args.minutes.is_some() {
         u64::MAX
     } else {

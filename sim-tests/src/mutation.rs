@@ -49,13 +49,16 @@ pub enum Environment {
     CommitWaitSkipped,
     /// R4: storage nodes answer without waiting for the versions' timestamps to pass.
     UncertaintyWaitSkipped,
+    /// R17: no takeover ends before all faults have.
+    TakeoverWaits,
 }
 
 impl Environment {
-    const ALL: [Self; 3] = [
+    const ALL: [Self; 4] = [
         Self::SyncLies,
         Self::CommitWaitSkipped,
         Self::UncertaintyWaitSkipped,
+        Self::TakeoverWaits,
     ];
 
     /// Whether this run has the mutation.
@@ -68,6 +71,7 @@ impl Environment {
             Self::SyncLies => "no-sync",
             Self::CommitWaitSkipped => "no-commit-wait",
             Self::UncertaintyWaitSkipped => "no-uncertainty-wait",
+            Self::TakeoverWaits => "no-takeover",
         }
     }
 }
@@ -106,6 +110,7 @@ impl Mutation {
     pub fn description(self) -> &'static str {
         match self {
             Self::Environment(Environment::SyncLies) => "journal: the disk's sync does nothing",
+            Self::Environment(Environment::TakeoverWaits) => "R17: takeovers wait for the end of all faults",
             Self::Environment(Environment::CommitWaitSkipped) => {
                 "R3: query processors' clocks claim to be exact"
             }

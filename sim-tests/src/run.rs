@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use meridian_archive::objects::MemoryObjects;
+use meridian_types::mutation::PATHS;
 use turmoil::Sim;
 
 use crate::cluster::time::{SimTime, TICK};
@@ -18,9 +19,9 @@ use crate::coordination::END_LIMIT;
 use crate::faults::{FARTHEST, Faults};
 use crate::history::{Outcome, Txn};
 use crate::invariants::clients::convergence::agree;
+use crate::invariants::progress::Demand;
 use crate::invariants::{self, Evidence, Log, Violation, i10_archive};
-use crate::mutation::Mutation;
-use crate::plan::{Plan, Scenario};
+use crate::plan::Plan;
 use crate::seams;
 use crate::trace::{self, Trace};
 use crate::workload::{AUDITOR, Phase, Workload};
@@ -52,6 +53,8 @@ pub struct Report {
     pub seed: u64,
     /// The violated invariants.
     pub violations: Vec<Violation>,
+    /// The rates and pauses of the clients that have made the progress demanded of them.
+    pub measured: Vec<String>,
     /// What clients saw.
     pub txns: Vec<Txn>,
     /// Simulated time.
@@ -90,21 +93,15 @@ impl Report {
 }
 
 /// Runs a seed on a new thread, so that no earlier state of the process affects it.
-pub fn run(
-    seed: u64,
-    mutation: Option<Mutation>,
-    scenario: Option<Scenario>,
-    options: &trace::Options,
-) -> Result<Report, String> {
-    if let Some(mutation) = mutation {
+pub fn run(plan: Plan, options: &trace::Options) -> Result<Report, String> {
+    if let Some(mutation) = plan.mutation {
         mutation.arm()?;
     }
     trace::watch_panics();
     let options = options.clone();
     let body = move || {
-        seams::set_random(seams::derive(seed, "libc"));
-        let plan = || scenario.map_or_else(|| Plan::new(seed, mutation), |scenario| scenario.plan(seed));
-        let simulation = AssertUnwindSafe(|| simulate(plan(), &options));
+        seams::set_random(seams::derive(plan.seed, "libc"));
+        let simulation = AssertUnwindSafe(|| simulate(plan, &options));
         match catch_unwind(simulation) {
             Ok(ended) => ended.map_err(|error| error.to_string()),
             Err(_) => Err(format!("the simulation panicked: {}", trace::panics().join("; "))),
@@ -139,6 +136,8 @@ fn simulate(plan: Plan, options: &trace::Options) -> turmoil::Result<Report> {
         cluster,
         workload,
         violations: Vec::new(),
+        demands: Vec::new(),
+        measured: Vec::new(),
         archive_in_chaos: MemoryObjects::default(),
     };
     if let Err(violation) = world.phases() {
@@ -173,6 +172,9 @@ struct Simulation {
     /// The files of the archive when the last fault was injected.
     archive_in_chaos: MemoryObjects,
     violations: Vec<Violation>,
+    /// The progress that clients must have made during the faults.
+    demands: Vec<Demand>,
+    measured: Vec<String>,
 }
 
 impl Simulation {
@@ -198,6 +200,7 @@ impl Simulation {
             .files()
             .clone_from(&self.shared.archived.files());
         tracing::info!("phase: calm");
+        self.demands.extend(self.faults.demands());
         self.faults.end(&mut self.sim, &self.cluster);
         control.phase.set(Phase::Calm);
         let shared = self.shared.clone();
@@ -370,6 +373,13 @@ impl Simulation {
 
     fn report(mut self, trace: &Trace) -> Report {
         let txns = self.workload.history.take();
+        for demand in &self.demands {
+            tracing::trace!(target: PATHS, path = demand.path());
+            match demand.judge(&txns) {
+                Ok(measured) => self.measured.push(measured),
+                Err(violation) => self.violations.push(violation),
+            }
+        }
         let is_done = self.workload.control.phase.get() == Phase::Done;
         let audit = txns
             .iter()
@@ -430,6 +440,7 @@ impl Simulation {
         Report {
             seed: self.shared.plan.seed,
             violations: self.violations,
+            measured: self.measured,
             txns,
             simulated,
             faults,

@@ -229,6 +229,11 @@ impl Disk {
         self.state().delay = delay;
     }
 
+    /// Lets a write that begins in this step return only after this time.
+    pub fn hang(&self, time: Duration) {
+        self.state().hangs_for = time;
+    }
+
     /// Cuts the power in the middle of a sync, after this many others.
     pub fn lose_power_at_sync(&self, syncs: u64) {
         let mut state = self.state();

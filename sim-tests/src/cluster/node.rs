@@ -59,6 +59,7 @@ pub struct Node {
     /// `None` while it is down.
     process: RefCell<Option<Process>>,
     is_paused: Cell<bool>,
+    is_throttled: Cell<bool>,
     loss: Cell<DiskLoss>,
     /// A storage node that lost its store, or got an older one. The journal may have been trimmed
     /// up to what the lost one held.
@@ -94,6 +95,7 @@ impl Node {
             shared,
             process: RefCell::default(),
             is_paused: Cell::default(),
+            is_throttled: Cell::default(),
             loss: Cell::default(),
             has_lost_store,
             starts: Cell::new(0),
@@ -190,6 +192,16 @@ impl Node {
         self.is_paused.set(false);
     }
 
+    /// Takes the processor from the machine, or gives it back. A pause lasts regardless.
+    pub fn throttle(&self, is_throttled: bool) {
+        self.is_throttled.set(is_throttled);
+    }
+
+    /// Whether its process is paused, or has a full or failing disk.
+    pub fn is_impaired(&self) -> bool {
+        self.is_paused() || self.disk.excuses_failure() || self.storage_disk.excuses_failure()
+    }
+
     /// Expects the next start to fail, because the disk is lost or damaged.
     pub fn expect_refusal(&self) {
         self.loss.set(DiskLoss::Expected);
@@ -282,7 +294,7 @@ impl Node {
         let _span = tracing::info_span!("node", name = self.name()).entered();
         let is_abandoned = self.shared.members.abandoned.borrow().contains(self.name());
         let goes_on = match self.process.borrow_mut().as_mut() {
-            Some(process) if self.is_paused.get() || is_abandoned => {
+            Some(process) if self.is_paused.get() || self.is_throttled.get() || is_abandoned => {
                 process.skip_step();
                 true
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_rpc::FaultPoints;
+use tokio_util::sync::CancellationToken;
 
 /// All fault points, by the names that services give them.
 pub const PLACES: [&str; 20] = [
@@ -18,12 +19,12 @@ pub const PLACES: [&str; 20] = [
     "adjudicator: sealed",
     MOVING[0],
     MOVING[1],
-    "adjudicator: fenced",
+    FENCED,
     OPENED,
     "journal: persisted",
     "query: commit to be sent",
     "query: commit answered",
-    "storage: applied",
+    APPLIED,
     "storage: checkpoint synced",
     "storage: checkpoint merged",
     "storage: partly copied",
@@ -34,6 +35,12 @@ pub const PLACES: [&str; 20] = [
 
 /// An owner moves its stream to another journal group.
 pub const MOVING: [&str; 2] = ["adjudicator: voters named", "adjudicator: arrived"];
+
+/// A storage node has written to its store.
+pub const APPLIED: &str = "storage: applied";
+
+/// A new owner has fenced its predecessor.
+pub const FENCED: &str = "adjudicator: fenced";
 
 /// A new owner has sent its `Opened` record, which is not committed yet.
 pub const OPENED: &str = "adjudicator: opened";
@@ -98,6 +105,8 @@ struct PointsState {
     /// The oldest first.
     armed: VecDeque<Armed>,
     hits: Vec<Hit>,
+    /// The points at which all tasks of a node wait, and what lets them go on.
+    held: BTreeMap<&'static str, BTreeMap<String, CancellationToken>>,
     /// How often each point was reached.
     reached: BTreeMap<&'static str, u64>,
     /// The node that reached [`OPENED`] last.
@@ -116,6 +125,17 @@ impl Points {
         state.armed.push_back(Armed { place, skip, action });
         if state.armed.len() > MAX_ARMED {
             state.armed.pop_front();
+        }
+    }
+
+    /// Makes all tasks of a node wait at a point, or lets them go on.
+    pub fn hold(&self, node: &str, place: &'static str, is_held: bool) {
+        let mut state = self.lock();
+        let nodes = state.held.entry(place).or_default();
+        if is_held {
+            nodes.entry(node.to_owned()).or_default();
+        } else if let Some(released) = nodes.remove(node) {
+            released.cancel();
         }
     }
 
@@ -182,6 +202,9 @@ impl FaultPoints for NodePoints {
         *state.reached.entry(place).or_default() += 1;
         if place == OPENED {
             state.opened = Some(self.node.clone());
+        }
+        if let Some(released) = state.held.get(place).and_then(|nodes| nodes.get(&self.node)) {
+            return Some(released.clone().cancelled_owned().boxed());
         }
         let index = state.armed.iter().position(|armed| armed.place == place)?;
         let armed = state.armed.get_mut(index)?;

@@ -1,6 +1,6 @@
 //! Tracks which host can send to which while several partitions (cuts) overlap.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use turmoil::Sim;
 
@@ -40,6 +40,8 @@ struct ActiveCut {
 pub struct Links {
     hosts: Vec<String>,
     cuts: BTreeMap<u64, ActiveCut>,
+    /// The cuts that have ended since [`Links::take_cut`].
+    ended: Vec<ActiveCut>,
     next: u64,
     firewall: Firewall,
     isolated: Vec<bool>,
@@ -53,6 +55,7 @@ impl Links {
             isolated: vec![false; hosts.len()],
             hosts,
             cuts: BTreeMap::new(),
+            ended: Vec::new(),
             next: 0,
             firewall,
             applied: BTreeMap::new(),
@@ -67,6 +70,22 @@ impl Links {
     /// The names of all hosts.
     pub fn hosts(&self) -> &[String] {
         &self.hosts
+    }
+
+    /// The index of the host with this name.
+    pub fn index_of(&self, name: &str) -> Option<usize> {
+        self.hosts.iter().position(|host| host == name)
+    }
+
+    /// The links that were cut in any way since the last call.
+    pub fn take_cut(&mut self) -> BTreeSet<[usize; 2]> {
+        let mut links = BTreeSet::new();
+        for cut in std::mem::take(&mut self.ended).iter().chain(self.cuts.values()) {
+            for from in &cut.from {
+                links.extend(cut.to.iter().map(|to| [*from.min(to), *from.max(to)]));
+            }
+        }
+        links
     }
 
     /// The names of these hosts, for the log.
@@ -90,7 +109,7 @@ impl Links {
 
     /// Ends a cut.
     pub fn uncut(&mut self, sim: &Sim<'_>, id: u64) {
-        self.cuts.remove(&id);
+        self.ended.extend(self.cuts.remove(&id));
         self.apply(sim);
     }
 

@@ -8,7 +8,8 @@ use turmoil::Sim;
 
 use super::{FaultKind, Faults, Repair, spread};
 use crate::cluster::Cluster;
-use crate::cluster::points::{Action, MOVING, OPENED, PLACES};
+use crate::cluster::points::{Action, FENCED, MOVING, OPENED, PLACES};
+use crate::mutation::Environment;
 
 impl Faults {
     /// Arms a random fault point: the next process that reaches it crashes, loses power, pauses or
@@ -30,6 +31,15 @@ impl Faults {
         };
         let skip = *[0, 0, 1, 5, 30].choose(&mut self.rng).unwrap_or(&0);
         self.shared.points.arm(place, skip, action);
+    }
+
+    /// With [`Environment::TakeoverWaits`], holds up all new owners while faults are injected.
+    pub(super) fn hold_takeovers(&self) {
+        if Environment::TakeoverWaits.is_on(self.shared.plan.mutation) {
+            for host in self.links.hosts() {
+                self.shared.points.hold(host, FENCED, self.active);
+            }
+        }
     }
 
     /// Makes the next owner crash while it opens.
@@ -64,7 +74,7 @@ impl Faults {
                     node.pause();
                     self.repairs.push((now + pause, Repair::Resume(index)));
                 }
-                Action::Delay(_) => {}
+                Action::Delay(delay) => self.timeline.note_slowness(now + delay),
             }
         }
     }

@@ -20,7 +20,7 @@ impl Faults {
         let is_all = many == self.down.len();
         let down = self.down.len() - up.len();
         let stopped = self.shared.plan.faults.stopped_roles;
-        up.retain(|index| is_one_of(cluster, *index, stopped));
+        up.retain(|index| is_one_of(cluster, *index, stopped) && !self.is_spared(*index));
         up.shuffle(&mut self.rng);
         let room = match is_all {
             // All machines lose power simultaneously, whatever else is down.
@@ -113,7 +113,7 @@ impl Faults {
             let node = cluster.nodes.get(*index);
             node.is_some_and(|node| {
                 let is_wanted = !wants_owner || node.has(Role::Adjudicator);
-                is_wanted && node.is_running() && !node.is_paused()
+                is_wanted && node.is_running() && !node.is_paused() && !self.is_spared(*index)
             })
         };
         let candidates: Vec<usize> = (0..self.down.len()).filter(fits).collect();

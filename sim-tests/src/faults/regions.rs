@@ -15,13 +15,13 @@ use crate::plan::Region;
 /// A flapping partition.
 #[derive(Clone, Debug)]
 pub(super) struct RepeatedCut {
-    cut: Cut,
-    from: Vec<usize>,
-    to: Vec<usize>,
+    pub cut: Cut,
+    pub from: Vec<usize>,
+    pub to: Vec<usize>,
     /// The mean time of a cut, and of the pause after it.
-    each: Duration,
+    pub each: Duration,
     /// How many more cuts follow.
-    left: u32,
+    pub left: u32,
 }
 
 impl Faults {
@@ -107,7 +107,7 @@ impl Faults {
         } = repeat_cut;
         tracing::info!(
             from = %self.links.describe(from), to = %self.links.describe(to), ?cut, again = repeat_cut.left,
-            "fault: {}", FaultKind::RegionCut
+            "fault: links are cut"
         );
         let id = self.links.cut(sim, *cut, from.clone(), to.clone());
         let until = self.shared.time.elapsed() + spread(&mut self.rng, *each);

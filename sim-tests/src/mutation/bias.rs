@@ -34,6 +34,9 @@ impl Mutation {
                 "clocks that differ and jump, a lead, busy clients",
                 owners::clocks_apart,
             ),
+            Self::Environment(Environment::TakeoverWaits) => {
+                ("faults that spare a majority", Plan::spare_majority)
+            }
             Self::Rule(Rule::PreviousPosition) => (
                 "owners cut off with one journal node each, while others take over repeatedly",
                 journal::left_behind,

@@ -27,6 +27,8 @@ pub struct Faults {
     pub hold: Option<Duration>,
     /// Messages take longer for a while.
     pub slow: Option<Duration>,
+    /// A node is late, throttled, has a hanging disk, or its links flap.
+    pub gray: Option<Duration>,
     /// A clock jumps within its bound.
     pub clock_jump: Option<Duration>,
     /// All clocks are far ahead for a while.
@@ -76,6 +78,8 @@ pub struct Faults {
     pub lasting_cut: Option<[&'static str; 2]>,
     /// How many processes may be down concurrently.
     pub max_down: usize,
+    /// Only these nodes crash, pause or are cut off; all hosts if empty.
+    pub victims: &'static [&'static str],
     /// Only nodes with these roles crash or stop; all nodes if empty.
     pub stopped_roles: &'static [Role],
     /// Only nodes with these roles are cut off from each other; all nodes if empty.

@@ -35,6 +35,7 @@ mod growth;
 mod joins;
 mod large;
 mod locks;
+mod minority;
 mod node_counts;
 mod outage;
 mod placing;
@@ -68,7 +69,7 @@ pub use growth::Growth;
 pub use joins::Joins;
 pub use large::Large;
 pub use node_counts::NodeCounts;
-pub use outage::{Failure, Outage};
+pub use outage::{FAILURES, Failure, Outage};
 pub use placing::Placing;
 pub use ranges::{MAY_CROSS, Ranges};
 pub use regions::{Distances, Region, Regions};
@@ -361,6 +362,8 @@ impl Plan {
             self.make_quiet(SqlClients::quiet(&mut part("quiet"), first));
         } else if large::is_large(self.seed) {
             self.make_large(&mut part("large"), self.seed % 64 != 25);
+        } else if minority::spares_majority(self.seed) {
+            self.spare_majority();
         } else {
             if may_be_short && retention.random_bool(0.6) {
                 self.shorten_retention(retention);
@@ -382,6 +385,9 @@ impl Plan {
             let firewall = &mut part("firewall");
             let mean = Duration::from_millis(firewall.random_range(1_000..=6_000));
             self.faults.firewall = firewall.random_bool(0.25).then_some(mean);
+            let gray = &mut part("gray failures");
+            let mean = Duration::from_millis(gray.random_range(1_000..=6_000));
+            self.faults.gray = gray.random_bool(0.25).then_some(mean);
             self.aim_at_recovery();
         }
     }
@@ -427,7 +433,9 @@ impl Plan {
 
     /// The membership changes that an operator makes at random.
     pub fn random_joins(&self) -> Option<&Joins> {
-        self.joins.as_ref().filter(|_| self.scenario.is_none())
+        self.joins
+            .as_ref()
+            .filter(|_| self.scenario.is_none() && self.outage.is_none())
     }
 
     /// The nodes that may join, with their roles.

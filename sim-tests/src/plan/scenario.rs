@@ -47,7 +47,7 @@ impl Scenario {
         let (node_counts, ranges, shards) = match self {
             Self::Small => (NodeCounts::apart(6, 4, 6, 2), 64, 4),
             Self::Large => (NodeCounts::apart(12, 16, 24, 6), 256, 16),
-            Self::Outage => return super::outage::plan(seed),
+            Self::Outage => return Plan::of_outage(seed, seed, None),
         };
         let mut plan = Plan {
             scenario: Some(self),

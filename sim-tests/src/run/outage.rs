@@ -1,14 +1,18 @@
-//! The course of an [`Outage`]. Unlike other runs, it is judged before the fault ends.
+//! The course of an [`Outage`], and what it demands of the clients.
 
 use std::time::Duration;
 
-use super::Simulation;
+use super::{CALM_LIMIT, Simulation};
 use crate::events::Event;
-use crate::invariants::{Violation, progress};
+use crate::faults::{Cut, Gray};
+use crate::invariants::Violation;
+use crate::invariants::progress::{AVOIDANCE, Demand, Promise};
 use crate::plan::{Failure, Outage};
-use crate::workload::Pace;
 
-const WARM_UP: Duration = Duration::from_secs(2);
+/// The clients connect, and all ranges get their owners.
+const WARM_UP: Duration = Duration::from_secs(1);
+/// Then the undisturbed rate is measured.
+const BASELINE: Duration = Duration::from_secs(3);
 /// Long enough for a range to return to its preferred owner after a takeover.
 const LASTING: Duration = Duration::from_secs(12);
 /// A flapping fault lasts this long each time.
@@ -20,36 +24,86 @@ const SLICE: Duration = Duration::from_millis(40);
 
 impl Simulation {
     pub(super) fn run_outage(&mut self, outage: &Outage) -> Result<(), Violation> {
-        self.workload.control.pace.set(Pace::Transfers);
-        self.until(WARM_UP, || false)?;
+        self.until(WARM_UP + BASELINE, || false)?;
         tracing::info!(?outage, "fault: an outage");
-        let node = std::slice::from_ref(&outage.node);
-        let (cut, from, to) = match outage.failure {
-            Failure::Outward(cut) => (cut, node, &outage.peers[..]),
-            Failure::Inward(cut) => (cut, &outage.peers[..], node),
-            Failure::Starvation => return self.starve(),
-        };
         let began = self.shared.time.elapsed();
-        if outage.flaps {
-            self.faults.cut_until(&self.sim, cut, from, to, began + DOWN);
+        let takeovers = self.takeovers();
+        self.inject(outage)?;
+        let takeovers = self.takeovers() - takeovers;
+        self.measured.push(format!("{outage}: {takeovers} takeovers"));
+        for (client, detour) in outage.healthy_clients.iter().cloned() {
+            let promise = match outage.failure {
+                Failure::Outward(_) | Failure::Inward(_) | Failure::Crash => Promise::OnePause,
+                Failure::Slow(_) => Promise::Rate {
+                    before: began - BASELINE..began,
+                    detour,
+                },
+                Failure::Changes => Promise::Seamless,
+                Failure::Starvation | Failure::AllLate if takeovers == 0 => continue,
+                Failure::Starvation | Failure::AllLate => {
+                    let what = format!("{takeovers} takeovers");
+                    return Err(Violation::new(
+                        "a cluster that is slow everywhere moves no range",
+                        what,
+                        [],
+                    ));
+                }
+            };
+            let during = began..self.shared.time.elapsed();
+            self.demands.push(Demand {
+                client,
+                during,
+                promise,
+            });
+        }
+        Ok(())
+    }
+
+    /// Returns when the outage has lasted long enough.
+    fn inject(&mut self, outage: &Outage) -> Result<(), Violation> {
+        let node = std::slice::from_ref(&outage.node);
+        match outage.failure {
+            Failure::Outward(cut) => self.cut(cut, node, &outage.peers, outage.flaps),
+            Failure::Inward(cut) => self.cut(cut, &outage.peers, node, outage.flaps),
+            Failure::Crash => {
+                self.faults.crash_until_the_end(&self.cluster, &outage.node);
+                self.until(LASTING, || false).map(drop)
+            }
+            Failure::Slow(gray) => self.slow_down(node, gray, AVOIDANCE + LASTING),
+            Failure::AllLate => self.slow_down(&[node, &outage.peers].concat(), Gray::Late, AVOIDANCE),
+            Failure::Starvation => self.starve(),
+            Failure::Changes => {
+                let control = self.workload.control.clone();
+                control.is_operating.set(true);
+                let has_ended = self.until(2 * CALM_LIMIT, || !control.is_operating.get())?;
+                let stuck = || Violation::new("liveness", "the planned changes do not end".to_owned(), []);
+                has_ended.then_some(()).ok_or_else(stuck)
+            }
+        }
+    }
+
+    fn cut(&mut self, cut: Cut, from: &[String], to: &[String], flaps: bool) -> Result<(), Violation> {
+        if flaps {
+            self.faults
+                .cut_until(&self.sim, cut, from, to, self.shared.time.elapsed() + DOWN);
             self.until(DOWN + UP, || false)?;
         }
         self.faults.cut_until(&self.sim, cut, from, to, Duration::MAX);
-        self.until(if outage.flaps { DOWN } else { LASTING }, || false)?;
-        let fault = began..self.shared.time.elapsed();
-        for client in &outage.healthy_clients {
-            let pauses = progress::pauses(&self.workload.history.commit_times(client), &fault);
-            tracing::info!(client, ?pauses, "during the outage");
-            self.violations.extend(progress::check(client, &pauses));
+        self.until(if flaps { DOWN } else { LASTING }, || false).map(drop)
+    }
+
+    fn slow_down(&mut self, nodes: &[String], gray: Gray, time: Duration) -> Result<(), Violation> {
+        for node in nodes {
+            self.faults
+                .slow_until(node, gray, self.shared.time.elapsed() + time);
         }
-        Ok(())
+        self.until(time, || false).map(drop)
     }
 
     /// Lets the processes run in turns, and in between stops all of them for longer than a probe
     /// may take.
     fn starve(&mut self) -> Result<(), Violation> {
-        let before = self.takeovers();
-        for slice in 0..300 {
+        for slice in 0..400 {
             let are_all_stopped = (150..190).contains(&slice);
             for (index, node) in self.cluster.nodes.iter().enumerate() {
                 if (slice + 3 * index) % 10 == 0 && !are_all_stopped {
@@ -61,14 +115,7 @@ impl Simulation {
             self.until(SLICE, || false)?;
         }
         self.cluster.nodes.iter().for_each(|node| node.resume());
-        match self.takeovers() - before {
-            0 => Ok(()),
-            count => Err(Violation::new(
-                "a starved cluster moves no range",
-                format!("{count} takeovers"),
-                [],
-            )),
-        }
+        Ok(())
     }
 
     fn takeovers(&self) -> usize {

@@ -1,11 +1,12 @@
 //! Transfers between accounts, and sums over all accounts.
 
+use meridian_client::{CommitOptions, LockerId};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::Pace;
 use super::recorded::Handle;
 use super::recorder::Recorder;
+use super::{Pace, planned};
 use crate::history::Mode;
 use crate::plan::Plan;
 
@@ -52,6 +53,39 @@ pub async fn paced(recorder: &mut Recorder, rng: &mut StdRng, plan: &Plan, numbe
         _ => add(&txn, &account(rng.random_range(0..plan.keys)), 0, &who).await,
     };
     txn.finish(done).await
+}
+
+/// One transfer between accounts that no other client uses, so that only the cluster can delay or
+/// fail it. During planned changes, half of them lock their accounts first.
+pub async fn unshared(recorder: &mut Recorder, rng: &mut StdRng, plan: &Plan, number: u64) {
+    let clients = || plan.clients.hosts.iter().flat_map(|host| &host.workers);
+    let index = clients()
+        .position(|(_, name)| *name == recorder.name)
+        .unwrap_or_default();
+    let own = Vec::from_iter((index..plan.keys).step_by(clients().count()));
+    let from = rng.random_range(0..own.len());
+    let to = (from + rng.random_range(1..own.len())) % own.len();
+    let [from, to] = [own[from], own[to]].map(account);
+    let who = format!("{}.{number}", recorder.name);
+    let client = recorder.client.clone();
+    let Some(txn) = recorder.begin(Mode::default()).await else {
+        return;
+    };
+    let work = async {
+        if plan.has_planned_changes() && rng.random_bool(0.5) {
+            let id = LockerId {
+                session: index as u64 + 1,
+                scope: number,
+            };
+            let mut options = CommitOptions::default();
+            options.locker = Some(planned::lock(&client, id, [&from, &to]).await?);
+            txn.txn.set_commit_options(options);
+        }
+        add(&txn, &from, -1, &who).await?;
+        add(&txn, &to, 1, &who).await
+    };
+    let done = work.await;
+    txn.finish(done).await;
 }
 
 /// The balance in an account's value. The name of its writer follows, which makes every version

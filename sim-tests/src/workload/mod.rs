@@ -15,6 +15,7 @@ mod open;
 mod operator;
 mod pages;
 mod pairs;
+mod planned;
 mod recorded;
 mod recorder;
 mod registers;
@@ -185,6 +186,7 @@ impl Workload {
             .collect();
         names.push(AUDITOR.to_owned());
         names.extend(shared.plan.changes.as_ref().map(|_| OPERATOR.to_owned()));
+        names.extend(shared.plan.has_planned_changes().then(|| OPERATOR.to_owned()));
         let sql_hosts = 1..=sql.map_or(0, |sql| sql.hosts.len());
         names.extend(sql_hosts.map(|number| format!("{SQL_HOST}{number}")));
         names.extend(resender);
@@ -239,6 +241,9 @@ impl Workload {
                 control.is_operating.set(false);
                 Ok(())
             });
+        }
+        if shared.plan.has_planned_changes() {
+            sim.client(OPERATOR, planned::run(shared.clone(), self.control.clone()));
         }
         if let Some(joins) = shared.plan.random_joins().cloned() {
             sim.client(
@@ -335,7 +340,11 @@ impl Worker {
                         .set(control.paced_commits.get() + u64::from(done));
                 }
             }
-            let think = self.rng.random_range(Duration::ZERO..=self.plan.think);
+            // An outage compares rates, which random think times would blur.
+            let think = match self.plan.outage {
+                Some(_) => self.plan.think,
+                None => self.rng.random_range(Duration::ZERO..=self.plan.think),
+            };
             tokio::time::sleep(think).await;
         }
         self.recorder.settle().await;
@@ -345,6 +354,7 @@ impl Worker {
     async fn step(&mut self, kind: WorkloadKind, number: u64) {
         let (recorder, rng, plan) = (&mut self.recorder, &mut self.rng, &*self.plan);
         match kind {
+            WorkloadKind::Bank if plan.outage.is_some() => bank::unshared(recorder, rng, plan, number).await,
             WorkloadKind::Bank => bank::step(recorder, rng, plan, number).await,
             WorkloadKind::Lists => lists::step(recorder, rng, &self.shared_notes.lists, number).await,
             WorkloadKind::Registers => registers::step(recorder, rng, plan, number).await,

@@ -14,6 +14,8 @@ pub(super) struct DiskFaults {
     lies: bool,
     /// The delay of each group commit.
     pub delay: Duration,
+    /// The time until the disk answers again.
+    pub hangs_for: Duration,
     /// How many bytes all files together may hold.
     pub capacity: Option<u64>,
     /// Writing anything but zeros fails, even into preallocated files, as on a copy-on-write file
@@ -41,6 +43,7 @@ impl DiskFaults {
         Self {
             lies,
             delay: Duration::ZERO,
+            hangs_for: Duration::ZERO,
             capacity: None,
             refuses_writes: false,
             fails_reads: false,
@@ -183,7 +186,8 @@ impl Files for FaultyFiles {
     }
 
     fn delay(&self) -> Duration {
-        lock(&self.state).delay
+        let state = lock(&self.state);
+        state.delay + state.hangs_for
     }
 }
 

@@ -60,7 +60,7 @@ struct Order<'a> {
 }
 
 impl<'a> Order<'a> {
-    fn new(Holders { near, far }: &'a Holders, network: &Network) -> Self {
+    fn new(Holders { near, far }: &'a Holders, is_placed: bool, network: &Network) -> Self {
         let fitness = |node: &Arc<Node>| {
             if node.name == *network.node() {
                 Fitness::Steady
@@ -70,7 +70,13 @@ impl<'a> Order<'a> {
         };
         let is_slow = |node: &Arc<Node>| fitness(node) >= Fitness::Slow;
         let is_far_faster = !far.is_empty() && near.iter().all(is_slow) && !far.iter().all(is_slow);
-        let (near, far) = if is_far_faster { (far, near) } else { (near, far) };
+        let (near, far) = if is_far_faster {
+            (far, &near[..])
+        } else if is_placed {
+            (near, &far[..])
+        } else {
+            (near, &[][..])
+        };
         let usable = near.iter().enumerate().filter(|(_, node)| !node.is_avoided());
         let steady = usable.clone().find(|(_, node)| fitness(node) == Fitness::Steady);
         let fittest = steady.or_else(|| usable.min_by_key(|(_, node)| fitness(node)));
@@ -107,7 +113,8 @@ impl StorageNodes {
         read: &Read,
         context: &Context<'_>,
     ) -> KvResult<Option<Answer>> {
-        let order = Order::new(routes.holders(key).ok_or_else(|| no_holder(key))?, &self.network);
+        let holders = routes.holders(key).ok_or_else(|| no_holder(key))?;
+        let order = Order::new(holders, routes.is_placed, &self.network);
         let (deadline, near) = (context.deadline, order.near);
         for skipped in near.iter().take(order.first) {
             self.probe(skipped, read, context);

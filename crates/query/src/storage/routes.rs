@@ -82,7 +82,8 @@ impl Node {
 pub(super) struct Holders {
     /// Those of this region.
     pub near: Vec<Arc<Node>>,
-    /// The last resort. Their answers are as good (R5), only slower.
+    /// The last resort. Their answers are as good (R5), only slower. Unless the cluster places
+    /// shards, they only stand in for slow or failed nodes.
     pub far: Vec<Arc<Node>>,
 }
 
@@ -115,7 +116,13 @@ impl Routes {
     ) -> Self {
         let names = near.iter().map(|node| &node.name).chain(far);
         let nodes = names.map(|name| (name.clone(), connect(name))).collect();
-        Self::new(nodes, near, None, preference)
+        // Their keys are not known here. A node refuses those that it does not hold.
+        let with_all_keys = |name: &NodeName| StorageNode {
+            name: name.clone(),
+            keys: KeyRange::all(),
+        };
+        let far = Vec::from_iter(far.iter().map(with_all_keys));
+        Self::new(nodes, near, &far, false, preference)
     }
 
     /// From the active replicas of these members.
@@ -144,23 +151,23 @@ impl Routes {
         };
         let (near, far): (Vec<_>, Vec<_>) = held.partition(is_near);
         let is_placed = !members.placement.nodes.is_empty();
-        Self::new(nodes, &near, is_placed.then_some(&far[..]), preference)
+        Self::new(nodes, &near, &far, is_placed, preference)
     }
 
-    /// `far`: the replicas of other regions, if the cluster places shards.
+    /// `far`: the replicas of other regions.
     fn new(
         nodes: BTreeMap<NodeName, Arc<Node>>,
         near: &[StorageNode],
-        far: Option<&[StorageNode]>,
+        far: &[StorageNode],
+        is_placed: bool,
         preference: &Preference,
     ) -> Self {
-        let (is_placed, far) = (far.is_some(), far.unwrap_or_default());
         // The shard boundaries of other regions would cut scans for nothing, unless this one lacks
         // keys.
         let lacks_keys = KeyRange::all()
             .first_outside(near.iter().map(|node| &node.keys).collect())
             .is_some();
-        let bordering = near.iter().chain(far.iter().filter(|_| lacks_keys));
+        let bordering = near.iter().chain(far.iter().filter(|_| is_placed && lacks_keys));
         let shards = Shards::new(bordering.map(|node| &node.keys));
         let mut holders = vec![Holders::default(); shards.count()];
         for (index, replica) in near.iter().chain(far).enumerate() {
@@ -191,7 +198,7 @@ impl Routes {
                 list.rotate_left(own.or(other).unwrap_or_default());
             }
             part.far.truncate(MAX_FAR);
-            if part.near.is_empty() {
+            if is_placed && part.near.is_empty() {
                 std::mem::swap(&mut part.near, &mut part.far);
             }
         }

@@ -5,8 +5,8 @@
 //! the first by name:  Load of all ──> policy: at most one change ──> owner of the meta stream
 //! ```
 //! It acts only while all adjudicators and journal nodes answer and no adjudicator is slow, so it
-//! needs no election, and adds nothing to a failure. A change names the version of the map for which
-//! it was chosen, so a late request never overrules an operator's pin.
+//! needs no election, and adds nothing to a failure. A change names the version of the map for
+//! which it was chosen, so a late request never overrules an operator's pin.
 
 mod cuts;
 mod policy;

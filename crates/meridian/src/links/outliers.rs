@@ -181,8 +181,8 @@ impl Outliers {
         self.links.remove(peer);
     }
 
-    /// The median over the other links. Each counts with its upper quartile, so that chance makes no
-    /// outlier where all delays vary widely.
+    /// The median over the other links. Each counts with its upper quartile, so that chance makes
+    /// no outlier where all delays vary widely.
     pub(super) fn usual_without(&self, peer: &NodeName) -> Option<Duration> {
         let others = self
             .links

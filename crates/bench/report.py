@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
-"""Measures Meridian, and rewrites docs/performance.md, its plot and the figures of the README.
+"""Measures Meridian, and rewrites the figures of the manual and of the README.
 
-Builds the profile dist, installs etcd and PostgreSQL, and runs each part. The pages change only
-when all parts have a result, of one build on one machine. Needs Linux and an idle machine. The
-servers' files are in TMPDIR, which must be on the disk that is to be measured.
+Builds the profile dist, installs etcd and PostgreSQL, and runs each part. docs/performance.md and
+the README change only when all their parts have a result, of one build on one machine. The tables
+of docs/availability.md change one by one. Needs Linux and an idle machine. The servers' files are
+in TMPDIR, which must be on the disk that is to be measured.
 """
 
 import argparse
@@ -13,10 +14,11 @@ import sys
 from pathlib import Path
 
 from performance import measure, pages
-from performance.parts import PARTS, Part
+from performance.parts import FAULT_PARTS, PARTS, Part
 from performance.results import ReportError, load, save
 
 ROOT = Path(__file__).resolve().parents[2]
+CHOICES = PARTS | FAULT_PARTS
 
 
 def arguments() -> argparse.Namespace:
@@ -28,7 +30,7 @@ def arguments() -> argparse.Namespace:
         "--programs",
         type=Path,
         metavar="DIR",
-        help="build nothing: DIR has meridian and kv-bench, built with the profile dist",
+        help="build nothing: DIR has meridian, kv-cli and kv-bench, built with the profile dist",
     )
     parser.add_argument(
         "--results",
@@ -37,16 +39,15 @@ def arguments() -> argparse.Namespace:
         default=cache / "meridian-report",
         help="where the raw results are kept (default: %(default)s)",
     )
-    choice = parser.add_mutually_exclusive_group()
-    choice.add_argument(
+    parser.add_argument(
         "--only",
         nargs="+",
         action="extend",
-        choices=PARTS,
+        choices=CHOICES,
         metavar="PART",
         help="measure only these, and take the kept results of the others: %(choices)s",
     )
-    choice.add_argument("--render", action="store_true", help="measure nothing")
+    parser.add_argument("--render", action="store_true", help="measure nothing")
     return parser.parse_args()
 
 
@@ -72,11 +73,16 @@ def main() -> None:
     args = arguments()
     # Unwinds as after ^C, which stops the servers.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    chosen = args.only or list(CHOICES)
     try:
         if not args.render:
             programs = args.programs.resolve() if args.programs else measure.build(ROOT)
-            measure_all([PARTS[name] for name in args.only or PARTS], programs, args.results)
-        files = pages.render(ROOT, load(args.results, PARTS))
+            measure_all([CHOICES[name] for name in chosen], programs, args.results)
+        files: dict[Path, str] = {}
+        if faults := [name for name in chosen if name in FAULT_PARTS]:
+            files |= pages.render_faults(ROOT, load(args.results, faults))
+        if any(name in PARTS for name in chosen):
+            files |= pages.render(ROOT, load(args.results, PARTS))
     except (ReportError, OSError) as error:
         sys.exit(f"error: {error}\nThe pages are unchanged.")
     except KeyboardInterrupt:

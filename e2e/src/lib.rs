@@ -4,7 +4,6 @@
 
 mod binaries;
 mod cluster;
-mod firewall;
 mod layout;
 pub mod ledger;
 pub mod load;
@@ -16,7 +15,7 @@ mod tap;
 
 pub use binaries::{kv_cli, meridian};
 pub use cluster::{Cluster, Replicas, alone};
-pub use firewall::{Block, Firewall};
+pub use kv_bench::system::{Block, Firewall};
 pub use layout::{Layout, RegionLayout, preferred};
 pub use owners::{key_in, owners, owning_nodes, until_owned};
 pub use tap::Tap;

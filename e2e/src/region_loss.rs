@@ -1,4 +1,4 @@
-//! Measures the loss of region `a` under load, in a cluster of two active regions and a witness.
+//! Loses region `a` under load, in a cluster of two active regions and a witness.
 //!
 //! Writers run in both regions. `a` is lost, until `b` commits to every range. Then `a` returns,
 //! until every range is back in its preferred region.
@@ -7,10 +7,10 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 use meridian::embedded::Place;
-use meridian_client::proto::{OwnedRangeStatus, RangeMove};
-use meridian_client::{Client, RangeChange, TxnOptions};
+use meridian_client::proto::OwnedRangeStatus;
+use meridian_client::{Client, TxnOptions};
 
-use crate::ledger::{self, Writers, Written};
+use crate::ledger::{self, Writers};
 use crate::{Cluster, preferred};
 
 /// How long the load runs before the loss, while the region is away, and after the placement is
@@ -18,8 +18,6 @@ use crate::{Cluster, preferred};
 const STEADY: Duration = Duration::from_secs(2);
 /// How long any step may take before the run fails. It only detects a cluster that hangs.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait for a manual move before repeating it.
-const MOVE_AGAIN: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// A cluster that can lose region `a`.
@@ -101,60 +99,24 @@ impl RegionOutage for CutOff {
     }
 }
 
-/// How the ranges return to their preferred regions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Placement {
-    /// By the cluster itself.
-    Automatic,
-    /// By an operator, who moves each range as soon as the region is back.
-    Manual,
-}
-
-/// The results of a run.
-#[derive(Debug)]
-pub struct Outcome {
-    /// The time from the loss until a client of `b` had committed to every range.
-    pub all_writable: Duration,
-    /// The same for a client of `a`, which uses the other region, or its own once that is back.
-    pub all_writable_from_a: Duration,
-    /// The time from the return of `a` until every range was owned in its preferred region; `None`
-    /// if that took too long.
-    pub placed: Option<Duration>,
-    /// The results of the writers; the ledger was checked against them.
-    pub written: Written,
-    /// The errors of the writers after the return of `a`.
-    pub errors_after_return: Vec<String>,
-    /// The number of their errors between the loss and the return.
-    pub errors_while_lost: usize,
-}
-
-/// Loses the region and brings it back, under load, and checks the ledger. Waits for the preferred
-/// placement until `placed_within` after the return, and then continues the load for a moment.
+/// Loses the region and brings it back, under load, and checks the ledger.
 ///
 /// # Panics
 /// If an acknowledged append is lost or applied twice, if the regions do not agree on the ledger,
-/// or if the cluster hangs.
-pub async fn run(
-    cluster: &mut impl RegionOutage,
-    ranges: usize,
-    placement: Placement,
-    placed_within: Duration,
-) -> Outcome {
+/// if a writer has an error after the return, or if the cluster hangs.
+pub async fn run(cluster: &mut impl RegionOutage, ranges: usize) {
     let clients = [cluster.client("a"), cluster.client("b")];
     let probes = [cluster.client("a"), cluster.client("b")];
-    // Use every range once before the measurement, so that only the loss is measured.
+    // A range gets an owner when it is used.
     for client in &clients {
         writable(client, ranges, "before").await;
     }
-    placed(&probes[1], ranges, TIMEOUT)
-        .await
-        .expect("placed at first");
+    until_placed(&probes[1], ranges).await;
     let writers = Writers::start(&clients, ranges, PAUSE);
     tokio::time::sleep(STEADY).await;
 
     cluster.lose().await;
-    let lost = Instant::now();
-    let (all_writable_from_a, all_writable) = tokio::join!(
+    tokio::join!(
         writable(&probes[0], ranges, "a"),
         writable(&probes[1], ranges, "b")
     );
@@ -163,19 +125,7 @@ pub async fn run(
 
     let returned = Instant::now();
     cluster.restore().await;
-    let until = returned + placed_within;
-    let mut at = None;
-    while at.is_none() && Instant::now() < until {
-        let mut timeout = until.saturating_duration_since(Instant::now());
-        if placement == Placement::Manual {
-            // If a move fails halfway, the range stays where it was taken over. An operator would
-            // notice and repeat the move.
-            move_to_preferred(&probes[1], ranges).await;
-            timeout = timeout.min(MOVE_AGAIN);
-        }
-        at = placed(&probes[1], ranges, timeout).await;
-    }
-    let placed = at.map(|at| at - returned);
+    until_placed(&probes[1], ranges).await;
     tokio::time::sleep(STEADY).await;
     wait_for_progress(&writers).await;
 
@@ -185,24 +135,12 @@ pub async fn run(
     let in_b = ledger::read(&cluster.client("b"), ranges).await;
     assert_eq!(in_a, in_b, "the regions differ");
     ledger::check(&in_a, &written);
-    let after = |(at, error): &(Instant, String)| (*at >= returned).then(|| error.clone());
-    Outcome {
-        all_writable,
-        all_writable_from_a,
-        placed,
-        errors_after_return: written.errors.iter().filter_map(after).collect(),
-        errors_while_lost: written
-            .errors
-            .iter()
-            .filter(|(at, _)| *at >= lost && *at < returned)
-            .count(),
-        written,
-    }
+    let late = Vec::from_iter(written.errors.iter().filter(|(at, _)| *at >= returned));
+    assert!(late.is_empty(), "errors after the return: {late:?}");
 }
 
-/// Writes to all ranges in parallel and returns how long it took until each had acknowledged one
-/// commit.
-async fn writable(client: &Client, ranges: usize, who: &str) -> Duration {
+/// Writes to all ranges in parallel, until each has acknowledged one commit.
+async fn writable(client: &Client, ranges: usize, who: &str) {
     let began = Instant::now();
     let puts = (0..ranges).map(|range| {
         let (client, key) = (client.clone(), format!("{range}/probe/{who}"));
@@ -216,7 +154,6 @@ async fn writable(client: &Client, ranges: usize, who: &str) -> Duration {
     for put in puts.collect::<Vec<_>>() {
         put.await.expect("every range is written again");
     }
-    began.elapsed()
 }
 
 async fn put(client: &Client, key: &str) -> Result<(), meridian_client::Error> {
@@ -237,53 +174,20 @@ async fn wait_for_progress(writers: &Writers) {
     }
 }
 
-/// Waits until every range is owned in its preferred region, and returns when that was; `None` if
-/// it took too long.
-async fn placed(client: &Client, ranges: usize, within: Duration) -> Option<Instant> {
-    let deadline = Instant::now() + within;
+/// Waits until every range is owned in its preferred region.
+async fn until_placed(client: &Client, ranges: usize) {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Ok(owners) = owners(client).await
             && (0..ranges).all(|range| owners.get(range).is_some_and(|owner| owner == preferred(range)))
         {
-            return Some(Instant::now());
+            return;
         }
-        if Instant::now() >= deadline {
-            return None;
-        }
+        assert!(
+            Instant::now() < deadline,
+            "a range is not in its preferred region"
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-}
-
-/// Moves each range that is owned elsewhere to its preferred region.
-async fn move_to_preferred(client: &Client, ranges: usize) {
-    for range in 0..ranges {
-        let region = preferred(range);
-        let deadline = Instant::now() + TIMEOUT;
-        let owner = loop {
-            match owners(client).await.map(|owners| owners.get(range).cloned()) {
-                Ok(Some(owner)) if !owner.is_empty() => break owner,
-                _ => assert!(Instant::now() < deadline, "range {range} has no owner"),
-            }
-            tokio::time::sleep(PAUSE).await;
-        };
-        if owner == region {
-            continue;
-        }
-        // The range map still names the preferred owner, so asking for it again would change
-        // nothing: move the range to its current owner first.
-        for target in [owner.as_str(), region] {
-            let wanted = RangeMove {
-                range: range as u64 + 1,
-                node: format!("adjudicator-{target}1"),
-            };
-            while let Err(error) = client.change_ranges(RangeChange::Move(wanted.clone())).await {
-                assert!(
-                    Instant::now() < deadline,
-                    "range {range} cannot be moved: {error}"
-                );
-                tokio::time::sleep(PAUSE).await;
-            }
-        }
     }
 }
 

@@ -31,7 +31,7 @@ def output_of(command: list[str], cwd: Path | None = None) -> str:
 
 def build(root: Path) -> Path:
     """Returns the directory of the programs."""
-    packages = ["-p", "meridian", "-p", "meridian-bench"]
+    packages = ["-p", "meridian", "-p", "kv-cli", "-p", "meridian-bench"]
     output_of(["cargo", "build", "--locked", "--profile", "dist", *packages, "--bins"], root)
     metadata = output_of(["cargo", "metadata", "--no-deps", "--format-version", "1"], root)
     return Path(json.loads(metadata)["target_directory"]) / "dist"

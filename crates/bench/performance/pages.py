@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 from . import plot
-from .parts import PARTS
+from .parts import FAULT_PARTS, PARTS
 from .results import ReportError, Result, speedup
 from .tables import CLIENTS, WIDTH, figure, load_ratio, paragraph, suite_ratio, table
 
@@ -45,6 +45,19 @@ def render(root: Path, results: dict[str, Result]) -> dict[Path, str]:
     }
 
 
+def render_faults(root: Path, results: dict[str, Result]) -> dict[Path, str]:
+    """Each table names its own build and machine, so those without a result can stay."""
+    page = root / "docs/availability.md"
+    regions = {
+        match[2]: match.string[match.end(1) : match.start(3)].strip()
+        for match in REGION.finditer(page.read_text(encoding="utf-8"))
+    }
+    for name, result in results.items():
+        figures = FAULT_PARTS[name].render(result.rows)
+        regions[name] = f"{listing(result.commands)}\n\n{figures}\n\n{setup([result])}"
+    return {page: fill(page, regions)}
+
+
 def check(results: dict[str, Result]) -> None:
     """Refuses to mix builds or machines, and results of commands that have changed since."""
     newest = max(results.values(), key=lambda result: result.ended_at).setup
@@ -81,8 +94,9 @@ def listing(commands: list[str]) -> str:
 
 def setup(results: list[Result]) -> str:
     common, steal = results[0].setup, max(result.steal for result in results)
-    minutes = sum(result.seconds for result in results) / 60
-    text = f"{common.programs}, measured in {minutes:.0f} minutes on one {common.machine}."
+    seconds = sum(result.seconds for result in results)
+    took = f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} minutes"
+    text = f"{common.programs}, measured in {took} on one {common.machine}."
     if steal >= 0.01:
         text += f" Other machines took up to {steal * 100:.0f} % of its processor time."
     return paragraph(text)

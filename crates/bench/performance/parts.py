@@ -1,15 +1,15 @@
-"""What is measured. The sizes and times let all parts end within 11 minutes on two slow cores."""
+"""What is measured. The sizes and times let `PARTS` end within 11 minutes on two slow cores."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from . import tables
+from . import faults, tables
 from .results import Row
 
 
 @dataclass(frozen=True)
 class Part:
-    """One marked region of docs/performance.md."""
+    """One marked region of a page."""
 
     name: str
     commands: list[str]
@@ -111,4 +111,10 @@ ALL = [
         paired_runs=4,
     ),
 ]
+# Those of docs/performance.md.
 PARTS = {part.name: part for part in ALL}
+# Those of docs/availability.md.
+FAULT_PARTS = {
+    name: Part(name, [kv_bench("faults --part", name)], render)
+    for name, render in faults.TABLES.items()
+}

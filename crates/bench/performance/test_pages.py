@@ -92,6 +92,20 @@ class Pages(unittest.TestCase):
             for command in part.commands:
                 self.assertIn(command, lines)
 
+    def test_a_table_of_faults_changes_alone_and_marks_what_is_missed(self):
+        case = {"number": 0, "what": "it fails", "missed": [], "pauses": 1, "errors": 0}
+        case |= {"layout": "nodes", "system": "meridian"}
+        rows = [
+            case | {"system": "etcd", "longest_pause_s": 2},
+            case | {"longest_pause_s": 6, "missed": ["pause"]},
+            case | {"layout": "regions", "failure": "it does not start"},
+        ]
+        result = Result(SETUP, ["kv-bench faults"], rows, seconds=60, ended_at=0, steal=0)
+        [(page, text)] = pages.render_faults(ROOT, {"failures": result}).items()
+        self.assertIn("| it fails | **6.0** (1) | 0 | 2.0 (1) | - | - | - |", text)
+        others = "<!-- report: gray -->"
+        self.assertEqual(text.split(others)[1], page.read_text().split(others)[1])
+
     def test_only_marked_regions_change(self):
         with tempfile.TemporaryDirectory() as directory:
             page = Path(directory) / "page.md"

@@ -5,6 +5,7 @@ use clap::{Parser, Subcommand};
 use crate::command::args::ProgramsArgs;
 use crate::command::balance::{self, BalanceArgs};
 use crate::command::compare::{self, CompareArgs, RunArgs};
+use crate::command::faults::{self, FaultsArgs};
 use crate::command::minimum::{self, MinimumArgs};
 use crate::command::overload::{self, OverloadArgs};
 use crate::command::scale::{self, ScaleArgs};
@@ -47,6 +48,8 @@ pub enum Action {
     Scale(ScaleArgs),
     /// Measure how soon ranges follow their load, if each region writes keys of its own.
     Balance(BalanceArgs),
+    /// Measure what clients notice while a node, a link, a disk or a query misbehaves.
+    Faults(FaultsArgs),
     /// Install the systems to compare with, or list them.
     #[command(subcommand)]
     Peers(PeersAction),
@@ -97,6 +100,7 @@ async fn run_action(action: Action) -> Result<()> {
         Action::Floors(args) => minimum::run(&args).await,
         Action::Scale(args) => scale::run(&args).await,
         Action::Balance(args) => balance::run(&args).await,
+        Action::Faults(args) => faults::run(&args).await,
         Action::Peers(PeersAction::Install(args)) => {
             let results = args.programs().install().await;
             results.into_iter().try_for_each(|done| print(&done?))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 
 /// How often processor time is read again because a process ended meanwhile.
@@ -141,11 +142,8 @@ fn resident_kb(pid: u32) -> Option<u64> {
     field("smaps_rollup", "Pss:").or_else(|| field("status", "VmRSS:"))
 }
 
-/// Whether the process has a TCP connection with this local address.
-pub fn owns_connection(pid: u32, end: SocketAddr) -> bool {
-    let Some(inode) = inode_of(end) else {
-        return false;
-    };
+/// Whether the process has the socket with this inode.
+pub fn has_socket(pid: u32, inode: u64) -> bool {
     let socket = format!("socket:[{inode}]");
     let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten();
     let mut links = open
@@ -154,15 +152,26 @@ pub fn owns_connection(pid: u32, end: SocketAddr) -> bool {
     links.any(|link| link.as_os_str() == socket.as_str())
 }
 
-/// The inode of the socket with this local address. IPv4 only.
-fn inode_of(end: SocketAddr) -> Option<u64> {
-    let SocketAddr::V4(end) = end else { return None };
-    let wanted = format!("{:08X}:{:04X}", u32::from_ne_bytes(end.ip().octets()), end.port());
-    let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    table.lines().skip(1).find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        (*fields.get(1)? == wanted).then(|| fields.get(9)?.parse().ok())?
-    })
+/// The inode of the open TCP socket with these ends. IPv4 only.
+pub fn socket_inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
+    let listed = |end| {
+        let SocketAddr::V4(end) = end else { return None };
+        Some(format!(
+            "{:08X}:{:04X}",
+            u32::from_ne_bytes(end.ip().octets()),
+            end.port()
+        ))
+    };
+    let wanted = format!(" {} {}", listed(local)?, listed(remote)?);
+    let search = || {
+        let table = BufReader::new(fs::File::open("/proc/net/tcp").ok()?);
+        table.lines().map_while(Result::ok).find_map(|line| {
+            let rest = line.split_once(':')?.1.strip_prefix(&wanted)?;
+            rest.split_whitespace().nth(6)?.parse().ok()
+        })
+    };
+    // The list can skip a socket while others close. A closed socket is listed with the inode 0.
+    search().or_else(search).filter(|inode| *inode != 0)
 }
 
 #[cfg(test)]
@@ -234,8 +243,8 @@ mod tests {
     fn connections_belong_to_a_process() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let end = stream.local_addr().unwrap();
-        assert!(owns_connection(std::process::id(), end));
-        assert!(!owns_connection(1, end));
+        let inode = socket_inode(stream.local_addr().unwrap(), stream.peer_addr().unwrap()).unwrap();
+        assert!(has_socket(std::process::id(), inode));
+        assert!(!has_socket(1, inode));
     }
 }

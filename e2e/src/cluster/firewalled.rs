@@ -1,10 +1,9 @@
 //! A cluster of three nodes whose links can fail.
 
-use tokio::net::TcpListener;
+use kv_bench::system::{Firewall, Region, Regions};
 
 use super::growth::section;
 use super::{Cluster, alone, init, new_directory};
-use crate::Firewall;
 use crate::layout::Configured;
 use crate::ports::free_address;
 
@@ -29,18 +28,15 @@ impl Cluster {
             cluster.listening.insert(name, free_address("127.0.0.1"));
         }
         cluster.start_all();
-        let processes = cluster
-            .nodes
-            .iter()
-            .map(|node| (node.name.clone(), cluster.process_id(&node.name)));
-        let mut firewall = Firewall::new(processes.collect());
-        for (name, behind) in &cluster.listening {
-            let socket = TcpListener::bind(cluster.address(name)).await;
-            firewall.listen(
-                socket.expect("the node's address is free"),
-                name.clone(),
-                behind.clone(),
-            );
+        let mut firewall = Firewall::new(Regions::default()).expect("a firewall");
+        for name in cluster.nodes() {
+            firewall.set_process(&name, cluster.process_id(&name));
+        }
+        for ((name, behind), zone) in cluster.listening.iter().zip(Region::ALL) {
+            let [address, behind] =
+                [cluster.address(name), behind].map(|text| text.parse().expect("an address"));
+            let listening = firewall.listen(name, zone, address, behind).await;
+            listening.expect("the node's address is free");
         }
         for name in cluster.nodes() {
             cluster.wait_until_ready(&name).await;

@@ -1,10 +1,10 @@
-//! While the network of the owner `n1` fails, the clients of healthy nodes go on. The tests print
-//! their pauses; the simulation, whose time does not depend on the machine, limits them.
+//! While the network of the owner `n1` fails, the clients of healthy nodes go on, and `health` and
+//! `doctor` tell the fault. `kv-bench faults` measures the pauses, and the simulation limits them.
 
-use std::cell::RefCell;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use clap::Parser;
 use futures::FutureExt;
 use futures::future::join_all;
 use meridian_client::Client;
@@ -85,15 +85,12 @@ fn doctor(cluster: &Cluster) -> String {
     String::from_utf8(doctor.output().unwrap().stdout).unwrap()
 }
 
-/// Repeats a transaction until it commits after `end`. Adds each time between two commits to
-/// `pauses`.
-async fn work(transaction: impl AsyncFn() -> bool, end: Instant, pauses: &RefCell<Vec<Vec<Duration>>>) {
-    let mut own = Vec::new();
+/// Repeats a transaction until it commits after `end`.
+async fn work(transaction: impl AsyncFn() -> bool, end: Instant) {
     let mut last = Instant::now();
     while last < end {
         sleep(THINK_TIME).await;
         if transaction().await {
-            own.push(last.elapsed());
             last = Instant::now();
         }
         assert!(
@@ -101,7 +98,6 @@ async fn work(transaction: impl AsyncFn() -> bool, end: Instant, pauses: &RefCel
             "a client of a healthy node commits nothing"
         );
     }
-    pauses.borrow_mut().push(own);
 }
 
 /// Starts a cluster in which `n1` owns the only range.
@@ -136,14 +132,13 @@ async fn survives(regions: [&str; 3], fault: Fault, block: Block, flaps: bool) {
     }
 
     let end = Instant::now() + if flaps { 3 * FLAP } else { LASTING };
-    let pauses = RefCell::default();
     let mut all = Vec::new();
     for (node, session, client) in &clients {
         let update = format!("UPDATE {node} SET v = v + 1 WHERE id = 1");
         let sql = async move || session.batch_execute(&update).await.is_ok();
         let keys = async move || client.get(*node).await.is_ok() && client.put(*node, "v").await.is_ok();
-        all.push(work(sql, end, &pauses).boxed_local());
-        all.push(work(keys, end, &pauses).boxed_local());
+        all.push(work(sql, end).boxed_local());
+        all.push(work(keys, end).boxed_local());
     }
     let failing = async {
         firewall.block(fault.links(), block);
@@ -155,15 +150,6 @@ async fn survives(regions: [&str; 3], fault: Fault, block: Block, flaps: bool) {
         }
     };
     tokio::join!(failing, join_all(all));
-    let pauses = pauses.take();
-    let longest = pauses.iter().flatten().max().unwrap();
-    let long = pauses
-        .iter()
-        .map(|own| own.iter().filter(|pause| pause.as_millis() > 1_500).count());
-    println!(
-        "{regions:?}, {fault:?}, {block:?}, flaps: {flaps}: longest pause {longest:.1?}; a client had up to {} above 1.5 s",
-        long.max().unwrap()
-    );
 
     let owners = owning_nodes(&observer).await;
     assert!(fault == Fault::Link || owners[&1] != "n1", "{owners:?}");
@@ -252,4 +238,20 @@ async fn a_sql_node_commits_through_its_own_query_processor() {
     }
     let commits = commits_at_n2().await - before;
     assert!(commits >= 12, "{commits}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+async fn the_benchmark_can_measure_a_case_of_each_part() {
+    let _permit = meridian_e2e::alone().await;
+    let dir = tempfile::tempdir().unwrap();
+    let paths = [("--dir", dir.path()), ("--meridian", &meridian_e2e::meridian())]
+        .map(|(flag, path)| format!("{flag}={}", path.display()));
+    for case in ["other-killed", "other-late", "merge", "query-loop"] {
+        let line = format!("kv-bench faults --systems meridian --layout nodes --case {case}");
+        let words = line.split(' ').map(str::to_owned).chain(paths.clone());
+        kv_bench::cli::run(kv_bench::cli::Cli::parse_from(words))
+            .await
+            .expect(case);
+    }
 }

@@ -130,6 +130,7 @@ impl CommonArgs {
             range_starts: if is_divided { HALVES } else { &[] },
             engine: self.meridian.engine.clone(),
             serves_sql: false,
+            is_one_region: false,
             threads: self.meridian.threads,
             settings: self.meridian.settings.clone(),
         }

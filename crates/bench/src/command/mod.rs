@@ -3,6 +3,7 @@
 pub mod args;
 pub mod balance;
 pub mod compare;
+pub mod faults;
 pub mod minimum;
 pub mod overload;
 mod result;

@@ -53,6 +53,7 @@ impl RunningSystems {
             let options = StartOptions {
                 dir: dir.path().join(kind.name()),
                 regions: regions.clone(),
+                has_faults: false,
                 max_clients: max_clients + LOADERS,
                 programs: programs.clone(),
                 meridian: meridian.clone(),

@@ -22,6 +22,9 @@ pub struct StartOptions {
     pub dir: PathBuf,
     /// The delays between regions.
     pub regions: Regions,
+    /// Whether faults will be injected. The nodes then are behind a firewall even without delays,
+    /// and Meridian logs more.
+    pub has_faults: bool,
     /// The maximum number of concurrent clients in each region.
     pub max_clients: usize,
     /// Where the server programs are.
@@ -41,6 +44,8 @@ pub struct MeridianOptions {
     pub settings: Vec<String>,
     /// Whether the active nodes serve PostgreSQL clients.
     pub serves_sql: bool,
+    /// Whether three active nodes form one region, instead of two regions and a witness.
+    pub is_one_region: bool,
     /// The threads for the tasks of each node. `None`: one for each processor.
     pub threads: Option<u16>,
 }

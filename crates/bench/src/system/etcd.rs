@@ -1,16 +1,14 @@
 //! etcd: three members. Reads are linearizable. Transactions are optimistic: the writes succeed
 //! only if the keys still have the revisions that were read.
 //!
-//! All members must know a member by the same address, so with delays each member has one proxy,
-//! which finds the delay by the process that connects. The leader is moved to region `a`, where the
-//! primary of PostgreSQL is.
+//! The leader is moved to region `a`, where the primary of PostgreSQL is.
 
 mod client;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -21,12 +19,11 @@ use tonic::transport::{Channel, Endpoint};
 use super::api::{Client, ClientOptions, StartOptions, System};
 use super::kind::SystemKind;
 use super::meridian_client::connection_count;
-use super::process::{Process, wait_until_ready};
-use super::proxy::{DelayRule, Proxy};
-use super::region::{LinkDelays, Region};
-use super::routes::{address_per_region, no_port};
+use super::nodes::Nodes;
+use super::process::wait_until_ready;
+use super::region::Region;
+use super::routes::address_per_region;
 use crate::error::{Error, Result};
-use crate::timer;
 use client::{EtcdClient, proto};
 
 /// etcd's default. Its documentation asks for at least one round trip.
@@ -37,50 +34,32 @@ const ELECTION: Duration = Duration::from_secs(1);
 /// a member refuses writes.
 const QUOTA_BYTES: u64 = 8 << 30;
 
-/// The delays of connections to one member, by the process that connects.
-type DelaysByProcess = Arc<Mutex<BTreeMap<u32, LinkDelays>>>;
-
-pub(super) struct Etcd {
-    processes: Vec<Process>,
+pub(crate) struct Etcd {
+    pub(crate) nodes: Nodes,
     clients: BTreeMap<Region, SocketAddr>,
-    _proxies: Vec<Proxy>,
 }
 
 impl Etcd {
-    pub(super) async fn start(options: StartOptions) -> Result<Self> {
+    pub(crate) async fn start(options: StartOptions) -> Result<Self> {
         let program = options.programs.etcd()?;
-        let (clients, peers) = (address_per_region()?, address_per_region()?);
-        let (mut advertised, mut proxies, mut delays_to) = (
-            peers.clone(),
-            Vec::new(),
-            BTreeMap::<Region, DelaysByProcess>::new(),
-        );
-        if options.regions.have_delays() {
-            let timer = timer::exact()?;
-            for (region, address) in &mut advertised {
-                let delays = DelaysByProcess::default();
-                delays_to.insert(*region, delays.clone());
-                let proxy = Proxy::start(*address, DelayRule::ByProcess(delays), timer.clone()).await;
-                let proxy = proxy.map_err(no_port)?;
-                *address = proxy.address();
-                proxies.push(proxy);
-            }
-        }
+        let clients = address_per_region()?;
+        let advertised = address_per_region()?;
+        let mut nodes = Nodes::new(&options)?;
         let url = |address: &SocketAddr| format!("http://{address}");
         let members = advertised
             .iter()
-            .map(|(name, address)| format!("{name}={}", url(address)));
+            .map(|(region, address)| format!("{}={}", region.node(), url(address)));
         let cluster = members.collect::<Vec<_>>().join(",");
         let round_trip = options.regions.longest_round_trip();
         let millis = |duration: Duration| duration.as_millis().to_string();
-        let mut processes = Vec::new();
-        for region in Region::ALL {
+        for (&region, address) in &advertised {
+            let listening = nodes.place(region.node(), region, *address).await?;
             let at = |addresses: &BTreeMap<Region, SocketAddr>| {
                 addresses.get(&region).map(url).unwrap_or_default()
             };
             let mut command = Command::new(&program);
-            command.arg("--data-dir").arg(options.dir.join(region.name()));
-            command.args(["--name", region.name(), "--log-level", "warn"]);
+            command.arg("--data-dir").arg(options.dir.join(region.node()));
+            command.args(["--name", region.node(), "--log-level", "warn"]);
             command.args(["--initial-cluster-state", "new", "--initial-cluster", &cluster]);
             command.args([
                 "--listen-client-urls",
@@ -88,24 +67,20 @@ impl Etcd {
                 "--advertise-client-urls",
                 &at(&clients),
             ]);
-            command.args(["--listen-peer-urls", &at(&peers)]);
+            command.args(["--listen-peer-urls", &url(&listening)]);
             command.args(["--initial-advertise-peer-urls", &at(&advertised)]);
             command.args(["--heartbeat-interval", &millis(HEARTBEAT.max(round_trip))]);
             command.args(["--election-timeout", &millis(ELECTION.max(round_trip * 10))]);
             command.args(["--quota-backend-bytes", &QUOTA_BYTES.to_string()]);
-            let process = Process::start(region.name(), command, &options.dir, Signal::KILL)?;
-            for (to, delays) in &delays_to {
-                let mut delays = delays.lock().unwrap_or_else(PoisonError::into_inner);
-                delays.insert(process.pid(), options.regions.between(region, *to));
-            }
-            processes.push(process);
+            nodes.start(region.node(), command, Signal::KILL)?;
         }
-        wait_until_ready(&mut processes, "etcd", || move_leader(&clients)).await?;
-        Ok(Self {
-            processes,
-            clients,
-            _proxies: proxies,
-        })
+        wait_until_ready(nodes.processes(), "etcd", || move_leader(&clients)).await?;
+        Ok(Self { nodes, clients })
+    }
+
+    /// A client of one member.
+    pub(crate) fn client_at(&self, region: Region) -> Result<Arc<dyn Client>> {
+        Ok(Arc::new(EtcdClient::new(self.channel(region)?)))
     }
 
     fn channel(&self, region: Region) -> Result<Channel> {
@@ -158,7 +133,7 @@ impl System for Etcd {
     }
 
     fn pids(&self) -> Vec<u32> {
-        self.processes.iter().map(Process::pid).collect()
+        self.nodes.pids()
     }
 
     /// Clients use the member of their region, or all members in turn if there are no delays.

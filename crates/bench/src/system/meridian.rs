@@ -1,5 +1,6 @@
 //! Meridian in three server processes: two active nodes with all roles and a witness with a journal
 //! node, configured like `deploy/regions/cluster.toml`. The active nodes own the ranges in turn.
+//! Alternatively, three nodes with all roles form one region.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,14 +16,19 @@ use rustix::process::Signal;
 use super::api::{Client, ClientOptions, MeridianOptions, StartOptions, System};
 use super::kind::SystemKind;
 use super::meridian_client;
-use super::process::{Process, output_of, wait_until_ready};
+use super::nodes::Nodes;
+use super::process::{output_of, wait_until_ready};
 use super::region::{Region, Regions};
-use super::routes::{Routes, free_addresses};
+use super::routes::{Routes, address_per_region, free_address};
 use crate::error::{Error, Result};
 
-pub(super) struct Servers {
+const CONFIG: &str = "cluster.toml";
+
+pub(crate) struct Servers {
     kind: SystemKind,
-    processes: Vec<Process>,
+    options: StartOptions,
+    pub(crate) nodes: Nodes,
+    /// For clients, which do not pass the firewall.
     routes: Routes,
     /// The certificates, if clients use TLS.
     certificates: Option<PathBuf>,
@@ -39,64 +45,98 @@ struct Addresses {
 
 impl Addresses {
     /// Chooses free ports of this machine.
-    fn new(serves_sql: bool) -> Result<Self> {
-        let mut free = free_addresses(Region::ALL.len() + Region::ACTIVE.len())?;
-        let sql = free.split_off(Region::ALL.len());
+    fn new(options: &MeridianOptions) -> Result<Self> {
+        let mut sql = address_per_region()?;
+        sql.retain(|region, _| options.serves_sql && region_of(*region, options) != Region::W);
         Ok(Self {
-            nodes: Region::ALL.into_iter().zip(free).collect(),
-            sql: Region::ACTIVE
-                .into_iter()
-                .zip(sql)
-                .filter(|_| serves_sql)
-                .collect(),
+            nodes: address_per_region()?,
+            sql,
         })
     }
 }
 
 impl Servers {
     /// `kind` decides about TLS.
-    pub(super) async fn start(kind: SystemKind, options: StartOptions) -> Result<Self> {
-        let program = options.programs.meridian()?;
-        let addresses = Addresses::new(options.meridian.serves_sql)?;
-        let routes = Routes::start(&options.regions, &addresses.nodes).await?;
-        let configs = configure(kind, &options, &program, &addresses, &routes).await?;
-        let mut processes = Vec::new();
-        for (region, config) in &configs {
-            let mut command = Command::new(&program);
-            command.arg("serve").arg("--config").arg(config);
-            command.args(["--node", region.name(), "--log", "warn"]);
-            command.args(
-                options
-                    .meridian
-                    .threads
-                    .map(|threads| format!("--threads={threads}")),
-            );
-            // A server that counts for profile-guided optimisation writes its counts when it ends.
-            processes.push(Process::start(
-                region.name(),
-                command,
-                &options.dir,
-                Signal::TERM,
-            )?);
-        }
-        for (region, config) in &configs {
-            let check = || async {
-                let mut command = Command::new(&program);
-                command.arg("health").arg("--config").arg(config);
-                output_of(with(command, &["--node", region.name()]))
-                    .await
-                    .map(drop)
-            };
-            wait_until_ready(&mut processes, "meridian", check).await?;
-        }
+    pub(crate) async fn start(kind: SystemKind, options: StartOptions) -> Result<Self> {
         let is_secure = kind == SystemKind::MeridianTls;
-        Ok(Self {
+        let addresses = Addresses::new(&options.meridian)?;
+        let config = options.dir.join(CONFIG);
+        write(
+            &config,
+            &configuration(&options.regions, &options.meridian, &addresses),
+        )?;
+        let mut init = command(&options, "init", &config)?;
+        init.args(is_secure.then_some("--secure"));
+        output_of(init).await?;
+        let mut nodes = Nodes::new(&options)?;
+        let mut listening = BTreeMap::new();
+        for (region, address) in addresses.nodes {
+            listening.insert(region, nodes.place(region.node(), region, address).await?);
+        }
+        let mut servers = Self {
             kind,
-            processes,
-            routes,
+            nodes,
+            routes: Routes::start(&options.regions, &listening).await?,
             certificates: is_secure.then(|| options.dir.join("certs")),
             sql: addresses.sql,
-        })
+            options,
+        };
+        for (region, address) in listening {
+            servers.serve(region.node(), &config, address, &[])?;
+        }
+        for region in Region::ALL {
+            servers.until_ready(region.node(), &config).await?;
+        }
+        Ok(servers)
+    }
+
+    /// Lets another node join region `a`, and waits until it is ready. Not with TLS.
+    pub(crate) async fn join(&mut self, name: &str) -> Result<()> {
+        let first = self.options.dir.join(CONFIG);
+        let text = std::fs::read_to_string(&first).map_err(Error::io("read the configuration", &first))?;
+        let shared = text.split("[[node]]").next().unwrap_or_default();
+        let address = free_address()?;
+        let own = node_section(
+            name,
+            Region::A,
+            address,
+            Some(free_address()?),
+            &self.options.meridian,
+        );
+        let config = self.options.dir.join(format!("{name}.toml"));
+        write(&config, &format!("{shared}{own}"))?;
+        let listening = self.nodes.place(name, Region::A, address).await?;
+        self.serve(name, &config, listening, &["--join", &self.endpoint(Region::A)?])?;
+        self.until_ready(name, &config).await
+    }
+
+    fn serve(&mut self, name: &str, config: &Path, listening: SocketAddr, more: &[&str]) -> Result<()> {
+        // A server that counts for profile-guided optimisation writes its counts after SIGTERM.
+        let (log, stop_signal) = if self.options.has_faults {
+            ("info", Signal::KILL)
+        } else {
+            ("warn", Signal::TERM)
+        };
+        let mut serve = command(&self.options, "serve", config)?;
+        serve.args(["--node", name, "--log", log, "--listen", &listening.to_string()]);
+        let threads = self.options.meridian.threads;
+        serve.args(threads.map(|threads| format!("--threads={threads}")));
+        serve.args(more);
+        self.nodes.start(name, serve, stop_signal)
+    }
+
+    async fn until_ready(&mut self, name: &str, config: &Path) -> Result<()> {
+        let check = || async {
+            let mut health = command(&self.options, "health", config)?;
+            health.args(["--node", name]);
+            output_of(health).await.map(drop)
+        };
+        wait_until_ready(self.nodes.processes(), "meridian", check).await
+    }
+
+    /// Where the clients beside a node reach it.
+    pub(crate) fn endpoint(&self, region: Region) -> Result<String> {
+        Ok(self.routes.address(region, region)?.to_string())
     }
 
     /// An instance of the client library that prefers the node of region `near` and knows the other
@@ -107,8 +147,7 @@ impl Servers {
         near: Region,
         instances: usize,
     ) -> Result<::meridian_client::Client> {
-        let mut builder = meridian_client::builder(options, instances)
-            .endpoint(self.routes.address(near, near)?.to_string());
+        let mut builder = meridian_client::builder(options, instances).endpoint(self.endpoint(near)?);
         if let Some(certificates) = &self.certificates {
             let admin = |ending: &str| certificates.join(format!("users/admin.{ending}"));
             builder = builder
@@ -129,47 +168,19 @@ impl Servers {
     }
 }
 
-fn with(mut command: Command, args: &[&str]) -> Command {
-    command.args(args);
-    command
+fn command(options: &StartOptions, what: &str, config: &Path) -> Result<Command> {
+    let mut command = Command::new(options.programs.meridian()?);
+    command.arg(what).arg("--config").arg(config);
+    Ok(command)
 }
 
-/// Writes the configuration and creates the cluster. Returns the configuration file of each node:
-/// they differ only in the addresses of the other nodes.
-async fn configure(
-    kind: SystemKind,
-    options: &StartOptions,
-    program: &Path,
-    addresses: &Addresses,
-    routes: &Routes,
-) -> Result<BTreeMap<Region, PathBuf>> {
-    let write = |path: &Path, text: &str| {
-        std::fs::write(path, text).map_err(Error::io("write the configuration", path))
-    };
-    let first = options.dir.join("cluster.toml");
-    write(
-        &first,
-        &configuration(&options.regions, &options.meridian, addresses),
-    )?;
-    let mut init = Command::new(program);
-    init.arg("init").arg("--config").arg(&first);
-    if kind == SystemKind::MeridianTls {
-        init.arg("--secure");
-    }
-    output_of(init).await?;
-    let text = std::fs::read_to_string(&first).map_err(Error::io("read the configuration", &first))?;
-    let mut files = BTreeMap::new();
-    for from in Region::ALL {
-        let mut own = text.clone();
-        for (to, address) in &addresses.nodes {
-            let route = routes.address(from, *to)?;
-            own = own.replace(&format!("\"{address}\""), &format!("\"{route}\""));
-        }
-        let path = options.dir.join(format!("{from}.toml"));
-        write(&path, &own)?;
-        files.insert(from, path);
-    }
-    Ok(files)
+fn write(config: &Path, text: &str) -> Result<()> {
+    std::fs::write(config, text).map_err(Error::io("write the configuration", config))
+}
+
+/// The region that the configuration gives the node of `zone`.
+fn region_of(zone: Region, options: &MeridianOptions) -> Region {
+    if options.is_one_region { Region::A } else { zone }
 }
 
 /// The prefix of settings that belong to the cluster and not to each node.
@@ -199,7 +210,10 @@ fn cluster_settings(regions: &Regions, options: &MeridianOptions) -> BTreeMap<St
 fn configuration(regions: &Regions, options: &MeridianOptions, addresses: &Addresses) -> String {
     let mut text = "[cluster]\n".to_owned();
     // Writing to a string does not fail.
-    for region in Region::ALL {
+    for region in Region::ALL
+        .into_iter()
+        .filter(|zone| region_of(*zone, options) == *zone)
+    {
         let kind = if region == Region::W { "witness" } else { "active" };
         let _ = write!(
             text,
@@ -207,7 +221,8 @@ fn configuration(regions: &Regions, options: &MeridianOptions, addresses: &Addre
         );
     }
     let starts = std::iter::once("").chain(options.range_starts.iter().copied());
-    for (start, region) in starts.zip(Region::ACTIVE.into_iter().cycle()) {
+    for (start, zone) in starts.zip(Region::ACTIVE.into_iter().cycle()) {
+        let region = region_of(zone, options);
         let _ = write!(
             text,
             "[[cluster.range]]\nstart = \"{start}\"\nregion = \"{region}\"\n"
@@ -224,6 +239,20 @@ fn configuration(regions: &Regions, options: &MeridianOptions, addresses: &Addre
     if !sql.is_empty() {
         let _ = write!(text, "[cluster.sql]\n{sql}");
     }
+    for (zone, address) in &addresses.nodes {
+        let sql = addresses.sql.get(zone).copied();
+        text += &node_section(zone.node(), region_of(*zone, options), *address, sql, options);
+    }
+    text
+}
+
+fn node_section(
+    name: &str,
+    region: Region,
+    address: SocketAddr,
+    sql: Option<SocketAddr>,
+    options: &MeridianOptions,
+) -> String {
     let engine = options.engine.as_ref();
     let engine = engine.map(|engine| format!("settings.storage.engine = \"{engine}\"\n"));
     let of_nodes = options
@@ -232,23 +261,19 @@ fn configuration(regions: &Regions, options: &MeridianOptions, addresses: &Addre
         .filter(|setting| !setting.starts_with(CLUSTER_SETTING));
     let settings = of_nodes.map(|setting| format!("settings.{setting}\n"));
     let settings: String = engine.into_iter().chain(settings).collect();
-    for (region, address) in &addresses.nodes {
-        let roles = match region {
-            Region::W => r#""journal""#,
-            Region::A | Region::B => r#""journal", "adjudicator", "storage", "query", "router""#,
-        };
-        let (sql_role, sql_address) = match addresses.sql.get(region) {
-            Some(address) => (r#", "sql""#, format!("postgres = \"{address}\"\n")),
-            None => ("", String::new()),
-        };
-        // All nodes read the clock of this machine.
-        let _ = write!(
-            text,
-            "[[node]]\nname = \"{region}\"\nregion = \"{region}\"\naddress = \"{address}\"\nroles = [{roles}{sql_role}]\n{sql_address}\
-             data_dir = \"{region}\"\nclock = {{ source = \"fixed\", bound_us = 50 }}\n{settings}"
-        );
-    }
-    text
+    let roles = match region {
+        Region::W => r#""journal""#,
+        Region::A | Region::B => r#""journal", "adjudicator", "storage", "query", "router""#,
+    };
+    let (sql_role, sql_address) = match sql {
+        Some(address) => (r#", "sql""#, format!("postgres = \"{address}\"\n")),
+        None => ("", String::new()),
+    };
+    // All nodes read the clock of this machine.
+    format!(
+        "[[node]]\nname = \"{name}\"\nregion = \"{region}\"\naddress = \"{address}\"\nroles = [{roles}{sql_role}]\n{sql_address}\
+         data_dir = \"{name}\"\nclock = {{ source = \"fixed\", bound_us = 50 }}\n{settings}"
+    )
 }
 
 impl System for Servers {
@@ -257,7 +282,7 @@ impl System for Servers {
     }
 
     fn pids(&self) -> Vec<u32> {
-        self.processes.iter().map(Process::pid).collect()
+        self.nodes.pids()
     }
 
     fn grpc_address(&self) -> Option<SocketAddr> {
@@ -311,13 +336,19 @@ mod tests {
                 "cluster.lease_ms = 2000".to_owned(),
             ],
             serves_sql: true,
+            is_one_region: false,
             threads: None,
+        };
+        let one_region = MeridianOptions {
+            is_one_region: true,
+            ..divided.clone()
         };
         for (regions, options) in [
             (Regions::default(), MeridianOptions::default()),
+            (Regions::default(), one_region),
             (Regions::new(true, Vec::new()).unwrap(), divided),
         ] {
-            let addresses = Addresses::new(options.serves_sql).unwrap();
+            let addresses = Addresses::new(&options).unwrap();
             let text = configuration(&regions, &options, &addresses);
             let file = File::parse(&text).unwrap();
             let problems = meridian::config::check::check(&file, &text);

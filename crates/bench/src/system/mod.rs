@@ -4,10 +4,13 @@
 mod api;
 pub(crate) mod conflicts;
 mod dev;
+mod disk;
 mod etcd;
+mod firewall;
 mod kind;
 mod meridian;
 pub(crate) mod meridian_client;
+mod nodes;
 mod postgres;
 mod process;
 mod programs;
@@ -19,7 +22,12 @@ mod sql_session;
 pub use api::{
     Client, ClientOptions, ComputeValues, MeridianOptions, Row, StartOptions, System, WatchedValues,
 };
+pub(crate) use disk::Disk;
+pub(crate) use etcd::Etcd;
+pub use firewall::{Block, Firewall};
 pub use kind::SystemKind;
+pub(crate) use meridian::Servers;
+pub(crate) use nodes::Nodes;
 pub use process::{Process, output_of, wait_until_ready};
 pub use programs::{Programs, default_dir};
 pub use region::{Region, Regions};
@@ -36,10 +44,8 @@ pub async fn start(kind: SystemKind, options: StartOptions) -> Result<Box<dyn Sy
     std::fs::create_dir_all(&options.dir).map_err(Error::io("create the directory", &options.dir))?;
     Ok(match kind {
         SystemKind::Dev => Box::new(dev::Dev::start(options).await?),
-        SystemKind::Meridian | SystemKind::MeridianTls => {
-            Box::new(meridian::Servers::start(kind, options).await?)
-        }
-        SystemKind::Etcd => Box::new(etcd::Etcd::start(options).await?),
+        SystemKind::Meridian | SystemKind::MeridianTls => Box::new(Servers::start(kind, options).await?),
+        SystemKind::Etcd => Box::new(Etcd::start(options).await?),
         SystemKind::Postgres => Box::new(postgres::Postgres::start(options).await?),
     })
 }

@@ -18,6 +18,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// A server process. Dropping it stops the process.
 pub struct Process {
     name: String,
+    command: Command,
     child: Child,
     log: PathBuf,
     stop_signal: Signal,
@@ -45,15 +46,42 @@ impl Process {
             .map_err(Error::io("start the program", &program))?;
         Ok(Self {
             name: name.to_owned(),
+            command,
             child,
             log: path,
             stop_signal,
         })
     }
 
+    /// The name that it was started with.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
+    }
+
+    /// Sends it a signal.
+    ///
+    /// # Errors
+    /// It has ended.
+    pub fn signal(&mut self, signal: Signal) -> Result<()> {
+        self.check()?;
+        let sent = kill_process(Pid::from_child(&self.child), signal);
+        sent.map_err(|error| Error::io("signal the process", &self.log)(error.into()))
+    }
+
+    /// Kills it if it runs, and starts it again.
+    ///
+    /// # Errors
+    /// It cannot be started.
+    pub fn restart(&mut self) -> Result<()> {
+        let ended = self.child.kill().and_then(|()| self.child.wait());
+        let started = ended.and_then(|_| self.command.spawn());
+        self.child = started.map_err(Error::io("restart the process", &self.log))?;
+        Ok(())
     }
 
     /// Returns an error with the end of the log if the process has ended.

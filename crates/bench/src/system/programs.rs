@@ -49,6 +49,17 @@ impl Programs {
         )
     }
 
+    /// The `kv-cli` that belongs to the server.
+    ///
+    /// # Errors
+    /// It is not found.
+    pub fn kv_cli(&self) -> Result<PathBuf> {
+        let beside = self.meridian()?.with_file_name("kv-cli");
+        first_file(std::iter::once(beside), "kv-cli", || {
+            "put it beside Meridian's server binary".to_owned()
+        })
+    }
+
     /// The binary of etcd.
     ///
     /// # Errors

@@ -1,80 +1,92 @@
-//! A TCP proxy that simulates the delay between two regions: bytes arrive in order after the delay,
-//! however many there are. All systems but `dev` use it.
+//! A TCP proxy that simulates a link: bytes arrive in order after its delay, however many there
+//! are, unless the link has failed. All systems but `dev` use it.
 //!
 //! ```text
 //! region a            |  this process             |  region b
 //! node or client ---> read, note the time ---> wait until it is due ---> node
 //! ```
 //!
-//! A proxy leads to one node. Normally each region has its own proxy to a node. If all nodes must
-//! know a node by the same address, they share one proxy, and it finds the delay by the process
-//! that connects ([`DelayRule::ByProcess`]).
-//!
 //! The proxy accepts connections immediately, so opening one costs no round trip.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian::embedded::Timer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::region::LinkDelays;
-use crate::procfs::owns_connection;
 
 /// The maximum size of a chunk.
 const CHUNK_BYTES: usize = 64 << 10;
 /// The limit of chunks in flight in one direction of a connection, for backpressure.
 const MAX_CHUNKS: usize = 1_024;
 
-/// Which delays a connection gets.
-#[derive(Clone)]
-pub enum DelayRule {
-    /// The same for all connections.
-    Fixed(LinkDelays),
-    /// Those listed for the process that connects, or none.
-    ByProcess(Arc<Mutex<BTreeMap<u32, LinkDelays>>>),
+/// What happens to the connections that one node opens to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    /// The delay of each direction. One that has none holds its bytes back, as TCP does while
+    /// packets are lost.
+    Open {
+        request: Option<Duration>,
+        response: Option<Duration>,
+    },
+    /// They are closed at once.
+    Refused,
 }
 
-impl DelayRule {
-    fn of(&self, client: SocketAddr) -> LinkDelays {
+impl Link {
+    fn request(self) -> Option<Duration> {
         match self {
-            Self::Fixed(delays) => *delays,
-            Self::ByProcess(listed) => {
-                let listed = listed.lock().unwrap_or_else(PoisonError::into_inner);
-                let found = listed.iter().find(|(pid, _)| owns_connection(**pid, client));
-                found.map(|(_, delays)| *delays).unwrap_or_default()
-            }
+            Self::Open { request, .. } => request,
+            Self::Refused => None,
+        }
+    }
+
+    fn response(self) -> Option<Duration> {
+        match self {
+            Self::Open { response, .. } => response,
+            Self::Refused => None,
         }
     }
 }
 
+/// Finds the link of a connection by the address that it comes from, or `None` to close it. It may
+/// block.
+pub type FindLink = Arc<dyn Fn(SocketAddr) -> Option<watch::Receiver<Link>> + Send + Sync>;
+
+/// Gives all connections these delays.
+pub fn fixed(delays: LinkDelays) -> FindLink {
+    let link = watch::Sender::new(Link::Open {
+        request: Some(delays.request),
+        response: Some(delays.response),
+    });
+    Arc::new(move |_| Some(link.subscribe()))
+}
+
 /// A proxy to one node. Dropping it closes all of its connections.
 pub struct Proxy {
-    address: SocketAddr,
     task: AbortHandle,
 }
 
 impl Proxy {
-    /// Listens on a free port of this machine.
+    /// Passes the connections to `address` on to `target`.
     ///
     /// # Errors
-    /// None is free.
-    pub async fn start(target: SocketAddr, rule: DelayRule, timer: Timer) -> io::Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let address = listener.local_addr()?;
-        let task = tokio::spawn(serve(listener, target, rule, timer)).abort_handle();
-        Ok(Self { address, task })
-    }
-
-    /// The address to connect to instead of the node's.
-    pub fn address(&self) -> SocketAddr {
-        self.address
+    /// The address is not free.
+    pub async fn start(
+        address: SocketAddr,
+        target: SocketAddr,
+        find: FindLink,
+        timer: Timer,
+    ) -> io::Result<Self> {
+        let listener = TcpListener::bind(address).await?;
+        let task = tokio::spawn(serve(listener, target, find, timer)).abort_handle();
+        Ok(Self { task })
     }
 }
 
@@ -84,15 +96,15 @@ impl Drop for Proxy {
     }
 }
 
-async fn serve(listener: TcpListener, target: SocketAddr, rule: DelayRule, timer: Timer) {
+async fn serve(listener: TcpListener, target: SocketAddr, find: FindLink, timer: Timer) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             biased;
             Some(_) = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
-                Ok((near, client)) => {
-                    connections.spawn(relay(near, target, rule.of(client), timer.clone()));
+                Ok((near, _)) => {
+                    connections.spawn(relay(near, target, find.clone(), timer.clone()));
                 }
                 // Probably out of file descriptors, which may pass.
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -103,34 +115,62 @@ async fn serve(listener: TcpListener, target: SocketAddr, rule: DelayRule, timer
 
 /// Forwards both directions until both have ended. Closes the connection immediately if the node
 /// cannot be reached.
-async fn relay(near: TcpStream, target: SocketAddr, delays: LinkDelays, timer: Timer) -> io::Result<()> {
-    let far = TcpStream::connect(target).await?;
-    near.set_nodelay(true)?;
-    far.set_nodelay(true)?;
-    let (near_read, near_write) = near.into_split();
-    let (far_read, far_write) = far.into_split();
-    tokio::join!(
-        forward(near_read, far_write, delays.request, &timer),
-        forward(far_read, near_write, delays.response, &timer)
-    );
-    Ok(())
+async fn relay(mut near: TcpStream, target: SocketAddr, find: FindLink, timer: Timer) -> io::Result<()> {
+    let client = near.peer_addr()?;
+    let Some(link) = tokio::task::spawn_blocking(move || find(client)).await? else {
+        return Ok(());
+    };
+    let passing = async {
+        // A handshake needs both directions.
+        until(&link, |link| link.request().and(link.response())).await;
+        let mut far = TcpStream::connect(target).await?;
+        near.set_nodelay(true)?;
+        far.set_nodelay(true)?;
+        let (near_read, near_write) = near.split();
+        let (far_read, far_write) = far.split();
+        tokio::join!(
+            forward(near_read, far_write, &link, Link::request, &timer),
+            forward(far_read, near_write, &link, Link::response, &timer)
+        );
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        () = until(&link, |link| (link == Link::Refused).then_some(())) => Ok(()),
+        ended = passing => ended,
+    }
+}
+
+/// Waits until `wanted` finds something in the state of the link.
+async fn until<T>(link: &watch::Receiver<Link>, wanted: fn(Link) -> Option<T>) -> T {
+    let mut link = link.clone();
+    loop {
+        if let Some(found) = wanted(*link.borrow_and_update()) {
+            return found;
+        }
+        if link.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+    }
 }
 
 /// Forwards one direction until its end has arrived.
 async fn forward(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    delay: Duration,
+    link: &watch::Receiver<Link>,
+    direction: fn(Link) -> Option<Duration>,
     timer: &Timer,
 ) {
     let (sender, mut in_flight) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_CHUNKS);
     let read = async move {
+        let mut buffer = vec![0; CHUNK_BYTES];
         loop {
-            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-            let read = from.read_buf(&mut chunk).await;
-            // Most chunks are small, and many may be in flight.
-            chunk.shrink_to_fit();
-            let is_end = !matches!(read, Ok(1..));
+            // A connection that was reset has ended too.
+            let length = from.read(&mut buffer).await.unwrap_or(0);
+            let chunk = buffer[..length].to_vec();
+            let is_end = length == 0;
+            let delay = until(link, direction).await;
             // The end of the stream is delayed as well.
             if sender.send((Instant::now() + delay, chunk)).await.is_err() || is_end {
                 return;
@@ -154,6 +194,7 @@ async fn forward(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::system::routes::free_address;
     use crate::timer;
 
     /// Sends back what it receives.
@@ -178,16 +219,15 @@ mod tests {
         }
     }
 
-    async fn proxied(rule: DelayRule) -> (Proxy, TcpStream) {
-        let proxy = Proxy::start(echo().await, rule, timer::exact().unwrap()).await;
-        let proxy = proxy.unwrap();
-        let stream = TcpStream::connect(proxy.address()).await.unwrap();
-        (proxy, stream)
+    async fn proxied(target: SocketAddr, delays: LinkDelays) -> (Proxy, TcpStream) {
+        let address = free_address().unwrap();
+        let proxy = Proxy::start(address, target, fixed(delays), timer::exact().unwrap()).await;
+        (proxy.unwrap(), TcpStream::connect(address).await.unwrap())
     }
 
     #[tokio::test]
     async fn all_bytes_arrive_in_order_after_the_delay() {
-        let (_proxy, mut stream) = proxied(DelayRule::Fixed(delays(30, 20))).await;
+        let (_proxy, mut stream) = proxied(echo().await, delays(30, 20)).await;
         let sent: Vec<u8> = (0..1_000_000_u32).map(|number| number as u8).collect();
         let began = Instant::now();
         let (mut read, mut write) = stream.split();
@@ -206,7 +246,7 @@ mod tests {
     /// A thousand small messages that are sent together are delayed together.
     #[tokio::test]
     async fn delays_of_messages_do_not_add_up() {
-        let (_proxy, mut stream) = proxied(DelayRule::Fixed(delays(50, 0))).await;
+        let (_proxy, mut stream) = proxied(echo().await, delays(50, 0)).await;
         stream.set_nodelay(true).unwrap();
         let began = Instant::now();
         for _ in 0..1_000 {
@@ -223,34 +263,13 @@ mod tests {
 
     #[tokio::test]
     async fn the_end_of_a_stream_arrives_and_an_unreachable_node_closes_the_connection() {
-        let (_proxy, mut stream) = proxied(DelayRule::Fixed(delays(5, 5))).await;
+        let (_proxy, mut stream) = proxied(echo().await, delays(5, 5)).await;
         stream.write_all(b"last").await.unwrap();
         stream.shutdown().await.unwrap();
         let mut echoed = Vec::new();
         stream.read_to_end(&mut echoed).await.unwrap();
         assert_eq!(echoed, b"last");
-        let unused = TcpListener::bind("127.0.0.1:0")
-            .await
-            .unwrap()
-            .local_addr()
-            .unwrap();
-        let timer = timer::exact().unwrap();
-        let proxy = Proxy::start(unused, DelayRule::Fixed(delays(0, 0)), timer)
-            .await
-            .unwrap();
-        let mut stream = TcpStream::connect(proxy.address()).await.unwrap();
+        let (_proxy, mut stream) = proxied(free_address().unwrap(), delays(0, 0)).await;
         assert!(matches!(stream.read(&mut [0; 1]).await, Ok(0) | Err(_)));
-    }
-
-    #[tokio::test]
-    async fn the_delay_depends_on_the_process_that_connects() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let client = stream.local_addr().unwrap();
-        let listed =
-            |pid| DelayRule::ByProcess(Arc::new(Mutex::new(BTreeMap::from([(pid, delays(20, 30))]))));
-        assert_eq!(listed(std::process::id()).of(client), delays(20, 30));
-        assert_eq!(listed(1).of(client), LinkDelays::default());
-        assert_eq!(DelayRule::Fixed(delays(1, 2)).of(client), delays(1, 2));
     }
 }

@@ -33,6 +33,15 @@ impl Region {
             Self::W => "w",
         }
     }
+
+    /// The name of its node of Meridian or etcd.
+    pub fn node(self) -> &'static str {
+        match self {
+            Self::A => "n1",
+            Self::B => "n2",
+            Self::W => "n3",
+        }
+    }
 }
 
 impl fmt::Display for Region {

@@ -1,12 +1,16 @@
 //! Addresses: free ports for nodes, and the address at which each region reaches each node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::{SocketAddr, TcpListener};
+use std::sync::{Mutex, PoisonError};
 
-use super::proxy::{DelayRule, Proxy};
+use super::proxy::{Proxy, fixed};
 use super::region::{Region, Regions};
 use crate::error::{Error, Result};
 use crate::timer;
+
+/// A port is not handed out again before so many others.
+const RECENT_PORTS: usize = 1_000;
 
 /// The address at which each region reaches each node: a proxy if there is a delay between them.
 #[derive(Default)]
@@ -27,11 +31,10 @@ impl Routes {
             for from in Region::ALL {
                 let mut address = *node;
                 if regions.have_delays() && from != *to {
-                    let rule = DelayRule::Fixed(regions.between(from, *to));
-                    let proxy = Proxy::start(*node, rule, timer.clone()).await;
-                    let proxy = proxy.map_err(no_port)?;
-                    address = proxy.address();
-                    routes.proxies.push(proxy);
+                    address = free_address()?;
+                    let link = fixed(regions.between(from, *to));
+                    let proxy = Proxy::start(address, *node, link, timer.clone()).await;
+                    routes.proxies.push(proxy.map_err(no_port)?);
                 }
                 routes.addresses.insert((from, *to), address);
             }
@@ -62,9 +65,21 @@ pub fn address_per_region() -> Result<BTreeMap<Region, SocketAddr>> {
 /// # Errors
 /// There are not enough.
 pub fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
-    // Keep all sockets open until every port is known, so that none is returned twice.
-    let sockets = (0..count).map(|_| TcpListener::bind("127.0.0.1:0"));
-    let sockets: Vec<_> = sockets.collect::<std::io::Result<_>>().map_err(no_port)?;
-    let addresses = sockets.iter().map(TcpListener::local_addr);
-    addresses.collect::<std::io::Result<_>>().map_err(no_port)
+    (0..count).map(|_| free_address()).collect()
+}
+
+/// A free port that was not handed out recently: the server that got it may not listen yet.
+pub fn free_address() -> Result<SocketAddr> {
+    static RECENT: Mutex<VecDeque<SocketAddr>> = Mutex::new(VecDeque::new());
+    let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
+    recent.truncate(RECENT_PORTS);
+    for _ in 0..RECENT_PORTS {
+        let bound = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
+        let address = bound.map_err(no_port)?;
+        if !recent.contains(&address) {
+            recent.push_front(address);
+            return Ok(address);
+        }
+    }
+    Err(no_port(std::io::ErrorKind::AddrInUse.into()))
 }

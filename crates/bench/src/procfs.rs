@@ -1,9 +1,7 @@
-//! Reads from /proc what processes use: processor time, memory, disk and connections.
+//! Reads from /proc what processes use: processor time, memory and disk.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader};
-use std::net::SocketAddr;
 
 /// How often processor time is read again because a process ended meanwhile.
 const MAX_ATTEMPTS: usize = 20;
@@ -142,38 +140,6 @@ fn resident_kb(pid: u32) -> Option<u64> {
     field("smaps_rollup", "Pss:").or_else(|| field("status", "VmRSS:"))
 }
 
-/// Whether the process has the socket with this inode.
-pub fn has_socket(pid: u32, inode: u64) -> bool {
-    let socket = format!("socket:[{inode}]");
-    let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten();
-    let mut links = open
-        .flatten()
-        .filter_map(|entry| fs::read_link(entry.path()).ok());
-    links.any(|link| link.as_os_str() == socket.as_str())
-}
-
-/// The inode of the open TCP socket with these ends. IPv4 only.
-pub fn socket_inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
-    let listed = |end| {
-        let SocketAddr::V4(end) = end else { return None };
-        Some(format!(
-            "{:08X}:{:04X}",
-            u32::from_ne_bytes(end.ip().octets()),
-            end.port()
-        ))
-    };
-    let wanted = format!(" {} {}", listed(local)?, listed(remote)?);
-    let search = || {
-        let table = BufReader::new(fs::File::open("/proc/net/tcp").ok()?);
-        table.lines().map_while(Result::ok).find_map(|line| {
-            let rest = line.split_once(':')?.1.strip_prefix(&wanted)?;
-            rest.split_whitespace().nth(6)?.parse().ok()
-        })
-    };
-    // The list can skip a socket while others close. A closed socket is listed with the inode 0.
-    search().or_else(search).filter(|inode| *inode != 0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -237,14 +203,5 @@ mod tests {
         }
         children.join().unwrap();
         assert!(reads > 10, "{reads}");
-    }
-
-    #[test]
-    fn connections_belong_to_a_process() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let inode = socket_inode(stream.local_addr().unwrap(), stream.peer_addr().unwrap()).unwrap();
-        assert!(has_socket(std::process::id(), inode));
-        assert!(!has_socket(1, inode));
     }
 }

@@ -1,5 +1,5 @@
 //! A proxy in front of each node, which delays or blocks a connection by the node that has opened
-//! it. It finds that node in `/proc`. Clients are neither delayed nor blocked.
+//! it. Clients are neither delayed nor blocked.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,8 +12,10 @@ use tokio::sync::watch;
 use super::proxy::{Link, Proxy};
 use super::region::{Region, Regions};
 use super::routes::no_port;
+use super::sockets;
 use crate::error::Result;
-use crate::{procfs, timer};
+use crate::output::note;
+use crate::timer;
 
 /// A fault from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,12 +116,17 @@ impl Firewall {
         let state = self.state.clone();
         lock(&state).rules.regions.insert(node.clone(), region);
         let find = move |client| {
-            let socket = procfs::socket_inode(client, address)?;
+            let socket = sockets::inode(client, address).unwrap_or_else(|error| {
+                note(&format!(
+                    "cannot find who connects, which needs sock_diag: {error}"
+                ));
+                None
+            })?;
             let mut state = lock(&state);
             let opener = state
                 .processes
                 .iter()
-                .find(|(_, pid)| procfs::has_socket(**pid, socket));
+                .find(|(_, pid)| sockets::is_open_in(**pid, socket));
             let opener = opener.map(|(name, _)| name.clone()).unwrap_or_default();
             let link = state.rules.link(&opener, &node);
             let known = state.links.entry((opener, node.clone()));

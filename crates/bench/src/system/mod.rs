@@ -17,6 +17,7 @@ mod programs;
 mod proxy;
 mod region;
 mod routes;
+mod sockets;
 mod sql_session;
 
 pub use api::{

@@ -15,6 +15,8 @@ use crate::error::{Error, Result};
 use crate::system::{Region, SqlSession, output_of};
 
 const THINK_TIME: Duration = Duration::from_millis(50);
+/// The clients run so long before the change.
+const BEFORE: Duration = Duration::from_secs(1);
 /// The clients run so long after the change.
 const AFTERWARDS: Duration = Duration::from_secs(3);
 /// The rows that stay locked throughout, one in each half of the table.
@@ -33,6 +35,7 @@ pub(super) async fn measure(cluster: &mut Cluster, change: Change) -> Result<Fig
             .query_first(&format!("UPDATE item SET n = 1 WHERE id = {row}"))
             .await?;
     }
+    sleep(BEFORE).await;
     let began = Instant::now();
     cluster.log.write("the change begins");
     apply(cluster, change).await?;

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::load::{latency_histogram, record_latency};
 
-/// A longer round counts as a pause.
+/// A longer delay counts as a pause.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A read and a commit, each with its retries.
@@ -36,24 +36,16 @@ pub(super) struct History {
 }
 
 impl History {
-    /// The longest round of any client.
+    /// The longest delay of any client.
     pub(super) fn longest_pause(&self, since: Instant) -> Duration {
-        let rounds = self
-            .clients
-            .iter()
-            .flatten()
-            .filter(|round| round.ended() >= since);
-        rounds.map(Round::took).max().unwrap_or_default()
+        let all = self.clients.iter().flat_map(|rounds| delays(rounds, since));
+        all.max().unwrap_or_default()
     }
 
     /// The pauses of the client that had most.
     pub(super) fn pauses(&self, since: Instant) -> usize {
-        let is_pause = |round: &&Round| round.ended() >= since && round.took() > PAUSE;
-        let counts = self
-            .clients
-            .iter()
-            .map(|rounds| rounds.iter().filter(is_pause).count());
-        counts.max().unwrap_or_default()
+        let count = |rounds: &Vec<Round>| delays(rounds, since).filter(|delay| *delay > PAUSE).count();
+        self.clients.iter().map(count).max().unwrap_or_default()
     }
 
     /// The rounds per second in both windows, of the client that has lost the largest share. `None`
@@ -93,6 +85,16 @@ impl History {
     }
 }
 
+/// How much longer each round since then took than the fastest one before. The distance between
+/// regions is no pause.
+fn delays(rounds: &[Round], since: Instant) -> impl Iterator<Item = Duration> {
+    let (before, after) = rounds.split_at(rounds.partition_point(|round| round.ended() < since));
+    let fastest = before.iter().map(Round::took).min().unwrap_or_default();
+    after
+        .iter()
+        .map(move |round| round.took().saturating_sub(fastest))
+}
+
 fn rate(rounds: &[Round], window: &Range<Instant>) -> f64 {
     let ended = rounds.iter().filter(|round| window.contains(&round.ended()));
     ended.count() as f64 / (window.end - window.start).as_secs_f64()
@@ -126,7 +128,7 @@ mod tests {
 
     #[test]
     fn pauses_count_per_client_and_from_the_fault_on() {
-        let (history, at) = history(&[&[(1, 9_000), (1, 3_000)], &[(100, 100), (2, 1_500)]]);
+        let (history, at) = history(&[&[(1, 200), (1, 9_000), (1, 3_200)], &[(100, 100), (2, 1_500)]]);
         assert_eq!(history.longest_pause(at(10)), Duration::from_secs(3));
         assert_eq!(history.pauses(at(10)), 2);
     }

@@ -47,12 +47,17 @@ def pauses(row: Row) -> str:
     return f"{pause(row)} ({marked(row, 'once', str(row['pauses']))})"
 
 
+def pause_and_before(row: Row) -> str:
+    return f"{pause(row)} ({figure(row['round_before_s'])})"
+
+
 def errors(row: Row) -> str:
     return marked(row, "errors", str(row["errors"]))
 
 
 def share(row: Row) -> str:
-    return marked(row, "rate", f"{row['share'] * 100:.0f} %")
+    paced, unpaced = (f"{row[it] * 100:.0f} %" for it in ("share", "unpaced_share"))
+    return f"{marked(row, 'rate', paced)} ({unpaced})"
 
 
 def named(row: Row) -> str:
@@ -68,7 +73,8 @@ def cancel(row: Row) -> str:
     if row["cancel_s"] is None:
         return "ends by itself"
     over = "over " if row["is_unstoppable"] else ""
-    return marked(row, "cancel", over + figure(row["cancel_s"]))
+    early = ", or ends by itself" if row["ended_early"] else ""
+    return marked(row, "cancel", over + figure(row["cancel_s"])) + early
 
 
 def takeover(row: Row) -> str:
@@ -78,7 +84,7 @@ def takeover(row: Row) -> str:
 COLUMNS = {
     "failures": [Column("pause", pauses), Column("errors", errors), Column("etcd", pauses, "etcd")],
     "gray": [Column("rate", share), Column("named", named), Column("etcd", share, "etcd")],
-    "changes": [Column("pause", pause), Column("errors", errors)],
+    "changes": [Column("pause", pause_and_before), Column("errors", errors)],
     "runaways": [
         Column("read", partial(p99, "read")),
         Column("commit", partial(p99, "commit")),

@@ -48,6 +48,7 @@ pub(super) async fn measure(cluster: &mut Cluster, change: Change) -> Result<Fig
     let history = clients.stop().await;
     Ok(Figures::Change {
         longest_pause_s: history.longest_pause(began).as_secs_f64(),
+        round_before_s: history.mean_round_s(&(began - BEFORE..began)),
         errors: history.errors + usize::from(released.is_err()),
     })
 }

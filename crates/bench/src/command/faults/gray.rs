@@ -46,15 +46,15 @@ pub(super) async fn measure(cluster: &mut Cluster, node: Region, slowness: Slown
             None => None,
         };
         let history = clients.stop().await;
-        let rates = history.worst_rates(
-            &(began - WINDOW..began),
-            &(began + ADAPTING..began + ADAPTING + WINDOW),
-        );
+        let before = began - WINDOW..began;
+        let during = began + ADAPTING..began + ADAPTING + WINDOW;
+        let rates = history.worst_rates(&before, &during);
         let (before_per_s, during_per_s) = rates.ok_or_else(|| {
             Error::Usage("a client stood still before the fault: lower --at-once".to_owned())
         })?;
         Ok(Figures::Gray {
             share: during_per_s / before_per_s,
+            unpaced_share: history.unpaced_share(&before, &during),
             before_per_s,
             findings,
             errors: history.errors,

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::load::{latency_histogram, record_latency};
 
-/// A longer delay counts as a pause.
+/// A longer round counts as a pause.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A read and a commit, each with its retries.
@@ -36,15 +36,15 @@ pub(super) struct History {
 }
 
 impl History {
-    /// The longest delay of any client.
+    /// The longest round of any client.
     pub(super) fn longest_pause(&self, since: Instant) -> Duration {
-        let all = self.clients.iter().flat_map(|rounds| delays(rounds, since));
+        let all = self.clients.iter().flat_map(|rounds| durations(rounds, since));
         all.max().unwrap_or_default()
     }
 
     /// The pauses of the client that had most.
     pub(super) fn pauses(&self, since: Instant) -> usize {
-        let count = |rounds: &Vec<Round>| delays(rounds, since).filter(|delay| *delay > PAUSE).count();
+        let count = |rounds: &Vec<Round>| durations(rounds, since).filter(|took| *took > PAUSE).count();
         self.clients.iter().map(count).max().unwrap_or_default()
     }
 
@@ -59,6 +59,22 @@ impl History {
             return None;
         }
         rates.min_by(|one, other| (one.1 / one.0).total_cmp(&(other.1 / other.0)))
+    }
+
+    /// The mean seconds of a round in the window, of the slowest client.
+    pub(super) fn mean_round_s(&self, window: &Range<Instant>) -> f64 {
+        let means = self.clients.iter().filter_map(|rounds| mean_s(rounds, window));
+        means.fold(0.0, f64::max)
+    }
+
+    /// The smallest share of its rate that a client keeps if only the time within rounds counts. The
+    /// think time hides delays that are much shorter than itself.
+    pub(super) fn unpaced_share(&self, before: &Range<Instant>, during: &Range<Instant>) -> f64 {
+        let shares = self.clients.iter().map(|rounds| {
+            let means = mean_s(rounds, before).zip(mean_s(rounds, during));
+            means.map_or(0.0, |(before, during)| before / during)
+        });
+        shares.reduce(f64::min).unwrap_or_default()
     }
 
     /// The 99th percentile of a step over the rounds of all clients that end in the window. A long
@@ -85,14 +101,20 @@ impl History {
     }
 }
 
-/// How much longer each round since then took than the fastest one before. The distance between
-/// regions is no pause.
-fn delays(rounds: &[Round], since: Instant) -> impl Iterator<Item = Duration> {
-    let (before, after) = rounds.split_at(rounds.partition_point(|round| round.ended() < since));
-    let fastest = before.iter().map(Round::took).min().unwrap_or_default();
-    after
+/// How long each round took that has ended since then.
+fn durations(rounds: &[Round], since: Instant) -> impl Iterator<Item = Duration> {
+    rounds
         .iter()
-        .map(move |round| round.took().saturating_sub(fastest))
+        .filter(move |round| round.ended() >= since)
+        .map(Round::took)
+}
+
+/// The mean seconds of the rounds that end in the window, or `None` if none does.
+fn mean_s(rounds: &[Round], window: &Range<Instant>) -> Option<f64> {
+    let ended = rounds.iter().filter(|round| window.contains(&round.ended()));
+    let count = ended.clone().count();
+    let total: Duration = ended.map(Round::took).sum();
+    (count > 0).then(|| total.as_secs_f64() / count as f64)
 }
 
 fn rate(rounds: &[Round], window: &Range<Instant>) -> f64 {
@@ -129,7 +151,7 @@ mod tests {
     #[test]
     fn pauses_count_per_client_and_from_the_fault_on() {
         let (history, at) = history(&[&[(1, 200), (1, 9_000), (1, 3_200)], &[(100, 100), (2, 1_500)]]);
-        assert_eq!(history.longest_pause(at(10)), Duration::from_secs(3));
+        assert_eq!(history.longest_pause(at(10)), Duration::from_millis(3_200));
         assert_eq!(history.pauses(at(10)), 2);
     }
 
@@ -141,6 +163,8 @@ mod tests {
             Some((100.0, 25.0))
         );
         assert_eq!(history.worst_rates(&(at(6)..at(7)), &(at(3)..at(4))), None);
+        let unpaced = history.unpaced_share(&(at(1)..at(2)), &(at(3)..at(4)));
+        assert!((unpaced - 0.25).abs() < 1e-9, "{unpaced}");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::cases::{CASES, Layout, Trial};
+use super::cases::{CASES, Trial};
 use crate::system::SystemKind;
 
 const MAX_FAILURE_PAUSE_S: f64 = 5.0;
@@ -17,16 +17,6 @@ const MAX_CANCEL_S: f64 = 0.5;
 pub(super) struct Percentile {
     pub(super) before_ms: f64,
     pub(super) during_ms: f64,
-}
-
-impl Percentile {
-    /// Between regions the distance alone exceeds the target, so it applies to the increase.
-    fn is_met(&self, layout: Layout) -> bool {
-        match layout {
-            Layout::Nodes => self.during_ms < MAX_P99_MS,
-            Layout::Regions => self.during_ms < self.before_ms + MAX_P99_MS,
-        }
-    }
 }
 
 impl fmt::Display for Percentile {
@@ -45,6 +35,8 @@ pub(super) enum Figures {
     },
     Gray {
         share: f64,
+        /// The share without the think time.
+        unpaced_share: f64,
         before_per_s: f64,
         /// The findings of `doctor` that name the node. `None` for etcd.
         findings: Option<Vec<String>>,
@@ -52,6 +44,7 @@ pub(super) enum Figures {
     },
     Change {
         longest_pause_s: f64,
+        round_before_s: f64,
         errors: usize,
     },
     Runaways {
@@ -72,7 +65,7 @@ pub(super) enum Figures {
 
 impl Figures {
     /// The names of the targets that are not met.
-    fn missed(&self, layout: Layout) -> Vec<&'static str> {
+    fn missed(&self) -> Vec<&'static str> {
         let targets = match self {
             Self::Failure {
                 longest_pause_s,
@@ -89,6 +82,7 @@ impl Figures {
             Self::Change {
                 longest_pause_s,
                 errors,
+                ..
             } => vec![
                 ("pause", *longest_pause_s <= MAX_CHANGE_PAUSE_S),
                 ("errors", *errors == 0),
@@ -101,8 +95,8 @@ impl Figures {
                 errors,
                 ..
             } => vec![
-                ("reads", read_p99.is_met(layout)),
-                ("commits", commit_p99.is_met(layout)),
+                ("reads", read_p99.during_ms < MAX_P99_MS),
+                ("commits", commit_p99.during_ms < MAX_P99_MS),
                 ("takeover", !has_takeover),
                 ("cancel", cancel_s.is_none_or(|seconds| seconds < MAX_CANCEL_S)),
                 ("errors", *errors == 0),
@@ -130,14 +124,16 @@ impl fmt::Display for Figures {
             ),
             Self::Gray {
                 share,
+                unpaced_share,
                 before_per_s,
                 findings,
                 errors,
             } => {
                 write!(
                     f,
-                    "{:.0} % of {before_per_s:.1}/s, errors {errors}",
-                    share * 100.0
+                    "{:.0} % of {before_per_s:.1}/s ({:.0} % without think time), errors {errors}",
+                    share * 100.0,
+                    unpaced_share * 100.0
                 )?;
                 findings
                     .iter()
@@ -145,8 +141,12 @@ impl fmt::Display for Figures {
             }
             Self::Change {
                 longest_pause_s,
+                round_before_s,
                 errors,
-            } => write!(f, "longest pause {longest_pause_s:.2} s, errors {errors}"),
+            } => write!(
+                f,
+                "longest pause {longest_pause_s:.2} s (a round before {round_before_s:.2}), errors {errors}"
+            ),
             Self::Runaways {
                 read_p99,
                 commit_p99,
@@ -197,11 +197,7 @@ impl Outcome {
                 .count(),
             layout: trial.layout.name(),
             system: trial.system.name(),
-            missed: if is_judged {
-                figures.missed(trial.layout)
-            } else {
-                Vec::new()
-            },
+            missed: if is_judged { figures.missed() } else { Vec::new() },
             figures,
         }
     }

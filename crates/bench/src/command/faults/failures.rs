@@ -15,9 +15,9 @@ use crate::system::{Block, Nodes, Process};
 const THINK_TIME: Duration = Duration::from_millis(200);
 /// The clients run so long before the fault, and after the cluster has healed.
 const MARGIN: Duration = Duration::from_secs(2);
-/// Twice the target, and long enough for a range to return to its preferred owner too early.
-const LASTING: Duration = Duration::from_secs(10);
-/// A flapping network is down twice for this long, and up for as long in between.
+/// Longer than `HOLD_DOWN`, so that a range or a call that returns during the fault shows as a pause.
+const LASTING: Duration = Duration::from_secs(28);
+/// A flapping network is down and up in turns, each for this long.
 const FLAP: Duration = Duration::from_secs(4);
 /// Meridian avoids a link or a node for 20 s after a fault.
 const HOLD_DOWN: Duration = Duration::from_secs(21);
@@ -76,7 +76,8 @@ async fn inject(nodes: &mut Nodes, outage: Outage) -> Result<()> {
             nodes.firewall.open();
         }
         Outage::Flapping(links) => {
-            for pairs in [links.pairs(), Vec::new(), links.pairs()] {
+            let turns = (LASTING.as_secs() / FLAP.as_secs()) as usize;
+            for pairs in [links.pairs(), Vec::new()].into_iter().cycle().take(turns) {
                 nodes.firewall.block(&pairs, Block::Dropped);
                 sleep(FLAP).await;
             }

@@ -23,7 +23,7 @@ const FLAP: Duration = Duration::from_secs(4);
 const HOLD_DOWN: Duration = Duration::from_secs(21);
 /// How much longer the range may take to return.
 const RETURN: Duration = Duration::from_secs(15);
-/// A member of etcd that comes back can force an election at once.
+/// etcd has no hold-down, and its leadership does not return.
 const ETCD_HEALING: Duration = Duration::from_secs(3);
 
 pub(super) async fn measure(cluster: &mut Cluster, outage: Outage) -> Result<Figures> {

@@ -8,6 +8,7 @@ outer=$1.disk
 
 remove() {
     set +e
+    trap '' HUP INT PIPE TERM
     if mountpoint -q "$outer"; then
         # This fails if it is not frozen.
         fsfreeze --unfreeze "$outer" 2>/dev/null

@@ -3,8 +3,8 @@
 
 Builds the profile dist, installs etcd and PostgreSQL, and runs each part. docs/performance.md and
 the README change only when all their parts have a result, of one build on one machine. The tables
-of docs/availability.md change one by one. Needs Linux and an idle machine. The servers' files are
-in TMPDIR, which must be on the disk that is to be measured.
+of docs/availability.md change one by one, if --only names them. Needs Linux and an idle machine.
+The servers' files are in TMPDIR, which must be on the disk that is to be measured.
 """
 
 import argparse
@@ -73,7 +73,7 @@ def main() -> None:
     args = arguments()
     # Unwinds as after ^C, which stops the servers.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    chosen = args.only or list(CHOICES)
+    chosen = args.only or list(PARTS)
     try:
         if not args.render:
             programs = args.programs.resolve() if args.programs else measure.build(ROOT)

@@ -1,8 +1,7 @@
-//! Reads from /proc what processes use: processor time, memory, disk and connections.
+//! Reads from /proc what processes use: processor time, memory and disk.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::SocketAddr;
 
 /// How often processor time is read again because a process ended meanwhile.
 const MAX_ATTEMPTS: usize = 20;
@@ -141,30 +140,6 @@ fn resident_kb(pid: u32) -> Option<u64> {
     field("smaps_rollup", "Pss:").or_else(|| field("status", "VmRSS:"))
 }
 
-/// Whether the process has a TCP connection with this local address.
-pub fn owns_connection(pid: u32, end: SocketAddr) -> bool {
-    let Some(inode) = inode_of(end) else {
-        return false;
-    };
-    let socket = format!("socket:[{inode}]");
-    let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten();
-    let mut links = open
-        .flatten()
-        .filter_map(|entry| fs::read_link(entry.path()).ok());
-    links.any(|link| link.as_os_str() == socket.as_str())
-}
-
-/// The inode of the socket with this local address. IPv4 only.
-fn inode_of(end: SocketAddr) -> Option<u64> {
-    let SocketAddr::V4(end) = end else { return None };
-    let wanted = format!("{:08X}:{:04X}", u32::from_ne_bytes(end.ip().octets()), end.port());
-    let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    table.lines().skip(1).find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        (*fields.get(1)? == wanted).then(|| fields.get(9)?.parse().ok())?
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -228,14 +203,5 @@ mod tests {
         }
         children.join().unwrap();
         assert!(reads > 10, "{reads}");
-    }
-
-    #[test]
-    fn connections_belong_to_a_process() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let end = stream.local_addr().unwrap();
-        assert!(owns_connection(std::process::id(), end));
-        assert!(!owns_connection(1, end));
     }
 }

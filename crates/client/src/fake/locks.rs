@@ -50,23 +50,21 @@ impl Locks {
             LockStep::Done(_) => None,
             _ => table.awaited_key(&asked),
         };
+        let watched: Vec<KeyRange> = request.watched.into_iter().map(Into::into).collect();
         match step {
-            LockStep::Done(grant) => {
+            LockStep::Done(grant) if !table.awaits_layer(asked.locker, &watched) => {
                 let is_try = matches!(action, LockAction::Take(LockWait::Never { .. }));
                 let locks = asked.locks.iter().enumerate();
                 let held =
                     locks.filter(|(position, _)| !is_try || grant.taken.binary_search(position).is_ok());
-                let watched = request
-                    .watched
-                    .into_iter()
-                    .map(|span| store.newest_write(&span.into()));
+                let watched = watched.iter().map(|range| store.newest_write(range));
                 let newest = held.map(|(_, lock)| written(&lock.key)).chain(watched).max();
                 response.set_status(Status::Done);
                 response.newest = newest.unwrap_or_default().0;
                 response.newest_skipped = grant.newest_skipped.0;
                 response.taken = grant.taken.into_iter().flat_map(u32::try_from).collect();
             }
-            LockStep::Queued(_) | LockStep::Full => {
+            LockStep::Done(_) | LockStep::Queued(_) | LockStep::Full => {
                 response.set_status(Status::Waiting);
                 response.pause_ms = POLL_MS;
             }

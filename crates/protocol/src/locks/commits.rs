@@ -5,7 +5,7 @@
 //! | writes or deletes a key | every mode but `ACCESS SHARE` and `FOR KEY SHARE`; additions pass `ROW SHARE` and the mode that they share | in a mode from `SHARE` to `ACCESS EXCLUSIVE`, or for update |
 //! | checks a single key, as every writer of a table does | the modes from `SHARE` to `ACCESS EXCLUSIVE` | in a mode that holds up writes |
 
-use meridian_types::{Key, KeyRange, LOCK_YIELDS_AFTER, LockMode, LockerId};
+use meridian_types::{Key, KeyRange, LOCK_YIELDS_AFTER, LockMode, LockerId, is_table_key};
 
 use super::LockTable;
 use super::turns::is_turn;
@@ -37,6 +37,18 @@ impl LockTable {
             grace.note_commit(commit);
         }
         locked
+    }
+
+    /// R29: whether another session is about to publish a layer behind one of these watched fences.
+    /// A grant is answered only after that, because the layer may change the locked rows.
+    pub fn awaits_layer(&self, locker: LockerId, watched: &[KeyRange]) -> bool {
+        let fences = watched
+            .iter()
+            .filter(|range| is_one_key(range) && is_table_key(&range.start.0));
+        fences
+            .filter_map(|fence| self.holders.get(&fence.start))
+            .flat_map(|holders| holders.of(|mode| mode == LockMode::AccessExclusive))
+            .any(|(_, hold)| hold.locker.session != locker.session)
     }
 
     fn first_locked_key(&mut self, commit: &CommitKeys<'_>) -> Option<Key> {

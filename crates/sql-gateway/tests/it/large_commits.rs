@@ -5,14 +5,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::SinkExt;
-use futures::future::join;
+use futures::future::{BoxFuture, join};
 use meridian_client::fake::FakeCluster;
 use meridian_client::{Builder, Key, KeyRange, ScanOptions};
+use meridian_sql::SqlResult;
 use meridian_sql::catalog::{FIRST_AHEAD, keys};
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::execute::TempSpace;
+use meridian_sql::store::{Begin, Locker, Store, Transaction};
 use meridian_sql::transaction::Thresholds;
 use meridian_sql_gateway::ClientStore;
+use meridian_types::{LockEntry, LockerId};
+use tokio::sync::{Mutex, Notify};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +27,54 @@ use crate::waits::script::eventually;
 
 const SUMS: &str = "SELECT count(*), sum(n) FROM t";
 
+/// Lets a test act between a commit's listing of the locks and its publication.
+#[derive(Default)]
+struct Listings {
+    made: Notify,
+    /// No listing returns while this is locked.
+    gate: Mutex<()>,
+}
+
+struct PausingStore(ClientStore, Arc<Listings>);
+
+impl Store for PausingStore {
+    fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
+        self.0.begin(begin)
+    }
+
+    fn read(&self, keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
+        self.0.read(keys)
+    }
+
+    fn locker(&self, id: LockerId) -> Option<Arc<dyn Locker>> {
+        self.0.locker(id)
+    }
+
+    fn locks(&self) -> BoxFuture<'_, SqlResult<Vec<LockEntry>>> {
+        Box::pin(async {
+            let listed = self.0.locks().await;
+            self.1.made.notify_waiters();
+            drop(self.1.gate.lock().await);
+            listed
+        })
+    }
+
+    fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
+        self.0.spawn(work)
+    }
+
+    fn wait(&self) -> BoxFuture<'_, ()> {
+        self.0.wait()
+    }
+
+    fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
+        self.0.sleep(millis)
+    }
+}
+
 struct Cluster {
+    /// Those of the first node.
+    listings: Arc<Listings>,
     engine: Arc<Engine>,
     servers: Vec<Server>,
 }
@@ -32,7 +83,8 @@ impl Cluster {
     /// With a table of 200 rows, and a session on each node.
     async fn open(parameters: &str) -> (Self, Client, Client) {
         let (cluster, mut engines, mut servers) = (FakeCluster::new(), Vec::new(), Vec::new());
-        for _ in 0..2 {
+        let listings = Arc::<Listings>::default();
+        for is_first in [true, false] {
             let options = Options {
                 temp_space: Some(TempSpace::in_memory(256 << 10)),
                 transactions: Thresholds {
@@ -44,7 +96,12 @@ impl Cluster {
                 ..Options::default()
             };
             let store = ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
-            let engine = Engine::new(Arc::new(store), Arc::new(|| 1), options);
+            let store: Arc<dyn Store> = if is_first {
+                Arc::new(PausingStore(store, listings.clone()))
+            } else {
+                Arc::new(store)
+            };
+            let engine = Engine::new(store, Arc::new(|| 1), options);
             let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
             tokio::spawn(meridian_postgres::serve(
@@ -64,7 +121,15 @@ impl Cluster {
         rows(&a, schema).await;
         rows(&a, "INSERT INTO t SELECT g, g, 1 FROM generate_series(1, 200) g").await;
         let engine = engines.remove(0);
-        (Self { engine, servers }, a, b)
+        (
+            Self {
+                listings,
+                engine,
+                servers,
+            },
+            a,
+            b,
+        )
     }
 
     /// Indexes match their tables, and no block or abandoned row is left.
@@ -323,24 +388,69 @@ async fn writes_beyond_the_temporary_space_fail_their_statement_with_advice_that
 }
 
 #[tokio::test]
-async fn a_large_commit_waits_for_one_holder_after_another() {
+async fn a_large_commit_waits_for_one_holder_after_another_and_then_for_its_table() {
     let (cluster, a, b) = Cluster::open("").await;
     let c = cluster.servers[1].connect_with("").await;
     let pid = rows(&a, "SELECT pg_backend_pid()").await.remove(0);
     let is_awaited = format!("SELECT pg_backend_pid() = ANY (pg_blocking_pids({pid}))");
+    let awaited = "SELECT locktype FROM pg_locks WHERE NOT granted";
     let lock = |id: usize| format!("BEGIN; SELECT n FROM t WHERE id = {id} FOR UPDATE");
     rows(&b, &lock(1)).await;
     let holders = async {
         let mut holder = &b;
         let mut next = &c;
-        for id in 2..7 {
+        for id in 2..=17 {
             eventually(holder, &is_awaited, "t").await;
+            assert_eq!(rows(holder, awaited).await, ["tuple"]);
             rows(next, &lock(id)).await;
             rows(holder, "ROLLBACK").await;
             std::mem::swap(&mut holder, &mut next);
         }
-        rows(holder, "ROLLBACK").await;
+        eventually(holder, awaited, "relation").await;
+        // The commit has given up its rows, and new holders queue behind it.
+        rows(holder, "SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT").await;
+        let last = async {
+            eventually(holder, awaited, "relation relation").await;
+            rows(holder, "ROLLBACK").await
+        };
+        join(rows(next, &lock(18)), last).await.0
     };
-    join(rows(&a, "UPDATE t SET n = 2"), holders).await;
-    assert_eq!(rows(&b, SUMS).await, ["200|400"]);
+    let (_, locked) = join(rows(&a, "UPDATE t SET n = 2"), holders).await;
+    assert_eq!(locked, ["2"]);
+    assert_eq!(rows(&a, SUMS).await, ["200|400"]);
+}
+
+#[tokio::test]
+async fn a_row_lock_in_the_last_step_of_a_large_commit_returns_the_new_row() {
+    let (cluster, a, b) = Cluster::open("").await;
+    let observer = cluster.servers[1]
+        .cluster
+        .client_with(Builder::default().changes_tables());
+    let observer = ClientStore::new(observer);
+    let clauses = [
+        "UPDATE",
+        "SHARE",
+        "KEY SHARE",
+        "UPDATE NOWAIT",
+        "UPDATE SKIP LOCKED",
+    ];
+    for (n, clause) in (2..).zip(clauses) {
+        let gate = cluster.listings.gate.lock().await;
+        let listed = cluster.listings.made.notified();
+        let resume = async {
+            let is_on_row = |entry: &LockEntry| keys::index_of(&entry.lock.key.0).is_some();
+            while !observer.locks().await.unwrap().iter().any(is_on_row) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            drop(gate);
+        };
+        let holder = async {
+            listed.await;
+            let lock = format!("BEGIN; SELECT n FROM t WHERE id = 7 FOR {clause}");
+            join(rows(&b, &lock), resume).await.0
+        };
+        let (_, locked) = join(rows(&a, "UPDATE t SET n = n + 1 WHERE id < 30"), holder).await;
+        assert_eq!(locked, [n.to_string()], "{clause}");
+        rows(&b, "COMMIT").await;
+    }
 }

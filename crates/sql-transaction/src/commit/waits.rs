@@ -1,5 +1,5 @@
-//! What a commit waits for. No wait decides anything: without them it would only be refused more
-//! often, or make the holders of locks lose.
+//! What a commit waits for. The data would be right without these waits, but commits would be
+//! refused more often, and a layer would change rows that others have locked.
 //!
 //! A commit that holds fences waits for nothing but further fences, in their order.
 
@@ -14,7 +14,9 @@ use meridian_sql_ir::store::{LockWatch, Locker};
 use meridian_sql_types::error::state;
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::{Key, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
+use meridian_types::{
+    Key, KeyRange, Lock, LockEntry, LockMode, LockOutcome, LockRequest, LockWait, LockerId,
+};
 
 use super::{Commit, CommitPhase};
 use crate::layer::{Fold, Layer};
@@ -57,6 +59,8 @@ impl Waits {
     }
 
     pub(super) async fn end(&mut self) {
+        self.fences.clear();
+        self.has_tables = false;
         if let Some(locker) = self.locker.take() {
             locker.unlock_all().await;
         }
@@ -83,7 +87,7 @@ impl Commit<'_> {
     }
 
     /// Returns `false` if the store has locks, but has not granted these.
-    async fn lock(&mut self, locks: Vec<Lock>, wait: LockWait) -> SqlResult<bool> {
+    async fn lock(&mut self, request: LockRequest, is_promised: bool) -> SqlResult<bool> {
         if self.waits.locker.is_none() {
             let known = Some(self.settings.session).filter(|session| *session != 0);
             self.waits.session = known.unwrap_or_else(|| identifier().max(1));
@@ -94,15 +98,10 @@ impl Commit<'_> {
         let Some(locker) = self.waits.locker.clone() else {
             return Ok(true);
         };
-        let request = LockRequest {
-            locks,
-            watched: Vec::new(),
-            wait,
-            is_firm: true,
-        };
+        let wait = request.wait;
         let observer = self.options.observer.clone();
         let watch = LockWatch::new(observer.as_deref());
-        let asked = watch.lock(&*locker, request, false, self.settings.lock_timeout_ms);
+        let asked = watch.lock(&*locker, request, is_promised, self.settings.lock_timeout_ms);
         match self.within_timeout(async { Ok(asked.await.ok()) }).await? {
             Some(LockOutcome::Granted(grant)) => self.waits.newest = self.waits.newest.max(grant.newest.0),
             // A brief wait deadlocks only with firm locks on rows, which the commit must not pass.
@@ -140,11 +139,17 @@ impl Commit<'_> {
         // A refused commit may have lost some, and must not wait for these while it has others.
         self.waits.unlock_fences().await;
         self.waits.fences.clone_from(&fences);
-        match fences.is_empty() {
-            true => Ok(()),
-            // After an error, the commit decides without the locks.
-            false => self.lock(fences, LockWait::Patiently).await.map(drop),
+        if fences.is_empty() {
+            return Ok(());
         }
+        let request = LockRequest {
+            locks: fences,
+            watched: Vec::new(),
+            wait: LockWait::Patiently,
+            is_firm: true,
+        };
+        // After an error, the commit decides without the locks.
+        self.lock(request, false).await.map(drop)
     }
 
     /// Waits until a layer is removed, and folds it if its own process does not.
@@ -177,27 +182,52 @@ impl Commit<'_> {
     /// The owners do not see the keys of a layer, so it waits for their locks itself (R24). Returns
     /// whether it had to, and has given up its fences.
     pub(super) async fn wait_for_row_locks(&mut self) -> SqlResult<bool> {
-        let Some(staged) = self.divided.staged.as_ref().filter(|_| !self.waits.has_tables) else {
+        let Some(layer) = self.divided.staged.as_ref().map(|staged| staged.layer.clone()) else {
             return Ok(false);
         };
+        if !self.waits.has_tables {
+            self.hold_back_grants(&layer).await?;
+            if self.wait_for_listed(&layer).await? {
+                return Ok(true);
+            }
+        }
+        if let Some(locker) = self.waits.locker.clone().filter(|locker| !locker.is_certain())
+            && let Err(lost) = locker.confirm().await
+        {
+            // The next attempt takes all of them anew.
+            self.waits.end().await;
+            return Err(lost);
+        }
+        Ok(false)
+    }
+
+    /// Upgrades its fences, so that a row lock which the next listing lacks is granted only after
+    /// the commit (R29).
+    async fn hold_back_grants(&mut self, layer: &Layer) -> SqlResult<()> {
+        let fences = locks_on(layer, keys::fence, LockMode::AccessExclusive);
+        self.waits.fences.extend_from_slice(&fences);
+        // A new owner answers for these keys only when their holders have reclaimed them (R23a).
+        let contents = layer.tables.iter().copied().map(keys::table_contents);
+        let watched = contents
+            .map(|(start, end)| KeyRange::new(Key(start), Key(end)))
+            .collect();
+        self.wait_for_holders(fences, watched).await
+    }
+
+    /// Waits for the present holders of its rows. Returns whether there may have been any.
+    async fn wait_for_listed(&mut self, layer: &Layer) -> SqlResult<bool> {
         let shared = &self.workspace.shared;
         let listed = shared.store().locks().await.ok();
         let may_lock_rows = self.waits.row_lock_rounds < ROW_LOCK_ROUNDS;
         let Some(entries) = listed.filter(|entries| may_lock_rows && is_whole(entries)) else {
-            let tables = table_locks(&staged.layer);
+            let tables = locks_on(layer, keys::table_version, LockMode::Exclusive);
             // The holders of the tables may be waiting for the rows of earlier rounds.
-            self.waits.unlock_fences().await;
             self.waits.end().await;
-            self.wait_for_holders(tables).await?;
+            self.wait_for_holders(tables, Vec::new()).await?;
             self.waits.has_tables = true;
             return Ok(true);
         };
-        let locked = locked_by_others(
-            &entries,
-            shared.resources.database,
-            self.waits.session,
-            &staged.layer,
-        );
+        let locked = locked_by_others(&entries, shared.resources.database, self.waits.session, layer);
         let written = self.workspace.buffer.get(&locked, None, false).await?;
         let lock = |key: Bytes, is_deleted: bool| Lock {
             mode: if keys::index_of(&key) == Some(0) {
@@ -220,17 +250,23 @@ impl Commit<'_> {
         self.waits.row_lock_rounds += 1;
         self.needs_storage |= self.waits.row_lock_rounds >= UNVALIDATED_ROUNDS;
         self.waits.unlock_fences().await;
-        self.wait_for_holders(wanted).await.map(|()| true)
+        self.wait_for_holders(wanted, Vec::new()).await.map(|()| true)
     }
 
     /// Takes locks without which it must not commit.
-    async fn wait_for_holders(&mut self, wanted: Vec<Lock>) -> SqlResult<()> {
+    async fn wait_for_holders(&mut self, locks: Vec<Lock>, watched: Vec<KeyRange>) -> SqlResult<()> {
         let wait = if self.settings.is_patient {
             LockWait::Patiently
         } else {
             LockWait::Briefly
         };
-        if self.lock(wanted, wait).await? {
+        let request = LockRequest {
+            locks,
+            watched,
+            wait,
+            is_firm: true,
+        };
+        if self.lock(request, true).await? {
             return Ok(());
         }
         let what = "could not serialize access because the locks on changed rows are out of reach";
@@ -247,11 +283,11 @@ fn is_whole(entries: &[LockEntry]) -> bool {
     entries.iter().map(bytes).sum::<usize>() < WHOLE_LISTING_BYTES
 }
 
-/// The locks that exclude every holder of a row in the tables of a layer.
-fn table_locks(layer: &Layer) -> Vec<Lock> {
+/// A lock on one key of each table of a layer.
+fn locks_on(layer: &Layer, key: fn(u32) -> Bytes, mode: LockMode) -> Vec<Lock> {
     let lock = |storage: &u32| Lock {
-        key: Key(keys::table_version(*storage)),
-        mode: LockMode::Exclusive,
+        key: Key(key(*storage)),
+        mode,
     };
     layer.tables.iter().map(lock).collect()
 }

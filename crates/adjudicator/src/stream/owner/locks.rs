@@ -98,6 +98,9 @@ impl Owner {
         if !matches!(call.request.action, LockAction::Take(_)) {
             return reply.done(&grant, false);
         }
+        if self.locks.awaits_layer(call.request.locker, &call.watched) {
+            return reply.waiting(PAUSE);
+        }
         let NewestWrite { at, open } = self.newest_write(&call, &grant);
         if open.is_empty() {
             self.answer_done(&call, grant, at, reply);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::{Column, Index, Object, Table, is_legacy_definition};
+use meridian_sql_ir::catalog::{Column, Index, Object, Table, is_legacy_definition, old_indexes};
 use meridian_sql_ir::events::Published;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::TableRules;
@@ -39,6 +39,9 @@ impl Binder<'_> {
         for index in &table.indexes {
             let (mut keys, mut predicate) = self.index_rule(table, index)?;
             keys.iter_mut().chain(&mut predicate).for_each(styles::pin);
+            if old_indexes::is_outdated(self.catalog, table, index, keys.iter().chain(&predicate)) {
+                rules.outdated_indexes.push(rules.indexes.len());
+            }
             if index.is_exclusion() {
                 rules
                     .exclusions

@@ -120,8 +120,8 @@ impl Replica {
             env: env.clone(),
             has_observers,
             table: Arc::new(table.clone()),
+            narrowing: Narrowing::best(table, &positions, &rules.outdated_indexes),
             rules: Arc::new(rules),
-            narrowing: Narrowing::best(table, &positions),
             positions,
             defaults,
             identity: by_index.or(by_scan),
@@ -378,7 +378,7 @@ impl Replica {
 
 impl Narrowing {
     /// Prefers a unique index, and then the one with the most keys that can have many values.
-    fn best(table: &Table, positions: &[usize]) -> Self {
+    fn best(table: &Table, positions: &[usize], outdated: &[usize]) -> Self {
         let candidates = table.indexes.iter().enumerate().filter_map(|(at, index)| {
             let keys = index.columns.iter().map_while(|part| {
                 let position = table
@@ -391,7 +391,11 @@ impl Narrowing {
             let is_unique = index.is_declared_unique() && offsets.len() == index.columns.len();
             let selective = types.into_iter().filter(|ty| *ty != Oid::BOOL).count();
             let is_ordered = !index.is_inverted() && !index.is_hash;
-            let is_usable = selective > 0 && is_ordered && index.has_all_rows() && index.is_readable();
+            let is_usable = selective > 0
+                && is_ordered
+                && index.has_all_rows()
+                && index.is_readable()
+                && !outdated.contains(&at);
             is_usable.then_some(((is_unique, selective), Self { index: at, offsets }))
         });
         candidates

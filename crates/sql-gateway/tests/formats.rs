@@ -448,3 +448,48 @@ async fn expressions_of_indexes_change_their_meaning_only_with_a_reindex() {
         assert_eq!(rows(&raised, insert).await.len(), usize::from(is_rebuilt));
     }
 }
+
+#[tokio::test]
+async fn old_indexes_that_may_have_lost_a_collation_serve_no_query_until_a_reindex() {
+    let raised = FakeCluster::new();
+    // Replacing the body leaves the entries that a release without the collation has computed.
+    let schema = r#"
+        CREATE TYPE label AS (s text COLLATE "en-x-icu"); CREATE DOMAIN english AS text COLLATE "en-x-icu";
+        CREATE FUNCTION early(s text) RETURNS bool IMMUTABLE LANGUAGE sql AS $$SELECT s < 'B'$$;
+        CREATE FUNCTION nested(s text) RETURNS bool IMMUTABLE RETURN early(s);
+        CREATE FUNCTION local(n int) RETURNS bool IMMUTABLE LANGUAGE plpgsql
+            AS $$DECLARE s english := 'a'; BEGIN RETURN s < 'B'; END$$;
+        CREATE FUNCTION plain(s text) RETURNS bool IMMUTABLE LANGUAGE sql AS $$SELECT s > 'B'$$;
+        CREATE TABLE word (id int PRIMARY KEY, s text, l label); INSERT INTO word VALUES (1, 'a', '(a)');
+        CREATE INDEX by_body ON word ((early(s)::int)); CREATE INDEX by_call ON word (id) WHERE nested(s);
+        CREATE INDEX by_domain ON word ((local(id)::int)); CREATE INDEX by_plain ON word ((plain(s)::int));
+        CREATE INDEX by_array ON word (id) WHERE ARRAY[l] < '{(B)}';
+        CREATE OR REPLACE FUNCTION early(s text) RETURNS bool IMMUTABLE LANGUAGE sql
+            AS $$SELECT (ROW(s)::label).s < 'B'$$"#;
+    rows(&raised, schema).await;
+    let client = raised.client_with(Builder::default().changes_tables());
+    let all = client.scan(KeyRange::prefix(PREFIX.to_vec().into()), ScanOptions::default());
+    for row in all.await.unwrap() {
+        if let Ok(text) = std::str::from_utf8(&row.value) {
+            let old = text.replace(r#","passes_collations":true"#, "");
+            client.put(row.key, old).await.unwrap();
+        }
+    }
+    for is_rebuilt in [false, true] {
+        if is_rebuilt {
+            rows(&raised, "REINDEX TABLE word").await;
+        }
+        for (condition, index) in [
+            ("early(s)::int = 1", "by_body"),
+            ("nested(s)", "by_call"),
+            ("local(id)::int = 1", "by_domain"),
+            ("ARRAY[l] < '{(B)}'", "by_array"),
+            ("plain(s)::int = 1", "by_plain"),
+        ] {
+            let query = format!("SELECT id FROM word WHERE {condition}");
+            assert_eq!(rows(&raised, &query).await, ["1"], "{query}");
+            let plan = rows(&raised, &format!("EXPLAIN {query}")).await.concat();
+            assert_eq!(plan.contains(index), is_rebuilt || index == "by_plain", "{plan}");
+        }
+    }
+}

@@ -19,6 +19,7 @@ mod merge;
 pub mod notation;
 mod object;
 pub mod observers;
+pub mod old_indexes;
 pub mod operator_classes;
 mod overlay;
 pub mod owned;

@@ -25,7 +25,7 @@ pub(super) struct Access {
 
 impl Access {
     /// The index that begins with the most columns of the foreign key; among equals the first,
-    /// which may hold the rows. `bind` is called if a partial index is a candidate.
+    /// which may hold the rows. `bind` is called if a candidate has expressions.
     pub(super) fn choose(search: &Search<'_>, bind: impl Fn() -> SqlResult<TableRules>) -> SqlResult<Self> {
         let (searchable, mut rules) = (search.searchable(), None);
         let (mut best, mut best_matched) = (
@@ -44,10 +44,16 @@ impl Access {
             if found <= best_matched || index.is_building || index.is_inverted() {
                 continue;
             }
+            if rules.is_none() && index.expressions().next().is_some() {
+                rules = Some(bind()?);
+            }
+            if rules
+                .as_ref()
+                .is_some_and(|rules: &TableRules| rules.outdated_indexes.contains(&position))
+            {
+                continue;
+            }
             if index.predicate.is_some() {
-                if rules.is_none() {
-                    rules = Some(bind()?);
-                }
                 let predicate = rules
                     .as_ref()
                     .and_then(|rules| rules.indexes.get(position)?.1.as_ref());

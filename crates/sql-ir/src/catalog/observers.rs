@@ -17,7 +17,7 @@ use crate::function::Volatility;
 pub const SEQUENCE_READERS: [&str; 2] = ["currval", "lastval"];
 
 /// The words with which a body runs a statement that it does not spell out.
-const DYNAMIC_SQL: [&str; 3] = ["execute", "ts_stat", "ts_rewrite"];
+pub(super) const DYNAMIC_SQL: [&str; 3] = ["execute", "ts_stat", "ts_rewrite"];
 
 /// A longer identifier is truncated.
 const MAX_NAME_BYTES: usize = 63;
@@ -57,7 +57,7 @@ impl Routine {
         })
     }
 
-    fn texts(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
         self.definitions().chain([&self.body]).map(String::as_str)
     }
 }
@@ -138,7 +138,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// All that could be an identifier in a text, quoted or not.
-fn names(text: &str) -> impl Iterator<Item = String> {
+pub(super) fn names(text: &str) -> impl Iterator<Item = String> {
     let quoted = text.split('"').skip(1).map(|name| truncated(name).to_owned());
     quoted.chain(words(text).map(|word| truncated(word).to_ascii_lowercase()))
 }

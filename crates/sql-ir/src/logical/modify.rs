@@ -180,6 +180,9 @@ pub struct TableRules {
     pub trigger_conditions: Vec<(Oid, Expr)>,
     /// For each index its columns, and its predicate if it is partial.
     pub indexes: Vec<(Vec<Expr>, Option<Expr>)>,
+    /// The positions of the indexes whose entries an earlier release may have computed under other
+    /// collations. Writers maintain them, and nothing searches them for rows.
+    pub outdated_indexes: Vec<usize>,
     /// The positions of the indexes of exclusion constraints. Each condition is over the index's
     /// columns for one row and then for another, and is true if these conflict.
     pub exclusions: Vec<(usize, Expr)>,

@@ -175,7 +175,7 @@ impl Estimator<'_> {
             };
             of_kind(false)
                 .chain(of_kind(true))
-                .filter(|(_, index)| index.is_readable())
+                .filter(|(position, index)| index.is_readable() && !rules.outdated_indexes.contains(position))
                 .filter_map(|(position, index)| {
                     self.index(scan, position, index, rules.indexes.get(position))
                 })

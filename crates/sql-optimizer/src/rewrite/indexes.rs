@@ -31,7 +31,10 @@ impl Rewriter<'_> {
                 .get(position)
                 .filter(|index| index.is_readable() && !index.is_inverted())?;
             if index.expressions().next().is_some() {
-                return self.bound_shape(rules.as_ref()?.indexes.get(position)?.clone(), ids);
+                let rules = rules
+                    .as_ref()
+                    .filter(|rules| !rules.outdated_indexes.contains(&position))?;
+                return self.bound_shape(rules.indexes.get(position)?.clone(), ids);
             }
             let var = |id| Some(Expr::var(*ids.get(table.position(id)?)?, table.column(id)?.ty));
             Some(IndexShape {

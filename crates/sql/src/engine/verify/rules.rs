@@ -93,6 +93,14 @@ impl<'a> Rules<'a> {
             let what = format!("the index {} is not checked: it needs REINDEX", index.name);
             report.omit(Verdict::Skipped, "index", what);
         }
+        let outdated = self.writers.outdated_indexes.iter();
+        for index in outdated.filter_map(|position| self.table.indexes.get(*position)) {
+            let what = format!(
+                "the index {} is not used by queries: it needs REINDEX",
+                index.name
+            );
+            report.omit(Verdict::Skipped, "index", what);
+        }
         for key in self.table.foreign_keys.iter().filter(|key| self.is_disabled(key)) {
             let what = format!("the constraint {} is not checked: it is disabled", key.name);
             report.omit(Verdict::Skipped, "foreign-key", what);

@@ -53,7 +53,12 @@ impl Run {
 
     /// Whether a condition is true for a row. NULL is not.
     pub(crate) async fn holds(&self, condition: &Expr, row: &[Datum], env: &Arc<Env>) -> SqlResult<bool> {
-        Ok(self.eval(condition, row, env).await?.as_bool() == Some(true))
+        for test in condition.tests() {
+            if self.eval(test, row, env).await?.as_bool() != Some(true) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// The values of several expressions, from first to last.

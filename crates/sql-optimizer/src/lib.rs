@@ -20,6 +20,7 @@ mod cost;
 mod ctes;
 mod estimate;
 mod fold;
+mod guards;
 mod join_order;
 mod leakproof;
 mod lower;

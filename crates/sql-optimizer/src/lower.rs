@@ -1,6 +1,6 @@
 //! Lowering: turns a logical plan into a physical one, and column ids into positions.
 
-mod condition_order;
+pub(crate) mod condition_order;
 mod expr;
 mod filter;
 mod join;

@@ -1,7 +1,7 @@
 //! Predicate pushdown: moves each condition as close to its tables as it can get.
 //!
 //! Conditions keep their order, inner ones first, so that one can guard the next against an error.
-//! Volatile ones stay where they were written.
+//! Volatile ones stay where they were written, unless they are [`guards`].
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{
@@ -13,8 +13,8 @@ use meridian_sql_types::stack::with_stack;
 use crate::leakproof::is_leakproof;
 use crate::properties::{has_subquery, is_volatile};
 use crate::prune::substitute;
-use crate::pullup;
 use crate::rewrite::conditions::{count_nodes, is_repeatable};
+use crate::{guards, pullup};
 
 /// A predicate with more nodes inlines only the definitions that make it no larger.
 const MAX_GROWING_NODES: usize = 256;
@@ -54,10 +54,10 @@ fn push_below(plan: &mut Plan, mut conditions: Vec<Expr>, inlines: bool) -> Vec<
         Plan::Filter(input, condition) => {
             let mut all = conjuncts(Some(condition.take()));
             all.append(&mut conditions);
-            let volatile = extract(&mut all, &is_volatile);
+            let staying = guards::take_unpushable(input, &mut all);
             push(input, all, inlines);
             *plan = input.take();
-            return volatile;
+            return staying;
         }
         Plan::Join(join) => return push_join(join, conditions, inlines),
         Plan::Set(set) => return push_set(set, conditions, inlines),
@@ -212,9 +212,9 @@ fn push_join(join: &mut Join, conditions: Vec<Expr>, inlines: bool) -> Vec<Expr>
         (false, true) => Right,
         (true, true) => Full,
     };
-    let own = conjuncts(join.condition.take())
-        .into_iter()
-        .map(|condition| (condition, true));
+    let mut own = conjuncts(join.condition.take());
+    guards::move_to_tables(join, [!keeps_left, !keeps_right], &mut own, &conditions);
+    let own = own.into_iter().map(|condition| (condition, true));
     let (mut to_left, mut to_right, mut on, mut above) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for (condition, is_own) in own.chain(conditions.into_iter().map(|condition| (condition, false))) {
         // ON must not remove rows that the join keeps, and WHERE must see the NULLs that it adds.

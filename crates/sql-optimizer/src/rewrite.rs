@@ -11,7 +11,7 @@
 //! | `decorrelate` * | decorrelation: turns subqueries into joins |
 //! | `outer_joins` * | turns outer joins into inner and left ones |
 //! | `pullup` | projection pull-up |
-//! | `pushdown` | predicate pushdown |
+//! | `pushdown` | predicate pushdown, as far as volatile `guards` allow it |
 //! | `implied` * | infers predicates from equalities and from OR |
 //! | `redundant` * | removes what keys and NOT NULL make unnecessary |
 //! | `extremes` * | reads `min` and `max` from the end of an index |

@@ -93,7 +93,21 @@ impl Expr {
     #[inline]
     pub fn holds(&self, row: &[Datum], env: &Env) -> SqlResult<bool> {
         let operand = &Datum::Null;
-        Ok(Evaluator { row, env, operand }.truth(self)? == Some(true))
+        for test in self.tests() {
+            if (Evaluator { row, env, operand }).truth(test)? != Some(true) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// What must be true for a condition to hold. Unlike AND as a value, a filter stops at NULL.
+    #[inline]
+    pub fn tests(&self) -> &[Self] {
+        match &self.kind {
+            Kind::And(operands) => operands,
+            _ => std::slice::from_ref(self),
+        }
     }
 
     /// The value of this node, given those of its [children](Self::children). Not for leaves, for

@@ -8,6 +8,7 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_types::types::Category;
 use meridian_sql_types::{Datum, Oid};
 
+use crate::guards::take_late;
 use crate::properties::is_volatile;
 use crate::rewrite::conditions::can_fail;
 
@@ -21,10 +22,22 @@ const ASSUMED_ELEMENTS: usize = 10;
 const MAX_MOVES: usize = 64;
 
 /// Sorts conditions that are not lowered yet. Those that cannot fail come first whatever they cost,
-/// because they can only spare the others an error. Volatile ones come last, so that they have
-/// effects only for the rows that pass all others.
-pub(super) fn sort(conditions: &mut [Expr]) {
-    conditions.sort_by_key(class);
+/// because they can only spare the others an error. Volatile ones come last, with those that
+/// they [guard](crate::guards).
+pub(super) fn sort(conditions: &mut Vec<Expr>) {
+    sort_preferring(conditions, |_| ());
+}
+
+/// The same, but the lower rank comes first where the costs do not decide.
+pub(super) fn sort_preferring<R: Ord>(conditions: &mut Vec<Expr>, rank: impl Fn(&Expr) -> R) {
+    let mut late = take_late(conditions, |_, _| true);
+    conditions.sort_by_key(|condition| (can_fail(condition), rank(condition)));
+    sort_by_cost(conditions);
+    sort_by_cost(&mut late);
+    conditions.append(&mut late);
+}
+
+fn sort_by_cost(conditions: &mut [Expr]) {
     // An insertion sort, because `overtakes` is no total order.
     for last in 1..conditions.len() {
         for at in (0..last).rev().take(MAX_MOVES) {
@@ -36,16 +49,12 @@ pub(super) fn sort(conditions: &mut [Expr]) {
     }
 }
 
-fn class(condition: &Expr) -> (bool, bool) {
-    (is_volatile(condition), can_fail(condition))
-}
-
 /// Unlike in PostgreSQL, a guard stays ahead of a cast or a division even if it costs more.
 fn overtakes(later: &Expr, earlier: &Expr) -> bool {
     can_fail(later)
-        && class(later) == class(earlier)
+        && can_fail(earlier)
         && cost(later) < cost(earlier)
-        && (!needs_guard(later) || needs_guard(earlier))
+        && (!needs_guard(later) || needs_guard(earlier) || is_volatile(earlier))
 }
 
 /// Whether a condition parses a value of the row, or divides by one.
@@ -66,7 +75,7 @@ fn is_string(ty: Oid) -> bool {
     ty.category() == Category::String
 }
 
-fn cost(expr: &Expr) -> f32 {
+pub(crate) fn cost(expr: &Expr) -> f32 {
     let mut total = 0.0;
     expr.walk(&mut |node| total += own_cost(node));
     total

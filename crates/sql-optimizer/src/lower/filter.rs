@@ -67,8 +67,7 @@ impl Lowering<'_> {
     fn conditions(&mut self, conditions: &mut Vec<Expr>, row: &[ColumnId]) -> SqlResult<Vec<Expr>> {
         conditions.retain(|condition| !is_anchor(condition));
         // A scan can evaluate only the conditions before the first one that waits.
-        conditions.sort_by_key(Expr::can_wait);
-        condition_order::sort(conditions);
+        condition_order::sort_preferring(conditions, Expr::can_wait);
         self.exprs(conditions.iter_mut(), row)?;
         Ok(conditions
             .extract_if(.., |condition| {

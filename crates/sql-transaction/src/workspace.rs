@@ -371,6 +371,13 @@ impl Workspace {
         self.state().check((start, Some(end)), since);
     }
 
+    /// The keys that its commit checks one by one.
+    pub fn checked_keys(&self) -> Vec<Bytes> {
+        let state = self.state();
+        let single = state.checks.iter().filter(|((_, end), _)| end.is_none());
+        single.map(|((key, _), _)| key.clone()).collect()
+    }
+
     /// Writes of a key up to this timestamp are no conflict.
     pub fn set_floor(&self, key: Bytes, floor: u64) {
         self.state().floors.insert(key, floor);

@@ -18,6 +18,7 @@ mod enums;
 mod expressions;
 mod extension;
 mod grant;
+mod locks;
 mod numbers;
 mod owned;
 mod ownership;
@@ -157,6 +158,7 @@ impl<'a> Ddl<'a> {
         }
         Box::pin(ddl.follow_types()).await?;
         ddl.store().await?;
+        ddl.note_locks(tree, tag)?;
         Ok(Done {
             has_changed: ddl.has_changed_database || ddl.has_stored,
             tag: tag.to_owned(),

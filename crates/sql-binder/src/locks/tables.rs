@@ -1,7 +1,7 @@
 //! Which tables LOCK TABLE locks.
 
 use meridian_sql_ir::LockMode;
-use meridian_sql_ir::catalog::{Object, Table};
+use meridian_sql_ir::catalog::Object;
 use meridian_sql_ir::privileges::{Privilege, may, refusal, require};
 use meridian_sql_parser::ast::{self, LockMode as Mode};
 use meridian_sql_types::error::state;
@@ -11,8 +11,8 @@ use crate::{Binder, Found};
 
 /// What LOCK TABLE locks.
 pub struct TableLocks {
-    /// The tables, also those behind views.
-    pub tables: Vec<Table>,
+    /// The tables and views, also those behind views.
+    pub relations: Vec<Oid>,
     /// The mode.
     pub mode: LockMode,
     /// NOWAIT
@@ -81,9 +81,8 @@ impl Binder<'_> {
                 }
             }
         }
-        let tables = found.into_iter().filter_map(|oid| self.catalog.table(oid));
         Ok(TableLocks {
-            tables: tables.cloned().collect(),
+            relations: found,
             mode,
             is_nowait: *nowait,
         })

@@ -8,6 +8,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_types::Oid;
 use meridian_types::LockMode;
 use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
 
@@ -34,6 +35,8 @@ struct State {
     strongest: BTreeMap<Bytes, usize>,
     key_bytes: usize,
     tables: Vec<LockedTable>,
+    /// The locks on tables and views that its schema changes have yet to wait for.
+    schema: Vec<(Oid, LockMode)>,
     /// The markers of shared locks on the rows that it has changed or locked exclusively, each with
     /// the snapshot from which there may be none.
     markers: Vec<((Bytes, Bytes), u64)>,
@@ -143,8 +146,17 @@ impl Locks {
         })
     }
 
+    /// The lock that its write of this key needs.
+    pub fn write_mode(&self, key: &[u8]) -> LockMode {
+        if self.excludes_key_sharers(key) {
+            LockMode::ForUpdate
+        } else {
+            LockMode::ForNoKeyUpdate
+        }
+    }
+
     /// Whether a change of this row may be one that FOR KEY SHARE excludes.
-    pub fn excludes_key_sharers(&self, row: &[u8]) -> bool {
+    fn excludes_key_sharers(&self, row: &[u8]) -> bool {
         let Some(storage) = keys::storage(row).filter(|_| keys::index_of(row).is_some()) else {
             return false;
         };
@@ -176,6 +188,21 @@ impl Locks {
     pub fn guards(&self) -> (Vec<Bytes>, BTreeSet<u32>) {
         let state = self.state();
         (state.guards.clone(), state.guarded_tables.clone())
+    }
+
+    /// A schema change needs these locks on tables and views.
+    pub fn add_schema_locks(&self, locks: impl IntoIterator<Item = (Oid, LockMode)>) {
+        self.state().schema.extend(locks);
+    }
+
+    /// Those that no statement has waited for.
+    pub fn schema_locks(&self) -> Vec<(Oid, LockMode)> {
+        self.state().schema.clone()
+    }
+
+    /// The same, for a statement that waits for them.
+    pub fn take_schema_locks(&self) -> Vec<(Oid, LockMode)> {
+        std::mem::take(&mut self.state().schema)
     }
 
     /// A schema change has locked the table, and has seen it in this snapshot.
@@ -237,23 +264,25 @@ impl Locks {
     }
 
     /// What a savepoint keeps for [`Self::release_since`].
-    pub fn mark(&self) -> [usize; 4] {
+    pub fn mark(&self) -> [usize; 5] {
         let state = self.state();
         [
             state.rows.len(),
             state.tables.len(),
             state.guards.len(),
             state.markers.len(),
+            state.schema.len(),
         ]
     }
 
     /// ROLLBACK TO SAVEPOINT: releases the later locks. Writes of the other rows may be undone.
-    pub fn release_since(&self, [rows, tables, guards, markers]: [usize; 4]) {
+    pub fn release_since(&self, [rows, tables, guards, markers, schema]: [usize; 5]) {
         let state = &mut *self.state();
         state.rows.truncate(rows);
         state.tables.truncate(tables);
         state.guards.truncate(guards);
         state.markers.truncate(markers);
+        state.schema.truncate(schema);
         state.strongest.clear();
         for (position, row) in state.rows.iter_mut().enumerate() {
             row.is_written = false;

@@ -47,6 +47,21 @@ impl Waiting {
         }
     }
 
+    /// For the locks that a commit needs. It holds none of a range while it waits for the others.
+    pub fn for_commit(context: &Context, tenure: Tenure) -> Self {
+        let timeout_ms = Self::of(context).timeout_ms;
+        let wait = if timeout_ms > 0 {
+            LockWait::Patiently
+        } else {
+            LockWait::Together
+        };
+        Self {
+            wait,
+            tenure,
+            timeout_ms,
+        }
+    }
+
     /// For the locks that the engine takes by itself. By default they yield, because a program with
     /// optimistic transactions may leave one open while it waits for another.
     pub fn of(context: &Context) -> Self {

@@ -79,8 +79,8 @@ impl Run {
         if database == own {
             return Ok(env
                 .catalog
-                .tables()
-                .map(|table| (table.storage, table.oid))
+                .objects()
+                .filter_map(|object| Some((object.lock_id()?, object.oid())))
                 .collect());
         }
         let begin = Begin {
@@ -93,7 +93,7 @@ impl Run {
         txn.rollback().await;
         let tables = found?.into_iter().filter_map(|(_, value)| {
             let object = decode_descriptor(&value).ok()?;
-            object.as_table().map(|table| (table.storage, table.oid))
+            Some((object.lock_id()?, object.oid()))
         });
         Ok(tables.collect())
     }

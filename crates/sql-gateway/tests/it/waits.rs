@@ -11,6 +11,7 @@ mod read_committed;
 mod release;
 mod rights;
 mod rows;
+mod schema_locks;
 pub mod script;
 mod tables;
 mod triggers;

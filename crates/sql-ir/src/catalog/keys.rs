@@ -486,6 +486,11 @@ pub fn lock_markers(storage: u32) -> (Bytes, Bytes) {
     entries(storage, 0)
 }
 
+/// Whether a key lies among the guard keys of its table.
+pub fn is_guard(key: &[u8]) -> bool {
+    index_of(key) == Some(0) && after_index(key).starts_with(b"g")
+}
+
 /// A key that accompanies a row. Rows with very long keys may share one, which only adds conflicts.
 fn beside_row(row: &[u8], kind: u8) -> Vec<u8> {
     const MAX_ROW_BYTES: usize = 512;

@@ -133,6 +133,15 @@ impl EnumType {
 }
 
 impl Object {
+    /// The storage id under which a table is locked. A view has its OID, which no table gets.
+    pub fn lock_id(&self) -> Option<u32> {
+        match self {
+            Self::Table(table) => Some(table.storage),
+            Self::View(view) => Some(view.oid.0),
+            _ => None,
+        }
+    }
+
     /// What it is.
     pub fn kind(&self) -> &'static str {
         match self {

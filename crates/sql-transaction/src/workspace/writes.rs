@@ -153,6 +153,18 @@ impl Workspace {
         Writes::new(self.buffer.reading(&ALL, None), &[ALL], false)
     }
 
+    /// The first keys that it has written, also if they have spilled to files.
+    pub async fn written_keys(&self, limit: usize) -> SqlResult<Vec<Bytes>> {
+        let mut writes = self.write_set();
+        let mut keys = Vec::new();
+        while keys.len() < limit
+            && let Some((key, _)) = writes.next().await?
+        {
+            keys.push(key);
+        }
+        Ok(keys)
+    }
+
     /// The exact size of the write set without its loads and events. `None`: it is too large.
     pub(crate) async fn size_within(&self, limit: Size) -> SqlResult<Option<Size>> {
         let (mut writes, mut size) = (self.write_set(), Size::default());

@@ -354,6 +354,9 @@ impl Engine {
         if open.workspace.write_totals().0 == 0 {
             return Ok(None);
         }
+        if open.needs_write_locks(context) {
+            Box::pin(open.take_write_locks(context)).await?;
+        }
         open.locks.check(&*open.txn, &open.locked).await?;
         if let Some(validation) = open.txn.validation() {
             let mut additions = lock(&open.scope.additions).clone();

@@ -2,39 +2,44 @@
 //!
 //! Most take none, and queue only after an owner has refused their commit. But an owner lets a
 //! commit pass the other holders of a key that its own session holds (R24), so such a lock has to
-//! be upgraded first. Nor does ACCESS SHARE hold up a commit, so schema changes ask for their lock.
+//! be upgraded first. Schema changes ask for their locks too, and so do some commits with a token.
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use meridian_sql_executor::{Tenure, Waiting, lock_on, share_gate, table_lock, wait_event};
-use meridian_sql_ir::catalog::{FIRST_AHEAD, Table, keys};
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::limits::MAX_TXN_KEYS;
-use meridian_types::{Lock, LockMode, LockWait};
+use meridian_types::{Lock, LockMode};
 
 use super::lock;
-use super::locks::changed_tables;
+use super::lock_table::lock_target;
 use super::transaction::TransactionState;
 
 impl TransactionState {
     /// Whether there may be such locks. Under READ COMMITTED, the statements have taken them.
     pub(super) fn needs_commit_locks(&self) -> bool {
         !self.is_read_committed
-            && (self.scope.held.count() > 0 || self.changes_schema())
+            && (self.scope.held.count() > 0 || !self.scope.locks.schema_locks().is_empty())
             && self.locking_snapshot().is_some()
     }
 
     /// Waits for them. The commit finds out what their holders have changed.
     pub(super) async fn take_commit_locks(&self, context: &Context) -> SqlResult<()> {
         let held = &self.scope.held;
-        let mut locks = BTreeSet::new();
+        let mut locks = self.schema_locks();
         let written = lock(&self.scope.written_tables).clone();
         for storage in written {
-            let has_row_share = held.has(&table_lock(storage, LockMode::RowShare));
+            let has = |mode| {
+                let wanted = table_lock(storage, mode);
+                held.has(&wanted) || locks.contains(&wanted)
+            };
+            let has_row_share = has(LockMode::RowShare);
             // The check of a gate saves a round trip, but may be merged into a range that a large
             // commit checks, and no lock holds up a range.
             let checks_ranges = self.workspace.is_large();
-            if held.has(&table_lock(storage, LockMode::Share)) || has_row_share && checks_ranges {
+            if has(LockMode::Share) || has_row_share && checks_ranges {
                 locks.insert(table_lock(storage, LockMode::RowExclusive));
             } else if has_row_share {
                 self.workspace
@@ -48,73 +53,74 @@ impl TransactionState {
                 locks.insert(lock_on(row.key, LockMode::ForUpdate));
             }
         }
-        if self.changes_schema() {
-            locks.extend(self.schema_locks());
+        self.queue_for(locks, context).await
+    }
+
+    /// The locks of its schema changes.
+    fn schema_locks(&self) -> BTreeSet<Lock> {
+        let noted = self.scope.locks.schema_locks().into_iter();
+        noted
+            .filter_map(|(relation, mode)| Some(table_lock(lock_target(&self.before, relation)?.0, mode)))
+            .collect()
+    }
+
+    /// Whether it has a token, and must not wait in its commit: that has one attempt, which stands
+    /// in no queue. It finds no deadlock, ignores `lock_timeout`, and fails at once if it is large.
+    pub(super) fn needs_write_locks(&self, context: &Context) -> bool {
+        !self.is_redoable
+            && self.locking_snapshot().is_some()
+            && (self.scope.held.count() > 0
+                || !self.locks.all().is_empty()
+                || self.workspace.is_large()
+                || Waiting::of(context).timeout_ms > 0)
+    }
+
+    /// Waits for every lock that could hold up its writes and checks (R24).
+    pub(super) async fn take_write_locks(&self, context: &Context) -> SqlResult<()> {
+        let mut locks = BTreeSet::new();
+        for key in self.workspace.written_keys(MAX_TXN_KEYS).await? {
+            if self.holds(&key, LockMode::permits_writes) {
+                continue;
+            }
+            if is_version_or_guard(&key) {
+                locks.insert(lock_on(key, LockMode::Exclusive));
+            } else if self.is_unique_key(&key) {
+                let mode = self.scope.locks.write_mode(&key);
+                locks.insert(lock_on(key, mode));
+            }
         }
-        if !self.is_redoable && held.count() > 0 {
-            locks.extend(self.write_locks());
+        for storage in lock(&self.scope.written_tables).iter() {
+            locks.insert(table_lock(*storage, LockMode::RowExclusive));
         }
+        for key in self.workspace.checked_keys() {
+            if is_version_or_guard(&key) && !self.holds(&key, LockMode::excludes_writes) {
+                locks.insert(lock_on(key, LockMode::RowShare));
+            }
+        }
+        locks.retain(|wanted| {
+            keys::storage(&wanted.key.0).is_some_and(|storage| self.is_open_to_others(storage))
+        });
+        self.queue_for(locks, context).await
+    }
+
+    /// Whether it holds a key in such a mode.
+    fn holds(&self, key: &Bytes, is_wanted: fn(LockMode) -> bool) -> bool {
+        let mut modes = LockMode::ALL.into_iter().filter(|mode| is_wanted(*mode));
+        modes.any(|mode| self.scope.held.has(&lock_on(key.clone(), mode)))
+    }
+
+    async fn queue_for(&self, locks: BTreeSet<Lock>, context: &Context) -> SqlResult<()> {
         if locks.is_empty() {
             return Ok(());
         }
         let locks: Vec<Lock> = locks.into_iter().collect();
-        let timeout_ms = Waiting::of(context).timeout_ms;
-        let waiting = Waiting {
-            wait: if timeout_ms > 0 {
-                LockWait::Patiently
-            } else {
-                LockWait::Together
-            },
-            tenure: Tenure::Firm,
-            timeout_ms,
-        };
         let _shown = context.backend.show_wait(wait_event(&locks));
-        held.take(locks, Vec::new(), waiting).await?;
-        Ok(())
+        let waiting = Waiting::for_commit(context, Tenure::Firm);
+        self.scope.held.take(locks, Vec::new(), waiting).await.map(drop)
     }
+}
 
-    /// The locks on what it writes. A commit with a token has one attempt, which waits in no queue,
-    /// so a deadlock would not be found there.
-    fn write_locks(&self) -> Vec<Lock> {
-        let mut locks = Vec::new();
-        for key in self.workspace.few_written(MAX_TXN_KEYS).unwrap_or_default() {
-            if let Some(storage) = keys::storage(&key)
-                && self.is_open_to_others(storage)
-                && self.is_unique_key(&key)
-            {
-                let mode = if self.scope.locks.excludes_key_sharers(&key) {
-                    LockMode::ForUpdate
-                } else {
-                    LockMode::ForNoKeyUpdate
-                };
-                locks.extend([table_lock(storage, LockMode::RowExclusive), lock_on(key, mode)]);
-            }
-        }
-        locks
-    }
-
-    /// Whether it has dropped, truncated or renamed a table, or has changed its columns.
-    fn excludes_readers(&self, old: &Table) -> bool {
-        let Some(new) = self.catalog.table(old.oid) else {
-            return true;
-        };
-        // A bulk load into an empty table changes the storage id too.
-        let is_truncated = new.storage != old.storage
-            && (new.storage < FIRST_AHEAD || self.discarded().any(|table| table.oid == old.oid));
-        is_truncated || new.name != old.name || new.schema != old.schema || new.columns != old.columns
-    }
-
-    /// The locks on the tables whose definitions it has changed.
-    fn schema_locks(&self) -> Vec<Lock> {
-        let mut locks = Vec::new();
-        for table in changed_tables(&self.before, &self.catalog) {
-            let holds = |mode| self.scope.held.has(&table_lock(table.storage, mode));
-            if self.excludes_readers(table) && self.is_open_to_others(table.storage) {
-                locks.push(table_lock(table.storage, LockMode::AccessExclusive));
-            } else if holds(LockMode::Share) || holds(LockMode::ShareRowExclusive) {
-                locks.push(table_lock(table.storage, LockMode::Exclusive));
-            }
-        }
-        locks
-    }
+/// Whether a key is locked in the modes of tables, which can hold up its checks too.
+fn is_version_or_guard(key: &Bytes) -> bool {
+    keys::is_guard(key) || keys::storage(key).is_some_and(|storage| *key == keys::table_version(storage))
 }

@@ -142,21 +142,13 @@ impl Contender {
         held.release_unpromised(&self.locks, *self.mark.get_or_insert(held.mark()))
             .await;
         self.locks = wanted;
-        let session = Waiting::of(context);
-        let waiting = Waiting {
-            wait: if session.timeout_ms > 0 {
-                LockWait::Patiently
-            } else {
-                LockWait::Together
-            },
-            // A long run would lose its locks again and again.
-            tenure: if self.losses > 1 || open.workspace.is_large() {
-                Tenure::Firm
-            } else {
-                session.tenure
-            },
-            timeout_ms: session.timeout_ms,
+        // A long run would lose its locks again and again.
+        let tenure = if self.losses > 1 || open.workspace.is_large() {
+            Tenure::Firm
+        } else {
+            Waiting::of(context).tenure
         };
+        let waiting = Waiting::for_commit(context, tenure);
         let _shown = context.backend.show_wait(wait_event(&self.locks));
         match held.take(self.locks.clone(), watched(&self.locks), waiting).await {
             Ok(Some(grant)) => Ok(written_at.max(grant.newest.0)),
@@ -201,8 +193,7 @@ impl Contender {
                 (true, false) if self.losses < 2 && additions.iter().any(|added| added.key.0 == *key) => {
                     LockMode::ForAddition
                 }
-                (true, false) if open.scope.locks.excludes_key_sharers(key) => LockMode::ForUpdate,
-                (true, false) => LockMode::ForNoKeyUpdate,
+                (true, false) => open.scope.locks.write_mode(key),
                 (false, false) => LockMode::ForShare,
             }
         };

@@ -1,14 +1,15 @@
 //! LOCK TABLE, and the table locks of schema changes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_sql_binder::TableLocks;
-use meridian_sql_executor::Waiting;
+use meridian_sql_executor::{Waiting, table_lock, wait_event};
 use meridian_sql_ir::LockMode;
-use meridian_sql_ir::catalog::{Catalog, Table};
+use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_parser::ast::{Lock, Statement};
-use meridian_sql_types::SqlResult;
 use meridian_sql_types::session::Prepared;
+use meridian_sql_types::{Oid, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
@@ -41,72 +42,37 @@ impl TransactionState {
         let Some(lock) = lock_in(&frame.prepared) else {
             return Ok(());
         };
-        let TableLocks {
-            tables,
-            mode,
-            is_nowait,
-        } = frame.binder("").table_locks(lock)?;
-        self.wait_for_tables(
+        let since = self.workspace.snapshot().unwrap_or_default();
+        lock_requested(
             frame,
-            tables.iter(),
-            mode,
-            is_nowait,
-            Waiting::requested(&frame.env.context),
+            lock,
+            &self.before,
+            (!self.begin.read_only).then_some(since),
         )
-        .await?;
-        // A read-only transaction is serializable at its snapshot, whatever others do.
-        for table in tables.iter().filter(|_| !self.begin.read_only) {
-            let since = self.workspace.snapshot().unwrap_or_default();
-            self.scope.locks.lock_table(table.storage, mode, since);
-        }
-        Ok(())
+        .await
     }
 
-    /// READ COMMITTED: waits for the users of the tables that a statement has changed, which had
-    /// this catalog before it.
+    /// READ COMMITTED: waits for the locks of the schema changes of a statement, which had this
+    /// catalog before it.
     pub(super) async fn lock_changed_tables(&self, frame: &Frame, before: &Catalog) -> SqlResult<()> {
-        let changed: Vec<&Table> = changed_tables(before, &self.catalog).collect();
-        let parents = new_parents(before, &self.catalog);
-        let waiting = Waiting::of(&frame.env.context);
-        self.wait_for_tables(
-            frame,
-            changed.iter().copied(),
-            LockMode::AccessExclusive,
-            false,
-            waiting,
-        )
-        .await?;
-        self.wait_for_tables(
-            frame,
-            parents.iter().copied(),
-            LockMode::Exclusive,
-            false,
-            waiting,
-        )
-        .await?;
-        for table in changed.iter().chain(&parents) {
-            let since = self.workspace.snapshot().unwrap_or_default();
-            self.scope.locks.note_changed(table.storage, since);
+        let mut by_mode = BTreeMap::<LockMode, Vec<_>>::new();
+        for (relation, mode) in self.scope.locks.take_schema_locks() {
+            by_mode
+                .entry(mode)
+                .or_default()
+                .extend(lock_target(&self.before, relation));
         }
-        Ok(())
-    }
-
-    async fn wait_for_tables(
-        &self,
-        frame: &Frame,
-        tables: impl Iterator<Item = &Table>,
-        mode: LockMode,
-        is_nowait: bool,
-        waiting: Waiting,
-    ) -> SqlResult<()> {
-        let shared = tables.filter(|table| self.is_open_to_others(table.storage));
-        let shared: Vec<(u32, &str)> = shared.map(|table| (table.storage, table.name.as_str())).collect();
-        frame
-            .run
-            .lock_tables(&shared, mode, is_nowait, waiting, &frame.env)
-            .await?;
-        if matches!(mode, LockMode::Share | LockMode::ShareRowExclusive) {
-            frame.run.lock_share_gates(&shared, &frame.env).await?;
+        let waiting = Waiting::of(&frame.env.context);
+        // The strongest come first, because an upgrade could deadlock.
+        for (mode, tables) in by_mode.into_iter().rev() {
+            frame
+                .run
+                .lock_tables(&tables, mode, false, waiting, &frame.env)
+                .await?;
+        }
+        let since = self.workspace.snapshot().unwrap_or_default();
+        for table in changed_tables(before, &self.catalog).chain(new_parents(before, &self.catalog)) {
+            self.scope.locks.note_changed(table.storage, since);
         }
         Ok(())
     }
@@ -116,6 +82,59 @@ impl TransactionState {
         let table = self.shared_table(storage);
         table.is_some_and(|table| !self.before.is_temporary_schema(table.schema))
     }
+}
+
+/// Runs LOCK TABLE. `since`: the snapshot from which the commit enforces the locks. A read-only
+/// transaction has none: it is serializable at its snapshot, whatever others do.
+pub(super) async fn lock_requested(
+    frame: &Frame,
+    lock: &Lock,
+    committed: &Catalog,
+    since: Option<u64>,
+) -> SqlResult<()> {
+    let TableLocks {
+        relations,
+        mode,
+        is_nowait,
+    } = frame.binder("").table_locks(lock)?;
+    let Frame { run, env, .. } = frame;
+    let shared: Vec<_> = relations
+        .iter()
+        .filter_map(|oid| lock_target(committed, *oid))
+        .collect();
+    run.lock_tables(&shared, mode, is_nowait, Waiting::requested(&env.context), env)
+        .await?;
+    if matches!(mode, LockMode::Share | LockMode::ShareRowExclusive) {
+        run.lock_share_gates(&shared, env).await?;
+    }
+    if let Some(since) = since {
+        for table in relations.iter().filter_map(|oid| env.catalog.table(*oid)) {
+            run.transaction.locks.lock_table(table.storage, mode, since);
+        }
+    }
+    Ok(())
+}
+
+/// Waits until a table can be locked in this mode, for a command that changes nothing and so need
+/// not keep the lock.
+pub(super) async fn wait_until_free(frame: &Frame, table: Oid, mode: LockMode) -> SqlResult<()> {
+    let target = lock_target(&frame.env.catalog, table).filter(|_| frame.run.locking.snapshot.is_some());
+    let Some((storage, _)) = target else { return Ok(()) };
+    let context = &frame.env.context;
+    let held = &frame.run.transaction.held;
+    let mark = held.mark();
+    let locks = vec![table_lock(storage, mode)];
+    let _shown = context.backend.show_wait(wait_event(&locks));
+    held.take(locks.clone(), Vec::new(), Waiting::of(context)).await?;
+    held.release(&locks, mark).await;
+    Ok(())
+}
+
+/// The id under which other sessions lock a table or view, and its name. `None`: they cannot.
+pub(super) fn lock_target(committed: &Catalog, relation: Oid) -> Option<(u32, &str)> {
+    let object = committed.object(relation)?;
+    let is_shared = !committed.is_temporary_schema(object.schema());
+    is_shared.then_some((object.lock_id()?, object.name()))
 }
 
 fn lock_in(prepared: &Prepared) -> Option<&Lock> {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_sql_binder::Found;
+use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::Object;
 use meridian_sql_ir::privileges::{Protected, owns, refusal, require_owner};
 use meridian_sql_parser::ast;
@@ -16,6 +17,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
+use super::lock_table::wait_until_free;
 
 const MAX_WORKERS: i64 = 1024;
 
@@ -60,6 +62,7 @@ impl EngineSession {
             .catalog
             .object(table.oid)
             .map_or(Ok(()), |object| require_owner(&self.context, object))?;
+        wait_until_free(&frame, table.oid, LockMode::AccessExclusive).await?;
         match index {
             Some(_) if self.begin.read_only => return Err(super::modes::read_only(TAG)),
             Some(index) => {
@@ -114,11 +117,19 @@ pub(super) async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<V
         let allowed = catalog.objects().filter(|object| may_maintain(frame, object));
         targets.extend(allowed.map(|object| (object.oid(), Vec::new())));
     }
+    let mode = if enabled.contains("full") {
+        LockMode::AccessExclusive
+    } else {
+        LockMode::ShareUpdateExclusive
+    };
     for (oid, columns) in targets {
         let table = catalog.table(oid);
         if let Some(table) =
             table.filter(|table| !catalog.is_of_other_session(table.schema, &frame.env.context))
         {
+            if !enabled.contains("skip_locked") {
+                wait_until_free(frame, oid, mode).await?;
+            }
             let statistics = &frame.statistics;
             if *is_vacuum && !enabled.contains("full") {
                 statistics.count_run(table, |totals| &mut totals.vacuums, frame);

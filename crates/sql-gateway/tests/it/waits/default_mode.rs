@@ -203,34 +203,63 @@ async fn a_writer_upgrades_its_own_lock() {
 }
 
 #[tokio::test]
-async fn schema_changes_wait_for_access_share() {
+async fn a_share_lock_of_a_routine_holds_up_the_holder_of_a_row() {
     let script = "
-        a: BEGIN; LOCK child IN ACCESS SHARE MODE
-        b: ALTER TABLE child ADD more int => waits
-        a: COMMIT
-        b resumes
-        a: BEGIN; LOCK child IN ACCESS SHARE MODE
-        b: TRUNCATE child => waits
-        a: COMMIT
-        b resumes
-        a: BEGIN; LOCK child IN ACCESS SHARE MODE
-        b: DROP TABLE child => waits
-        a: COMMIT
-        b resumes";
+        a: BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE
+        b: BEGIN; DO 'BEGIN LOCK t IN SHARE MODE; END'
+        a: UPDATE t SET n = 0 WHERE id = 1; COMMIT => waits
+        b: ROLLBACK
+        a resumes";
     by_default(script).await;
 }
 
 #[tokio::test]
 async fn the_deadlock_of_a_commit_with_a_token_is_found() {
     let mut sessions = Sessions::by_default().await;
-    let begin = "BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE; SHOW meridian.commit_token";
+    let in_transaction = "SELECT pg_advisory_xact_lock(1)";
+    let row = "SELECT FROM t WHERE id = 2 FOR UPDATE";
+    for (own, other, write) in [
+        (in_transaction, row, "UPDATE t SET n = 0 WHERE id = 2"),
+        (in_transaction, row, "INSERT INTO child VALUES (1, 2)"),
+        (in_transaction, "LOCK t", "INSERT INTO child VALUES (2, 2)"),
+        (in_transaction, row, "COMMENT ON TABLE t IS 'x'"),
+        (
+            in_transaction,
+            row,
+            "CREATE TABLE other (parent int REFERENCES t)",
+        ),
+        (
+            in_transaction,
+            "SELECT FROM t WHERE id = 3 FOR KEY SHARE",
+            "DELETE FROM t WHERE id = 3",
+        ),
+        (
+            "SELECT pg_advisory_lock(1)",
+            row,
+            "UPDATE t SET n = 1 WHERE id = 2",
+        ),
+    ] {
+        let begin = format!("BEGIN; {own}; SHOW meridian.commit_token");
+        sessions.client("a").batch_execute(&begin).await.unwrap();
+        let script = format!(
+            "
+            b: BEGIN; {other}
+            a: {write}; COMMIT => waits
+            b: {own} => error 40P01
+            b: ROLLBACK
+            a resumes"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn lock_timeout_ends_the_wait_of_a_commit_with_a_token() {
+    let mut sessions = Sessions::by_default().await;
+    let begin = "BEGIN; SET LOCAL lock_timeout = 20; SHOW meridian.commit_token";
     sessions.client("a").batch_execute(begin).await.unwrap();
     let script = "
-        b: BEGIN; SELECT FROM t WHERE id = 2 FOR UPDATE
-        a: UPDATE t SET n = 0 WHERE id = 2; COMMIT => waits
-        b: SELECT FROM t WHERE id = 1 FOR UPDATE => error 40P01
-        b: ROLLBACK
-        a resumes
-        c: SELECT n FROM t WHERE id = 2 => 0";
+        b: BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE
+        a: UPDATE t SET n = 0 WHERE id = 1; COMMIT => error 55P03";
     sessions.run(script).await;
 }

@@ -61,7 +61,7 @@ impl Ddl<'_> {
     }
 
     /// CONCURRENTLY and VERBOSE.
-    fn reindex_options(&self, options: &[Parameter]) -> SqlResult<(bool, bool)> {
+    pub(in crate::ddl) fn reindex_options(&self, options: &[Parameter]) -> SqlResult<(bool, bool)> {
         let (mut is_concurrent, mut is_verbose) = (false, false);
         for option in options {
             match option.name.value.as_str() {
@@ -78,7 +78,7 @@ impl Ddl<'_> {
     }
 
     /// The tables, and the index if it is only one.
-    fn reindex_targets(
+    pub(in crate::ddl) fn reindex_targets(
         &self,
         target: ReindexTarget,
         name: &QualifiedName,

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, stream};
-use meridian_sql_binder::{TableLocks, Variables};
-use meridian_sql_executor::Waiting;
+use meridian_sql_binder::Variables;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_types::error::state;
@@ -17,6 +16,7 @@ use super::{Embedded, Opened, Spi};
 use crate::ddl::Ddl;
 use crate::engine::describe::analyzed_part;
 use crate::engine::frame::Frame;
+use crate::engine::lock_table::lock_requested;
 use crate::engine::locks::new_parents;
 use crate::engine::modes::read_only;
 use crate::engine::schema_change::{command_name, nontransactional};
@@ -170,37 +170,15 @@ impl Spi {
 
     async fn lock_tables(&self, frame: &Frame, locking: &ast::Lock) -> SqlResult<()> {
         let level = self.level();
-        let TableLocks {
-            tables,
-            mode,
-            is_nowait,
-        } = frame.binder("").table_locks(locking)?;
         let committed = Arc::clone(&lock(&level.host.pending).committed);
-        let shared: Vec<(u32, &str)> = tables
-            .iter()
-            .filter(|table| {
-                committed
-                    .table(table.oid)
-                    .is_some_and(|known| known.storage == table.storage)
-            })
-            .filter(|table| !committed.is_temporary_schema(table.schema))
-            .map(|table| (table.storage, table.name.as_str()))
-            .collect();
-        frame
-            .run
-            .lock_tables(
-                &shared,
-                mode,
-                is_nowait,
-                Waiting::requested(&frame.env.context),
-                &frame.env,
-            )
-            .await?;
-        for table in tables.iter().filter(|_| !level.run.is_read_only) {
-            let since = level.host.workspace.snapshot().unwrap_or_default();
-            level.run.transaction.locks.lock_table(table.storage, mode, since);
-        }
-        Ok(())
+        let since = level.host.workspace.snapshot().unwrap_or_default();
+        lock_requested(
+            frame,
+            locking,
+            &committed,
+            (!level.run.is_read_only).then_some(since),
+        )
+        .await
     }
 }
 

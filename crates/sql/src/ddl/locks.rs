@@ -1,0 +1,186 @@
+//! Which locks on tables and views a schema change needs.
+//!
+//! They are PostgreSQL's, except that a table with a new version needs at least EXCLUSIVE: the
+//! holders of all weaker modes but ACCESS SHARE check that version when they commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use meridian_sql_ir::LockMode::{
+    self, AccessExclusive, Exclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
+};
+use meridian_sql_ir::catalog::{Catalog, Column, ForeignKey, Object};
+use meridian_sql_parser::ast::{self, ColumnAction, ConstraintKind, ObjectKind, TableAction};
+use meridian_sql_types::{Oid, SqlResult};
+
+use super::Ddl;
+
+impl Ddl<'_> {
+    /// Tells the transaction which locks the statement with this tag needs. It has run already.
+    pub(super) fn note_locks(&self, statement: &ast::Ddl, tag: &str) -> SqlResult<()> {
+        let mut locks = BTreeMap::new();
+        let mut need = |(relation, mode): (Oid, LockMode)| {
+            let known = locks.entry(relation).or_insert(mode);
+            *known = mode.max(*known);
+        };
+        self.named_locks(statement)?.into_iter().for_each(&mut need);
+        let mut changed = BTreeSet::new();
+        for old in self.before.objects().filter(|old| old.lock_id().is_some()) {
+            let new = self.catalog.object(old.oid());
+            if new.is_some_and(|new| Arc::ptr_eq(old, new)) {
+                continue;
+            }
+            if new.is_none_or(|new| is_replaced(old, new)) {
+                need((old.oid(), AccessExclusive));
+            }
+            if let Some(mode) = mode_of_changed(statement, tag) {
+                need((old.oid(), mode));
+            }
+            if let Some(table) = old.as_table() {
+                changed.insert(table.oid);
+                need((table.oid, Exclusive));
+            }
+        }
+        for table in self.before.tables() {
+            for key in &table.foreign_keys {
+                if (changed.contains(&table.oid) || changed.contains(&key.to))
+                    && let Some(mode) = self.mode_of_key(table.oid, key)
+                {
+                    need((table.oid, mode));
+                    need((key.to, mode));
+                }
+            }
+        }
+        let is_publishing = matches!(statement, ast::Ddl::Publication(_));
+        for table in self.catalog.tables() {
+            for key in &table.foreign_keys {
+                if key_in(&self.before, table.oid, key).is_none() {
+                    need((key.to, Exclusive));
+                }
+            }
+            if is_publishing && !self.catalog.publishes_like(&self.before, table) {
+                need((table.oid, Exclusive));
+            }
+        }
+        self.run.transaction.locks.add_schema_locks(locks);
+        Ok(())
+    }
+
+    /// The mode for both tables of a foreign key that was dropped, retyped or validated.
+    fn mode_of_key(&self, table: Oid, old: &ForeignKey) -> Option<LockMode> {
+        let is_retyped = |table: Oid, columns: &[u32]| {
+            let ty = |catalog: &Catalog, id: u32| Some(catalog.table(table)?.column(id)?.ty);
+            columns
+                .iter()
+                .any(|id| ty(&self.before, *id) != ty(&self.catalog, *id))
+        };
+        match key_in(&self.catalog, table, old) {
+            Some(new) if !is_retyped(table, &old.columns) && !is_retyped(old.to, &old.to_columns) => {
+                (new.is_unchecked != old.is_unchecked).then_some(LockMode::RowShare)
+            }
+            _ => Some(AccessExclusive),
+        }
+    }
+
+    /// The locks on the relations that a statement names, even if it leaves them as they are.
+    fn named_locks(&self, statement: &ast::Ddl) -> SqlResult<Vec<(Oid, LockMode)>> {
+        let for_index = |is_concurrent| {
+            if is_concurrent {
+                ShareUpdateExclusive
+            } else {
+                Share
+            }
+        };
+        let (name, mode) = match statement {
+            ast::Ddl::AlterTable(alter) => {
+                let strongest = alter.actions.iter().map(mode_of_action).max();
+                (&alter.relation.name, strongest.unwrap_or(AccessExclusive))
+            }
+            ast::Ddl::AlterObject(alter) if matches!(alter.kind, ObjectKind::Table | ObjectKind::View) => {
+                (&alter.name, AccessExclusive)
+            }
+            ast::Ddl::CreateIndex(create) => (&create.table.name, for_index(create.concurrently)),
+            ast::Ddl::CreateTrigger(create) => (&create.table, ShareRowExclusive),
+            ast::Ddl::Reindex(reindex) => {
+                let (is_concurrent, _) = self.reindex_options(&reindex.options)?;
+                // A system table is no target.
+                let (tables, _) = self
+                    .reindex_targets(reindex.target, &reindex.name)
+                    .unwrap_or_default();
+                return Ok(tables
+                    .iter()
+                    .map(|table| (table.oid, for_index(is_concurrent)))
+                    .collect());
+            }
+            _ => return Ok(Vec::new()),
+        };
+        // With IF EXISTS, the relation may be missing.
+        Ok(Vec::from_iter(self.relation_named(name).map(|oid| (oid, mode))))
+    }
+}
+
+/// The mode for all relations that a statement changes, also by a cascade.
+fn mode_of_changed(statement: &ast::Ddl, tag: &str) -> Option<LockMode> {
+    match statement {
+        _ if tag == "COMMENT" => Some(ShareUpdateExclusive),
+        ast::Ddl::Drop(drop) if drop.concurrently => Some(ShareUpdateExclusive),
+        ast::Ddl::CreateView(_)
+        | ast::Ddl::Policy(_)
+        | ast::Ddl::RenameTrigger { .. }
+        | ast::Ddl::Truncate(_) => Some(AccessExclusive),
+        _ => tag.starts_with("DROP").then_some(AccessExclusive),
+    }
+}
+
+fn mode_of_action(action: &TableAction) -> LockMode {
+    match action {
+        TableAction::SetParameters(parameters) | TableAction::ResetParameters(parameters) => {
+            let strong = [
+                "user_catalog_table",
+                "check_option",
+                "security_barrier",
+                "security_invoker",
+            ];
+            if parameters
+                .iter()
+                .any(|parameter| strong.contains(&parameter.name.value.as_str()))
+            {
+                AccessExclusive
+            } else {
+                ShareUpdateExclusive
+            }
+        }
+        TableAction::AlterColumn {
+            name: _,
+            action:
+                ColumnAction::SetStatistics(_) | ColumnAction::SetParameters(_) | ColumnAction::ResetParameters(_),
+        }
+        | TableAction::ValidateConstraint(_)
+        | TableAction::ClusterOn(_) => ShareUpdateExclusive,
+        TableAction::AddConstraint(added) if matches!(added.kind, ConstraintKind::ForeignKey(_)) => {
+            ShareRowExclusive
+        }
+        TableAction::Trigger { .. } => ShareRowExclusive,
+        _ => AccessExclusive,
+    }
+}
+
+/// Whether readers would not find a relation as they know it. Locks do not follow a table to a new
+/// storage id either.
+fn is_replaced(old: &Object, new: &Object) -> bool {
+    let shape = |column: &Column| (column.name.clone(), column.ty);
+    old.lock_id() != new.lock_id()
+        || old.name() != new.name()
+        || old.schema() != new.schema()
+        || old.owner() != new.owner()
+        || old.columns().map(shape).ne(new.columns().map(shape))
+}
+
+/// The same foreign key in another version of the catalog.
+fn key_in<'a>(catalog: &'a Catalog, table: Oid, key: &ForeignKey) -> Option<&'a ForeignKey> {
+    catalog
+        .table(table)?
+        .foreign_keys
+        .iter()
+        .find(|known| known.oid == key.oid)
+}

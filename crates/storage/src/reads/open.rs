@@ -77,6 +77,9 @@ pub(super) struct OpenReads {
     shared: Arc<Shared>,
     waiting: WaitingReads,
     running: VecDeque<Reading>,
+    /// The reads that need more than one chunk. Only one of them joins each slice, so that any
+    /// number of long scans delays a new read by one chunk.
+    long: VecDeque<Reading>,
     /// Reads whose next step needs these lookups on the disk.
     on_disk: Vec<(Reading, Vec<Lookup>)>,
     replies: Vec<StorageReadReply>,
@@ -89,6 +92,7 @@ impl OpenReads {
             shared,
             waiting: WaitingReads::default(),
             running: VecDeque::new(),
+            long: VecDeque::new(),
             on_disk: Vec::new(),
             replies: Vec::new(),
             reply_bytes: 0,
@@ -97,7 +101,7 @@ impl OpenReads {
 
     /// Whether [`Self::run_slice`] has work.
     pub fn has_running(&self) -> bool {
-        !self.running.is_empty()
+        !self.running.is_empty() || !self.long.is_empty()
     }
 
     /// Whether a read is running, or an answer has yet to be sent.
@@ -316,6 +320,7 @@ impl OpenReads {
         let (node, replica) = (&self.shared.node, self.shared.config.replica);
         let error = KvError::unavailable(format!("storage node {node} has stopped replica {replica}"));
         let waiting = std::mem::take(&mut self.waiting).into_readings();
+        self.running.append(&mut self.long);
         for reading in waiting.chain(std::mem::take(&mut self.running)) {
             self.reply(reading.id, Answer::Error(error.to_proto()));
         }
@@ -329,6 +334,7 @@ impl OpenReads {
 
     /// Works on the running reads round robin, for one slice or until a batch is full.
     pub fn run_slice(&mut self) {
+        self.running.extend(self.long.pop_front());
         if self.running.is_empty() {
             return;
         }
@@ -362,7 +368,7 @@ impl OpenReads {
             }
             steps += cost;
             match stepped {
-                Ok(Step::More) => self.running.push_back(reading),
+                Ok(Step::More) => self.long.push_back(reading),
                 Ok(Step::Done(answer, consulted)) => self.done(reading, answer, consulted),
                 Ok(Step::Refused(error)) => self.reply(reading.id, Answer::Error(error.to_proto())),
                 Err(error) => {

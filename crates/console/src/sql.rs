@@ -100,7 +100,7 @@ impl Servers {
         let session = opening
             .await
             .inspect_err(|error| gate.refused(Refusal::of(error)))?;
-        let client = meridian_postgres::local::connect(session, &login.ended, &self.tasks)
+        let client = meridian_postgres::local::connect(session, &gate.scheduler(), &login.ended, &self.tasks)
             .map_err(|error| Failure::new(Kind::Unavailable, error.to_string()))?;
         Connection::open(client).await
     }

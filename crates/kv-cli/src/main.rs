@@ -24,7 +24,7 @@ fn main() -> ExitCode {
         // would end tasks of the cluster.
         .log_internal_errors(false)
         .init();
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let runtime = match meridian_sql_gateway::runtime().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
             kv_cli::shell::remark(&format!("error: cannot start the async runtime: {error}"));

@@ -22,11 +22,11 @@ pub async fn serve(client: Client, address: SocketAddr, is_read_committed: bool)
         socket.local_addr()?
     ));
     #[cfg(feature = "embedded")]
-    let budget = meridian_sql_gateway::budget(meridian::memory::available());
+    let memory_bytes = meridian::memory::available();
     #[cfg(not(feature = "embedded"))]
-    let budget = meridian_sql_gateway::budget(None);
+    let memory_bytes = None;
     let setting = is_read_committed.then(|| ("meridian.read_committed".to_owned(), "on".to_owned()));
-    let options = meridian_sql_gateway::Options::within(budget).settings(setting);
+    let options = meridian_sql_gateway::Options::for_process(memory_bytes).settings(setting);
     meridian_sql_gateway::serve_with(options, socket, client, None, None, CancellationToken::new()).await?;
     Ok(())
 }

@@ -211,7 +211,8 @@ pub struct ServeArgs {
     /// Log format: text or json.
     #[arg(long, env = "MERIDIAN_LOG_FORMAT", default_value_t)]
     pub log_format: LogFormat,
-    /// Number of worker threads. Default: one per core.
+    /// Number of worker threads, and of long SQL statements that compute at a time. Default: one
+    /// per core.
     #[arg(long, env = "MERIDIAN_THREADS")]
     pub threads: Option<NonZeroUsize>,
     /// The timeout of a graceful shutdown, in seconds. After that the process ends anyway, with

@@ -51,7 +51,7 @@ fn main() -> ExitCode {
 
 fn serve(args: ServeArgs) -> Result<(), Error> {
     logging::init(&args.log, args.log_format).map_err(Error::Usage)?;
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let mut runtime = meridian_sql_gateway::runtime();
     if let Some(threads) = args.threads {
         runtime.worker_threads(threads.get());
     }

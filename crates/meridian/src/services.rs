@@ -249,13 +249,12 @@ async fn sql(
         near,
     };
     let tls = node.tls.as_ref().map(|status| status.tls.clone());
-    let budget =
-        meridian_sql_gateway::budget(node.node.settings.memory_bytes.or_else(crate::memory::available));
+    let limits = [node.node.settings.memory_bytes, crate::memory::available()];
     let data_dir = node.node.data_dir.clone().filter(|dir| dir.is_dir());
     let temp_dir = data_dir.unwrap_or_else(std::env::temp_dir);
     let entrance = meridian_sql_gateway::Entrance::default();
     let console = Console::bind(node, common, &entrance).await?;
-    let options = meridian_sql_gateway::Options::within(budget)
+    let options = meridian_sql_gateway::Options::for_process(limits.into_iter().flatten().min())
         .entrance(entrance)
         .settings(node.file.cluster.sql.clone())
         .subscriptions(

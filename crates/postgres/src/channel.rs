@@ -7,13 +7,18 @@ use meridian_sql_types::session::{
     CopyFormat, Execution, Portal, Prepared, ResultColumn, Session, Statement, StatementKind,
     TransactionStatus,
 };
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, interrupt};
 
 use crate::io::Io;
 use crate::stop::Stop;
 use crate::values::{Format, RowWriter};
 use crate::wire::request::Request;
 use crate::wire::violation;
+
+/// The least work of a statement, so that a long series of short ones counts as long.
+const STATEMENT_STEPS: usize = 512;
+/// The least work of sending a value.
+const VALUE_STEPS: usize = 8;
 
 /// A client's connection and its session.
 pub(crate) struct Channel {
@@ -57,6 +62,7 @@ impl Channel {
         parameters: Vec<Datum>,
     ) -> Result<Execution, Stop> {
         self.check_transaction(&prepared.statement)?;
+        interrupt::spend(STATEMENT_STEPS).map_err(Stop::Refused)?;
         let is_commit = is_commit(&prepared.statement);
         let execution = self.session.execute(prepared, parameters);
         let execution = if is_commit {
@@ -131,6 +137,7 @@ impl Channel {
             let rest = limit.saturating_sub(rows);
             let batch = self.io.attend(self.session.fetch(portal, rest)).await??;
             for row in &batch.rows {
+                interrupt::spend(row.len() * VALUE_STEPS).map_err(Stop::Refused)?;
                 let responses = &mut self.io.responses;
                 self.rows
                     .write(row, columns, formats, self.session.context(), responses)
@@ -163,6 +170,7 @@ impl Channel {
         loop {
             let reason = match self.io.request().await? {
                 Request::CopyData(data) => {
+                    interrupt::spend(data.len()).map_err(Stop::Refused)?;
                     self.io.attend(self.session.copy_in(data)).await??;
                     continue;
                 }

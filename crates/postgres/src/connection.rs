@@ -6,6 +6,8 @@ mod notifications;
 mod replication;
 mod simple;
 
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_sql_types::SqlError;
@@ -16,11 +18,8 @@ use tokio::time::{Instant, timeout_at};
 use crate::channel::Channel;
 use crate::interrupts::Interrupts;
 use crate::statements::Named;
-use crate::stop::Stop;
+use crate::stop::{Stop, transaction_timeout};
 use crate::wire::request::Request;
-
-/// The SQLSTATE of `transaction_timeout`, from PostgreSQL 17.
-const TRANSACTION_TIMEOUT: &str = "25P04";
 
 /// A client with a session.
 pub(crate) struct Connection {
@@ -38,15 +37,12 @@ pub(crate) struct Connection {
     is_due: bool,
     /// Whether the session listened on a channel after its last command.
     is_listening: bool,
-    /// When `transaction_timeout` ends the connection, unless the transaction ends first.
-    deadline: Option<Instant>,
     /// Whether the client has sent Terminate.
     has_terminated: bool,
 }
 
 impl Connection {
-    pub(crate) fn new(channel: Channel, mut interrupts: Interrupts) -> Self {
-        interrupts.is_committing = channel.session.commit_flag();
+    pub(crate) fn new(channel: Channel, interrupts: Interrupts) -> Self {
         let (backend, (port, ssl)) = (&channel.session.context().backend, channel.io.client());
         backend.on_cancel(interrupts.canceller());
         backend.connected(port, ssl);
@@ -59,15 +55,19 @@ impl Connection {
             is_ready: false,
             is_due: false,
             is_listening: false,
-            deadline: None,
             has_terminated: false,
         }
     }
 
     /// Serves the client until one of both ends the connection. Its transaction ends then, too.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(self) {
+        let (job, causes) = self.interrupts.job();
+        job.run(causes, pin!(self.serve())).await;
+    }
+
+    async fn serve(mut self) {
         self.ready();
-        let revoked = self.channel.session.revoked();
+        let revoked = self.interrupts.revoked();
         let steps = async {
             loop {
                 if let Err(end) = self.step().await {
@@ -79,6 +79,11 @@ impl Connection {
             biased;
             end = steps => end,
             error = revoked => Stop::Fatal(error),
+        };
+        let end = if self.interrupts.is_gone() {
+            Stop::Gone
+        } else {
+            end
         };
         let Channel {
             mut io, mut session, ..
@@ -104,7 +109,7 @@ impl Connection {
 
     fn ready(&mut self) {
         if self.channel.is_idle() {
-            self.deadline = None;
+            self.interrupts.transaction_deadline = None;
         }
         self.channel.ready();
         self.is_ready = true;
@@ -148,23 +153,25 @@ impl Connection {
 
     /// Handles one message. Fails when the connection ends.
     async fn step(&mut self) -> Result<(), Stop> {
-        let request = match self.deadline {
+        let request = match self.interrupts.transaction_deadline {
             None => self.next().await?,
             Some(deadline) => until(deadline, Box::pin(self.next())).await?,
         };
         self.check_not_terminated()?;
         if std::mem::take(&mut self.is_ready) {
             self.interrupts.forget();
-            self.deadline = match self.channel.session.timeout_ms("transaction_timeout") {
-                0 => None,
-                // START_REPLICATION is no transaction, and does not end by itself.
-                _ if self.channel.session.is_replication() && self.channel.is_idle() => None,
-                ms => self
-                    .deadline
-                    .or_else(|| Some(Instant::now() + Duration::from_millis(ms))),
-            };
+            self.interrupts.transaction_deadline =
+                match self.channel.session.timeout_ms("transaction_timeout") {
+                    0 => None,
+                    // START_REPLICATION is no transaction, and does not end by itself.
+                    _ if self.channel.session.is_replication() && self.channel.is_idle() => None,
+                    ms => self
+                        .interrupts
+                        .transaction_deadline
+                        .or_else(|| Some(Instant::now() + Duration::from_millis(ms))),
+                };
         }
-        match self.deadline {
+        match self.interrupts.transaction_deadline {
             None => self.handle(request).await,
             Some(deadline) => until(deadline, Box::pin(self.handle(request))).await,
         }
@@ -292,11 +299,16 @@ impl Connection {
     /// another began.
     fn end_portals_with(&mut self, statement: &Statement) {
         match statement.kind {
-            StatementKind::Commit | StatementKind::Rollback => self.deadline = None,
+            StatementKind::Commit | StatementKind::Rollback => self.interrupts.transaction_deadline = None,
             StatementKind::Close(None) => {}
             _ => return,
         }
         self.named.remove_portals(self.channel.session.as_mut());
+    }
+
+    fn parse_text(&mut self, text: &str) -> Result<Vec<Arc<Statement>>, Stop> {
+        let _armed = self.interrupts.arm(self.statement_timeout_ms());
+        Ok(self.channel.session.parse(text)?)
     }
 
     fn statement_timeout_ms(&self) -> u64 {
@@ -306,8 +318,7 @@ impl Connection {
 
 /// Does a part of a transaction that must end at this time.
 async fn until<T>(deadline: Instant, work: impl Future<Output = Result<T, Stop>>) -> Result<T, Stop> {
-    timeout_at(deadline, work).await.unwrap_or_else(|_| {
-        let what = "terminating connection due to transaction timeout";
-        Err(Stop::Fatal(SqlError::new(TRANSACTION_TIMEOUT, what)))
-    })
+    timeout_at(deadline, work)
+        .await
+        .unwrap_or_else(|_| Err(Stop::Fatal(transaction_timeout())))
 }

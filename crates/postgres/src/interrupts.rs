@@ -1,56 +1,42 @@
 //! What can interrupt a running statement: the client, a timeout, and the end of the server.
+//!
+//! A statement that waits is dropped. One that computes looks for the same [`Causes`] itself.
+
+mod causes;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::future::{pending, poll_fn};
 use std::io;
-use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
+use meridian_sql_types::SqlError;
+use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
-use tokio::sync::Notify;
-use tokio::time::sleep;
+use meridian_sql_types::interrupt::Handler;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use self::causes::{Armed, Causes, Part, cancelled};
+use crate::channel::Channel;
+use crate::lock;
+use crate::scheduler::{Job, Scheduler};
 use crate::stop::Stop;
 
 /// The connections whose statements can be cancelled, by their pids and secret keys. Two sessions
 /// may have the same pid.
 #[derive(Default)]
-pub(crate) struct Cancels(Mutex<BTreeMap<(i32, i32), Arc<CancelSignal>>>);
-
-/// A client's cancel request: for statements that wait, and for those that compute.
-struct CancelSignal {
-    notify: Notify,
-    flag: Arc<AtomicBool>,
-}
-
-impl CancelSignal {
-    fn make(&self) {
-        self.flag.store(true, Ordering::Relaxed);
-        self.notify.notify_one();
-    }
-
-    /// Waits for it, and uses it up.
-    async fn notified(&self) {
-        self.notify.notified().await;
-        self.flag.store(false, Ordering::Relaxed);
-    }
-}
+pub(crate) struct Cancels(Mutex<BTreeMap<(i32, i32), Arc<Job>>>);
 
 impl Cancels {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(i32, i32), Arc<CancelSignal>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Cancels the running statement of a connection, if the secret is its own.
     pub(crate) fn cancel(&self, process: i32, secret: i32) {
-        if let Some(wanted) = self.lock().get(&(process, secret)) {
-            wanted.make();
+        if let Some(job) = lock(&self.0).get(&(process, secret)) {
+            job.fail(cancelled("user request"));
         }
     }
 }
@@ -60,10 +46,11 @@ pub(crate) struct Interrupts {
     /// The pid of the connection, and its secret key.
     pub(crate) key: (i32, i32),
     cancels: Arc<Cancels>,
-    cancelled: Arc<CancelSignal>,
+    job: Arc<Job>,
+    causes: Arc<Causes>,
     shutdown: Shutdown,
-    /// The session's [flag](meridian_sql_types::session::Session::commit_flag).
-    pub(crate) is_committing: Arc<AtomicBool>,
+    /// When `transaction_timeout` ends the connection, unless the transaction ends first.
+    pub(crate) transaction_deadline: Option<Instant>,
 }
 
 /// The two phases of a graceful shutdown.
@@ -77,77 +64,93 @@ pub(crate) struct Shutdown {
 
 impl Drop for Interrupts {
     fn drop(&mut self) {
-        self.cancels.lock().remove(&self.key);
+        lock(&self.cancels.0).remove(&self.key);
     }
 }
 
 impl Interrupts {
     pub(crate) fn new(
-        process: i32,
-        flag: Arc<AtomicBool>,
+        channel: &Channel,
+        scheduler: &Arc<Scheduler>,
         cancels: Arc<Cancels>,
         shutdown: &Shutdown,
     ) -> io::Result<Self> {
-        let cancelled = Arc::new(CancelSignal {
-            notify: Notify::new(),
-            flag,
-        });
+        let context = channel.session.context();
+        let process = backend_pid(context.session_id);
+        let job = scheduler.job(context.login_user());
         let secret = loop {
             let secret = getrandom::u32()?.cast_signed();
-            if let Entry::Vacant(free) = cancels.lock().entry((process, secret)) {
-                free.insert(cancelled.clone());
+            if let Entry::Vacant(free) = lock(&cancels.0).entry((process, secret)) {
+                free.insert(job.clone());
                 break secret;
             }
+        };
+        // Every poll locks the token, so connections do not share one.
+        let shutdown = Shutdown {
+            draining: shutdown.draining.child_token(),
+            expired: shutdown.expired.child_token(),
         };
         Ok(Self {
             key: (process, secret),
             cancels,
-            cancelled,
-            is_committing: Arc::default(),
-            // Every poll locks the token, so connections do not share one.
-            shutdown: Shutdown {
-                draining: shutdown.draining.child_token(),
-                expired: shutdown.expired.child_token(),
-            },
+            causes: Arc::new(Causes::new(channel, job.clone(), shutdown.expired.clone())),
+            job,
+            shutdown,
+            transaction_deadline: None,
         })
+    }
+
+    /// What the connection needs for [`Job::run`].
+    pub(crate) fn job(&self) -> (Arc<Job>, Arc<dyn Handler>) {
+        (self.job.clone(), self.causes.clone())
+    }
+
+    /// Waits until the session must end.
+    pub(crate) fn revoked(&self) -> impl Future<Output = SqlError> + use<> {
+        self.causes.revoked.clone()
+    }
+
+    /// Whether a statement has ended because its client has gone.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.causes.is_gone()
     }
 
     /// Cancels like a request of the client.
     pub(crate) fn canceller(&self) -> impl Fn() + Send + Sync + use<> {
-        let signal = self.cancelled.clone();
-        move || signal.make()
+        let job = self.job.clone();
+        move || job.fail(cancelled("user request"))
     }
 
     /// Forgets a cancel request that came when no statement was running.
     pub(crate) fn forget(&self) {
-        let _ = self.cancelled.notified().now_or_never();
+        self.job.forget_failure();
+    }
+
+    /// Lets interrupt points fail until the result is dropped. It is enough for a part of a
+    /// statement that never waits.
+    pub(crate) fn arm(&self, timeout_ms: u64) -> Armed<'_> {
+        self.causes
+            .arm(Part::Statement { timeout_ms }, self.transaction_deadline)
     }
 
     /// Runs a part of a statement until it is ready or interrupted.
     pub(crate) async fn guard<T>(
         &self,
-        statement_timeout_ms: u64,
+        timeout_ms: u64,
         work: impl Future<Output = Result<T, Stop>>,
     ) -> Result<T, Stop> {
-        self.is_committing.store(false, Ordering::Relaxed);
+        let _armed = self.arm(timeout_ms);
         let mut work = pin!(work);
-        let why = tokio::select! {
-            biased;
-            () = self.shutdown.expired.cancelled() => return Err(Stop::shutdown()),
-            () = self.cancelled.notified() => "user request",
-            () = after(statement_timeout_ms) => "statement timeout",
-            done = &mut work => {
-                // A function that has seen the flag has ended the statement.
-                if done.is_err() {
-                    self.forget();
-                }
-                return done;
-            }
+        let timeout = async {
+            after(timeout_ms).await;
+            self.job.fail(cancelled("statement timeout"));
+            pending().await
         };
         tokio::select! {
             biased;
             () = self.shutdown.expired.cancelled() => Err(Stop::shutdown()),
-            done = self.cancel(work, why) => done,
+            never = timeout => never,
+            done = self.unless_failed(&mut work, false) => done,
         }
     }
 
@@ -157,33 +160,30 @@ impl Interrupts {
         &self,
         work: impl Future<Output = Result<T, Stop>>,
     ) -> Result<T, Stop> {
-        self.is_committing.store(false, Ordering::Relaxed);
+        let _armed = self.causes.arm(Part::Commit, self.transaction_deadline);
         let mut work = pin!(work);
-        tokio::select! {
-            biased;
-            done = &mut work => done,
-            () = self.cancelled.notified() => self.cancel(work, "user request").await,
-        }
+        // A request that came too late for an autocommit statement must not fail its Sync.
+        self.unless_failed(&mut work, true).await
     }
 
-    /// Ends a statement, but only after its commit has an outcome, and not after a success.
-    async fn cancel<T>(
+    /// Ends a statement that has failed, but only after its commit has an outcome, and not after a
+    /// success.
+    async fn unless_failed<T>(
         &self,
-        mut work: Pin<&mut impl Future<Output = Result<T, Stop>>>,
-        why: &str,
+        mut work: impl Future<Output = Result<T, Stop>> + Unpin,
+        mut must_begin: bool,
     ) -> Result<T, Stop> {
-        let is_committing = || self.is_committing.load(Ordering::Relaxed);
         poll_fn(|task| {
-            if is_committing()
-                && let Poll::Ready(done) = work.as_mut().poll(task)
+            if (std::mem::take(&mut must_begin) || self.causes.failure().is_ok())
+                && let Poll::Ready(done) = work.poll_unpin(task)
             {
                 return Poll::Ready(done);
             }
-            if is_committing() {
+            let Err(error) = self.causes.failure() else {
                 return Poll::Pending;
-            }
-            let what = format!("canceling statement due to {why}");
-            Poll::Ready(Err(Stop::refused(state::QUERY_CANCELED, what)))
+            };
+            self.job.prepare_drop();
+            Poll::Ready(Err(Stop::Refused(error)))
         })
         .await
     }
@@ -198,7 +198,7 @@ impl Interrupts {
             biased;
             () = self.shutdown.draining.cancelled() => Err(Stop::shutdown()),
             done = wait => done,
-            () = after(timeout_ms) => Err(Stop::Fatal(meridian_sql_types::SqlError::new(
+            () = after(timeout_ms) => Err(Stop::Fatal(SqlError::new(
                 state::IDLE_SESSION_TIMEOUT,
                 "terminating connection due to idle-session timeout",
             ))),
@@ -215,7 +215,7 @@ impl Interrupts {
             biased;
             () = self.shutdown.expired.cancelled() => Err(Stop::shutdown()),
             done = wait => done,
-            () = after(transaction_timeout_ms) => Err(Stop::Fatal(meridian_sql_types::SqlError::new(
+            () = after(transaction_timeout_ms) => Err(Stop::Fatal(SqlError::new(
                 state::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
                 "terminating connection due to idle-in-transaction timeout",
             ))),

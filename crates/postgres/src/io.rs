@@ -7,8 +7,8 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -18,11 +18,13 @@ use meridian_sql_types::memory::{Budget, Held};
 use meridian_tls::Negotiated;
 use tokio::io::{AsyncWrite, AsyncWriteExt, DuplexStream, Interest};
 use tokio::net::TcpStream;
+use tokio::task::unconstrained;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 use tokio_util::io::poll_read_buf;
 
+use crate::lock;
 use crate::stop::Stop;
 use crate::wire::opening::{self, Opening};
 use crate::wire::request::{self, Request};
@@ -46,12 +48,38 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The two directions of a connection.
 pub(crate) struct Io {
-    socket: Socket,
+    socket: Arc<Mutex<Socket>>,
     input: BytesMut,
     pub(crate) responses: Responses,
     check: Option<Interval>,
     budget: Option<Arc<Budget>>,
     long: Long,
+}
+
+/// Finds out whether the client has gone, without reading what it has sent.
+pub(crate) struct Probe(Weak<Mutex<Socket>>);
+
+impl Probe {
+    /// Only for the task of the connection while it computes, because it may replace a waker.
+    pub(crate) fn is_gone(&self) -> bool {
+        let mut task = Context::from_waker(Waker::noop());
+        self.0
+            .upgrade()
+            .is_none_or(|socket| is_closed(&mut lock(&socket), &mut task))
+    }
+}
+
+fn is_closed(socket: &mut Socket, cx: &mut Context<'_>) -> bool {
+    let stream = match socket {
+        Either::Left(stream) => &*stream,
+        Either::Right(Either::Left(stream)) => stream.get_ref().0,
+        Either::Right(Either::Right(pipe)) => {
+            let write = pin!(unconstrained(pipe.write(&[])));
+            return matches!(write.poll(cx), Poll::Ready(Err(_)));
+        }
+    };
+    let ready = unconstrained(stream.ready(Interest::READABLE)).now_or_never();
+    ready.is_some_and(|ready| ready.map_or(true, |ready| ready.is_read_closed()))
 }
 
 /// A long message of the client, and its memory.
@@ -71,7 +99,7 @@ enum Long {
 impl Io {
     pub(crate) fn new(socket: Socket) -> Self {
         Self {
-            socket,
+            socket: Arc::new(Mutex::new(socket)),
             input: BytesMut::new(),
             responses: Responses::default(),
             check: None,
@@ -83,12 +111,18 @@ impl Io {
     /// The socket, to encrypt it. `None` if the client has sent more already: that could be
     /// plaintext which an attacker injects before the handshake.
     pub(crate) fn into_socket(self) -> Option<Socket> {
-        self.input.is_empty().then_some(self.socket)
+        let socket = Arc::into_inner(self.socket)?.into_inner().ok()?;
+        self.input.is_empty().then_some(socket)
+    }
+
+    pub(crate) fn probe(&self) -> Probe {
+        Probe(Arc::downgrade(&self.socket))
     }
 
     /// The port of the client, and how its connection is encrypted.
     pub(crate) fn client(&self) -> (Option<u16>, Option<Ssl>) {
-        let (stream, tls) = match &self.socket {
+        let socket = lock(&self.socket);
+        let (stream, tls) = match &*socket {
             Either::Left(stream) => (stream, None),
             Either::Right(Either::Left(stream)) => (stream.get_ref().0, Negotiated::of(stream.get_ref().1)),
             Either::Right(Either::Right(_)) => return (None, None),
@@ -105,7 +139,7 @@ impl Io {
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
-        matches!(self.socket, Either::Right(Either::Left(_)))
+        matches!(*lock(&self.socket), Either::Right(Either::Left(_)))
     }
 
     /// The next message of a client without a session.
@@ -229,7 +263,11 @@ impl Io {
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.input.reserve(READ_BYTES);
-        match ready!(poll_read_buf(Pin::new(&mut self.socket), cx, &mut self.input))? {
+        match ready!(poll_read_buf(
+            Pin::new(&mut *lock(&self.socket)),
+            cx,
+            &mut self.input
+        ))? {
             0 => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             _ => Poll::Ready(Ok(())),
         }
@@ -249,15 +287,8 @@ impl Io {
         });
         loop {
             ready!(check.poll_tick(cx));
-            let stream = match &self.socket {
-                Either::Left(stream) => stream,
-                Either::Right(Either::Left(stream)) => stream.get_ref().0,
-                Either::Right(Either::Right(_)) => continue,
-            };
-            match stream.ready(Interest::READABLE).now_or_never() {
-                Some(Ok(ready)) if !ready.is_read_closed() => {}
-                None => {}
-                _ => return Poll::Ready(()),
+            if is_closed(&mut lock(&self.socket), cx) {
+                return Poll::Ready(());
             }
         }
     }
@@ -289,14 +320,14 @@ impl Io {
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.responses.bytes.is_empty() {
-            let written = ready!(Pin::new(&mut self.socket).poll_write(cx, &self.responses.bytes))?;
+            let written = ready!(Pin::new(&mut *lock(&self.socket)).poll_write(cx, &self.responses.bytes))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.responses.bytes.advance(written);
         }
         self.responses.shrink();
-        Pin::new(&mut self.socket).poll_flush(cx)
+        Pin::new(&mut *lock(&self.socket)).poll_flush(cx)
     }
 
     /// Waits for the socket if many responses are ready.
@@ -311,7 +342,7 @@ impl Io {
     pub(crate) async fn close(mut self) {
         let close = async {
             self.flush().await?;
-            self.socket.shutdown().await
+            poll_fn(|cx| Pin::new(&mut *lock(&self.socket)).poll_shutdown(cx)).await
         };
         if !matches!(timeout(CLOSE_TIMEOUT, close).await, Ok(Ok(()))) {
             tracing::debug!("a client did not take the end of its connection");

@@ -16,6 +16,7 @@
 //! | `statements` | prepared statements and portals by name |
 //! | `channel` | runs statements and carries rows and the data of COPY |
 //! | `interrupts` | cancelling, timeouts, the end of the server |
+//! | [`scheduler`] | moves long statements off the runtime, and watches their time and memory |
 //! | `io` | reads and writes the socket |
 //! | `values` | values and texts in the client's formats |
 //! | `wire` | the messages. Only this module uses the crate `pgwire` |
@@ -36,6 +37,7 @@ mod io;
 pub mod local;
 mod logins;
 mod places;
+pub mod scheduler;
 mod server;
 mod statements;
 mod stop;
@@ -43,12 +45,14 @@ mod values;
 mod wire;
 
 use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::session::{Refusal, Session};
 
+use scheduler::Scheduler;
 pub use server::{Limits, serve, serve_and_drain, serve_within};
 
 /// Decides who may connect, and opens their sessions.
@@ -87,6 +91,11 @@ pub trait Gate: Send + Sync {
         let _ = why;
     }
 
+    /// Schedules the statements of its sessions.
+    fn scheduler(&self) -> Arc<Scheduler> {
+        Scheduler::new(None)
+    }
+
     /// Opens a session. Refuses unknown databases and users.
     fn open(
         &self,
@@ -109,4 +118,8 @@ pub trait Gate: Send + Sync {
         let _ = verifier;
         self.open(user, address, database, settings)
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

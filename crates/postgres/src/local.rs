@@ -6,7 +6,6 @@
 use std::io;
 use std::sync::Arc;
 
-use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::session::Session;
 use tokio::io::DuplexStream;
 use tokio_util::either::Either;
@@ -17,6 +16,7 @@ use crate::channel::Channel;
 use crate::connection::Connection;
 use crate::interrupts::{Interrupts, Shutdown};
 use crate::io::Io;
+use crate::scheduler::Scheduler;
 
 /// How much a pipe holds in each direction.
 const PIPE_BYTES: usize = 64 << 10;
@@ -38,21 +38,22 @@ pub struct Client {
 /// If the system has no random numbers.
 pub fn connect(
     session: Box<dyn Session>,
+    scheduler: &Arc<Scheduler>,
     end: &CancellationToken,
     tasks: &TaskTracker,
 ) -> io::Result<Client> {
-    let process = backend_pid(session.context().session_id);
-    let flag = session.context().is_cancelled.clone();
     let shutdown = Shutdown {
         draining: end.clone(),
         expired: end.clone(),
     };
-    let interrupts = Interrupts::new(process, flag, Arc::default(), &shutdown)?;
-    let cancel = Arc::new(interrupts.canceller());
     let (pipe, own) = tokio::io::duplex(PIPE_BYTES);
     let mut io = Io::new(Either::Right(Either::Right(own)));
     io.responses.charset = session.context().client_encoding;
-    tasks.spawn(Connection::new(Channel::new(io, session), interrupts).run());
+    let channel = Channel::new(io, session);
+    let interrupts = Interrupts::new(&channel, scheduler, Arc::default(), &shutdown)?;
+    let (process, _) = interrupts.key;
+    let cancel = Arc::new(interrupts.canceller());
+    tasks.spawn(Connection::new(channel, interrupts).run());
     Ok(Client {
         pipe,
         process,

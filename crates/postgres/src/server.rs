@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_sql_types::SqlError;
-use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::session::Refusal;
 use meridian_tls::NodeTls;
 use ring::hmac;
@@ -26,6 +25,7 @@ use crate::interrupts::{Cancels, Interrupts, Shutdown};
 use crate::io::Io;
 use crate::logins::Logins;
 use crate::places::{Slot, Slots};
+use crate::scheduler::Scheduler;
 use crate::stop::Stop;
 
 /// How long commits, and the last messages to clients, may take after the drain.
@@ -71,6 +71,7 @@ pub(crate) struct Server {
     pub(crate) login_key: hmac::Key,
     pub(crate) tls: Option<Arc<NodeTls>>,
     login_timeout: Duration,
+    scheduler: Arc<Scheduler>,
     slots: Slots,
     logins: Arc<Logins>,
     cancels: Arc<Cancels>,
@@ -113,6 +114,7 @@ pub fn serve_and_drain(
         let mut key = [0; 32];
         getrandom::fill(&mut key)?;
         let server = Arc::new(Server {
+            scheduler: gate.scheduler(),
             gate,
             login_key: hmac::Key::new(hmac::HMAC_SHA256, &key),
             tls,
@@ -215,16 +217,16 @@ async fn enter(
             return turn_away(client.io, &error, why, server).await;
         }
     };
-    let process = backend_pid(session.context().session_id);
-    let flag = session.context().is_cancelled.clone();
-    let interrupts = Interrupts::new(process, flag, server.cancels.clone(), &server.shutdown)?;
-    let (_, secret) = interrupts.key;
-    let mut io = client.io;
-    io.responses.cancel_key(process, secret);
-    Ok(Some((
-        Connection::new(Channel::new(io, session), interrupts),
-        slot,
-    )))
+    let mut channel = Channel::new(client.io, session);
+    let interrupts = Interrupts::new(
+        &channel,
+        &server.scheduler,
+        server.cancels.clone(),
+        &server.shutdown,
+    )?;
+    let (process, secret) = interrupts.key;
+    channel.io.responses.cancel_key(process, secret);
+    Ok(Some((Connection::new(channel, interrupts), slot)))
 }
 
 fn shutting_down() -> SqlError {

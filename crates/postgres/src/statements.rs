@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::session::{CursorDeclaration, CursorName, Portal, Prepared, Session};
 use meridian_sql_types::{Context, Datum};
 
@@ -12,12 +13,37 @@ use crate::values::Format;
 
 /// Bounds the memory of a session.
 const MAX_PORTALS: usize = 1_000;
+const SMALL_PORTAL_BYTES: usize = 1 << 10;
+const MAX_NAME_BYTES: usize = 8 << 10;
 
 /// A statement with its parameters.
 pub(crate) struct Bound {
     pub(crate) prepared: Arc<Prepared>,
     pub(crate) formats: Vec<Format>,
     pub(crate) progress: Progress,
+    pub(crate) _held: Option<Held>,
+}
+
+impl Bound {
+    /// Counts the memory of a named portal, unless it is small.
+    pub(crate) fn hold(name: &str, parameters: &[Datum], context: &Context) -> Result<Option<Held>, Stop> {
+        if name.is_empty() {
+            return Ok(None);
+        }
+        let bytes =
+            2 * name.len() + size_of_val(parameters) + parameters.iter().map(size::heap).sum::<usize>();
+        let held = (bytes > SMALL_PORTAL_BYTES).then(|| context.memory.retain(bytes));
+        held.transpose().map_err(Stop::Refused)
+    }
+}
+
+/// Checks the name of a prepared statement.
+pub(crate) fn check_name(name: &str) -> Result<(), Stop> {
+    if name.len() <= MAX_NAME_BYTES {
+        return Ok(());
+    }
+    let what = format!("the name of a prepared statement can have at most {MAX_NAME_BYTES} bytes");
+    Err(Stop::refused(state::PROGRAM_LIMIT_EXCEEDED, what))
 }
 
 /// How far a portal is.

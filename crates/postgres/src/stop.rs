@@ -5,6 +5,9 @@ use meridian_sql_types::error::state;
 
 use crate::wire::violation;
 
+/// The SQLSTATE of `transaction_timeout`, from PostgreSQL 17.
+const TRANSACTION_TIMEOUT: &str = "25P04";
+
 /// Why the work for a client stops early.
 #[derive(Debug)]
 pub(crate) enum Stop {
@@ -44,9 +47,20 @@ impl Stop {
 
     /// The server shuts down.
     pub(crate) fn shutdown() -> Self {
-        Self::Fatal(SqlError::new(
-            state::ADMIN_SHUTDOWN,
-            "terminating connection due to administrator command",
-        ))
+        Self::Fatal(shutdown_error())
     }
+}
+
+pub(crate) fn shutdown_error() -> SqlError {
+    SqlError::new(
+        state::ADMIN_SHUTDOWN,
+        "terminating connection due to administrator command",
+    )
+}
+
+pub(crate) fn transaction_timeout() -> SqlError {
+    SqlError::new(
+        TRANSACTION_TIMEOUT,
+        "terminating connection due to transaction timeout",
+    )
 }

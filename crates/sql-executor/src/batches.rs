@@ -4,16 +4,15 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::spill::Spool;
-use super::stream::Pace;
-use super::{BATCH, Output, Rows, Run, pause};
+use super::{BATCH, Output, Rows, Run};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::Plan;
+use meridian_sql_ir::store::ROW_STEPS;
 use meridian_sql_types::memory::{Held, size};
-use meridian_sql_types::{Datum, SqlResult};
+use meridian_sql_types::{Datum, SqlResult, interrupt};
 
 /// A batch ends with the row that brings it to this size.
 pub const BATCH_BYTES: usize = 512 << 10;
@@ -177,24 +176,16 @@ impl Run {
         let mut held = self.memory.hold();
         let mut rest = Vec::new().into_iter();
         let (mut failure, max_rows) = (None, self.batch_rows());
-        let (mut pace, mut pausing) = (Pace::default(), None::<BoxFuture<'static, ()>>);
         let batches = stream::poll_fn(move |context| {
             loop {
-                if let Some(pause) = &mut pausing {
-                    ready!(pause.as_mut().poll(context));
-                    pausing = None;
-                }
                 let (mut results, mut bytes) = (Vec::with_capacity(rest.len().min(max_rows)), 0_usize);
                 while bytes < BATCH_BYTES
                     && results.len() < max_rows
                     && failure.is_none()
-                    && pausing.is_none()
                     && let Some(row) = rest.next()
                 {
                     // A page of a scan can be long, and a filter may pass none of its rows.
-                    if pace.is_due(1) {
-                        pausing = Some(Box::pin(pause()));
-                    }
+                    interrupt::spend(ROW_STEPS)?;
                     match map(row) {
                         Ok(Some((result, size))) => {
                             bytes = bytes.saturating_add(size);
@@ -211,12 +202,8 @@ impl Run {
                 if let Some(error) = failure.take() {
                     return Poll::Ready(Some(Err(error)));
                 }
-                if pausing.is_some() {
-                    continue;
-                }
                 match ready!(input.poll_next_unpin(context)) {
-                    // The input yields between its batches.
-                    Some(batch) => (rest, pace) = (batch?.into_iter(), Pace::default()),
+                    Some(batch) => rest = batch?.into_iter(),
                     None => return Poll::Ready(None),
                 }
             }

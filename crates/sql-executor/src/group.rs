@@ -19,9 +19,8 @@ use self::state::{Aggregator, State};
 use crate::eval::is_plain;
 use crate::sort::trimmed;
 use crate::spill::{Partitions, Spill, Tape};
-use crate::stream::Pace;
 use crate::tables::{Flat, KeyTable, eval_into, hash_key};
-use crate::{Output, Rows, Run, produce};
+use crate::{Output, Rows, Run, pace, produce};
 
 impl Run {
     pub(crate) fn group<'a>(&'a self, grouping: &'a Grouping, env: Arc<Env>) -> Rows<'a> {
@@ -235,11 +234,11 @@ impl<'a> Groups<'a> {
             Some(partitions) => partitions.finish().await?,
             None => Vec::new(),
         };
-        let (mut batch, mut pace, mut freed) = (self.spill.batch(), Pace::default(), 0);
+        let (mut batch, mut freed) = (self.spill.batch(), 0);
         for group in 0..self.table.len() {
             for (aggregator, state) in self.aggregators.iter().zip(self.states.get_mut(group)) {
                 if let State::Ordered(rows) = state {
-                    pace.step(rows.len()).await;
+                    pace(rows.len()).await;
                     Box::pin(aggregator.add_ordered(state, self.spill, &mut self.held)).await?;
                 }
                 freed += state.bytes();

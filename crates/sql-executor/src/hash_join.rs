@@ -15,9 +15,12 @@ use crate::batches::Batch;
 use crate::eval::is_plain;
 use crate::sort::Sorter;
 use crate::spill::Spill;
-use crate::stream::{Cursor, Pace};
+use crate::stream::Cursor;
 use crate::tables::eval_into;
-use crate::{Output, Rows, Run, pause};
+use crate::{Output, Rows, Run, pace};
+
+/// After so many pairs of rows the results are sent, because they may be enough for a LIMIT.
+const PAIRS: usize = 1_024;
 
 /// Whether unmatched left rows are returned.
 fn keeps_lone_left(kind: JoinKind) -> bool {
@@ -68,7 +71,8 @@ struct HashJoin<'a> {
     out: &'a mut Output,
     /// Restores the order of spilled left rows, which then end with their numbers.
     sorter: Option<Box<Sorter>>,
-    pace: Pace,
+    /// How many pairs of rows it has looked at.
+    pairs: usize,
 }
 
 impl<'a> HashJoin<'a> {
@@ -115,7 +119,7 @@ impl<'a> HashJoin<'a> {
             batch: run.batch(),
             out,
             sorter: None,
-            pace: Pace::default(),
+            pairs: 0,
         }
     }
 
@@ -163,7 +167,7 @@ impl<'a> HashJoin<'a> {
                 if !table.is_matched(position) && self.emit(&[], table.row(position))? {
                     self.send().await?;
                 }
-                self.pace.step(1).await;
+                pace(1).await;
             }
             self.send().await?;
         }
@@ -184,10 +188,11 @@ impl<'a> HashJoin<'a> {
         let (mut next, mut is_matched) = (table.first(&self.key), false);
         while let Some(position) = next {
             next = table.next(position);
-            if self.pace.is_due(1) {
+            self.pairs += 1;
+            if self.pairs.is_multiple_of(PAIRS) {
                 self.send().await?;
-                pause().await;
             }
+            pace(1).await;
             if !kind.returns_left() && table.is_matched(position) {
                 match condition {
                     Some(_) => continue,

@@ -11,9 +11,8 @@ use meridian_sql_types::SqlResult;
 
 use crate::foreign_keys::is_same;
 use crate::rows::{Entry, entry, rest_of_key};
-use crate::stream::Pace;
 use crate::write::Writer;
-use crate::{Acting, exclusion};
+use crate::{Acting, exclusion, pace};
 
 /// The key prefix of the entries for the column at this position of an inverted index.
 pub(crate) fn column_prefix(table: &Table, index: &Index, column: usize) -> Vec<u8> {
@@ -142,14 +141,13 @@ impl Writer<'_> {
             added.retain(|entry| !gone.remove(&entry.key) || renewed.as_ref() == Some(&entry.key));
             removed.retain(|entry| gone.contains(&entry.key));
         }
-        let mut pace = Pace::default();
         for entry in removed {
             self.remove(entry).await?;
-            pace.step(1).await;
+            pace(1).await;
         }
         for entry in added {
             self.put(entry, true).await?;
-            pace.step(1).await;
+            pace(1).await;
         }
         Ok(())
     }

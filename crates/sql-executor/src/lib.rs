@@ -136,7 +136,7 @@ pub use spill::{TempFile, TempFiles, TempSpace};
 pub use triggers::TriggerCall;
 pub use write::Writer;
 
-pub use meridian_sql_ir::store::pause;
+pub use meridian_sql_ir::store::{pace, pause};
 pub use run::{Definitions, Effects, Run, SessionScope, TransactionScope};
 pub use stream::{BATCH, Output, Rows, produce};
 pub use waiting::{EngineFunctions, WaitingFunction, declare, void, waiting_functions};

@@ -8,6 +8,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::{Join, JoinKind, Lookup, Plan, TableScan};
+use meridian_sql_ir::store::STATEMENT_ROWS;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, SqlResult};
@@ -16,13 +17,13 @@ use crate::batches::Batch;
 use crate::eval::is_plain;
 use crate::prefetch::spans_for_each;
 use crate::scan::{Span, merged};
-use crate::{Output, Run, pause};
+use crate::{Output, Run, pace};
 
 /// The limit on the left rows that share a request.
 const MAX_CHUNK: usize = 1_024;
 /// If their right rows need more memory, fewer left rows share the next request.
 const MAX_CHUNK_BYTES: usize = 4 << 20;
-/// How many pairs of rows are compared before the task yields.
+/// How many pairs of rows are compared before the results are sent.
 const PAIRS: usize = 1_000;
 
 /// A running join whose right rows are found for each left row.
@@ -125,8 +126,7 @@ impl<'a> NestedLoop<'a> {
         }
         self.finish(left, is_matched, out).await?;
         self.batch.send(out).await?;
-        // Each of many short runs would end before its first yield.
-        pause().await;
+        pace(STATEMENT_ROWS).await;
         Ok(())
     }
 
@@ -203,8 +203,8 @@ impl<'a> NestedLoop<'a> {
             self.pairs += 1;
             if self.pairs.is_multiple_of(PAIRS) {
                 self.batch.send(out).await?;
-                pause().await;
             }
+            pace(1).await;
             if !has_equal_keys(&join.keys, left, right, self.env)? {
                 continue;
             }

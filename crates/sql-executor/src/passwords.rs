@@ -1,4 +1,4 @@
-//! `crypt` of pgcrypto. Its cost is up to the caller, so it yields, and can be cancelled.
+//! `crypt` of pgcrypto. Its cost is up to the caller, so it has interrupt points.
 
 use meridian_sql_functions::passwords::Hashing;
 use meridian_sql_ir::store::pause;

@@ -287,7 +287,7 @@ impl OwnGroups<'_> {
             .add(&self.partial.keys, &self.partial.aggregates, row, self.env)
     }
 
-    /// Emits them if they have more than so many bytes. Yields in any case.
+    /// Emits them if they have more than so many bytes. It is an interrupt point in any case.
     async fn send_above(&mut self, bytes: usize, out: &mut Output) -> SqlResult<()> {
         self.held.set(self.groups.bytes().saturating_mul(GROUP_MEMORY))?;
         if self.groups.bytes() <= bytes {

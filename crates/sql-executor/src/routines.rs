@@ -14,8 +14,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::run::lock;
-use crate::stream::Pace;
-use crate::{Rows, Run, TriggerCall};
+use crate::{Rows, Run, TriggerCall, pace};
 
 /// The limit on the nesting depth of calls.
 const MAX_DEPTH: usize = 1_000;
@@ -151,10 +150,10 @@ impl Run {
             Some(Datum::Array(all)) => all.values.as_slice(),
             _ => &[],
         };
-        let (mut state, mut pace) = (fold.initial.clone(), Pace::default());
+        let mut state = fold.initial.clone();
         let mut takes_first = fold.is_strict && state.is_null();
         for element in all {
-            pace.step(1).await;
+            pace(1).await;
             let args = match element {
                 Datum::Record(args) if fold.has_records => &**args,
                 only => std::slice::from_ref(only),

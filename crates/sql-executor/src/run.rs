@@ -205,8 +205,6 @@ pub struct Run {
     pub(crate) results: ResultCache,
     pub(crate) prefetched: Prefetched,
     pub(crate) batch_rows: OnceLock<usize>,
-    /// How often subqueries have started.
-    pub(crate) subquery_runs: AtomicU32,
 }
 
 impl Run {
@@ -296,7 +294,6 @@ impl Run {
             results: ResultCache::default(),
             prefetched: Prefetched::default(),
             batch_rows: OnceLock::new(),
-            subquery_runs: AtomicU32::new(0),
         }
     }
 

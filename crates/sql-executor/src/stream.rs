@@ -7,42 +7,15 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_ir::expr::Row;
-use meridian_sql_ir::store::pause;
+use meridian_sql_ir::store::pace;
 use meridian_sql_types::SqlResult;
 
 use crate::run::lock;
 
 /// The batch size of operators, in rows.
 pub const BATCH: usize = 256;
-/// An operator yields after so many rows, which take well under a millisecond.
-const PAUSE_ROWS: usize = 1_024;
-/// A smaller batch counts as so many rows towards the next yield.
-const MIN_WEIGHT: usize = PAUSE_ROWS / 8;
-
-/// Counts the work of an operator between its yields.
-#[derive(Default)]
-pub(crate) struct Pace(usize);
-
-impl Pace {
-    /// Counts rows. Returns whether it is time to yield.
-    #[inline]
-    pub(crate) fn is_due(&mut self, rows: usize) -> bool {
-        self.0 += rows;
-        let is_due = self.0 >= PAUSE_ROWS;
-        if is_due {
-            self.0 = 0;
-        }
-        is_due
-    }
-
-    /// Counts rows, and yields if it is time.
-    #[inline]
-    pub(crate) async fn step(&mut self, rows: usize) {
-        if self.is_due(rows) {
-            pause().await;
-        }
-    }
-}
+/// A smaller batch is as much work as so many rows.
+const MIN_WEIGHT: usize = 8;
 
 /// Rows, batch by batch. It must not be read after an error.
 pub type Rows<'a, R = Row> = BoxStream<'a, SqlResult<Vec<R>>>;
@@ -92,7 +65,6 @@ impl<'a> Cursor<'a> {
 /// Where an operator writes its rows.
 pub struct Output<R = Row> {
     slot: Arc<Mutex<Vec<R>>>,
-    pace: Pace,
 }
 
 impl<R> Output<R> {
@@ -107,7 +79,7 @@ impl<R> Output<R> {
             false => Poll::Pending,
         })
         .await;
-        self.pace.step(weight).await;
+        pace(weight).await;
     }
 
     /// Emits many rows in batches.
@@ -129,10 +101,7 @@ where
     F: Future<Output = SqlResult<()>> + Send + 'a,
 {
     let slot = Arc::<Mutex<Vec<R>>>::default();
-    let output = Output {
-        slot: slot.clone(),
-        pace: Pace::default(),
-    };
+    let output = Output { slot: slot.clone() };
     generator(Box::pin(work(output)), slot)
 }
 

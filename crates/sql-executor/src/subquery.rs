@@ -2,11 +2,11 @@
 //! that it refers to has changed.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use futures::TryStreamExt;
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::{SubPlan, SubPlanKind};
+use meridian_sql_ir::store::STATEMENT_ROWS;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::types::order;
@@ -15,9 +15,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 use crate::batches::collect;
 use crate::eval::Evaluator;
 use crate::tables::{KeyTable, hash_key};
-use crate::{BATCH, Rows, pause};
-
-const RUNS_PER_PAUSE: u32 = 8;
+use crate::{BATCH, Rows, pace, pause};
 
 impl<'a> Evaluator<'a> {
     pub(crate) async fn subquery(self, subplan: &'a SubPlan, ty: Type) -> SqlResult<Datum> {
@@ -59,10 +57,7 @@ impl<'a> Evaluator<'a> {
     }
 
     async fn start(self, subplan: &'a SubPlan) -> Rows<'a> {
-        // Each of many short runs would end before its first yield.
-        if self.run.subquery_runs.fetch_add(1, Relaxed) % RUNS_PER_PAUSE == RUNS_PER_PAUSE - 1 {
-            pause().await;
-        }
+        pace(STATEMENT_ROWS).await;
         self.run.rows(&subplan.plan, self.inside())
     }
 

@@ -7,11 +7,10 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
-
-use crate::stream::Pace;
 
 const CHUNK_ROWS: usize = 256;
 /// An index with more entries is divided into shards, which grow one by one.
@@ -26,7 +25,11 @@ pub(crate) fn hash_key<'a>(key: impl IntoIterator<Item = &'a Datum>) -> u64 {
         match value {
             Datum::Int4(number) => hasher.write_i64((*number).into()),
             Datum::Int8(number) => hasher.write_i64(*number),
-            value => order::hash(value, &mut hasher),
+            value => {
+                // The next interrupt point repeats a failure.
+                let _ = interrupt::spend(value.steps());
+                order::hash(value, &mut hasher);
+            }
         }
     }
     hasher.finish()
@@ -55,7 +58,10 @@ pub(crate) fn eval_into<'a>(
     let mut scratch = env.context.memory.scratch();
     for expr in exprs {
         match expr.at_hand(row, env) {
-            Some(value) => key.push(value.clone()),
+            Some(value) => {
+                interrupt::spend(value.steps())?;
+                key.push(value.clone());
+            }
             None => key.push(expr.eval_counted(row, env, &mut scratch)?),
         }
     }
@@ -115,12 +121,11 @@ impl<T> Flat<T> {
             .unwrap_or_default()
     }
 
-    /// Drops the rows, yielding in between.
+    /// Drops the rows, with interrupt points in between.
     pub(crate) async fn discard(self) {
-        let mut pace = Pace::default();
         for chunk in self.chunks {
             drop(chunk);
-            pace.step(CHUNK_ROWS / 2).await;
+            pace(CHUNK_ROWS / 2).await;
         }
     }
 }

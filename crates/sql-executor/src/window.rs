@@ -8,9 +8,10 @@ use std::sync::Arc;
 use super::group::accumulator;
 use super::sort::{Order, Sorter, compare};
 use super::spill::Spill;
-use super::stream::{Cursor, Pace};
+use super::stream::Cursor;
 use super::tables::{eval_into, is_same_key};
 use super::{Rows, Run, produce};
+use crate::pace;
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::function::Implementation;
 use meridian_sql_ir::plan::{Bound, Exclude, FrameUnit, Plan, WindowCall, WindowFunction};
@@ -26,7 +27,7 @@ impl Run {
                 check_offsets(call, &env)?;
             }
             let mut rows = self.all_rows(input, env.clone(), &mut held).await?;
-            let (mut results, mut pace) = (Vec::<Vec<Datum>>::new(), Pace::default());
+            let mut results = Vec::<Vec<Datum>>::new();
             let mut order: Vec<usize> = (0..rows.len()).collect();
             for (number, call) in calls.iter().enumerate() {
                 let mut sorting = self.memory.hold();
@@ -44,7 +45,7 @@ impl Run {
                         if let Some(slot) = values.get_mut(member.row) {
                             *slot = value;
                         }
-                        pace.step(1).await;
+                        pace(1).await;
                     }
                 }
                 if number == 0 {
@@ -53,7 +54,7 @@ impl Run {
                 results.push(values);
                 for member in sorted {
                     drop(member);
-                    pace.step(1).await;
+                    pace(1).await;
                 }
             }
             let appended = order.into_iter().filter_map(|position| {
@@ -174,12 +175,12 @@ impl Window<'_> {
         compute: impl Fn(usize) -> SqlResult<Datum>,
         held: &mut Held,
     ) -> SqlResult<Vec<Datum>> {
-        let (mut values, mut pace) = (Vec::with_capacity(self.partition.len()), Pace::default());
+        let mut values = Vec::with_capacity(self.partition.len());
         for at in 0..self.partition.len() {
             let value = compute(at)?;
             held.add(size::owned(&value))?;
             values.push(value);
-            pace.step(1).await;
+            pace(1).await;
         }
         Ok(values)
     }
@@ -194,12 +195,12 @@ impl Window<'_> {
 
     /// The peers of each row.
     async fn peers(&self) -> Vec<Peers> {
-        let (mut all, mut pace) = (Vec::with_capacity(self.partition.len()), Pace::default());
+        let mut all = Vec::with_capacity(self.partition.len());
         let groups = self
             .partition
             .chunk_by(|a, b| compare(&a.keys, &b.keys, &self.call.order) == Ordering::Equal);
         for (number, group) in groups.enumerate() {
-            pace.step(group.len()).await;
+            pace(group.len()).await;
             let start = all.len();
             all.extend(std::iter::repeat_n(
                 (start, start + group.len(), number),
@@ -302,9 +303,9 @@ impl Window<'_> {
         let (mut from, mut to) = (0, 0);
         let mut state = self.env.context.memory.scratch();
         let mut values: Vec<Datum> = Vec::with_capacity(self.partition.len());
-        let (mut args, mut pace) = (Row::new(), Pace::default());
+        let mut args = Row::new();
         for at in 0..self.partition.len() {
-            pace.step(1).await;
+            pace(1).await;
             let (start, end) = self.frame(at, peers)?;
             // With EXCLUDE each row sees others.
             let is_whole = self.call.frame.exclude.is_none();
@@ -318,7 +319,7 @@ impl Window<'_> {
                 (from, to) = (start, start);
             }
             for position in (to..end).filter(|position| self.sees(*position, at, peers)) {
-                pace.step(1).await;
+                pace(1).await;
                 let row = self.row(position);
                 if let Some(filter) = &self.call.filter
                     && !filter.holds(row, self.env)?

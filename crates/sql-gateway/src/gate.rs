@@ -8,6 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_access::Access;
 use meridian_postgres::Gate;
+use meridian_postgres::scheduler::Scheduler;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::Engines;
 use meridian_sql::session::{Refusal, Session};
@@ -17,6 +18,7 @@ use crate::login::{UserLogin, not_ready};
 /// Lets the users of the cluster in who log in; in a cluster without users, everyone.
 pub(crate) struct ClusterGate {
     pub(crate) engines: Arc<Engines>,
+    pub(crate) scheduler: Arc<Scheduler>,
     /// `None`: there are no users.
     pub(crate) access: Option<Access>,
 }
@@ -85,6 +87,10 @@ impl Gate for ClusterGate {
         if let Some(access) = self.users() {
             access.login_ended(user, address, "with a certificate, for SQL", true);
         }
+    }
+
+    fn scheduler(&self) -> Arc<Scheduler> {
+        self.scheduler.clone()
     }
 
     fn refused(&self, why: Refusal) {

@@ -59,6 +59,7 @@ use changes::Journals;
 pub use entrance::Entrance;
 use gate::ClusterGate;
 pub use key_names::KeyNames;
+pub use meridian_postgres::scheduler::{Scheduler, runtime};
 pub use meridian_sql::engine::check_default;
 pub use meridian_sql::peers::{Peer, Peers};
 pub use meridian_sql::pushdown::start as start_program;
@@ -81,6 +82,7 @@ const EPOCH: i64 = 946_684_800;
 #[derive(Clone, Debug)]
 pub struct Options {
     budget: Arc<Budget>,
+    scheduler: Arc<Scheduler>,
     entrance: Entrance,
     settings: Vec<(String, String)>,
     temp_space: Option<Arc<TempSpace>>,
@@ -97,6 +99,7 @@ impl Options {
     pub fn within(budget: Arc<Budget>) -> Self {
         Self {
             budget,
+            scheduler: Scheduler::new(None),
             entrance: Entrance::default(),
             settings: Vec::new(),
             temp_space: temp_files::space(std::env::temp_dir(), None).ok(),
@@ -105,6 +108,15 @@ impl Options {
             peers: None,
             responder: Responder::default(),
             configured: Members::default(),
+        }
+    }
+
+    /// For a process that may use so much memory, if that is known. Sessions stay within its
+    /// [`budget`], and the largest statement fails if the process still gets close to its limit.
+    pub fn for_process(memory_bytes: Option<u64>) -> Self {
+        Self {
+            scheduler: Scheduler::new(memory_bytes),
+            ..Self::within(budget(memory_bytes))
         }
     }
 
@@ -229,8 +241,9 @@ pub fn serve_with(
     Box::pin(async move {
         let journals = options.journals.clone();
         let subscriber = options.subscriber.clone();
+        let scheduler = options.scheduler.clone();
         let engines = engines(client, access.as_ref(), Arc::new(now), options);
-        let tasks = Tasks::new(engines.clone(), journals);
+        let tasks = Tasks::new(engines.clone(), scheduler, journals);
         run(socket, engines, tasks, subscriber, access, tls, shutdown).await
     })
 }
@@ -239,6 +252,7 @@ pub fn serve_with(
 fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Options) -> Arc<Engines> {
     let Options {
         budget,
+        scheduler,
         entrance,
         settings,
         temp_space,
@@ -266,6 +280,7 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
     responder.serve(&engines);
     entrance.open(Arc::new(ClusterGate {
         engines: engines.clone(),
+        scheduler,
         access: access.cloned(),
     }));
     engines
@@ -280,13 +295,15 @@ async fn run(
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
 ) -> io::Result<()> {
+    let scheduler = tasks.scheduler.clone();
     let gate = Arc::new(ClusterGate {
+        scheduler: scheduler.clone(),
         engines: engines.clone(),
         access,
     });
     let subscriptions = async move {
         if let Some(node) = subscriber {
-            node.supervise(&engines).await;
+            node.supervise(&engines, &scheduler).await;
         }
     };
     // Also during the drain: open transactions keep their advisory locks.

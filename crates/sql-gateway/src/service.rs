@@ -7,6 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_access::Access;
 use meridian_client::Client;
+use meridian_postgres::scheduler::Scheduler;
 use meridian_rpc::internal::sql_peer_server::SqlPeerServer;
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::{Env, Service, ServiceFailure, Started, members};
@@ -139,8 +140,9 @@ async fn launch(
     let responder = Responder::default();
     let options = options.peers(peers.clone(), responder.clone());
     tokio::spawn(peers.clone().greet());
+    let scheduler = options.scheduler.clone();
     let engines = super::engines(client, access.as_ref(), Arc::new(clock), options);
-    let tasks = Tasks::new(engines.clone(), journals);
+    let tasks = Tasks::new(engines.clone(), scheduler, journals);
     let service = SqlService {
         engines: engines.clone(),
         tasks: tasks.clone(),
@@ -180,6 +182,7 @@ pub fn verifying_engines(env: &Env, queries: &[NodeName]) -> Result<Arc<Engines>
     let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
     let options = Options {
         budget: Arc::new(Budget::new(VERIFYING_BYTES)),
+        scheduler: Scheduler::new(None),
         entrance: crate::Entrance::default(),
         settings: Vec::new(),
         temp_space: None,

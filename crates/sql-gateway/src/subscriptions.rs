@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
 use meridian_postgres::client::Connection;
+use meridian_postgres::scheduler::Scheduler;
 use meridian_sql::conninfo::Conninfo;
 use meridian_sql::engine::{DueSubscription, Engines};
 use meridian_sql::error::state;
@@ -43,7 +45,7 @@ impl Node {
     }
 
     /// Starts workers for ever. They end when this is dropped.
-    pub(crate) async fn supervise(&self, engines: &Engines) {
+    pub(crate) async fn supervise(&self, engines: &Engines, scheduler: &Arc<Scheduler>) {
         let (mut workers, mut running) = (JoinSet::new(), BTreeMap::<Oid, AbortHandle>::new());
         let mut is_failing = false;
         loop {
@@ -60,6 +62,7 @@ impl Node {
             running.retain(|_, worker| !worker.is_finished());
             for DueSubscription { oid, name, work } in due.unwrap_or_default() {
                 running.entry(oid).or_insert_with(|| {
+let work = scheduler.spawn(work);
                     workers.spawn(async move {
                         if let Err(error) = work.await {
                             tracing::warn!(subscription = %name, %error, "a subscription has failed: see pg_stat_subscription");

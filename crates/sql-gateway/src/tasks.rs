@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::{BoxFuture, join, join_all};
 use futures::stream::FuturesUnordered;
+use meridian_postgres::scheduler::Scheduler;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::{Engine, Engines};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -60,6 +61,18 @@ impl Task {
         }
     }
 
+    /// Its part for one database.
+    async fn run_in(self, engine: &Arc<Engine>) -> SqlResult<()> {
+        match self {
+            Self::Garbage => engine.drop_abandoned().await.and(engine.collect_garbage().await),
+            Self::Indexes => engine.continue_building().await,
+            Self::Layers => engine.fold_layers().await,
+            Self::Locks => engine.keep_sessions().await,
+            Self::Removals | Self::Roles | Self::Slots => Ok(()),
+            Self::Statistics => engine.refresh_statistics().await,
+        }
+    }
+
     fn interval(self) -> Duration {
         Duration::from_secs(match self {
             Self::Garbage => 60,
@@ -75,15 +88,21 @@ impl Task {
 /// The tasks, and since when they fail.
 pub(crate) struct Tasks {
     engines: Arc<Engines>,
+    pub(crate) scheduler: Arc<Scheduler>,
     journals: Option<Journals>,
     began: Instant,
     failing_since: Mutex<BTreeMap<Task, Instant>>,
 }
 
 impl Tasks {
-    pub(crate) fn new(engines: Arc<Engines>, journals: Option<Journals>) -> Arc<Self> {
+    pub(crate) fn new(
+        engines: Arc<Engines>,
+        scheduler: Arc<Scheduler>,
+        journals: Option<Journals>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             engines,
+            scheduler,
             journals,
             began: Instant::now(),
             failing_since: Mutex::default(),
@@ -220,13 +239,12 @@ impl Tasks {
             self.engines.opened()
         });
         for engine in engines {
+            let own = engine.clone();
+            let work = async move { task.run_in(&own).await };
             let result = match task {
-                Task::Garbage => engine.drop_abandoned().await.and(engine.collect_garbage().await),
-                Task::Indexes => engine.continue_building().await,
-                Task::Layers => engine.fold_layers().await,
-                Task::Locks => engine.keep_sessions().await,
-                Task::Removals | Task::Roles | Task::Slots => Ok(()),
-                Task::Statistics => engine.refresh_statistics().await,
+                // It renews leases, so it must not wait for a turn.
+                Task::Locks => work.await,
+                _ => self.scheduler.spawn(Box::pin(work)).await,
             };
             if let Err(error) = result {
                 let database = engine.database();
@@ -262,6 +280,7 @@ mod tests {
                 Arc::new(|| 0),
                 crate::Options::within(Arc::default()),
             ),
+            Scheduler::new(None),
             None,
         );
         let running = tasks.clone();

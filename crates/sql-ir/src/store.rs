@@ -10,9 +10,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
+use meridian_sql_types::interrupt;
 pub use meridian_sql_types::session::Hop;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{Addition, ClusterVersion, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
+pub use tokio::task::yield_now;
 
 pub use self::observer::{LockWatch, Observer, Wait, likeliest_key};
 
@@ -381,12 +383,12 @@ pub trait Store: Send + Sync {
     }
     /// Lets about a second pass, before the engine polls again for what others do.
     fn wait(&self) -> BoxFuture<'_, ()> {
-        Box::pin(pause())
+        Box::pin(yield_now())
     }
     /// Waits for about this long.
     fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
         let _ = millis;
-        Box::pin(pause())
+        Box::pin(yield_now())
     }
     /// What became of the transaction with this token. If it is not committed, it never will be
     /// after this call.
@@ -395,10 +397,22 @@ pub trait Store: Send + Sync {
     }
 }
 
-/// Yields to the other tasks of the process. Operators that compute for long call it between
-/// batches, so that one client's query does not starve the others.
+/// The steps of [`interrupt::spend`] that an operator takes for a row, besides its expressions.
+pub const ROW_STEPS: usize = 32;
+/// Starting a subquery or a statement of a routine is as much work as so many rows.
+pub const STATEMENT_ROWS: usize = 8;
+/// The work between two calls of [`pause`], in rows.
+const BATCH_ROWS: usize = 64;
+
+/// The interrupt point of asynchronous code, after the work for so many rows.
+#[inline]
+pub async fn pace(rows: usize) {
+    if interrupt::must_yield(rows.saturating_mul(ROW_STEPS)) {
+        yield_now().await;
+    }
+}
+
+/// The same after a batch of work of any size.
 pub async fn pause() {
-    // A task that merely woke itself would run dozens of times before the runtime polls sockets
-    // and timers. This needs no runtime.
-    tokio::task::yield_now().await;
+    pace(BATCH_ROWS).await;
 }

@@ -20,7 +20,7 @@ use crate::{Span, successor};
 const PAGE_ROWS: usize = 1_024;
 /// With more writes in its ranges, a scan is not pushed down: each costs a round trip.
 const MAX_PROGRAM_WRITES: usize = 32;
-/// It yields after so many keys.
+/// It has an interrupt point after so many keys.
 const KEYS_PER_PAUSE: usize = 2_048;
 
 /// The visible write of each key in some ranges.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::Poll;
 
@@ -56,8 +56,6 @@ pub struct Backend {
     /// A [`WaitEvent`], or 0.
     wait_event: AtomicU8,
     cancel: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    /// [`Context::is_cancelled`].
-    is_cancelled: OnceLock<Arc<AtomicBool>>,
     termination: OnceLock<SqlError>,
     waker: AtomicWaker,
     wal_sender: Mutex<Option<WalSender>>,
@@ -234,7 +232,6 @@ impl Backend {
         };
         state.copy_settings(context);
         *lock(&own.state) = state;
-        own.is_cancelled.get_or_init(|| context.is_cancelled.clone());
         lock(&own.all.0).insert(key(session), Arc::downgrade(own));
         Listed(own.all.clone(), session)
     }
@@ -338,10 +335,6 @@ impl Backend {
     /// Ends it with this error.
     pub fn terminate_with(&self, error: SqlError) {
         self.termination.get_or_init(|| error);
-        // A function that computes for long looks only at this flag.
-        if let Some(flag) = self.is_cancelled.get() {
-            flag.store(true, Ordering::SeqCst);
-        }
         self.waker.wake();
     }
 

@@ -1,13 +1,11 @@
 //! What functions and conversions may know about the session and the transaction.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use jiff::tz::TimeZone;
 
 use crate::backends::Backend;
 use crate::charset::Charset;
-use crate::error::{SqlError, SqlResult, state};
 use crate::memory::Budget;
 use crate::progress::Progress;
 use crate::random::Random;
@@ -110,33 +108,12 @@ pub struct Context {
     pub progress: Arc<Progress>,
     /// What other sessions see of this one.
     pub backend: Arc<Backend>,
-    /// Whether the client wants to cancel the statement. It is for functions, which cannot yield.
-    pub is_cancelled: Arc<AtomicBool>,
 }
 
 impl Context {
     /// The present time, which advances during a statement.
     pub fn clock_time(&self) -> i64 {
         self.clock.0.as_ref().map_or(self.statement_time, |read| read())
-    }
-
-    /// Fails after `statement_timeout`, and on a request to cancel. It is for long work that cannot
-    /// yield.
-    #[cold]
-    pub fn check_interrupts(&self) -> SqlResult<()> {
-        let timeout_ms = self.settings.integer("statement_timeout");
-        let elapsed_ms = self.clock_time().saturating_sub(self.statement_time) / 1_000;
-        let why = if self.is_cancelled.load(Ordering::Relaxed) {
-            "user request"
-        } else if timeout_ms > 0 && elapsed_ms >= timeout_ms {
-            "statement timeout"
-        } else {
-            return Ok(());
-        };
-        Err(SqlError::new(
-            state::QUERY_CANCELED,
-            format!("canceling statement due to {why}"),
-        ))
     }
 
     /// The same with the styles of output that every server reads back to equal values.
@@ -206,7 +183,6 @@ impl Default for Context {
             memory: Arc::default(),
             progress: Arc::default(),
             backend: Arc::default(),
-            is_cancelled: Arc::default(),
         }
     }
 }

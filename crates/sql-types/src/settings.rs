@@ -9,6 +9,7 @@ mod special;
 mod table;
 #[cfg(test)]
 mod tests;
+mod text;
 mod units;
 
 use std::collections::BTreeMap;
@@ -16,9 +17,10 @@ use std::sync::{Arc, PoisonError};
 
 pub use self::definition::{Access, Effect, List, Setting, ValueType, boolean};
 pub use self::table::{SETTINGS, find};
+pub use self::text::Text;
 pub use self::units::Unit;
 use crate::error::state;
-use crate::{Context, SqlError, SqlResult};
+use crate::{Context, SqlError, SqlResult, interrupt};
 
 /// The one setting whose default depends on another, [`READ_COMMITTED`].
 const DEFAULT_ISOLATION: &str = "default_transaction_isolation";
@@ -61,9 +63,9 @@ impl Source {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingRequest {
     /// The name of the setting, in lower case.
-    pub name: String,
+    pub name: Text,
     /// Its canonical value.
-    pub value: String,
+    pub value: Text,
     /// Whether the change ends with the transaction.
     pub is_local: bool,
 }
@@ -75,13 +77,13 @@ pub struct Settings(Arc<Values>);
 #[derive(Clone, Debug, Default)]
 struct Values {
     /// Those that were set.
-    current: BTreeMap<String, String>,
+    current: BTreeMap<Text, Text>,
     /// Those that were set when the client connected. RESET returns to them.
-    initial: Arc<BTreeMap<String, String>>,
+    initial: Arc<BTreeMap<Text, Text>>,
     /// Where those come from.
     sources: Arc<BTreeMap<String, Source>>,
     /// The values that SET LOCAL hides until the end of the transaction.
-    masked: BTreeMap<String, String>,
+    masked: BTreeMap<Text, Text>,
     search_path: Vec<String>,
 }
 
@@ -99,12 +101,18 @@ fn default_of(name: &str) -> &'static str {
 }
 
 /// The value of a setting in a map, or its default; possibly [`UNSET`].
-fn stored<'a>(values: &'a BTreeMap<String, String>, name: &str) -> &'a str {
+fn stored<'a>(values: &'a BTreeMap<Text, Text>, name: &str) -> &'a str {
     match values.get(name) {
         Some(value) => value,
         None if name == DEFAULT_ISOLATION => UNSET,
         None => default_of(name),
     }
+}
+
+/// The same as a text of its own, which needs no further memory.
+fn shared(values: &BTreeMap<Text, Text>, name: &str) -> Text {
+    let value = values.get(name).cloned();
+    value.unwrap_or_else(|| Text::uncounted(stored(values, name)))
 }
 
 impl Settings {
@@ -149,7 +157,7 @@ impl Settings {
                 .0
                 .current
                 .get(name)
-                .cloned()
+                .map(|value| value.to_string())
                 .ok_or_else(|| unrecognized(name)),
         }
     }
@@ -186,7 +194,17 @@ impl Settings {
     pub fn publish(&mut self, name: &str, value: &str) {
         Arc::make_mut(&mut self.0)
             .current
-            .insert(name.to_owned(), value.to_owned());
+            .insert(Text::uncounted(name), Text::uncounted(value));
+    }
+
+    /// About the memory of a changed copy, which shares the names and values.
+    pub fn copy_bytes(&self) -> usize {
+        let path = self
+            .0
+            .search_path
+            .iter()
+            .map(|name| size_of::<String>() + name.len());
+        (self.0.current.len() + self.0.masked.len()) * 4 * size_of::<Text>() + path.sum::<usize>()
     }
 
     /// Lets RESET return to the present values.
@@ -200,7 +218,9 @@ impl Settings {
     pub fn keep_custom_names(&mut self, undone: &Self) {
         for name in undone.0.current.keys() {
             if !self.0.current.contains_key(name) && find(name).is_none() {
-                self.publish(name, "");
+                Arc::make_mut(&mut self.0)
+                    .current
+                    .insert(name.clone(), Text::uncounted(""));
             }
         }
     }
@@ -244,18 +264,49 @@ impl Context {
     /// Gives a setting a value that [`Self::check_setting`] has returned. `is_local`: only until
     /// [`Self::end_local_settings`].
     pub fn assign_setting(&mut self, name: &str, value: &str, is_local: bool) -> SqlResult<()> {
+        self.apply_request(&self.new_request(name, value, is_local)?)
+    }
+
+    /// A change to a value that [`Self::check_setting`] has returned; 53200 without memory for it.
+    pub fn new_request(&self, name: &str, value: &str, is_local: bool) -> SqlResult<SettingRequest> {
+        Ok(SettingRequest {
+            name: self.setting_name(name, 0)?,
+            value: Text::value(value, &self.memory)?,
+            is_local,
+        })
+    }
+
+    /// `pending`: how many settings have been requested and not applied yet.
+    fn setting_name(&self, name: &str, pending: usize) -> SqlResult<Text> {
+        let current = &self.settings.0.current;
+        match current.get_key_value(name) {
+            Some((known, _)) => Ok(known.clone()),
+            None if find(name).is_some() => Ok(Text::uncounted(name)),
+            None => Text::name(name, current.len() + pending, &self.memory),
+        }
+    }
+
+    /// Makes a change. Its memory is counted already.
+    pub fn apply_request(&mut self, request: &SettingRequest) -> SqlResult<()> {
+        let SettingRequest {
+            name,
+            value,
+            is_local,
+        } = request;
         special::apply(self, name, value)?;
-        let old = stored(&self.settings.0.current, name).to_owned();
         let values = Arc::make_mut(&mut self.settings.0);
-        if is_local {
-            values.masked.entry(name.to_owned()).or_insert(old);
+        if *is_local {
+            values
+                .masked
+                .entry(name.clone())
+                .or_insert_with(|| shared(&values.current, name));
         } else {
             values.masked.remove(name);
         }
-        if name == "search_path" {
+        if name.as_str() == "search_path" {
             values.search_path = special::identifiers(value).unwrap_or_default();
         }
-        self.settings.publish(name, value);
+        values.current.insert(name.clone(), value.clone());
         self.follow_user(name);
         self.backend.follow_setting(name, value);
         Ok(())
@@ -264,9 +315,13 @@ impl Context {
     /// Undoes SET LOCAL.
     pub fn end_local_settings(&mut self) -> SqlResult<()> {
         let masked = std::mem::take(&mut Arc::make_mut(&mut self.settings.0).masked);
-        masked
-            .iter()
-            .try_for_each(|(name, value)| self.assign_setting(name, value, false))
+        masked.into_iter().try_for_each(|(name, value)| {
+            self.apply_request(&SettingRequest {
+                name,
+                value,
+                is_local: false,
+            })
+        })
     }
 
     /// RESET ALL
@@ -274,7 +329,11 @@ impl Context {
         let before = self.settings.clone();
         for name in before.0.current.keys() {
             if find(name).is_none_or(Setting::is_reset_with_all) {
-                self.assign_setting(name, stored(&before.0.initial, name), false)?;
+                self.apply_request(&SettingRequest {
+                    name: name.clone(),
+                    value: shared(&before.0.initial, name),
+                    is_local: false,
+                })?;
             }
         }
         Ok(())
@@ -284,7 +343,7 @@ impl Context {
     pub fn current_setting(&self, name: &str) -> SqlResult<String> {
         let name = name.to_ascii_lowercase();
         let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
-        match requests.iter().rfind(|request| request.name == name) {
+        match requests.iter().rfind(|request| *request.name == name) {
             Some(SettingRequest { value, .. }) => {
                 let value = self.settings.resolved(&name, value);
                 Ok(find(&name).map_or_else(|| value.to_owned(), |setting| setting.show(value)))
@@ -298,9 +357,11 @@ impl Context {
         let key = name.to_ascii_lowercase();
         let value = self.check_setting(&key, value)?;
         let ends_role = key == "session_authorization";
+        let pending = self.requests.lock().unwrap_or_else(PoisonError::into_inner).len();
+        interrupt::spend(pending)?;
         self.request(SettingRequest {
-            name: key,
-            value,
+            name: self.setting_name(&key, pending)?,
+            value: Text::value(&value, &self.memory)?,
             is_local,
         });
         if ends_role {

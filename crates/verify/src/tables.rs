@@ -11,7 +11,9 @@ use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::v1::verify_finding::Kind;
 use meridian_sql::engine::Engines;
 use meridian_sql::engine::verify::{self, Position, Verdict};
+use meridian_sql_gateway::Scheduler;
 use meridian_types::{KeyRange, NodeName, Timestamp};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::Members;
 use crate::finding::Finding;
@@ -22,6 +24,7 @@ pub(crate) struct TablesCheck {
     env: Env,
     storage: Vec<(NodeName, KeyRange)>,
     engines: Arc<Engines>,
+    scheduler: Arc<Scheduler>,
     position: Position,
 }
 
@@ -31,6 +34,7 @@ impl TablesCheck {
             env,
             storage: members.storage.clone(),
             engines,
+            scheduler: Scheduler::new(None),
             position: Position::from_bytes(position),
         }
     }
@@ -94,7 +98,16 @@ impl TablesCheck {
 impl Check for TablesCheck {
     fn step(&mut self) -> BoxFuture<'_, Result<Step, Finding>> {
         Box::pin(async move {
-            let step = self.engines.verify_step(&self.position).await.map_err(|error| {
+            let engines = self.engines.clone();
+            let position = self.position.clone();
+            let step = Box::pin(async move { engines.verify_step(&position).await });
+            // The simulation has a current-thread runtime, and must not depend on real time.
+            let step = if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+                step
+            } else {
+                self.scheduler.spawn(step)
+            };
+            let step = step.await.map_err(|error| {
                 Finding::unchecked("tables", format!("the tables cannot be read: {}", error.message))
             })?;
             let mut findings: Vec<Finding> = step.findings.into_iter().map(convert).collect();

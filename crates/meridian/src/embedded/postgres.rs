@@ -64,8 +64,7 @@ impl Cluster {
         if sockets.is_empty() {
             return Ok(());
         }
-        let budget = meridian_sql_gateway::budget(crate::memory::available());
-        let options = meridian_sql_gateway::Options::within(budget)
+        let options = meridian_sql_gateway::Options::for_process(crate::memory::available())
             .settings(self.inner.file.cluster.sql.clone())
             .subscriptions(self.id().to_string(), Some(subscription_key(data_dir)?))
             .temp_files(data_dir, None);

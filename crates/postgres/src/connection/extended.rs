@@ -9,7 +9,7 @@ use meridian_sql_types::session::{Execution, Portal, Prepared, Statement};
 
 use super::Connection;
 use crate::channel::{Sent, is_commit};
-use crate::statements::{Bound, Progress};
+use crate::statements::{Bound, Progress, check_name};
 use crate::stop::Stop;
 use crate::values::{Format, parameters, result_formats};
 use crate::wire::request::{Bind, Request, Target};
@@ -50,7 +50,8 @@ impl Connection {
         if name.is_empty() {
             self.named.remove_statement("", self.channel.session.context());
         }
-        let mut statements = self.channel.session.parse(text)?;
+        check_name(&name)?;
+        let mut statements = self.parse_text(text)?;
         statements.retain(|statement| !statement.is_empty());
         let statement = match statements.as_slice() {
             [] => None,
@@ -81,6 +82,7 @@ impl Connection {
     }
 
     fn bind(&mut self, bind: Bind) -> Result<(), Stop> {
+        let _armed = self.interrupts.arm(self.statement_timeout_ms());
         let prepared = self
             .named
             .statement_to_execute(&bind.statement, self.channel.session.context())?;
@@ -89,6 +91,7 @@ impl Connection {
         let parameters = parameters(&bind, &prepared, session.context()).map_err(Stop::Refused)?;
         let formats = result_formats(&bind.result_formats, &prepared).map_err(Stop::Refused)?;
         let bound = Bound {
+            _held: Bound::hold(&bind.portal, &parameters, session.context())?,
             prepared,
             formats,
             progress: Progress::New(parameters),

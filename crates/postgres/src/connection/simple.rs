@@ -19,7 +19,7 @@ impl Connection {
         {
             return Ok(tag);
         }
-        let statements = self.channel.session.parse(text)?;
+        let statements = self.parse_text(text)?;
         self.channel.send_notices();
         if statements.len() > 1 {
             self.channel.session.begin_implicit_block();

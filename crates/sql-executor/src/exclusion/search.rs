@@ -17,8 +17,7 @@ use crate::items::indexed_values;
 use crate::locks::lock_on;
 use crate::rows::{append, row_key_of};
 use crate::scan::{Span, merged};
-use crate::stream::Pace;
-use crate::{Acting, Run};
+use crate::{Acting, Run, pace};
 
 /// So many rows share their requests. Each has up to 17 ranges.
 const ROWS: usize = 60;
@@ -168,7 +167,7 @@ impl<'a> Constraint<'a> {
         let Some(mut pages) = pages else {
             return Ok(None);
         };
-        let (open, mut fetch, mut pace) = (Vec::new(), Fetch::new(), Pace::default());
+        let (open, mut fetch) = (Vec::new(), Fetch::new());
         let (mut sweep, mut first) = (Sweep { ahead, open }, None);
         // Only the probes before it can still have the first conflict.
         let mut end = probes.len();
@@ -188,7 +187,7 @@ impl<'a> Constraint<'a> {
                     {
                         (end, first) = (at, Some(Conflict { own, other }));
                     }
-                    pace.step(wanting.len()).await;
+                    pace(wanting.len()).await;
                 }
             }
         }

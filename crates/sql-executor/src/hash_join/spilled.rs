@@ -11,6 +11,7 @@ use meridian_sql_types::{Datum, SqlResult};
 
 use super::table::Table;
 use super::{HashJoin, Matches, keeps_lone_left, keeps_lone_right};
+use crate::pace;
 use crate::sort::{Order, Sorter};
 use crate::spill::{Partitions, Tape};
 use crate::stream::Cursor;
@@ -113,7 +114,7 @@ impl<'a> HashJoin<'a> {
 
     async fn spill_row(&mut self, side: &mut Side<'a>, row: &[Datum], is_numbered: bool) -> SqlResult<()> {
         side.count += 1;
-        self.pace.step(1).await;
+        pace(1).await;
         eval_into(&mut self.key, side.keys.iter().copied(), row, self.env)?;
         let hash = match self.key.iter().any(Datum::is_null) {
             false => hash_key(&self.key),

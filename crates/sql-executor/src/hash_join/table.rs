@@ -6,9 +6,10 @@ use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlResult};
 
 use super::keeps_lone_right;
+use crate::pace;
 use crate::sort::key_positions;
 use crate::spill::Spill;
-use crate::stream::{Cursor, Pace};
+use crate::stream::Cursor;
 use crate::tables::{Flat, Index, eval_into, hash_key, is_same_key};
 
 #[derive(Clone, Copy, Default)]
@@ -76,7 +77,6 @@ impl<'a> Table<'a> {
 
     /// Indexes the rows. From last to first, so that those of a key are found in their order.
     pub(super) async fn index(&mut self) -> SqlResult<()> {
-        let mut pace = Pace::default();
         self.links = vec![Link::default(); self.len()];
         for (position, link) in self.links.iter_mut().enumerate().rev() {
             let key_of = |position| key(self.rows.get(position), &self.key_positions);
@@ -91,7 +91,7 @@ impl<'a> Table<'a> {
                     .insert(hash_key(key_of(position)), position, is_equal)?;
                 link.next = next.unwrap_or(0);
             }
-            pace.step(1).await;
+            pace(1).await;
         }
         Ok(())
     }

@@ -7,7 +7,8 @@ use meridian_sql_ir::expr::Row;
 use meridian_sql_types::SqlResult;
 
 use super::order::{Entry, Order};
-use crate::stream::{Cursor, Pace};
+use crate::pace;
+use crate::stream::Cursor;
 
 /// How many of the first rows are needed.
 #[derive(Clone, Copy)]
@@ -71,7 +72,6 @@ pub(super) struct Merge<'a> {
     returned: usize,
     /// The last of the top rows, once it was returned.
     pub(super) last: Option<Row>,
-    pace: Pace,
 }
 
 impl<'a> Merge<'a> {
@@ -83,7 +83,6 @@ impl<'a> Merge<'a> {
             top,
             returned: 0,
             last: None,
-            pace: Pace::default(),
         };
         for run in 0..merge.runs.len() {
             if let Some(entry) = merge.read(run).await? {
@@ -112,7 +111,7 @@ impl<'a> Merge<'a> {
             self.heads.clear();
             while let Some(run) = self.runs.pop() {
                 if let SortedRun::Kept(entries) = run {
-                    self.pace.step(entries.count()).await;
+                    pace(entries.count()).await;
                 }
             }
             return Ok(None);
@@ -129,7 +128,7 @@ impl<'a> Merge<'a> {
         if self.top.is_some_and(|top| top.rows == self.returned) {
             self.last = entry.as_ref().map(|entry| entry.row.clone());
         }
-        self.pace.step(1).await;
+        pace(entry.as_ref().map_or(1, |entry| self.order.weight(&entry.row))).await;
         Ok(entry)
     }
 }

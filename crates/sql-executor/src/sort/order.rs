@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::plan::SortKey;
 use meridian_sql_types::Datum;
+use meridian_sql_types::memory::size;
 use meridian_sql_types::types::{numeric, order};
 
 /// A column to sort by.
@@ -39,6 +40,8 @@ impl SortColumn {
         }
     }
 }
+
+const SHORT_KEY_BYTES: usize = 256;
 
 /// A row with an abbreviated first key, which decides most comparisons.
 pub(super) struct Entry {
@@ -94,6 +97,13 @@ impl Order {
             true => a.abbreviation.cmp(&b.abbreviation),
             false => self.compare_rows(&a.row, &b.row),
         }
+    }
+
+    /// The work of comparing a row, in rows with short keys.
+    #[inline]
+    pub(super) fn weight(&self, row: &[Datum]) -> usize {
+        let keys = self.0.iter().filter_map(|column| row.get(column.position));
+        1 + keys.map(size::heap).sum::<usize>() / SHORT_KEY_BYTES
     }
 
     pub(crate) fn compare_rows(&self, a: &[Datum], b: &[Datum]) -> Ordering {

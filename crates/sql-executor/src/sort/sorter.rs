@@ -14,9 +14,9 @@ use super::merge::{Merge, SortedRun, Top};
 use super::order::{Entry, Order};
 use crate::spill::{Spill, Tape, TapeWriter};
 use crate::stream::Cursor;
-use crate::{Rows, pause, produce};
+use crate::{Rows, pace, produce};
 
-/// So many rows are sorted without yielding.
+/// So many rows with short keys are sorted without an interrupt point.
 const RUN_ROWS: usize = 2_048;
 /// The fan-in: so many tapes of one generation are merged into one of the next.
 const MAX_FAN_IN: usize = 16;
@@ -37,6 +37,7 @@ pub(crate) struct Sorter {
     tapes: Vec<(usize, Arc<Tape>)>,
     runs: Vec<Vec<Entry>>,
     unsorted: Vec<Entry>,
+    unsorted_weight: usize,
     /// How many rows are in memory.
     len: usize,
     held: Held,
@@ -53,6 +54,7 @@ impl Sorter {
             tapes: Vec::new(),
             runs: Vec::new(),
             unsorted: Vec::new(),
+            unsorted_weight: 0,
             len: 0,
             held: spill.hold(),
         }
@@ -60,6 +62,8 @@ impl Sorter {
 
     #[inline]
     pub(crate) async fn add(&mut self, row: Row) -> SqlResult<()> {
+        let weight = self.order.weight(&row);
+        pace(weight).await;
         if let (Some(top), Some(cutoff)) = (self.top, &self.cutoff)
             && !top.admits(self.order.compare_rows(&row, cutoff))
         {
@@ -67,20 +71,21 @@ impl Sorter {
         }
         self.held.add_row(&row, size::slot::<Entry>())?;
         self.unsorted.push(self.order.entry(row));
+        self.unsorted_weight += weight;
         self.len += 1;
         if self.spill.is_sort_full(self.len, &self.held) {
             Box::pin(self.spill_runs()).await?;
         } else if self.len >= self.cut_at {
             Box::pin(self.cut()).await?;
-        } else if self.unsorted.len() >= RUN_ROWS {
+        } else if self.unsorted_weight >= RUN_ROWS {
             self.end_run();
-            pause().await;
         }
         Ok(())
     }
 
     fn end_run(&mut self) {
         let mut run = std::mem::take(&mut self.unsorted);
+        self.unsorted_weight = 0;
         run.sort_by(|a, b| self.order.compare(a, b));
         self.runs.push(run);
     }

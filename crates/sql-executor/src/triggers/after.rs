@@ -17,8 +17,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use super::{TriggerCall, Triggers};
 use crate::run::lock;
 use crate::spill::{SharedRows, Spool};
-use crate::stream::Pace;
-use crate::{Acting, Checks, PendingCheck, Rows, Run};
+use crate::{Acting, Checks, PendingCheck, Rows, Run, pace};
 
 /// What the triggers of one statement have left for its end.
 #[derive(Default)]
@@ -227,10 +226,10 @@ impl Run {
         for (id, [old, new]) in state.captured {
             captured.insert(id, [old.share().await?, new.share().await?]);
         }
-        let (mut chunks, mut positions, mut pace) = (state.queue.into_chunks(), 0.., Pace::default());
+        let (mut chunks, mut positions) = (state.queue.into_chunks(), 0..);
         while let Some(checks) = chunks.next().await? {
             for (check, position) in checks.into_iter().zip(&mut positions) {
-                pace.step(1).await;
+                pace(1).await;
                 if lock(&self.transaction.constraints).defers(&check, &env.catalog) {
                     // A subscription defers all that it can.
                     if env.context.is_restricted && !self.is_subscriber {

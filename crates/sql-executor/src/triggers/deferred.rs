@@ -11,8 +11,7 @@ use meridian_sql_types::{Oid, SqlResult};
 
 use super::after::dequeued;
 use crate::run::lock;
-use crate::stream::Pace;
-use crate::{Checks, ConstraintModes, PendingCheck, Run};
+use crate::{Checks, ConstraintModes, PendingCheck, Run, pace};
 
 /// A table and its trigger.
 type TriggerId = (Oid, Oid);
@@ -73,7 +72,6 @@ impl Run {
     /// they cause.
     pub async fn fire_deferred(&self, modes: Option<&ConstraintModes>, env: &Arc<Env>) -> SqlResult<()> {
         let is_due = |id| modes.is_none_or(|modes| !modes.defers(&mark(id), &env.catalog));
-        let mut pace = Pace::default();
         loop {
             let (due, start, queue) = {
                 let mut deferred = lock(&self.transaction.deferred);
@@ -88,7 +86,7 @@ impl Run {
             let (mut chunks, mut positions) = (queue.into_chunks(), start..);
             while let Some(checks) = chunks.next().await? {
                 for (check, position) in checks.into_iter().zip(&mut positions) {
-                    pace.step(1).await;
+                    pace(1).await;
                     if due
                         .iter()
                         .any(|(id, first)| *id == check.key() && *first <= position)

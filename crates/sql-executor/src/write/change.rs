@@ -22,8 +22,7 @@ use super::triggered::changed_meanwhile;
 use crate::claims::Claims;
 use crate::rows::{Entry, encode, entry, has_hidden_key, rest_of_key};
 use crate::spill::Spool;
-use crate::stream::Pace;
-use crate::{Acting, check_entry, index_entries, pause};
+use crate::{Acting, check_entry, index_entries, pace, pause};
 
 /// What the change of some rows does to the keys of their table.
 #[derive(Default)]
@@ -399,7 +398,6 @@ impl Writer<'_> {
             .indexes_call_routines()
             .then(|| Acting::restricted_owner(&self.table, &self.env));
         let acting = owner.unwrap_or_else(|| self.env.clone());
-        let mut pace = Pace::default();
         for row in rows {
             let key = self.key(row)?;
             if is_followed {
@@ -422,7 +420,7 @@ impl Writer<'_> {
                     None if self.is_inverted(index) => {
                         for entry in index_entries(&self.table, &self.rules, index, &rest, row, &acting)? {
                             self.remove(entry).await?;
-                            pace.step(1).await;
+                            pace(1).await;
                         }
                     }
                     None => {}

@@ -25,6 +25,7 @@ mod large_commits;
 mod large_values;
 mod limits;
 mod locks;
+mod long_statements;
 mod lookups;
 mod messages;
 mod migrations;

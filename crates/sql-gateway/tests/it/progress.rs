@@ -18,7 +18,7 @@ use tokio_postgres::{Client, NoTls};
 use crate::nodes::{Nodes, answer};
 use crate::server::{Server, rows};
 
-async fn eventually(client: &Client, query: &str, expected: &str) {
+pub async fn eventually(client: &Client, query: &str, expected: &str) {
     for _ in 0..6_000 {
         if answer(client, query).await == expected {
             return;

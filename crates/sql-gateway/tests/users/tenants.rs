@@ -34,6 +34,45 @@ async fn refusal(cluster: &Secured, user: &str, parameters: &str) -> String {
 }
 
 #[tokio::test]
+async fn what_a_session_piles_up_counts() {
+    let (cluster, _admin) = open("ALTER ROLE ann SET meridian.user_memory_limit = '1MB'").await;
+    let mut ann = cluster.connect(0, "ann").await;
+    let set = |count: usize| {
+        format!(
+            "SELECT count(set_config('my.v' || i, repeat('x', 20000), false)) FROM generate_series(1, {count}) i"
+        )
+    };
+    let listen = "DO $$ BEGIN FOR i IN 1..2000 LOOP EXECUTE 'LISTEN c' || i; END LOOP; END $$";
+    for text in [&set(60), listen] {
+        assert_eq!(
+            ann.batch_execute(text).await.unwrap_err().code().unwrap().code(),
+            "53200"
+        );
+    }
+    expect(&[
+        (&ann, &set(30), "30"),
+        (&ann, "RESET ALL", ""),
+        (&ann, &set(30), "30"),
+    ])
+    .await;
+
+    let block = ann.transaction().await.unwrap();
+    let mut portals = Vec::new();
+    for _ in 0..20 {
+        portals.push(block.bind("SELECT $1::text", &[&"x".repeat(20_000)]).await);
+    }
+    let refused = portals.into_iter().find_map(Result::err).unwrap();
+    assert_eq!(refused.code().unwrap().code(), "53200");
+    block.rollback().await.unwrap();
+
+    expect(&[(&ann, "BEGIN", "")]).await;
+    let savepoints = (0..400).map(|_| ann.batch_execute("SAVEPOINT s"));
+    let results = futures::future::join_all(savepoints).await;
+    let refused = results.into_iter().find_map(Result::err).unwrap();
+    assert_eq!(refused.code().unwrap().code(), "53200");
+}
+
+#[tokio::test]
 async fn the_sessions_of_a_user_share_its_memory_on_a_node() {
     let (cluster, _admin) = open("ALTER ROLE ALL SET meridian.user_memory_limit = '32MB'").await;
     let (first, second) = (cluster.connect(0, "ann").await, in_shop(&cluster, "ann").await);

@@ -168,6 +168,13 @@ impl Budget {
         held.set(bytes).map(|()| held)
     }
 
+    /// Counts one of many things that a session keeps between its statements. They leave the part
+    /// for small statements alone, however small each is.
+    pub fn retain(self: &Arc<Self>, bytes: usize) -> SqlResult<Held> {
+        let held = self.reserve(bytes)?;
+        self.check_room().map(|()| held)
+    }
+
     /// Fails if only the part for small statements is left.
     pub fn check_room(&self) -> SqlResult<()> {
         self.take(0, usize::MAX)

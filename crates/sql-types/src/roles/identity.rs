@@ -64,10 +64,10 @@ impl Context {
         for request in requests.iter() {
             let name = request.name.as_str();
             if [ROLE, AUTHORIZATION, "search_path"].contains(&name)
-                && changed.as_ref().unwrap_or(self).settings.text(name) != request.value
+                && changed.as_ref().unwrap_or(self).settings.text(name) != request.value.as_str()
             {
                 let context = changed.get_or_insert_with(|| self.clone());
-                context.assign_setting(name, &request.value, request.is_local)?;
+                context.apply_request(request)?;
             }
         }
         Ok(changed)

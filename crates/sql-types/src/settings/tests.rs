@@ -54,7 +54,7 @@ fn repeated_requests_replace_each_other() {
     let kept: Vec<String> = context
         .take_requests()
         .into_iter()
-        .map(|request| request.value)
+        .map(|request| request.value.to_string())
         .collect();
     assert_eq!(kept, ["b", "d"]);
 }

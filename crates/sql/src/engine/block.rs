@@ -10,6 +10,7 @@ use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::store;
 use meridian_sql_parser::ast::{Transaction, TransactionMode};
 use meridian_sql_types::error::state;
+use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::TransactionStatus;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
@@ -18,6 +19,10 @@ use super::lock;
 use super::locks::changed_tables;
 use super::routines::{CursorMark, Host};
 use super::transaction::TransactionState;
+
+/// The memory of a savepoint without its settings. That of the first ones is not counted.
+const SAVEPOINT_BYTES: usize = 1 << 10;
+const FREE_SAVEPOINTS: usize = 16;
 
 /// What a savepoint remembers.
 #[derive(Clone)]
@@ -34,6 +39,7 @@ pub(super) struct Savepoint {
     context: Arc<Context>,
     pub(super) is_read_only: bool,
     constraints: ConstraintModes,
+    _held: Option<Arc<Held>>,
 }
 
 /// A point to which a transaction can return: a savepoint, or the beginning of a statement or of
@@ -209,6 +215,18 @@ impl EngineSession {
         let (next_portal, is_read_only) = (self.next_portal, self.begin.read_only);
         let (context, constraints) = (self.context.clone(), self.constraints.clone());
         let open = self.transaction().await?;
+        let held = match open.savepoints.last() {
+            Some(last) if open.savepoints.len() >= FREE_SAVEPOINTS => {
+                let is_shared = context.settings.is_clone_of(&last.context.settings);
+                let settings_bytes = if is_shared {
+                    0
+                } else {
+                    context.settings.copy_bytes()
+                };
+                Some(Arc::new(context.memory.retain(SAVEPOINT_BYTES + settings_bytes)?))
+            }
+            _ => None,
+        };
         let mark = open.mark(next_portal.to_string()).await?;
         open.savepoints.push(Savepoint {
             name,
@@ -220,6 +238,7 @@ impl EngineSession {
             context,
             is_read_only,
             constraints,
+            _held: held,
         });
         Ok(())
     }

@@ -15,6 +15,7 @@ use meridian_sql_ir::store::CommitOptions;
 use meridian_sql_transaction::CommitSettings;
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt;
 use meridian_sql_types::session::TransactionStatus;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::LockWait;
@@ -245,6 +246,8 @@ impl EngineSession {
         let new = || Listener::new(self.engine.hub.clone(), &self.context);
         open.prepare_listening(&mut self.listener, new).await?;
         let roles = open.written_roles(&self.context).await?;
+        // The writes may be wrong if some function has dropped the error of an interruption.
+        interrupt::repeat_failure()?;
         let committed = {
             let _wait = self.context.backend.show_wait(WaitEvent::Commit);
             super::audit::recorded(&self.context, &open.changes, open.txn.commit()).await

@@ -71,8 +71,6 @@ pub(crate) struct Host {
     formulas: Mutex<Vec<formulas::Formula>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
     changing: AtomicUsize,
-    /// Counts the steps of all bodies, so that they yield.
-    steps: AtomicUsize,
 }
 
 /// The state of a transaction as its routines have left it.
@@ -133,7 +131,6 @@ impl Host {
             calls: OnceLock::new(),
             formulas: Mutex::default(),
             changing: AtomicUsize::new(0),
-            steps: AtomicUsize::new(0),
         }
     }
 

@@ -132,29 +132,22 @@ impl EngineSession {
     fn change_setting(&mut self, name: &str, value: Option<&str>, is_local: bool) -> SqlResult<()> {
         let name = name.to_ascii_lowercase();
         let value = self.context.check_setting(&name, value)?;
-        self.assign_setting(&SettingRequest {
-            name,
-            value,
-            is_local,
-        })
+        self.assign_setting(&self.context.new_request(&name, &value, is_local)?)
     }
 
     fn assign_setting(&mut self, request: &SettingRequest) -> SqlResult<()> {
-        let SettingRequest {
-            name,
-            value,
-            is_local,
-        } = request;
+        let name = request.name.as_str();
+        let value = request.value.as_str();
         if let Some(why) = why_without_effect(name, value) {
             self.warn(state::WARNING, &format!("{name} has no effect: {why}"));
         }
         if name == "session_authorization" {
             self.changing_settings()
-                .assign_setting("role", "none", *is_local)?;
+                .assign_setting("role", "none", request.is_local)?;
         }
         match mode_of_setting(name, value) {
             Some(mode) => self.transaction_modes(&[mode]),
-            None => self.changing_settings().assign_setting(name, value, *is_local),
+            None => self.changing_settings().apply_request(request),
         }
     }
 

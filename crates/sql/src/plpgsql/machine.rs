@@ -3,8 +3,10 @@
 //! It does not recurse: loops, blocks and handlers keep their state on a stack, which a jump
 //! unwinds. A restart of the statement needs no error, so no handler can hide one.
 
+use meridian_sql_ir::store::pace;
 use meridian_sql_parser::plpgsql::{Handlers, Op};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::locals::{Locals, Typed};
@@ -95,7 +97,7 @@ impl<'a> Machine<'a> {
             Op::Jump { to, controls } => {
                 self.unwind(*controls)?;
                 if std::mem::replace(&mut self.next, *to) > *to {
-                    self.locals.spi.pace().await;
+                    pace(1).await;
                 }
             }
             Op::JumpUnless { condition, to } => {
@@ -210,6 +212,10 @@ impl<'a> Machine<'a> {
 
     /// Goes on at the innermost handler for an error. Fails with it if there is none.
     async fn handle(&mut self, error: SqlError) -> SqlResult<()> {
+        // No handler catches the interruption of the statement, whatever its code.
+        if interrupt::repeat_failure().is_err() {
+            return Err(error);
+        }
         let spi = self.locals.spi;
         while let Some(control) = self.controls.pop() {
             let Control::Guarded(subtransaction, handlers) = control else {

@@ -14,7 +14,7 @@ use meridian_sql_types::roles::Login;
 use meridian_sql_types::session::{
     Batch, Execution, Notice, Portal, Prepared, Reply, ResultColumn, Session, Statement, TransactionStatus,
 };
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, interrupt};
 
 use super::EngineSession;
 use crate::engine::notifications::Listener;
@@ -41,6 +41,8 @@ impl EngineSession {
 
     /// Ends a call of the protocol server.
     async fn finish<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
+        // A result may be wrong if some function has dropped the error of an interruption.
+        let result = interrupt::repeat_failure().and(result);
         // Before the end of the transaction undoes SET LOCAL.
         self.filter_notices();
         if let Err(error) = &result {

@@ -4,9 +4,10 @@
 //! the session's whole id. So it never hits a session other than the one that was checked.
 
 use futures::future::BoxFuture;
-use meridian_sql_executor::{Run, WaitingFunction, declare, pause};
+use meridian_sql_executor::{Run, WaitingFunction, declare};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::refusal;
+use meridian_sql_ir::store::yield_now;
 use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
 use meridian_sql_types::peers::Peer;
@@ -204,7 +205,7 @@ async fn signal(run: &Run, env: &Env, kind: Kind, pid: i32, timeout_ms: i64) -> 
     let sessions = vec![target.session];
     let sent = asker.send(&Signal { kind, sessions }, vec![peer.clone()]).await?;
     // A session that has signalled itself notices that here.
-    pause().await;
+    yield_now().await;
     let count = sent.iter().next().map(|(_, count)| *count);
     match count {
         None => Ok(false),

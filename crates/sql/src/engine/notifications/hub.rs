@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use meridian_sql_executor::Signal;
 use meridian_sql_ir::store::Store;
 use meridian_sql_types::error::state;
+use meridian_sql_types::memory::{Held, Memory};
 use meridian_sql_types::session::{Notification, SessionObjects};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
@@ -20,6 +21,8 @@ const PAUSE_MS: u64 = 50;
 const ERROR_PAUSE_MS: u64 = 500;
 /// Bounds the memory of a session.
 const MAX_CHANNELS: usize = 100_000;
+/// The memory of one subscription, in the hub and in the inbox.
+const CHANNEL_BYTES: usize = 512;
 
 /// Sessions by their ids.
 type Subscribers = BTreeMap<u64, Arc<SessionObjects>>;
@@ -114,6 +117,7 @@ pub(in crate::engine) struct Listener {
     objects: Arc<SessionObjects>,
     /// The channels to which it may be subscribed though its inbox does not have them.
     unsettled: BTreeSet<String>,
+    held: Held,
 }
 
 impl Listener {
@@ -123,6 +127,7 @@ impl Listener {
             session: context.session_id,
             objects: context.objects.clone(),
             unsettled: BTreeSet::new(),
+            held: Memory::within(context.memory.clone(), context.memory.statement_limit()).hold(),
         }
     }
 
@@ -137,6 +142,8 @@ impl Listener {
             let what = format!("a session can listen on {MAX_CHANNELS} channels");
             return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint("Use UNLISTEN."));
         }
+        self.held
+            .set((inbox.channel_count() + wanted.len()) * CHANNEL_BYTES)?;
         let mut reading = self.hub.catch_up().await?;
         for channel in wanted {
             self.unsettled.insert(channel.clone());
@@ -185,7 +192,9 @@ impl Listener {
         if !ended.is_empty() {
             inbox.drop_unwanted();
         }
-        inbox.channel_count() > 0
+        let needed = inbox.channel_count() * CHANNEL_BYTES;
+        self.held.release(self.held.bytes().saturating_sub(needed));
+        needed > 0
     }
 
     /// Fills the inbox with what is committed by now. After an error, that arrives later.

@@ -14,15 +14,13 @@ use meridian_sql_executor::Effects;
 use meridian_sql_ir::expr::{Callee, Env};
 use meridian_sql_ir::store::{Begin, Pages, Scan, Store, Transaction};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_sql_types::{Datum, SqlError, SqlResult, interrupt};
 
 use super::spi::Kept;
 use super::{Spi, results};
 use crate::engine::transaction::TransactionState;
 use crate::engine::{Engine, Options, lock};
 
-/// Nothing can cancel a call, so it fails after so many yields: about a million statements.
-const MAX_PAUSES: usize = 4_000;
 /// How many such calls may enclose each other, or run concurrently for one session.
 const MAX_CALLS: usize = 64;
 
@@ -74,13 +72,17 @@ async fn call(kept: &Kept, env: &Env, callee: &Arc<Callee>, args: Vec<Datum>) ->
 
 fn finish(mut call: BoxFuture<'_, SqlResult<Datum>>) -> SqlResult<Datum> {
     let mut task = std::task::Context::from_waker(Waker::noop());
-    for _ in 0..MAX_PAUSES {
+    if let Poll::Ready(result) = call.as_mut().poll(&mut task) {
+        return result;
+    }
+    loop {
+        interrupt::check()?;
         if let Poll::Ready(result) = call.as_mut().poll(&mut task) {
+            // The yields of the call have not reached the statement's task.
+            interrupt::request_yield();
             return result;
         }
     }
-    let what = "a function of an index or a generated column runs too long";
-    Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what))
 }
 
 impl Sandbox {

@@ -13,7 +13,7 @@ use std::task::Poll;
 
 use futures::future::BoxFuture;
 use meridian_sql_binder::Shape;
-use meridian_sql_executor::{Run, pause};
+use meridian_sql_executor::Run;
 use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Catalog, PG_CATALOG, Routine};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
@@ -36,10 +36,10 @@ use crate::engine::frame::Frame;
 use crate::engine::lock;
 use crate::plpgsql::CallStack;
 
-/// Bodies yield, and notice a cancellation, after so many steps.
-const PAUSE_STEPS: usize = 256;
 /// The capacity of a session's cache of compiled bodies.
 const MAX_BODIES: usize = 500;
+/// The length of their texts together. A compiled body takes many times as much.
+const MAX_BODY_BYTES: usize = 2 << 20;
 
 /// The environment of the body of a routine.
 pub(crate) struct Spi {
@@ -89,6 +89,8 @@ type Compiled = (Weak<Routine>, Arc<dyn Any + Send + Sync>);
 #[derive(Default)]
 pub(super) struct Kept {
     bodies: Mutex<HashMap<BodyKey, Compiled>>,
+    /// The length of the texts that were compiled since `bodies` was empty.
+    body_bytes: AtomicUsize,
     pub(super) sandboxes: Mutex<Vec<Sandbox>>,
     /// How many of them are in use.
     pub(super) detached_calls: AtomicUsize,
@@ -105,13 +107,8 @@ impl Kept {
 /// A context in which the requests have taken effect.
 fn with_requests(base: &Context, requests: &[SettingRequest]) -> SqlResult<Context> {
     let mut context = base.clone();
-    for SettingRequest {
-        name,
-        value,
-        is_local,
-    } in requests
-    {
-        context.assign_setting(name, value, *is_local)?;
+    for request in requests {
+        context.apply_request(request)?;
     }
     Ok(context)
 }
@@ -194,7 +191,7 @@ impl Spi {
             return Ok(());
         };
         for request in self.base.take_requests() {
-            if !(request.is_local && own.contains(&request.name)) {
+            if !(request.is_local && own.iter().any(|name| name == request.name.as_str())) {
                 caller.request(request);
             }
         }
@@ -270,14 +267,6 @@ impl Spi {
         &self.calls
     }
 
-    /// Counts a step, and yields if it is time.
-    pub(crate) async fn pace(&self) {
-        let steps = lock(&self.level).host.steps.fetch_add(1, Ordering::Relaxed);
-        if steps % PAUSE_STEPS == PAUSE_STEPS - 1 {
-            pause().await;
-        }
-    }
-
     /// Tells the client something, unless this is a replay or `client_min_messages` is higher.
     pub(crate) fn notice(&self, notice: Notice) {
         let level = |name: &str| {
@@ -342,10 +331,10 @@ impl Spi {
         key: &[Oid],
         compile: impl FnOnce() -> SqlResult<T>,
     ) -> SqlResult<Arc<T>> {
-        let (bodies, key) = (
-            &Kept::of(&self.base)?.bodies,
-            (routine.oid, key.to_vec(), TypeId::of::<T>()),
-        );
+        let Kept {
+            bodies, body_bytes, ..
+        } = Kept::of(&self.base)?;
+        let key = (routine.oid, key.to_vec(), TypeId::of::<T>());
         let known = lock(bodies).get(&key).cloned();
         let known = known.filter(|(of, _)| std::ptr::eq(of.as_ptr(), Arc::as_ptr(routine)));
         if let Some(body) = known.and_then(|(_, body)| body.downcast().ok()) {
@@ -353,7 +342,9 @@ impl Spi {
         }
         let body = Arc::new(compile()?);
         let mut bodies = lock(bodies);
-        if bodies.len() >= MAX_BODIES {
+        let earlier_bytes = body_bytes.fetch_add(routine.body.len(), Ordering::Relaxed);
+        if bodies.len() >= MAX_BODIES || earlier_bytes > MAX_BODY_BYTES {
+            body_bytes.store(routine.body.len(), Ordering::Relaxed);
             bodies.clear();
         }
         bodies.insert(key, (Arc::downgrade(routine), body.clone()));

@@ -7,6 +7,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_binder::{Shape, Variables};
 use meridian_sql_executor::{Rows, Run};
 use meridian_sql_ir::expr::{Env, Fields, Row};
+use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::Dml;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
@@ -205,7 +206,7 @@ impl Spi {
         if let Some(planned) = query.planned(&present, variables)
             && let (Some(expr), [shape]) = (planned.simple(), planned.bound.shapes.as_slice())
         {
-            self.pace().await;
+            pace(STATEMENT_ROWS).await;
             let env = Env {
                 params: planned.bound.values(variables),
                 ..(*present.env).clone()
@@ -242,7 +243,7 @@ impl Spi {
         variables: &dyn Variables,
         reading: Reading,
     ) -> SqlResult<(Opened, Option<Arc<Planned>>)> {
-        self.pace().await;
+        pace(STATEMENT_ROWS).await;
         let body = statement.tree().and_then(Plannable::of);
         let Some(body) = body.filter(|body| !matches!(body, Plannable::Cursor(_))) else {
             let call = NestedCall::begin(&self.frame()?, &statement.prepared.statement);

@@ -21,7 +21,7 @@ const ROWS_PER_BUCKET: usize = 300;
 const QUICK_TARGET: usize = 20;
 /// The memory of a decoded value in a list that grows, without what it points to.
 const VALUE_BYTES: usize = 2 * size_of::<(Datum, u32)>();
-/// It yields after so many decoded rows.
+/// It has an interrupt point after so many decoded rows.
 const BATCH: usize = 1_000;
 
 /// How thorough a sample is.

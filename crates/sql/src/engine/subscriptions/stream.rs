@@ -13,7 +13,7 @@ use futures::FutureExt;
 use futures::future::select;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::catalog::subscriptions::{Copied, Position, encode};
-use meridian_sql_ir::store::{Transaction, pause};
+use meridian_sql_ir::store::{Transaction, yield_now};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -106,7 +106,7 @@ impl Stream<'_> {
             let mut arrived = None;
             if self.has_complete && self.current.is_none() {
                 // The runtime refuses to read while a task is due to yield.
-                pause().await;
+                yield_now().await;
                 arrived = publisher.receive().now_or_never();
                 if arrived.is_none() {
                     self.commit().await?;

@@ -20,7 +20,7 @@ const BATCH_BYTES: usize = 4 << 20;
 const BATCH_ENTRIES: usize = 1_000;
 /// So many rows are read by their keys in one batch. Each can have half a megabyte.
 const BATCH_ROWS: usize = 128;
-/// It yields after so many rows.
+/// It has an interrupt point after so many rows.
 const PAUSE_ROWS: usize = 64;
 
 pub(super) struct Checker<'a> {

@@ -1,0 +1,112 @@
+//! Decides which statement fails when the process is about to run out of memory, whether or not
+//! that memory is accounted for.
+//!
+//! The allocator keeps freed pages for a while. So a large process is no reason to fail anyone, but
+//! one that still grows is.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// No statement fails that has taken less. One huge page has half of it.
+const MIN_BYTES: u64 = 4 << 20;
+/// How long a victim and the allocator may take to return its memory.
+const RELEASE_TIME: Duration = Duration::from_secs(3);
+
+struct Statement<V> {
+    victim: V,
+    bytes: u64,
+    /// The smallest size of the process since it has first grown.
+    lowest: u64,
+}
+
+/// The statements that have made the process grow. `V` fails one of them.
+pub(super) struct Backstop<V> {
+    limit: u64,
+    statements: BTreeMap<u64, Statement<V>>,
+    /// Up to which size, and until when, the last victim is enough.
+    respite: Option<(u64, Instant)>,
+}
+
+impl<V> Backstop<V> {
+    pub(super) fn new(limit: u64) -> Self {
+        Self {
+            limit,
+            statements: BTreeMap::new(),
+            respite: None,
+        }
+    }
+
+    /// Notes that a statement has added `bytes` to a process that has `resident` with them.
+    pub(super) fn grow(&mut self, id: u64, victim: V, bytes: u64, resident: u64) {
+        let lowest = resident.saturating_sub(bytes);
+        self.statements
+            .entry(id)
+            .or_insert(Statement {
+                victim,
+                bytes: 0,
+                lowest,
+            })
+            .bytes += bytes;
+        // What the process has returned meanwhile, no statement has any more.
+        for statement in self.statements.values_mut() {
+            statement.lowest = statement.lowest.min(lowest);
+            statement.bytes = statement.bytes.min(resident - statement.lowest);
+        }
+    }
+
+    /// After growth, the statement that must fail, and its size.
+    pub(super) fn victim(&mut self, resident: u64, now: Instant) -> Option<(V, u64)> {
+        let respite = self.respite.filter(|(_, until)| now < *until);
+        if resident <= respite.map_or(self.limit / 5 * 4, |(size, _)| size) {
+            return None;
+        }
+        let large = self
+            .statements
+            .iter()
+            .filter(|(_, statement)| statement.bytes > MIN_BYTES);
+        let (&id, _) = large.max_by_key(|(_, statement)| statement.bytes)?;
+        let Statement { victim, bytes, .. } = self.statements.remove(&id)?;
+        let margin = bytes.min(self.limit.saturating_sub(resident)) / 8;
+        self.respite = Some((resident + margin, now + RELEASE_TIME));
+        Some((victim, bytes))
+    }
+
+    pub(super) fn end(&mut self, id: u64) {
+        self.statements.remove(&id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The victims in a process of 1,000 MiB. A step is a statement, its growth, and the new size.
+    fn victims(steps: &[(u64, u64, u64)]) -> Vec<u64> {
+        let mut backstop = Backstop::new(1_000 << 20);
+        let now = Instant::now();
+        let step = |&(id, mib, resident): &(u64, u64, u64)| {
+            backstop.grow(id, id, mib << 20, resident << 20);
+            Some(backstop.victim(resident << 20, now)?.0)
+        };
+        steps.iter().filter_map(step).collect()
+    }
+
+    #[test]
+    fn the_largest_fails_and_the_next_only_if_growth_goes_on() {
+        let steps = [(1, 600, 700), (2, 110, 810), (2, 10, 820), (2, 30, 850)];
+        assert!(victims(&steps[..1]).is_empty());
+        assert_eq!(victims(&steps[..3]), [1]);
+        assert_eq!(victims(&steps), [1, 2]);
+    }
+
+    #[test]
+    fn small_statements_go_on_in_a_full_process() {
+        assert!(victims(&[(1, 2, 990), (2, 2, 992)]).is_empty());
+    }
+
+    #[test]
+    fn returned_memory_does_not_count() {
+        let steps = [(1, 400, 500), (1, 400, 500), (1, 10, 110), (2, 700, 810)];
+        assert_eq!(victims(&steps), [2]);
+    }
+}

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Prepared, ResultColumn};
 use meridian_sql_types::types::{binary, text};
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type, interrupt};
 
 use crate::wire::request::Bind;
 use crate::wire::response::{Responses, put_null, put_value};
@@ -141,7 +141,7 @@ impl RowWriter {
         responses.row(columns.len(), |out| {
             for (index, (value, column)) in row.iter().zip(columns).enumerate() {
                 let format = formats.get(index).copied().unwrap_or_default();
-                let written = self.value(value, column.ty, format, context, out);
+                let written = interrupt::catch(|| self.value(value, column.ty, format, context, out));
                 if self.text.capacity() + self.binary.capacity() > KEPT_BYTES {
                     *self = Self::default();
                 }

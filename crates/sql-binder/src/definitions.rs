@@ -19,13 +19,14 @@ mod bodies;
 pub(crate) mod styles;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use meridian_sql_ir::catalog::{
     Catalog, DEFINITION_MARK, PG_CATALOG, PUBLIC, Routine, Table, View, is_legacy_definition,
 };
 use meridian_sql_ir::expr::Expr;
-use meridian_sql_ir::logical::Query;
+use meridian_sql_ir::logical::{Query, QueryColumn};
 use meridian_sql_parser::{ast, legacy, parse_expression, parse_query};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
@@ -51,6 +52,8 @@ pub(crate) struct State {
     ranges: usize,
     /// Present while a definition is resolved.
     pub(crate) mentions: Option<Box<Mutex<Mentions>>>,
+    /// While a view is defined: the columns of the views that have been expanded for it.
+    pub(crate) view_columns: Option<BTreeMap<Oid, Vec<QueryColumn>>>,
 }
 
 impl State {
@@ -324,8 +327,12 @@ impl<'a> Binder<'a> {
     }
 
     /// Binds the query for a view.
+    /// The plan serves to describe the columns, and cannot be run.
     pub fn define_query(&mut self, query: &ast::Query) -> SqlResult<(Definition<'a>, Query)> {
-        self.define(|binder| Ok((Tree::Query(Box::new(query.clone())), binder.query(query)?)))
+        self.definitions.view_columns = Some(BTreeMap::new());
+        let defined = self.define(|binder| Ok((Tree::Query(Box::new(query.clone())), binder.query(query)?)));
+        self.definitions.view_columns = None;
+        defined
     }
 
     /// Binds an expression over the row of a table, or over nothing. If it is a literal without a

@@ -276,7 +276,7 @@ impl Binder<'_> {
 
     pub(crate) fn view(&mut self, view: &View, lock: Option<Inherited>) -> SqlResult<Leaf> {
         let lock = lock.map(Inherited::into_view);
-        let (mut query, locks) = self.in_view(view, |binder, query| binder.locked_query(query, lock))?;
+        let (mut query, locks) = self.expanded_view(view, lock)?;
         query.columns.truncate(view.columns.len());
         let mut leaf = self.derived_table(query, locks)?;
         leaf.range = Range::of_view(
@@ -291,6 +291,24 @@ impl Binder<'_> {
             leaf.plan = Plan::Barrier(Box::new(leaf.plan));
         }
         Ok(leaf)
+    }
+
+    /// The query of a view. A definition needs only its columns, and expands it once, because views
+    /// that each read the one before twice would take exponential time.
+    fn expanded_view(&mut self, view: &View, lock: Option<Inherited>) -> SqlResult<(Query, Vec<RowLock>)> {
+        let known = self.definitions.view_columns.as_ref().filter(|_| lock.is_none());
+        if let Some(mut columns) = known.and_then(|known| known.get(&view.oid)).cloned() {
+            for column in &mut columns {
+                column.id = self.column_like(column.id);
+            }
+            let plan = Plan::Values(Vec::new(), columns.iter().map(|column| column.id).collect());
+            return Ok((Query { plan, columns }, Vec::new()));
+        }
+        let (query, locks) = self.in_view(view, |binder, query| binder.locked_query(query, lock))?;
+        if let Some(known) = &mut self.definitions.view_columns {
+            known.insert(view.oid, query.columns.clone());
+        }
+        Ok((query, locks))
     }
 
     /// Binds the query of a view as a statement.

@@ -12,6 +12,7 @@ use meridian_sql_ir::logical::{AggregateCall, ColumnId, WindowCall, free_columns
 use meridian_sql_parser::ast::{self, Location};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 use crate::collation::Derivation;
@@ -20,6 +21,16 @@ use crate::scope::{Entry, Range, Scope, Visibility};
 use crate::set_functions::{LATERAL_HINT, is_volatile};
 use crate::with::CommonTable;
 use crate::{Binder, Clause};
+
+/// Each FROM item, WITH query and window function can make a plan one level higher, and plans are
+/// dropped by recursion.
+const MAX_HEIGHT: usize = 3_200;
+
+fn too_high() -> SqlError {
+    let what =
+        format!("nested queries can have at most {MAX_HEIGHT} FROM items, WITH queries and window functions");
+    SqlError::new(state::STATEMENT_TOO_COMPLEX, what).hint("Put some of the results into temporary tables.")
+}
 
 /// The state of a query, or of INSERT, UPDATE or DELETE, while it is bound.
 #[derive(Default)]
@@ -102,9 +113,15 @@ impl Binder<'_> {
     /// Runs `work` in a new query level.
     pub(crate) fn in_level<T>(&mut self, work: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
         self.outer.push(std::mem::take(&mut self.level));
+        let beside = std::mem::take(&mut self.height);
         let result = self.nested(work);
+        let height = self.height + self.level.ranges.len() + self.level.ctes.len() + self.level.windows.len();
+        self.height = height.max(beside);
         self.level = self.outer.pop().unwrap_or_default();
         let bound = result?;
+        if height > MAX_HEIGHT {
+            return Err(too_high());
+        }
         self.refuse_unreadable(self.unreadable).map(|()| bound)
     }
 
@@ -173,6 +190,7 @@ impl Binder<'_> {
     }
 
     pub(crate) fn new_result(&mut self, level: usize, origin: Origin, location: Location) -> ColumnId {
+        tick(32);
         let id = ColumnId(u32::try_from(self.columns.len()).unwrap_or(u32::MAX));
         self.columns.push(ColumnInfo {
             level,
@@ -197,6 +215,16 @@ impl Binder<'_> {
         self.describe_column(id, value);
         self.set_column_domain(id, self.domain_of(value));
         Ok(id)
+    }
+
+    /// A new column with the collation, domain and other properties of this one.
+    pub(crate) fn column_like(&mut self, original: ColumnId) -> ColumnId {
+        let id = self.new_column();
+        self.columns[id.0 as usize] = self.column_info(original);
+        if let Some(properties) = self.exprs.columns.get(&original).cloned() {
+            self.exprs.columns.insert(id, properties);
+        }
+        id
     }
 
     /// Makes the result of a subquery a column of this level.

@@ -83,6 +83,7 @@ use meridian_sql_ir::logical::{CteId, Query, TransitionTables};
 use meridian_sql_ir::system::Builtins;
 use meridian_sql_parser::ast::{self, Location};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{self, tick};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult, Type};
 
@@ -99,6 +100,8 @@ pub use variables::{Conflict, Inputs, Shape, Variables};
 
 /// Nested expressions and queries beyond this depth are refused, because each level needs stack.
 const MAX_DEPTH: usize = 150;
+/// The work of binding one expression or query, without its parts.
+const NODE_STEPS: usize = 256;
 
 /// The type boolean.
 pub(crate) const BOOL: Type = Type {
@@ -136,6 +139,8 @@ pub struct Binder<'a> {
     columns: Vec<level::ColumnInfo>,
     next_cte: CteId,
     depth: usize,
+    /// About the height of the highest plan among the subqueries of this level.
+    height: usize,
     /// The views whose queries are being bound.
     open_views: Vec<Oid>,
     /// The policies whose conditions are.
@@ -175,6 +180,7 @@ impl<'a> Binder<'a> {
             columns: Vec::new(),
             next_cte: 0,
             depth: 0,
+            height: 0,
             open_views: Vec::new(),
             open_policies: Vec::new(),
             unreadable: None,
@@ -187,13 +193,13 @@ impl<'a> Binder<'a> {
 
     /// Binds a query, INSERT, UPDATE or DELETE. Without RETURNING, the latter have no columns.
     pub fn statement(&mut self, statement: &ast::Dml) -> SqlResult<Query> {
-        match statement {
+        interrupt::catch(|| match statement {
             ast::Dml::Query(query) => self.query(query),
             ast::Dml::Insert(insert) => self.insert(insert),
             ast::Dml::Update(update) => self.update(update),
             ast::Dml::Delete(delete) => self.delete(delete),
             ast::Dml::Merge(merge) => self.merge(merge),
-        }
+        })
     }
 
     /// Gives an error a position in the statement, unless it has one.
@@ -221,7 +227,10 @@ impl<'a> Binder<'a> {
             );
         }
         self.depth += 1;
-        let result = with_stack(|| work(self));
+        let result = interrupt::catch(|| {
+            tick(NODE_STEPS);
+            with_stack(|| work(self))
+        });
         self.depth -= 1;
         result
     }

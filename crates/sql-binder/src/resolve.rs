@@ -6,6 +6,7 @@ use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::Binder;
@@ -166,6 +167,7 @@ impl Binder<'_> {
         for range in self.known_ranges() {
             let penalty = table.map_or(0, |table| edit_distance(table, &range.name));
             for column in &range.columns {
+                tick(name.len() * column.name.len());
                 let distance = edit_distance(name, &column.name);
                 if distance <= name.len() / 2 && distance + penalty <= 3 {
                     candidates.push((distance + penalty, &range.name, &column.name));
@@ -189,6 +191,7 @@ impl Binder<'_> {
 }
 
 fn column_of(range: &Arc<Range>, name: &str) -> SqlResult<Option<Resolved>> {
+    tick(2 * range.columns.len());
     let name = stored_name(name, range.columns.iter().map(|column| column.name.as_str()));
     let mut found = range.columns.iter().filter(|column| column.name == name);
     match (found.next(), found.next()) {

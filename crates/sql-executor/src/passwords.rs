@@ -2,6 +2,7 @@
 
 use meridian_sql_functions::passwords::Hashing;
 use meridian_sql_ir::store::pause;
+use meridian_sql_types::interrupt;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::waiting::{WaitingFunction, declare};
@@ -15,9 +16,9 @@ pub(crate) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
 
 async fn crypt(args: &[Datum]) -> SqlResult<Datum> {
     let text = |index: usize| args.get(index).and_then(Datum::as_text).unwrap_or_default();
-    let mut hashing = Hashing::new(text(0), text(1))?;
+    let mut hashing = interrupt::catch(|| Hashing::new(text(0), text(1)))?;
     loop {
-        if let Some(hash) = (0..4).find_map(|_| hashing.advance()) {
+        if let Some(hash) = interrupt::catch(|| Ok((0..4).find_map(|_| hashing.advance())))? {
             return Ok(Datum::text(hash));
         }
         pause().await;

@@ -13,6 +13,7 @@ use super::tables::{eval_into, is_same_key};
 use super::{Rows, Run, produce};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::function::Implementation;
+use meridian_sql_ir::function::interruptibly;
 use meridian_sql_ir::plan::{Bound, Exclude, FrameUnit, Plan, WindowCall, WindowFunction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
@@ -327,12 +328,12 @@ impl Window<'_> {
                 }
                 eval_into(&mut args, &self.call.args, row, self.env)?;
                 if !(function.is_strict && args.iter().any(Datum::is_null)) {
-                    accumulator.add(&args)?;
+                    interruptibly(&args, || accumulator.add(&args))?;
                     state.at_least(accumulator.bytes())?;
                 }
             }
             to = end.max(to);
-            let value = accumulator.result(&self.env.context)?;
+            let value = interruptibly(&[], || accumulator.result(&self.env.context))?;
             held.add(size::owned(&value))?;
             values.push(value);
         }

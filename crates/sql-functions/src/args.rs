@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::memory::{Scratch, size};
 use meridian_sql_types::value::{Array, Inet, Numeric};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -104,6 +105,7 @@ pub fn opaque(args: &[Datum], index: usize) -> SqlResult<&[u8]> {
 pub fn texts_of<'a>(texts: impl IntoIterator<Item = Option<&'a str>>) -> Datum {
     let values = texts
         .into_iter()
+        .paced()
         .map(|text| text.map_or(Datum::Null, Datum::text));
     Datum::Array(Arc::new(Array::new(Oid::TEXT, values.collect())))
 }
@@ -137,6 +139,8 @@ pub fn reserve(context: &Context, bytes: usize) -> SqlResult<Scratch<'_>> {
 
 /// The same for a result that is built piece by piece, and is about to have this size.
 pub fn grow(scratch: &mut Scratch<'_>, bytes: usize) -> SqlResult<()> {
+    // Each round of a loop that builds a value passes here.
+    tick(64);
     check_bytes(bytes)?;
     scratch.at_least(bytes * size::COPIES)
 }

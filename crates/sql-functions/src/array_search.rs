@@ -7,12 +7,14 @@ use super::arrays::upper;
 use super::strings::size;
 use super::{Function, Operator, Volatility};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::types::order::{compare, compare_char};
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, types};
 
 /// Whether two elements count as the same here: NULL equals NULL.
 fn is_same(a: &Datum, b: &Datum, ty: Oid) -> bool {
+    tick(4 + a.steps());
     match (a, b) {
         (Datum::Text(a), Datum::Text(b)) if ty == Oid::BPCHAR => compare_char(a, b).is_eq(),
         _ => compare(a, b).is_eq(),
@@ -38,11 +40,15 @@ fn overlaps(a: &Array, b: &Array) -> bool {
 /// The elements that are not NULL in their order, so that many can be looked up fast.
 fn sorted(array: &Array) -> Vec<&Datum> {
     let mut values: Vec<_> = array.values.iter().filter(|value| !value.is_null()).collect();
-    values.sort_by(|a, b| compare(a, b));
+    values.sort_by(|a, b| {
+        tick(4 + a.steps());
+        compare(a, b)
+    });
     values
 }
 
 fn is_in(value: &Datum, sorted: &[&Datum]) -> bool {
+    tick(64 + 16 * value.steps());
     sorted
         .binary_search_by(|candidate| compare(candidate, value))
         .is_ok()
@@ -127,6 +133,7 @@ fn array_replace(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     };
     let (old, new) = (any(args, 1)?, any(args, 2)?);
     let replace = |value: &Datum| {
+        tick(new.steps());
         if is_same(value, old, found.element) {
             new
         } else {
@@ -173,11 +180,12 @@ pub fn split(context: &Context, args: &[Datum]) -> SqlResult<Option<Vec<Datum>>>
     let null = args.get(2).and_then(Datum::as_text);
     let count = match any(args, 1)? {
         Datum::Text(separator) if separator.is_empty() => 1,
-        Datum::Text(separator) => value.matches(separator.as_ref()).count() + 1,
+        Datum::Text(separator) => value.matches(separator.as_ref()).paced().count() + 1,
         _ => value.len(),
     };
     let _scratch = reserve(context, elements(count))?;
     let part = |part: &str| {
+        tick(16 + part.len());
         if Some(part) == null {
             Datum::Null
         } else {

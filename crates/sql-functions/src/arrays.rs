@@ -6,6 +6,8 @@ use super::args::{any, array, check_bytes, elements, int4, reserve};
 use super::strings::size;
 use super::{Function, Operator};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::Pace;
+use meridian_sql_types::types::array::check_dimensions;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -55,7 +57,7 @@ pub fn concatenate(a: &Arc<Array>, b: &Arc<Array>) -> SqlResult<Datum> {
     Ok(Datum::Array(Arc::new(Array {
         element: a.element,
         dimensions,
-        values: a.values.iter().chain(&b.values).cloned().collect(),
+        values: a.values.iter().chain(&b.values).paced().cloned().collect(),
     })))
 }
 
@@ -80,9 +82,9 @@ fn add(array: &Datum, element: &Datum, is_first: bool) -> SqlResult<Datum> {
     let mut values = Vec::with_capacity(array.values.len() + 1);
     if is_first {
         values.push(element.clone());
-        values.extend_from_slice(&array.values);
+        values.extend(array.values.iter().paced().cloned());
     } else {
-        values.extend_from_slice(&array.values);
+        values.extend(array.values.iter().paced().cloned());
         values.push(element.clone());
     }
     Ok(Datum::Array(Arc::new(Array {
@@ -158,15 +160,7 @@ fn array_fill(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         Some(lower) => integers(lower)?,
         None => vec![1; lengths.len()],
     };
-    if lengths.len() > MAX_DIMENSIONS {
-        return Err(SqlError::new(
-            state::PROGRAM_LIMIT_EXCEEDED,
-            format!(
-                "number of array dimensions ({}) exceeds the maximum allowed ({MAX_DIMENSIONS})",
-                lengths.len()
-            ),
-        ));
-    }
+    check_dimensions(lengths.len())?;
     if lower.len() != lengths.len() {
         return Err(
             SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts")
@@ -199,7 +193,9 @@ fn array_fill(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     };
     Ok(Datum::Array(Arc::new(Array {
         element: value.type_of(),
-        values: vec![value.clone(); if dimensions.is_empty() { 0 } else { count }],
+        values: std::iter::repeat_n(value.clone(), if dimensions.is_empty() { 0 } else { count })
+            .paced()
+            .collect(),
         dimensions,
     })))
 }
@@ -228,12 +224,10 @@ fn trim_array(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::Array(Arc::new(Array {
         element: array.element,
         dimensions,
-        values: array.values.iter().take(values).cloned().collect(),
+        values: array.values.iter().take(values).paced().cloned().collect(),
     })))
 }
 
-/// The maximum number of dimensions of an array, as in PostgreSQL.
-const MAX_DIMENSIONS: usize = 6;
 /// The maximum number of elements of an array, as in PostgreSQL.
 const MAX_ELEMENTS: usize = 134_217_727;
 const ARRAY: Oid = Oid::ANYARRAY;

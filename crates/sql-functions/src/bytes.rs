@@ -9,6 +9,7 @@ use super::Function;
 use super::args::{bytea, check_bytes, int, text};
 use super::strings::{overlay_range, size, substring_range};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{self, Pace, tick};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 fn invalid(message: impl Into<String>) -> SqlError {
@@ -16,7 +17,7 @@ fn invalid(message: impl Into<String>) -> SqlError {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    let digits = bytes.iter().paced().flat_map(|byte| [byte >> 4, byte & 15]);
     digits
         .filter_map(|digit| char::from_digit(digit.into(), 16))
         .collect()
@@ -27,21 +28,22 @@ const LINE: usize = 76;
 
 /// Base64 in lines.
 fn to_base64(bytes: &[u8]) -> String {
-    let encoded = STANDARD.encode(bytes);
-    let mut result = String::with_capacity(encoded.len() + encoded.len() / LINE);
-    let mut rest = encoded.as_str();
-    while let Some((line, after)) = rest.split_at_checked(LINE) {
-        result += line;
-        result.push('\n');
-        rest = after;
+    let mut result = String::with_capacity(bytes.len() / 2 * 3 + 4);
+    for line in bytes.chunks(LINE / 4 * 3) {
+        tick(LINE);
+        let start = result.len();
+        STANDARD.encode_string(line, &mut result);
+        if result.len() - start == LINE {
+            result.push('\n');
+        }
     }
-    result + rest
+    result
 }
 
 /// The traditional form: zero and bytes above 127 in octal, and the backslash doubled.
 fn to_escape(bytes: &[u8]) -> String {
     let mut result = String::with_capacity(bytes.len());
-    for byte in bytes {
+    for byte in bytes.iter().paced() {
         match byte {
             b'\\' => result += "\\\\",
             0 | 128.. => result += &format!("\\{byte:03o}"),
@@ -65,7 +67,7 @@ fn encode(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 fn from_hex(value: &str) -> SqlResult<Vec<u8>> {
     let mut bytes = Vec::with_capacity(value.len() / 2);
     let mut first = None;
-    for character in value.chars() {
+    for character in value.chars().paced() {
         if first.is_none() && matches!(character, ' ' | '\n' | '\t' | '\r') {
             continue;
         }
@@ -89,7 +91,7 @@ fn from_hex(value: &str) -> SqlResult<Vec<u8>> {
 fn from_base64(value: &str) -> SqlResult<Vec<u8>> {
     let mut bytes = Vec::with_capacity(value.len() / 4 * 3);
     let (mut group, mut count, mut length) = (0_u32, 0, 3);
-    for character in value.chars() {
+    for character in value.chars().paced() {
         let digit = match character {
             ' ' | '\n' | '\t' | '\r' => continue,
             '=' if length < 3 => 0,
@@ -128,6 +130,7 @@ fn from_escape(value: &str) -> SqlResult<Vec<u8>> {
     let mut bytes = Vec::with_capacity(value.len());
     let mut rest = value.as_bytes();
     loop {
+        tick(2);
         rest = match rest {
             [] => return Ok(bytes),
             [b'\\', b'\\', rest @ ..] => {
@@ -242,14 +245,20 @@ fn position(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let found = if wanted.is_empty() {
         Some(0)
     } else {
-        bytes.windows(wanted.len()).position(|window| window == wanted)
+        bytes.windows(wanted.len()).position(|window| {
+            tick(2 + wanted.len() / 16);
+            window == wanted
+        })
     };
     size(found.map_or(0, |index| index + 1))
 }
 
 fn trim(args: &[Datum], at_start: bool, at_end: bool) -> SqlResult<Datum> {
     let (bytes, set) = (bytea(args, 0)?, bytea(args, 1)?);
-    let is_kept = |byte: &u8| !set.contains(byte);
+    let is_kept = |byte: &u8| {
+        tick(2 + set.len() / 8);
+        !set.contains(byte)
+    };
     let from = if at_start {
         bytes.iter().position(is_kept).unwrap_or(bytes.len())
     } else {
@@ -271,12 +280,19 @@ fn content(args: &[Datum]) -> SqlResult<&[u8]> {
     }
 }
 
+/// Adds bytes to a digest, with interrupt points.
+pub fn fed<D: Digest>(digest: D, bytes: &[u8]) -> D {
+    interrupt::pieces(bytes).fold(digest, D::chain_update)
+}
+
 fn md5(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    Ok(Datum::text(hex(&Md5::digest(content(args)?))))
+    Ok(Datum::text(hex(&fed(Md5::new(), content(args)?).finalize())))
 }
 
 fn digest<D: Digest>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    Ok(Datum::Bytea(D::digest(content(args)?).to_vec().into()))
+    Ok(Datum::Bytea(
+        fed(D::new(), content(args)?).finalize().to_vec().into(),
+    ))
 }
 
 fn length(args: &[Datum], factor: usize) -> SqlResult<Datum> {
@@ -295,7 +311,10 @@ pub const FUNCTIONS: &[Function] = &[
     Function::new("octet_length", ONE, Oid::INT4, |_, args| length(args, 1)),
     Function::new("bit_length", ONE, Oid::INT4, |_, args| length(args, 8)),
     Function::new("bit_count", ONE, Oid::INT8, |_, args| {
-        let ones = bytea(args, 0)?.iter().map(|byte| i64::from(byte.count_ones()));
+        let ones = bytea(args, 0)?
+            .iter()
+            .paced()
+            .map(|byte| i64::from(byte.count_ones()));
         Ok(Datum::Int8(ones.sum()))
     }),
     Function::new("encode", &[BYTES, Oid::TEXT], Oid::TEXT, encode),

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::types::opaque::citext::{as_text, sort_key};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -50,7 +51,7 @@ fn with_flags(args: &[Datum], count: usize) -> Vec<Datum> {
 fn with_pattern(args: &[Datum]) -> SqlResult<Vec<Datum>> {
     let mut args = texts(args);
     let escaped = |c: char| c.is_ascii_punctuation().then_some('\\').into_iter().chain([c]);
-    let pattern: String = text(&args, 1)?.chars().flat_map(escaped).collect();
+    let pattern: String = text(&args, 1)?.chars().paced().flat_map(escaped).collect();
     args.splice(1..2, [Datum::text(pattern)]);
     Ok(args)
 }

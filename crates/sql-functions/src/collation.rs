@@ -10,6 +10,7 @@ use icu_collator::options::CollatorOptions;
 use icu_collator::{Collator, CollatorBorrowed};
 use icu_locale_core::Locale;
 use meridian_sql_types::collation::Collation;
+use meridian_sql_types::interrupt::spend;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::Function;
@@ -19,6 +20,9 @@ pub use variants::{VARIANTS, Variants};
 
 /// A sort key: bytes that sort as a text, or an array of texts, does under the named collation.
 pub static SORT_KEY: Function = Function::new("sort_key", &[Oid::ANY, Oid::TEXT], Oid::BYTEA, sort_key);
+
+/// The collator cannot be interrupted. Texts that agree so far are ordered by their bytes.
+const MAX_COLLATED_BYTES: usize = 1 << 20;
 
 thread_local! {
     /// A sort asks for the same collator for each row.
@@ -50,6 +54,7 @@ fn sort_key(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 /// The text follows ICU's key and breaks its ties. Neither contains a zero byte.
 fn append_key(text: &str, collation: Collation, context: &Context, key: &mut Vec<u8>) -> SqlResult<()> {
     const LEVELS: usize = 4;
+    spend(16 * text.len())?;
     let _scratch = reserve(context, key.len() + LEVELS * text.len())?;
     if let Some(tag) = collation.locale() {
         let collator = match LAST.take() {
@@ -59,7 +64,10 @@ fn append_key(text: &str, collation: Collation, context: &Context, key: &mut Vec
                 Collator::try_new(locale.into(), CollatorOptions::default()).map_err(|_| unavailable(tag))?
             }
         };
-        let Ok(()) = collator.write_sort_key_to(text, key);
+        let collated = (0..=text.len().min(MAX_COLLATED_BYTES))
+            .rev()
+            .find_map(|end| text.get(..end));
+        let Ok(()) = collator.write_sort_key_to(collated.unwrap_or_default(), key);
         LAST.set(Some((collation, collator)));
     }
     key.push(0);

@@ -9,7 +9,9 @@ use super::aggregates::strict;
 use super::args::{any, boolean, check_bytes, int};
 use super::{Accumulator, Aggregate, operators};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::memory::size;
+use meridian_sql_types::types::array::check_dimensions;
 use meridian_sql_types::types::order::compare;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -59,6 +61,7 @@ impl Accumulator for Joined {
 
 /// The memory of a value in a list, which grows and is copied for the result.
 fn memory(value: &Datum) -> usize {
+    tick(8);
     size::heap(value).saturating_add(size::COPIES * size_of::<Datum>())
 }
 
@@ -110,6 +113,7 @@ impl Accumulator for Arrays {
         if array.dimensions.is_empty() {
             return error(state::ARRAY_SUBSCRIPT_ERROR, "cannot accumulate empty arrays");
         }
+        check_dimensions(array.dimensions.len() + 1)?;
         let first = self.first.get_or_insert_with(|| array.clone());
         if first.dimensions != array.dimensions {
             return error(
@@ -240,6 +244,7 @@ fn interpolate(context: &Context, low: &Datum, high: &Datum, share: f64) -> SqlR
 
 impl Percentile {
     fn at(&self, context: &Context, fraction: &Datum) -> SqlResult<Datum> {
+        tick(256);
         let Datum::Float8(fraction) = fraction else {
             return Ok(Datum::Null);
         };

@@ -9,6 +9,7 @@ use uuid::{Builder, Uuid};
 
 use super::args::text;
 use super::{Function, Volatility, citext, distances, hstore, passwords, trigrams, unaccent};
+use crate::bytes::fed;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -46,10 +47,7 @@ fn named<D: Digest>(args: &[Datum]) -> SqlResult<[u8; 16]> {
     let Some(Datum::Uuid(namespace)) = args.first() else {
         return Err(SqlError::internal("the namespace is no uuid"));
     };
-    let digest = D::new()
-        .chain_update(namespace)
-        .chain_update(text(args, 1)?)
-        .finalize();
+    let digest = fed(D::new().chain_update(namespace), text(args, 1)?.as_bytes()).finalize();
     let first = digest.first_chunk::<16>().copied();
     first.ok_or_else(|| SqlError::internal("the digest is too short"))
 }
@@ -82,18 +80,18 @@ macro_rules! with_digest {
 }
 
 fn hash<D: Digest>(data: &[u8]) -> Vec<u8> {
-    D::digest(data).to_vec()
+    fed(D::new(), data).finalize().to_vec()
 }
 
 /// HMAC: RFC 2104.
 fn keyed<D: Digest>(data: &[u8], key: &[u8], block: usize) -> Vec<u8> {
     let mut key = match key.len() > block {
-        true => D::digest(key).to_vec(),
+        true => hash::<D>(key),
         false => key.to_vec(),
     };
     key.resize(block, 0);
     let with = |pad: u8| key.iter().map(|byte| byte ^ pad).collect::<Vec<_>>();
-    let inner = D::new().chain_update(with(0x36)).chain_update(data).finalize();
+    let inner = fed(D::new().chain_update(with(0x36)), data).finalize();
     D::new()
         .chain_update(with(0x5c))
         .chain_update(inner)

@@ -15,7 +15,6 @@ use self::areas::{Bounded, Outline};
 pub use self::subscripts::{ASSIGN, SUBSCRIPT, element_type};
 use crate::args::{any, elements, float, int4, reserve};
 use crate::arithmetic::{product, ratio, sum};
-use crate::effort::Effort;
 use crate::{Function, Operator};
 
 /// The Rust type of an argument.
@@ -224,10 +223,6 @@ fn beyond(distance: f64, radius: f64) -> f64 {
     if distance < radius { 0.0 } else { distance - radius }
 }
 
-fn effort(context: &Context) -> Effort<'_> {
-    Effort::new(context, "the comparison of shapes")
-}
-
 fn line_through(a: Point, b: Point) -> SqlResult<Line> {
     if a.is_same(b) {
         let what = "invalid line specification: must be two distinct points";
@@ -354,17 +349,17 @@ pub(super) const OPERATORS: &[&[Operator]] = &[
         "+" (a: Path, b: Path) -> Option<Path> = (!a.is_closed && !b.is_closed)
             .then(|| Path { is_closed: false, points: [a.points, b.points].concat() });
     },
-    binary! { context,
-        "?#" (a: Path, b: Path) -> bool = Outline::from(&a).crosses((&b).into(), &effort(context))?;
-        "&&" (a: Polygon, b: Polygon) -> bool = areas::polygons_overlap(&a, &b, &effort(context))?;
-        "@>" (a: Polygon, b: Polygon) -> bool = areas::polygon_contains(&a, &b, &effort(context))?;
-        "<@" (a: Polygon, b: Polygon) -> bool = areas::polygon_contains(&b, &a, &effort(context))?;
-        "~=" (a: Polygon, b: Polygon) -> bool = areas::are_same(&a, &b, &effort(context))?;
-        "<->" (a: Path, b: Path) -> Option<f64> = Outline::from(&a).distance((&b).into(), &effort(context))?;
+    binary! { _,
+        "?#" (a: Path, b: Path) -> bool = Outline::from(&a).crosses((&b).into())?;
+        "&&" (a: Polygon, b: Polygon) -> bool = areas::polygons_overlap(&a, &b)?;
+        "@>" (a: Polygon, b: Polygon) -> bool = areas::polygon_contains(&a, &b)?;
+        "<@" (a: Polygon, b: Polygon) -> bool = areas::polygon_contains(&b, &a)?;
+        "~=" (a: Polygon, b: Polygon) -> bool = areas::are_same(&a, &b)?;
+        "<->" (a: Path, b: Path) -> Option<f64> = Outline::from(&a).distance((&b).into())?;
         "<->" (a: Polygon, b: Polygon) -> Option<f64> =
-            match areas::polygons_overlap(&a, &b, &effort(context))? {
+            match areas::polygons_overlap(&a, &b)? {
                 true => Some(0.0),
-                false => Outline::from(&a).distance((&b).into(), &effort(context))?,
+                false => Outline::from(&a).distance((&b).into())?,
             };
     },
 ];

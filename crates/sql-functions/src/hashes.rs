@@ -3,6 +3,7 @@
 //! The algorithm is Bob Jenkins's lookup3, started as PostgreSQL starts it, so the values are those
 //! of PostgreSQL on a little-endian machine.
 
+use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::{Datum, Oid};
 
 use super::Function;
@@ -45,7 +46,7 @@ fn lookup3(bytes: &[u8], seed: u64) -> State {
     }
     let blocks = bytes.chunks_exact(12);
     let [first, second, third] = words(blocks.remainder());
-    for block in blocks {
+    for block in blocks.paced() {
         add(&mut state, words(block));
         mix(&mut state);
     }

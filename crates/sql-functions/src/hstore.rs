@@ -8,6 +8,7 @@ use crate::compare::comparison_function;
 use crate::hashes::{extended_hash, hash};
 use crate::{Call, Function, Operator, Rows, SetFunction};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::hstore::{self, Pair, datum, key_of};
 use meridian_sql_types::types::json::{self, write_string};
 use meridian_sql_types::types::text as text_form;
@@ -33,10 +34,14 @@ fn keys(args: &[Datum]) -> SqlResult<impl Iterator<Item = &str>> {
         Datum::Array(array) => array.values.as_slice(),
         single => std::slice::from_ref(single),
     };
-    Ok(listed.iter().filter_map(Datum::as_text))
+    Ok(listed
+        .iter()
+        .filter_map(Datum::as_text)
+        .inspect(|key| tick(16 + key.len())))
 }
 
 fn text_or_null(value: Option<&str>) -> Datum {
+    tick(16 + value.map_or(0, str::len));
     value.map_or(Datum::Null, Datum::text)
 }
 

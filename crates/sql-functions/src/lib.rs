@@ -21,7 +21,6 @@
 //! | [`index_terms`] | what inverted indexes store for them |
 //! | `bits`, [`hstore`], [`passwords`] | bit strings; `hstore`; `crypt` |
 //! | `distances` | `<->` of `btree_gist` |
-//! | `effort` | bounds the steps of a call |
 //! | `network` | addresses of networks |
 //! | [`ranges`], `citext` | ranges and multiranges; the extension `citext` |
 //! | [`geometry`], `money` | the geometric types; `money` and `pg_lsn` |
@@ -45,7 +44,6 @@ mod collect;
 mod compare;
 mod degrees;
 mod distances;
-mod effort;
 mod exact_sum;
 pub mod extensions;
 pub mod geometry;
@@ -70,6 +68,7 @@ mod regex_automaton;
 mod regex_matcher;
 mod regex_posix;
 mod regex_search;
+mod regex_stepper;
 mod regex_syntax;
 mod regex_tree;
 mod sets;

@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use super::args::text;
 use super::{Function, Operator};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{Pace, spend};
+use meridian_sql_types::limits;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 /// The escape character unless another one is given.
@@ -62,20 +64,25 @@ fn matches_simple(text: &str, pattern: &str, escape: Option<char>) -> Option<boo
             .then(|| rest.find(part))?
             .map(|at| at + part.len())
     };
-    let rest =
-        between.and_then(|between| parts.try_fold(between, |rest, part| rest.get(skip(rest, part)?..)));
+    let rest = between.and_then(|between| {
+        parts
+            .paced()
+            .try_fold(between, |rest, part| rest.get(skip(rest, part)?..))
+    });
     Some(rest.is_some())
 }
 
 /// Whether the pattern matches the whole text. After a mismatch it backtracks only to the last `%`,
 /// so the time is at most the product of the lengths.
 pub fn matches(text: &str, pattern: &str, escape: Option<char>) -> SqlResult<bool> {
+    limits::LIKE.check(pattern)?;
     if let Some(result) = matches_simple(text, pattern, escape) {
         return Ok(result);
     }
     let (mut at, mut pattern_at) = (0, 0);
     let mut retry: Option<(usize, usize)> = None;
     loop {
+        spend(2)?;
         let rest_of_pattern = pattern.get(pattern_at..).unwrap_or_default();
         let Some(found) = text.get(at..).and_then(|rest| rest.chars().next()) else {
             // A longer `%` would not help: only a rest that matches nothing can match here.
@@ -144,6 +151,7 @@ fn ilike(args: &[Datum]) -> SqlResult<bool> {
 fn characters(args: &[Datum], index: usize) -> SqlResult<String> {
     Ok(super::args::bytea(args, index)?
         .iter()
+        .paced()
         .copied()
         .map(char::from)
         .collect())
@@ -159,7 +167,7 @@ fn with_backslash<'a>(pattern: &'a str, escape: Option<char>) -> SqlResult<Cow<'
         return Ok(pattern.into());
     }
     let mut result = String::with_capacity(pattern.len());
-    let mut characters = pattern.chars();
+    let mut characters = pattern.chars().paced();
     while let Some(character) = characters.next() {
         if Some(character) == escape {
             result.push(BACKSLASH);

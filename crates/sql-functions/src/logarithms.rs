@@ -4,12 +4,12 @@
 use num_bigint::{BigInt, Sign};
 use num_traits::{One, Signed, ToPrimitive, Zero};
 
-use super::effort::Effort;
 use super::numeric::{
     Digits, MAX_DISPLAY_SCALE, MAX_INTEGER_DIGITS, SIGNIFICANT_DIGITS, divide, divide_rounded,
     division_by_zero, from_int, infinity, overflow, sign, ten_to,
 };
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{spend, tick};
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -50,12 +50,30 @@ pub fn invalid_logarithm(is_zero: bool) -> SqlError {
     )
 }
 
+/// The square root, rounded down. The library takes a dozen long divisions for a long number, and
+/// cannot be interrupted. From the root of the upper half, Newton's method needs two or three.
+fn whole_root(number: &BigInt) -> BigInt {
+    if number.bits() < 1 << 12 {
+        return number.sqrt();
+    }
+    let shift = number.bits() / 4;
+    let mut root: BigInt = (whole_root(&(number >> (2 * shift))) + 1) << shift;
+    loop {
+        tick(number.bits() as usize);
+        let next: BigInt = (&root + number / &root) >> 1;
+        if next >= root {
+            return root;
+        }
+        root = next;
+    }
+}
+
 /// The square root with this scale. The number is not negative.
 pub fn root(number: &Digits, scale: i64) -> Digits {
     // One digit more decides how the last one is rounded.
     let wanted = number.rescaled_value(2 * (scale + 1));
     Digits {
-        value: divide_rounded(&wanted.sqrt(), &BigInt::from(10)),
+        value: divide_rounded(&whole_root(&wanted), &BigInt::from(10)),
         scale,
     }
 }
@@ -87,7 +105,7 @@ fn multiply(a: &Digits, b: &Digits, scale: i64) -> Digits {
 }
 
 /// e to the power of a number below 6000.
-fn exponential(number: &Digits, scale: i64, effort: &Effort<'_>) -> SqlResult<Digits> {
+fn exponential(number: &Digits, scale: i64) -> SqlResult<Digits> {
     let estimate = number.to_f64();
     if estimate.abs() >= MAX_RESULT_SCALE * 3.0 {
         return if estimate > 0.0 {
@@ -111,7 +129,7 @@ fn exponential(number: &Digits, scale: i64, effort: &Effort<'_>) -> SqlResult<Di
     let mut term = number.clone();
     let mut index = 1;
     while !term.value.is_zero() {
-        effort.spend(steps(&sum.value))?;
+        spend(steps(&sum.value))?;
         index += 1;
         term = multiply(&term, &number, work).divide(&Digits::from(index), work);
         sum = sum.add(&term);
@@ -131,14 +149,14 @@ fn result_scale(weight: f64, least: i64) -> i64 {
 }
 
 /// `exp(value)`
-pub fn exp(value: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
+pub fn exp(value: &Numeric) -> SqlResult<Numeric> {
     match value {
         Numeric::NegativeInfinity => Ok(from_int(0)),
         Numeric::Infinity | Numeric::NaN => Ok(value.clone()),
         Numeric::Finite(number) => {
             let number = Digits::from(number);
             let scale = result_scale(number.to_f64() * LOG10_E, number.scale);
-            exponential(&number, scale, effort)?.finish()
+            exponential(&number, scale)?.finish()
         }
     }
 }
@@ -153,7 +171,7 @@ fn is_near_one(number: &Digits) -> bool {
 }
 
 /// The natural logarithm of a number from 0.9 to 10.
-fn short_logarithm(number: Digits, work: i64, effort: &Effort<'_>) -> SqlResult<Digits> {
+fn short_logarithm(number: Digits, work: i64) -> SqlResult<Digits> {
     let one = Digits::from(1);
     let mut number = number;
     let mut factor = BigInt::from(2);
@@ -166,7 +184,7 @@ fn short_logarithm(number: Digits, work: i64, effort: &Effort<'_>) -> SqlResult<
     let square = multiply(&z, &z, work);
     let (mut power, mut sum, mut index) = (z.clone(), z, 1);
     while !power.value.is_zero() {
-        effort.spend(steps(&sum.value))?;
+        spend(steps(&sum.value))?;
         index += 2;
         power = multiply(&power, &square, work);
         sum = sum.add(&power.divide(&Digits::from(index), work));
@@ -178,21 +196,21 @@ fn short_logarithm(number: Digits, work: i64, effort: &Effort<'_>) -> SqlResult<
 }
 
 /// The natural logarithm of a positive number.
-fn logarithm(number: &Digits, scale: i64, effort: &Effort<'_>) -> SqlResult<Digits> {
+fn logarithm(number: &Digits, scale: i64) -> SqlResult<Digits> {
     let work = scale + GUARD_DIGITS + 6;
     if is_near_one(number) {
-        return Ok(short_logarithm(number.clone(), work, effort)?.round(scale));
+        return Ok(short_logarithm(number.clone(), work)?.round(scale));
     }
     let exponent = number.leading();
     let between_one_and_ten = Digits {
         value: number.value.clone(),
         scale: number.scale + exponent,
     };
-    let mantissa = short_logarithm(between_one_and_ten.round(work), work, effort)?;
+    let mantissa = short_logarithm(between_one_and_ten.round(work), work)?;
     if exponent == 0 {
         return Ok(mantissa.round(scale));
     }
-    Ok(short_logarithm(Digits::from(10), work, effort)?
+    Ok(short_logarithm(Digits::from(10), work)?
         .multiply(&Digits::from(exponent))
         .add(&mantissa)
         .round(scale))
@@ -233,7 +251,7 @@ fn check_logarithm(value: &Numeric) -> SqlResult<()> {
 }
 
 /// `ln(value)`
-pub fn ln(value: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
+pub fn ln(value: &Numeric) -> SqlResult<Numeric> {
     check_logarithm(value)?;
     let Numeric::Finite(number) = value else {
         return Ok(value.clone());
@@ -242,11 +260,11 @@ pub fn ln(value: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
     let scale = (SIGNIFICANT_DIGITS - logarithm_weight(&number))
         .max(number.scale)
         .clamp(0, MAX_DISPLAY_SCALE);
-    logarithm(&number, scale, effort)?.finish()
+    logarithm(&number, scale)?.finish()
 }
 
 /// `log(base, value)`
-pub fn log(base: &Numeric, value: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
+pub fn log(base: &Numeric, value: &Numeric) -> SqlResult<Numeric> {
     if matches!(base, Numeric::NaN) || matches!(value, Numeric::NaN) {
         return Ok(Numeric::NaN);
     }
@@ -270,16 +288,16 @@ pub fn log(base: &Numeric, value: &Numeric, effort: &Effort<'_>) -> SqlResult<Nu
         .max(value.scale)
         .clamp(0, MAX_DISPLAY_SCALE);
     let work = scale + (value_weight - base_weight).abs() + base_weight.abs() + GUARD_DIGITS;
-    let divisor = logarithm(&base, work, effort)?;
+    let divisor = logarithm(&base, work)?;
     if divisor.value.is_zero() {
         return Err(division_by_zero());
     }
-    logarithm(&value, work, effort)?.divide(&divisor, scale).finish()
+    logarithm(&value, work)?.divide(&divisor, scale).finish()
 }
 
 /// `log10(value)`
-pub fn log10(value: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
-    log(&from_int(10), value, effort)
+pub fn log10(value: &Numeric) -> SqlResult<Numeric> {
+    log(&from_int(10), value)
 }
 
 /// The value of a number without digits after the point.
@@ -289,7 +307,7 @@ fn whole(number: &Digits) -> Option<BigInt> {
 }
 
 /// A number to a power that fits an integer.
-fn whole_power(base: &Digits, exponent: i32, scale: i64, effort: &Effort<'_>) -> SqlResult<Digits> {
+fn whole_power(base: &Digits, exponent: i32, scale: i64) -> SqlResult<Digits> {
     match exponent {
         0 => return Ok(Digits::from(1).round(scale)),
         1 => return Ok(base.round(scale)),
@@ -329,7 +347,7 @@ fn whole_power(base: &Digits, exponent: i32, scale: i64, effort: &Effort<'_>) ->
     let mut square = shorten(base.value.clone(), base.scale);
     let mut result = (BigInt::one(), 0);
     loop {
-        effort.spend(steps(&square.0) * 64)?;
+        spend(steps(&square.0) * 64)?;
         if remaining & 1 == 1 {
             result = shorten(&result.0 * &square.0, result.1 + square.1);
         }
@@ -355,11 +373,11 @@ fn whole_power(base: &Digits, exponent: i32, scale: i64, effort: &Effort<'_>) ->
 }
 
 /// A finite number to a finite power.
-fn finite_power(base: &Digits, exponent: &Digits, effort: &Effort<'_>) -> SqlResult<Digits> {
+fn finite_power(base: &Digits, exponent: &Digits) -> SqlResult<Digits> {
     let whole_exponent = whole(exponent);
     if let Some(exponent) = whole_exponent.as_ref().and_then(ToPrimitive::to_i32) {
         let scale = SIGNIFICANT_DIGITS.max(base.scale).min(MAX_DISPLAY_SCALE);
-        return whole_power(base, exponent, scale, effort);
+        return whole_power(base, exponent, scale);
     }
     if base.value.is_zero() {
         return Ok(Digits::from(0).round(SIGNIFICANT_DIGITS));
@@ -376,12 +394,7 @@ fn finite_power(base: &Digits, exponent: &Digits, effort: &Effort<'_>) -> SqlRes
     };
     let weight = logarithm_weight(&base);
     let estimate_scale = (8 - weight).max(0);
-    let estimate = multiply(
-        &logarithm(&base, estimate_scale, effort)?,
-        exponent,
-        estimate_scale,
-    )
-    .to_f64();
+    let estimate = multiply(&logarithm(&base, estimate_scale)?, exponent, estimate_scale).to_f64();
     if estimate.abs() > MAX_RESULT_SCALE * 3.01 {
         return if estimate > 0.0 {
             Err(overflow())
@@ -393,8 +406,8 @@ fn finite_power(base: &Digits, exponent: &Digits, effort: &Effort<'_>) -> SqlRes
     let scale = result_scale(result_weight, base.scale.max(exponent.scale));
     let digits = (scale + result_weight as i64).max(0);
     let work = (digits - weight).max(0) + exponent.leading().max(0) + GUARD_DIGITS;
-    let product = multiply(&logarithm(&base, work, effort)?, exponent, work);
-    let result = exponential(&product, scale, effort)?;
+    let product = multiply(&logarithm(&base, work)?, exponent, work);
+    let result = exponential(&product, scale)?;
     if is_negative && is_odd {
         return Ok(Digits {
             value: -result.value,
@@ -405,7 +418,7 @@ fn finite_power(base: &Digits, exponent: &Digits, effort: &Effort<'_>) -> SqlRes
 }
 
 /// `power(base, exponent)`
-pub fn power(base: &Numeric, exponent: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
+pub fn power(base: &Numeric, exponent: &Numeric) -> SqlResult<Numeric> {
     let is_one = |value: &Numeric| matches!(value, Numeric::Finite(number) if number.is_one());
     let (base_sign, exponent_sign) = (sign(base), sign(exponent));
     match (base, exponent) {
@@ -414,7 +427,7 @@ pub fn power(base: &Numeric, exponent: &Numeric, effort: &Effort<'_>) -> SqlResu
         (Numeric::NaN, _) | (_, Numeric::NaN) => return Ok(Numeric::NaN),
         _ if base_sign == 0 && exponent_sign < 0 => return Err(zero_to_negative()),
         (Numeric::Finite(base), Numeric::Finite(exponent)) => {
-            return finite_power(&base.into(), &exponent.into(), effort)?.finish();
+            return finite_power(&base.into(), &exponent.into())?.finish();
         }
         _ => {}
     }
@@ -449,7 +462,7 @@ pub fn power(base: &Numeric, exponent: &Numeric, effort: &Effort<'_>) -> SqlResu
 }
 
 /// `factorial(value)`
-pub fn factorial(value: i64, effort: &Effort<'_>) -> SqlResult<Numeric> {
+pub fn factorial(value: i64) -> SqlResult<Numeric> {
     if value < 0 {
         return Err(SqlError::new(
             state::NUMERIC_VALUE_OUT_OF_RANGE,
@@ -461,24 +474,24 @@ pub fn factorial(value: i64, effort: &Effort<'_>) -> SqlResult<Numeric> {
     }
     let mut product = BigInt::one();
     for factor in 2..=value {
-        effort.spend(steps(&product) / 16)?;
+        spend(steps(&product) / 16)?;
         product *= factor;
     }
     Ok(from_int(product))
 }
 
 /// `gcd(a, b)`
-pub fn gcd(a: &Numeric, b: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
-    common(a, b, false, effort)
+pub fn gcd(a: &Numeric, b: &Numeric) -> SqlResult<Numeric> {
+    common(a, b, false)
 }
 
 /// `lcm(a, b)`
-pub fn lcm(a: &Numeric, b: &Numeric, effort: &Effort<'_>) -> SqlResult<Numeric> {
-    common(a, b, true, effort)
+pub fn lcm(a: &Numeric, b: &Numeric) -> SqlResult<Numeric> {
+    common(a, b, true)
 }
 
 /// The greatest common divisor, or the least common multiple.
-fn common(a: &Numeric, b: &Numeric, wants_multiple: bool, effort: &Effort<'_>) -> SqlResult<Numeric> {
+fn common(a: &Numeric, b: &Numeric, wants_multiple: bool) -> SqlResult<Numeric> {
     let (Numeric::Finite(a), Numeric::Finite(b)) = (a, b) else {
         return Ok(Numeric::NaN);
     };
@@ -487,7 +500,7 @@ fn common(a: &Numeric, b: &Numeric, wants_multiple: bool, effort: &Effort<'_>) -
     let (a, b) = (a.round(scale).value.abs(), b.round(scale).value.abs());
     let (mut divisor, mut rest) = (a.clone(), b.clone());
     while rest.sign() != Sign::NoSign {
-        effort.spend(steps(&rest) / 16)?;
+        spend(steps(&rest) / 16)?;
         (divisor, rest) = (rest.clone(), divisor % rest);
     }
     let value = if !wants_multiple {

@@ -4,7 +4,6 @@ use std::f64::consts::LN_2;
 
 use super::args::{float, float4, int, int4, numeric};
 use super::arithmetic::{absolute, check_float, remainder, to_int2, to_int4, to_int8};
-use super::effort::Effort;
 use super::numeric::{self as exact, Digits, from_int, sign};
 use super::{Call, Function, Operator, Volatility, logarithms};
 use meridian_sql_types::error::state;
@@ -80,8 +79,8 @@ macro_rules! numerics_function {
 /// A function of numerics that iterates, with the positions of its arguments.
 macro_rules! iterating {
     ($name:literal, $types:ident, $($position:literal)*, $compute:expr) => {
-        Function::new($name, $types, Oid::NUMERIC, |context, args| {
-            $compute($(numeric(args, $position)?,)* &effort(context)).map(Datum::Numeric)
+        Function::new($name, $types, Oid::NUMERIC, |_, args| {
+            $compute($(numeric(args, $position)?),*).map(Datum::Numeric)
         })
     };
 }
@@ -146,12 +145,8 @@ fn power(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     check_float(base.powf(exponent), is_infinite, is_infinite || base == 0.0).map(Datum::Float8)
 }
 
-fn effort(context: &Context) -> Effort<'_> {
-    Effort::new(context, "the computation with numerics")
-}
-
-fn numeric_power(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    logarithms::power(numeric(args, 0)?, numeric(args, 1)?, &effort(context)).map(Datum::Numeric)
+fn numeric_power(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    logarithms::power(numeric(args, 0)?, numeric(args, 1)?).map(Datum::Numeric)
 }
 
 /// The greatest common divisor of two integers; `None` on overflow.
@@ -460,8 +455,8 @@ const NUMERIC_FUNCTIONS: &[Function] = &[
     iterating!("lcm", NUMERICS, 0 1, logarithms::lcm),
     Function::new("power", NUMERICS, Oid::NUMERIC, numeric_power),
     Function::new("pow", NUMERICS, Oid::NUMERIC, numeric_power),
-    Function::new("factorial", &[Oid::INT8], Oid::NUMERIC, |context, args| {
-        logarithms::factorial(int(args, 0)?, &effort(context)).map(Datum::Numeric)
+    Function::new("factorial", &[Oid::INT8], Oid::NUMERIC, |_, args| {
+        logarithms::factorial(int(args, 0)?).map(Datum::Numeric)
     }),
     Function::new("scale", NUMERIC, Oid::INT4, |_, args| {
         scale_of(args, |number| number.scale)

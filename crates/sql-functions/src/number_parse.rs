@@ -3,7 +3,6 @@
 use num_bigint::BigInt;
 
 use super::args::text;
-use super::effort::Effort;
 use super::logarithms::power;
 use super::number_pattern::{Anchor, Pattern, Token, parse};
 use super::numeric::{Digits, from_int, multiply};
@@ -145,7 +144,7 @@ impl Reader<'_> {
     }
 }
 
-fn to_number(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn to_number(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (value, pattern) = (text(args, 0)?, text(args, 1)?);
     if pattern.is_empty() {
         return Ok(Datum::Null);
@@ -206,7 +205,7 @@ fn to_number(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         return Ok(Datum::Numeric(number));
     };
     let exponent = from_int(-i64::try_from(shift).unwrap_or(0));
-    let factor = power(&from_int(10), &exponent, &Effort::new(context, "to_number"))?;
+    let factor = power(&from_int(10), &exponent)?;
     multiply(&number, &factor).map(Datum::Numeric)
 }
 

@@ -1,6 +1,8 @@
 //! The patterns of `to_char` and `to_number` for numbers, such as `FM999,990.00`.
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
+use meridian_sql_types::limits;
 use meridian_sql_types::{SqlError, SqlResult};
 
 /// One element of a pattern.
@@ -94,8 +96,9 @@ fn invalid(message: &str) -> SqlError {
 /// Reads a pattern.
 pub fn parse(text: &str) -> SqlResult<Pattern> {
     let mut pattern = Pattern::default();
-    let mut rest = text;
+    let mut rest = limits::TEMPLATE.check(text)?;
     while let Some(first) = rest.chars().next() {
+        tick(128);
         let name = NAMES
             .iter()
             .find(|name| rest.starts_with(**name) || rest.starts_with(&name.to_ascii_lowercase()));

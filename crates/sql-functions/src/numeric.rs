@@ -9,6 +9,7 @@ use num_bigint::{BigInt, Sign};
 use num_traits::{Signed, ToPrimitive, Zero};
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::numeric::Small;
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -47,6 +48,7 @@ pub struct Digits {
 /// A power of ten.
 pub fn ten_to(exponent: i64) -> BigInt {
     let exponent = u32::try_from(exponent.max(0)).unwrap_or(u32::MAX);
+    tick(exponent as usize);
     10_u64
         .checked_pow(exponent)
         .map_or_else(|| BigInt::from(10).pow(exponent), BigInt::from)
@@ -54,6 +56,7 @@ pub fn ten_to(exponent: i64) -> BigInt {
 
 /// Divides and rounds halves away from zero.
 pub fn divide_rounded(dividend: &BigInt, divisor: &BigInt) -> BigInt {
+    tick(dividend.bits() as usize);
     let magnitude: BigInt = (dividend.abs() * 2 + divisor.abs()) / (divisor.abs() * 2);
     if dividend.sign() * divisor.sign() == Sign::Minus {
         -magnitude
@@ -64,6 +67,7 @@ pub fn divide_rounded(dividend: &BigInt, divisor: &BigInt) -> BigInt {
 
 /// How many decimal digits a number has; 0 for zero.
 fn count_digits(value: &BigInt) -> i64 {
+    tick(value.bits() as usize);
     match value.magnitude().to_u128() {
         Some(0) => 0,
         Some(small) => i64::from(small.ilog10()) + 1,

@@ -9,7 +9,9 @@ use blowfish::Blowfish;
 use md5::{Digest, Md5};
 
 use crate::args::text;
+use crate::bytes::fed;
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
 /// The digits of the hashes other than bcrypt.
@@ -115,16 +117,12 @@ impl Hashing {
             .take_while(|(_, c)| *c != '$')
             .map(|(at, c)| at + c.len_utf8());
         let salt = &salt[..ends.take_while(|end| *end <= 8).last().unwrap_or(0)];
-        let alternate = Md5::new()
-            .chain_update(password)
-            .chain_update(salt)
-            .chain_update(password)
+        let alternate = [password, salt.as_bytes(), password]
+            .into_iter()
+            .fold(Md5::new(), fed)
             .finalize();
-        let mut first = Md5::new()
-            .chain_update(password)
-            .chain_update("$1$")
-            .chain_update(salt);
-        for chunk in password.chunks(alternate.len()) {
+        let mut first = fed(Md5::new(), password).chain_update("$1$").chain_update(salt);
+        for chunk in password.chunks(alternate.len()).paced() {
             first.update(&alternate[..chunk.len()]);
         }
         for bit in 0..usize::BITS - password.len().leading_zeros() {
@@ -147,6 +145,7 @@ impl Hashing {
     pub fn advance(&mut self) -> Option<String> {
         match (self.rounds.next(), &mut self.state) {
             (Some(_), State::Bcrypt(cipher)) => {
+                tick(1 << 14);
                 cipher.bc_expand_key(&self.password);
                 cipher.bc_expand_key(&self.salt);
             }
@@ -156,7 +155,7 @@ impl Hashing {
                 let used = [true, round % 3 != 0, round % 7 != 0, true];
                 let parts = parts.into_iter().zip(used).filter(|(_, is_used)| *is_used);
                 *digest = parts
-                    .fold(Md5::new(), |next, (part, _)| next.chain_update(part))
+                    .fold(Md5::new(), |next, (part, _)| fed(next, part))
                     .finalize()
                     .into();
             }

@@ -4,6 +4,8 @@ use super::args::{any, boolean, grow, text};
 use super::strings::write;
 use super::{Function, Volatility};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
+use meridian_sql_types::limits;
 use meridian_sql_types::memory::Scratch;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -108,6 +110,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn peek(&self) -> SqlResult<char> {
+        tick(4);
         self.rest.chars().next().ok_or_else(|| {
             invalid("unterminated format() type specifier").hint("For a single \"%\" use \"%%\".")
         })
@@ -198,6 +201,7 @@ fn width_of(value: &Datum, context: &Context) -> SqlResult<i32> {
         return Ok(0);
     }
     let written = write(value, context);
+    tick(written.len());
     written.trim().parse().map_err(|_| {
         SqlError::new(
             state::INVALID_TEXT_REPRESENTATION,
@@ -231,7 +235,9 @@ fn format(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     if any(args, 0)?.is_null() {
         return Ok(Datum::Null);
     }
-    let mut reader = Reader { rest: text(args, 0)? };
+    let mut reader = Reader {
+        rest: limits::FORMAT.check(text(args, 0)?)?,
+    };
     let mut arguments = Arguments {
         values: args,
         next: 1,

@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use super::args::{elements, grow, int4, text};
 pub use super::regex_search::{Compiled, compile};
-use super::regex_search::{Found, Purpose, cached, effort, whole};
+use super::regex_search::{Found, Purpose, cached, whole};
 use super::regex_syntax::Options;
 use super::strings::{offset_of, size};
 use super::{Function, Operator, Rows, SetFunction, similar};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{Pace, tick};
+use meridian_sql_types::limits;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -19,7 +21,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 fn options<const ASCII: bool>(args: &[Datum], index: usize, function: Option<&str>) -> SqlResult<Options> {
     let mut options = Options::new(ASCII);
     if args.len() > index {
-        for letter in text(args, index)?.chars() {
+        for letter in limits::OPTIONS.check(text(args, index)?)?.chars() {
             if !options.set(letter) {
                 return Err(invalid(format!(
                     "invalid regular expression option: \"{letter}\""
@@ -78,6 +80,7 @@ fn matches<const ASCII: bool>(context: &Context, args: &[Datum], ignores_case: b
 
 /// The text in a byte range.
 fn part(text: &str, span: Option<Range<usize>>) -> Datum {
+    tick(span.as_ref().map_or(0, Range::len));
     span.and_then(|span| text.get(span))
         .map_or(Datum::Null, Datum::text)
 }
@@ -97,7 +100,7 @@ fn regexp_match<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResu
         Purpose::Find,
     )?;
     Ok(regex
-        .find(&effort(context), value, 0)?
+        .find(context, value, 0)?
         .map_or(Datum::Null, |found| captured(value, found)))
 }
 
@@ -107,7 +110,7 @@ fn regexp_matches<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlRe
     let regex = cached(text(args, 1)?, options, Purpose::Find)?;
     let (context, mut from) = (context.clone(), 0);
     let rows = std::iter::from_fn(move || {
-        let found = regex.advance(&effort(&context), &value, &mut from).transpose()?;
+        let found = regex.advance(&context, &value, &mut from).transpose()?;
         Some(found.map(|found| vec![captured(&value, found)]))
     });
     Ok(Box::new(rows.take(if options.is_global {
@@ -121,7 +124,7 @@ fn regexp_matches<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlRe
 pub fn substring<const ASCII: bool>(context: &Context, value: &str, pattern: &str) -> SqlResult<Datum> {
     let regex = cached(pattern, Options::new(ASCII), Purpose::Find)?;
     let span = regex
-        .find(&effort(context), value, 0)?
+        .find(context, value, 0)?
         .and_then(|found| found.get(usize::from(regex.groups > 0)).cloned().flatten());
     Ok(part(value, span))
 }
@@ -130,6 +133,7 @@ pub fn substring<const ASCII: bool>(context: &Context, value: &str, pattern: &st
 fn push_replacement(result: &mut String, replacement: &str, value: &str, found: &Found) {
     let mut rest = replacement;
     while let Some((before, after)) = rest.split_once('\\') {
+        tick(8);
         *result += before;
         rest = after;
         let Some(letter) = after.chars().next() else {
@@ -168,10 +172,10 @@ fn replace(
     let regex = cached(text(args, 1)?, options, Purpose::Find)?;
     let (mut result, mut scratch) = (String::new(), context.memory.scratch());
     // Each reference to a group may repeat the whole match.
-    let references = replacement.matches('\\').count();
+    let references = replacement.matches('\\').paced().count();
     let (mut copied, mut from, mut count) = (0, from, 0);
-    let effort = effort(context);
-    while let Some(found) = regex.advance(&effort, value, &mut from)? {
+
+    while let Some(found) = regex.advance(context, value, &mut from)? {
         let span = whole(&found);
         count += 1;
         if wanted > 0 && count != wanted {
@@ -222,8 +226,8 @@ fn split<const ASCII: bool>(context: &Context, args: &[Datum], function: &str) -
     )?;
     let mut scratch = context.memory.scratch();
     let (mut parts, mut part_start, mut last_end) = (Vec::new(), 0, 0);
-    let (effort, mut from) = (effort(context), 0);
-    while let Some(found) = regex.advance(&effort, value, &mut from)? {
+    let mut from = 0;
+    while let Some(found) = regex.advance(context, value, &mut from)? {
         let span = whole(&found);
         if span.start < value.len() && span.end > last_end {
             parts.push(part(value, Some(part_start..span.start)));
@@ -243,8 +247,8 @@ fn regexp_count<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResu
         options::<ASCII>(args, 3, Some("regexp_count"))?,
         Purpose::Find,
     )?;
-    let (effort, mut count) = (effort(context), 0);
-    while regex.advance(&effort, text(args, 0)?, &mut from)?.is_some() {
+    let mut count = 0;
+    while regex.advance(context, text(args, 0)?, &mut from)?.is_some() {
         count += 1;
     }
     size(count)
@@ -265,9 +269,9 @@ fn nth<const ASCII: bool>(
         options::<ASCII>(args, flags, Some(function))?,
         Purpose::Find,
     )?;
-    let (effort, mut found) = (effort(context), None);
+    let mut found = None;
     for _ in 0..wanted {
-        found = regex.advance(&effort, text(args, 0)?, &mut from)?;
+        found = regex.advance(context, text(args, 0)?, &mut from)?;
         if found.is_none() {
             break;
         }

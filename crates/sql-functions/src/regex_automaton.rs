@@ -10,6 +10,7 @@ use ::regex_syntax::hir::{Class, HirKind, Look};
 use super::regex_syntax::too_complex;
 use super::regex_tree::{Greed, Node, Translated};
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::interrupt::spend;
 use meridian_sql_types::stack::with_stack;
 
 /// The maximum number of edges. Counted repetitions multiply them.
@@ -78,7 +79,7 @@ pub struct Automaton {
 impl Automaton {
     pub fn new(translated: &Translated) -> SqlResult<Self> {
         let mut builder = Builder {
-            folds_case: translated.options.ignores_case && !translated.options.is_ascii,
+            folds_case: translated.folds_case(),
             ..Builder::default()
         };
         let entry = builder.state();
@@ -143,9 +144,11 @@ impl<'a> Builder<'a> {
     /// The condition for a character, a class or an assertion.
     fn condition(&mut self, node: &Node) -> SqlResult<usize> {
         let written = node.pattern();
+        spend(written.len())?;
         if let Some(known) = self.known.get(&written) {
             return Ok(*known);
         }
+        spend(node.reading_steps(self.folds_case))?;
         let parsed = ParserBuilder::new()
             .case_insensitive(self.folds_case)
             .build()

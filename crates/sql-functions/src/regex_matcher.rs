@@ -8,10 +8,10 @@ use ::regex_syntax::hir::Look;
 
 use super::regex_automaton::{Automaton, Condition, Counts, Part, Shape, Span};
 use super::regex_search::Found;
-use crate::effort::Effort;
 use crate::strings::lower;
-use meridian_sql_types::SqlResult;
+use meridian_sql_types::interrupt::spend;
 use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{Context, SqlResult};
 
 /// How the automaton moves through the text.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ type Thread = (usize, usize);
 pub struct Matcher<'a> {
     automaton: &'a Automaton,
     text: &'a str,
-    effort: &'a Effort<'a>,
+    context: &'a Context,
     /// For each state the last round that has reached it.
     reached: Vec<usize>,
     round: usize,
@@ -38,11 +38,11 @@ pub struct Matcher<'a> {
 }
 
 impl<'a> Matcher<'a> {
-    pub fn new(automaton: &'a Automaton, text: &'a str, effort: &'a Effort<'a>) -> Self {
+    pub fn new(automaton: &'a Automaton, text: &'a str, context: &'a Context) -> Self {
         Self {
             automaton,
             text,
-            effort,
+            context,
             reached: vec![0; automaton.edges.len()],
             round: 0,
             groups: vec![None; automaton.groups + 1],
@@ -136,7 +136,7 @@ impl<'a> Matcher<'a> {
                         continue;
                     }
                     let edges = &automaton.edges[state][usize::from(is_backward)];
-                    self.effort.spend(1 + edges.len())?;
+                    spend(1 + edges.len())?;
                     for edge in edges {
                         match edge.condition.map(|index| &automaton.conditions[index]) {
                             Some(Condition::Character(ranges)) => {
@@ -194,7 +194,7 @@ impl<'a> Matcher<'a> {
 
     /// The positions where a walk arrives, from the nearest.
     fn arrivals(&mut self, span: Span, at: usize, limit: usize, walk: Walk) -> SqlResult<Vec<usize>> {
-        let (mut positions, mut memory, mut outcome) = (Vec::new(), self.effort.scratch(), Ok(()));
+        let (mut positions, mut memory, mut outcome) = (Vec::new(), self.context.memory.scratch(), Ok(()));
         self.walk(span, at, limit, walk, &mut |_, position| {
             positions.push(position);
             outcome = memory.add(2 * size_of::<usize>());
@@ -215,7 +215,7 @@ impl<'a> Matcher<'a> {
     /// Sets the groups of a part for a text that its automaton accepts. Fails if a back reference
     /// does not match.
     fn divide(&mut self, part: &Part, range: Range<usize>) -> SqlResult<bool> {
-        self.effort.spend(1 + part.groups.len())?;
+        spend(1 + part.groups.len())?;
         self.groups[part.groups.clone()].fill(None);
         let matches = with_stack(|| match &part.shape {
             Shape::Plain => Ok(true),
@@ -283,7 +283,7 @@ impl<'a> Matcher<'a> {
         };
         // For each repetition so far its start, and the ends that are left to try.
         let mut path = vec![(range.start, self.choices(inner, range.clone())?)];
-        let (mut kept, mut memory) = (0_usize, self.effort.scratch());
+        let (mut kept, mut memory) = (0_usize, self.context.memory.scratch());
         while let Some((start, mut ends)) = path.pop() {
             let Some(end) = ends.pop() else {
                 kept = kept.saturating_sub(ends.capacity());
@@ -313,7 +313,7 @@ impl<'a> Matcher<'a> {
         let Some(group) = self.groups[number].clone() else {
             return Ok(false);
         };
-        self.effort.spend((group.len() + range.len()) / 4)?;
+        spend((group.len() + range.len()) / 4)?;
         let (copy, text) = (&self.text[group], &self.text[range]);
         let consists = |copy: &str, text: &str| match text.len().checked_div(copy.len()) {
             Some(count) => {

@@ -1,6 +1,7 @@
 //! The parts of regular expressions that come from POSIX: its two older syntaxes, and the names of
 //! characters.
 
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::unicode;
 
 /// The names of the ASCII characters but the letters, in their order. `/` separates synonyms.
@@ -17,6 +18,7 @@ const NAMES: &str = "\
 
 /// The character that `[.name.]` stands for.
 pub fn named_character(name: &str) -> Option<char> {
+    tick(512);
     let mut all = ('\0'..='\x7f')
         .filter(|c| !c.is_ascii_alphabetic())
         .zip(NAMES.split(' '));

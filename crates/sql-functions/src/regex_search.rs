@@ -2,25 +2,31 @@
 //!
 //! The crate `regex` does what it can, in linear time: it tells whether and where a match begins.
 //! Back references, lookaround, and PostgreSQL's rules for ends and groups need `regex_matcher`.
+//!
+//! The crate cannot be interrupted, so it gets only work that is short at worst. Longer texts go to
+//! `regex_stepper`, and larger expressions to `regex_matcher`.
 
 use std::cell::RefCell;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use regex::{Regex, RegexBuilder};
 
 use super::regex_automaton::Automaton;
 use super::regex_matcher::Matcher;
+use super::regex_stepper::{Stepper, Undecided};
 use super::regex_syntax::{self, Options};
-use crate::effort::Effort;
+use super::regex_tree::Translated;
+use meridian_sql_types::interrupt::{spend, tick};
 use meridian_sql_types::{Context, SqlResult};
 
 /// How many compiled expressions each thread caches. Most statements use one for many rows.
 const CACHE_SIZE: usize = 16;
-/// The memory limits of a compiled expression. Only the last one above the first limit stays in the
-/// cache.
-const MAX_COMPILED_BYTES: [usize; 2] = [4 << 20, 64 << 20];
-/// An automaton with more states counts as such a large expression.
+/// The memory limit of an expression that the crate compiles.
+const MAX_COMPILED_BYTES: usize = 4 << 20;
+/// The limit on the steps that the crate may need at worst, to read an expression or to search.
+const MAX_UNINTERRUPTED_STEPS: usize = 4 << 20;
+/// Of the expressions with more states or bytes, only the last one stays in the cache.
 const MANY_STATES: usize = 20_000;
 
 /// What a compiled expression is for.
@@ -34,10 +40,17 @@ pub enum Purpose {
 
 /// An expression that is ready to match.
 pub struct Compiled {
-    /// Unless the expression has back references or lookaround.
+    translated: Translated,
+    /// Unless the expression is large, or has back references or lookaround.
     regex: Option<Regex>,
-    /// Unless `regex` serves the purpose alone.
-    automaton: Option<Automaton>,
+    /// The steps that `regex` needs for a byte at worst.
+    width: usize,
+    /// Whether `regex` finds the same end and groups as PostgreSQL.
+    is_unambiguous: bool,
+    /// Made for the first long text.
+    stepper: OnceLock<Option<Stepper>>,
+    /// Made when `regex` does not serve alone.
+    automaton: OnceLock<Automaton>,
     has_back_reference: bool,
     /// The number of groups that capture.
     pub groups: usize,
@@ -97,59 +110,97 @@ impl Compiled {
     fn new(pattern: &str, options: Options, purpose: Purpose) -> SqlResult<(Self, bool)> {
         let translated = regex_syntax::parse(pattern, options)?;
         let root = &translated.root;
-        let written = root.is_regular().then(|| root.pattern());
-        let build = |written: &str, bytes| {
-            RegexBuilder::new(written)
-                .case_insensitive(translated.options.ignores_case && !translated.options.is_ascii)
-                .size_limit(bytes)
+        let reading_steps = root.reading_steps(translated.folds_case());
+        spend(reading_steps.saturating_add(root.width().saturating_mul(128)))?;
+        let is_suitable = root.is_regular() && reading_steps <= MAX_UNINTERRUPTED_STEPS;
+        let build = || {
+            RegexBuilder::new(&root.pattern())
+                .case_insensitive(translated.folds_case())
+                .size_limit(MAX_COMPILED_BYTES)
                 .build()
+                .ok()
         };
-        let [small, large] = MAX_COMPILED_BYTES;
-        let mut is_large = false;
-        let regex = written.map(|written| {
-            build(&written, small).or_else(|_| {
-                is_large = true;
-                build(&written, large).map_err(|_| regex_syntax::too_complex())
-            })
-        });
-        let regex = regex.transpose()?;
-        let is_enough = regex.is_some() && (purpose == Purpose::Test || root.choices() <= 1);
-        let automaton = (!is_enough).then(|| Automaton::new(&translated)).transpose()?;
-        is_large |= automaton
-            .as_ref()
-            .is_some_and(|automaton| automaton.edges.len() > MANY_STATES);
         let compiled = Self {
-            regex,
-            automaton,
+            regex: is_suitable.then(build).flatten(),
+            width: root.width().saturating_mul(1 + translated.groups / 8),
+            is_unambiguous: root.choices() <= 1,
+            stepper: OnceLock::new(),
+            automaton: OnceLock::new(),
             has_back_reference: root.has_back_reference(),
             groups: translated.groups,
+            translated,
         };
-        Ok((compiled, is_large))
+
+        let is_enough = compiled.regex.is_some() && (purpose == Purpose::Test || compiled.is_unambiguous);
+        let states = if is_enough {
+            compiled.width
+        } else {
+            compiled.automaton()?.edges.len()
+        };
+        Ok((compiled, states.max(pattern.len()) > MANY_STATES))
+    }
+
+    fn automaton(&self) -> SqlResult<&Automaton> {
+        if let Some(automaton) = self.automaton.get() {
+            return Ok(automaton);
+        }
+        // Building has interrupt points, at which another session must not wait for this one.
+        let automaton = Automaton::new(&self.translated)?;
+        Ok(self.automaton.get_or_init(|| automaton))
+    }
+
+    /// The crate's expression, if it searches so many bytes in a short time.
+    fn regex_for(&self, bytes: usize) -> Option<&Regex> {
+        let steps = bytes.saturating_mul(self.width);
+        let regex = self.regex.as_ref().filter(|_| steps <= MAX_UNINTERRUPTED_STEPS)?;
+        // The worst case is rare.
+        tick(32 + steps / 16);
+        Some(regex)
+    }
+
+    /// Where the first match from an offset on begins, if the crate can tell.
+    fn known_start(&self, text: &str, from: usize) -> Result<Option<usize>, Undecided> {
+        if let Some(regex) = self.regex_for(text.len() - from) {
+            return Ok(regex.find_at(text, from).map(|found| found.start()));
+        }
+        let build = || Stepper::new(self.regex.as_ref()?.as_str(), self.translated.folds_case());
+        self.stepper
+            .get_or_init(build)
+            .as_ref()
+            .ok_or(Undecided)?
+            .next_start(text, from)
     }
 
     /// Whether the expression matches anywhere. For [`Purpose::Test`].
     pub fn is_match(&self, context: &Context, text: &str) -> SqlResult<bool> {
-        match &self.regex {
-            Some(regex) => Ok(regex.is_match(text)),
-            None => Ok(self.find(&effort(context), text, 0)?.is_some()),
+        if let Some(regex) = self.regex_for(text.len()) {
+            return Ok(regex.is_match(text));
+        }
+        match self.known_start(text, 0) {
+            Ok(start) => Ok(start.is_some()),
+            Err(Undecided) => Ok(self.find(context, text, 0)?.is_some()),
         }
     }
 
     /// The first match that begins at an offset or later. For [`Purpose::Find`].
-    pub fn find(&self, effort: &Effort<'_>, text: &str, mut from: usize) -> SqlResult<Option<Found>> {
-        let Some(automaton) = &self.automaton else {
-            let regex = self.regex.as_ref().filter(|_| from <= text.len());
-            let captures = regex.and_then(|regex| regex.captures_at(text, from));
+    pub fn find(&self, context: &Context, text: &str, mut from: usize) -> SqlResult<Option<Found>> {
+        if from > text.len() {
+            return Ok(None);
+        }
+        if self.is_unambiguous
+            && let Some(regex) = self.regex_for(text.len() - from)
+        {
+            let captures = regex.captures_at(text, from);
             return Ok(captures.map(|all| all.iter().map(|group| Some(group?.range())).collect()));
-        };
-        effort.spend(automaton.edges.len() / 16)?;
-        let mut matcher = Matcher::new(automaton, text, effort);
+        }
+        let automaton = self.automaton()?;
+        spend(32 + automaton.edges.len() / 16)?;
+        let mut matcher = Matcher::new(automaton, text, context);
         let first = from;
         while from <= text.len() {
-            let start = match &self.regex {
-                Some(regex) => regex.find_at(text, from).map(|found| found.start()),
-                None => matcher.next_start(from)?,
-            };
+            let start = self
+                .known_start(text, from)
+                .or_else(|Undecided| matcher.next_start(from))?;
             let Some(start) = start else { break };
             if start == text.len() && from > first && !matcher.searches_to_end(first)? {
                 break;
@@ -164,18 +215,13 @@ impl Compiled {
 
     /// The first match that begins at an offset or later. Moves the offset to where the next one
     /// may begin; after an empty match this is one character later.
-    pub fn advance(&self, effort: &Effort<'_>, text: &str, from: &mut usize) -> SqlResult<Option<Found>> {
-        let found = self.find(effort, text, *from)?;
+    pub fn advance(&self, context: &Context, text: &str, from: &mut usize) -> SqlResult<Option<Found>> {
+        let found = self.find(context, text, *from)?;
         *from = found
             .as_ref()
             .map_or(usize::MAX, |found| next_start(text, &whole(found)));
         Ok(found)
     }
-}
-
-/// Counts the steps of one call of a function.
-pub fn effort(context: &Context) -> Effort<'_> {
-    Effort::new(context, "the regular expression")
 }
 
 /// The byte range of the whole match.
@@ -195,21 +241,48 @@ fn next_start(text: &str, found: &Range<usize>) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_sql_types::context::Clock;
+
     use meridian_sql_types::error::state;
 
     #[test]
-    fn a_long_search_ends_at_the_timeout_of_its_statement() {
-        let mut context = Context {
-            clock: Clock::new(Arc::new(|| 2_000)),
-            ..Context::default()
-        };
-        context.assign_setting("statement_timeout", "1", false).unwrap();
-        let regex = compile(r"^(a*)*(a*)*\1\2b\1c", Options::default()).unwrap();
-        let error = regex
-            .is_match(&context, &format!("{0}b{0}ac", "a".repeat(200)))
-            .unwrap_err();
-        assert_eq!(error.code, state::QUERY_CANCELED);
+    fn long_texts_are_searched_like_short_ones() {
+        let context = Context::default();
+        let patterns = [
+            "",
+            "a*",
+            "a+?b",
+            "(a|ab)(c|bcd)",
+            "^a",
+            "c$",
+            "(?n)^b",
+            r"\mb",
+            r"\Y",
+            r"(\d+)é",
+            "(?i)É.",
+            "x",
+        ];
+        for pattern in patterns {
+            let new = || {
+                Compiled::new(pattern, Options::default(), Purpose::Find)
+                    .unwrap()
+                    .0
+            };
+            let short = new();
+            let long = Compiled {
+                width: usize::MAX,
+                ..new()
+            };
+            for text in ["", "aabcd abc", "a\nb 12éb c", "éé"] {
+                assert_eq!(
+                    long.is_match(&context, text).unwrap(),
+                    short.is_match(&context, text).unwrap()
+                );
+                for (from, _) in text.char_indices() {
+                    let [found, expected] = [&long, &short].map(|it| it.find(&context, text, from).unwrap());
+                    assert_eq!(found, expected, "{pattern} in {text} from {from}");
+                }
+            }
+        }
     }
 
     #[test]
@@ -236,7 +309,7 @@ mod tests {
     #[test]
     fn letters_of_all_languages_belong_to_words() {
         let words = cached(r"\w+", Options::default(), Purpose::Find).unwrap();
-        let found = words.find(&effort(&Context::default()), "h\u{e9}llo w\u{f6}rld", 0);
+        let found = words.find(&Context::default(), "h\u{e9}llo w\u{f6}rld", 0);
         assert_eq!(found.unwrap(), Some(vec![Some(0..6)]));
     }
 }

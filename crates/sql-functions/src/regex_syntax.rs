@@ -6,13 +6,18 @@
 
 use super::regex_posix::{self, Flavor};
 use super::regex_tree::{Greed, Node, Translated};
+use ::regex_syntax::hir::{ClassUnicode, ClassUnicodeRange};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{SqlError, SqlResult, unicode};
+use meridian_sql_types::interrupt::tick;
+use meridian_sql_types::limits;
+use meridian_sql_types::{SqlError, SqlResult};
 
 /// The largest count in a quantifier.
 const MAX_COUNT: u32 = 255;
 /// How deep groups may be nested.
 const MAX_DEPTH: usize = 100;
+/// How many characters and ranges one pair of brackets may list.
+const MAX_MEMBERS: usize = 1 << 16;
 
 /// How an expression is read and matched.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -95,7 +100,7 @@ fn invalid(reason: &str) -> SqlError {
 
 /// The error for an expression beyond the limits.
 pub fn too_complex() -> SqlError {
-    invalid("regular expression is too complex")
+    invalid("regular expression is too complex").hint("Split it into several simpler ones.")
 }
 
 const BAD_ESCAPE: &str = "invalid escape \\ sequence";
@@ -126,6 +131,7 @@ struct Parser<'a> {
 
 /// Reads an expression.
 pub fn parse(pattern: &str, options: Options) -> SqlResult<Translated> {
+    limits::REGEX.check(pattern)?;
     let rewritten;
     let mut parser = Parser {
         rest: pattern,
@@ -173,6 +179,7 @@ impl Parser<'_> {
     }
 
     fn next(&mut self) -> Option<char> {
+        tick(16);
         let mut characters = self.rest.chars();
         let next = characters.next();
         self.rest = characters.as_str();
@@ -475,39 +482,46 @@ impl Parser<'_> {
             class += "\\n";
         }
         let mut is_first = true;
+        let mut ranges = Vec::new();
+        let mut named = Vec::new();
         loop {
             if !is_first && self.take("]") {
+                push_ranges(&mut class, ranges);
                 class.push(']');
                 return Ok(Node::Translated(class));
             }
             is_first = false;
+            if ranges.len() >= MAX_MEMBERS {
+                return Err(too_complex());
+            }
             let start = match self.bracket_item()? {
                 Escape::Character(start) => start,
                 Escape::Class(found, is_negated) => {
-                    class += &self.options.class(found, is_negated);
+                    if !named.contains(&(found, is_negated)) {
+                        named.push((found, is_negated));
+                        class += &self.options.class(found, is_negated);
+                    }
                     continue;
                 }
                 Escape::Place(_) | Escape::BackReference(_) => return Err(invalid(BAD_ESCAPE)),
             };
-            push_class(&mut class, start);
+
             let mut range = start..=start;
             if self.rest.starts_with('-') && !self.rest.starts_with("-]") {
                 self.next();
                 match self.bracket_item()? {
-                    Escape::Character(end) if end >= start => {
-                        class.push('-');
-                        push_class(&mut class, end);
-                        range = start..=end;
-                    }
+                    Escape::Character(end) if end >= start => range = start..=end,
                     _ => return Err(invalid("invalid character range")),
                 }
             }
+            ranges.push(ClassUnicodeRange::new(start, *range.end()));
             if self.options.folds_ascii() {
                 let letters = ('a'..='z').zip('A'..='Z').map(<[char; 2]>::from);
-                class.extend(
+                ranges.extend(
                     letters
                         .filter(|cases| cases.iter().any(|case| range.contains(case)))
-                        .flatten(),
+                        .flatten()
+                        .map(|case| ClassUnicodeRange::new(case, case)),
                 );
             }
         }
@@ -567,9 +581,25 @@ fn named_class(name: &str) -> SqlResult<&'static str> {
     })
 }
 
+/// Writes the members of a class. The crate reads a long list in quadratic time, so it gets short
+/// ones.
+fn push_ranges(class: &mut String, ranges: Vec<ClassUnicodeRange>) {
+    for list in ClassUnicode::new(ranges).ranges().chunks(256) {
+        class.push('[');
+        for range in list {
+            push_class(class, range.start());
+            if range.end() > range.start() {
+                class.push('-');
+                push_class(class, range.end());
+            }
+        }
+        class.push(']');
+    }
+}
+
 /// Appends a character so that it has no special meaning between brackets.
 fn push_class(class: &mut String, character: char) {
-    if unicode::is_alphanumeric(character) {
+    if character.is_ascii_alphanumeric() || !character.is_ascii() {
         class.push(character);
     } else {
         *class += &format!("\\x{{{:x}}}", u32::from(character));

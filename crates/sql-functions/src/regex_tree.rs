@@ -1,6 +1,7 @@
 //! Regular expressions as trees, and how the crate `regex` writes them.
 
 use super::regex_syntax::Options;
+use meridian_sql_types::interrupt::tick;
 
 /// Whether a quantifier is greedy or non-greedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +60,13 @@ pub struct Translated {
     pub groups: usize,
 }
 
+impl Translated {
+    /// Whether case is ignored by the rules of Unicode.
+    pub fn folds_case(&self) -> bool {
+        self.options.ignores_case && !self.options.is_ascii
+    }
+}
+
 impl Node {
     /// The parts in it that consume text.
     fn parts(&self) -> &[Self] {
@@ -71,11 +79,13 @@ impl Node {
 
     /// Whether it, or a part in it, passes a test.
     pub fn any(&self, test: &dyn Fn(&Self) -> bool) -> bool {
+        tick(2);
         test(self) || self.parts().iter().any(|part| part.any(test))
     }
 
     /// The greediness of the part: that of its first quantifier. An alternation is greedy.
     pub fn greed(&self) -> Option<Greed> {
+        tick(2);
         match self {
             Self::Repeat { most: Some(0), .. } => None,
             _ => self
@@ -119,8 +129,40 @@ impl Node {
         own + self.parts().iter().map(Self::choices).sum::<usize>()
     }
 
+    /// About the number of states that a search can be in at once.
+    pub fn width(&self) -> usize {
+        let parts = self
+            .parts()
+            .iter()
+            .map(Self::width)
+            .fold(1, usize::saturating_add);
+        match self {
+            Self::Repeat { least, most, .. } => parts.saturating_mul(most.unwrap_or(*least).max(1) as usize),
+            _ => parts,
+        }
+    }
+
+    /// About the steps in which the crate reads [`Self::pattern`]. It copies the table of each class
+    /// of Unicode, and folds the case of each member.
+    pub fn reading_steps(&self, folds_case: bool) -> usize {
+        const PER_BYTE: usize = 32;
+        let own = match self {
+            Self::Translated(class) => {
+                let is_wide = !class.is_ascii() || class.contains(r"\p") || class.rfind("[^") > Some(0);
+                let table = if folds_case { 1 << 18 } else { 1 << 12 };
+                PER_BYTE * class.len() + usize::from(is_wide) * table
+            }
+            _ => PER_BYTE,
+        };
+        self.parts()
+            .iter()
+            .map(|part| part.reading_steps(folds_case))
+            .fold(own, usize::saturating_add)
+    }
+
     /// A regular part in the syntax of the crate.
     pub fn pattern(&self) -> String {
+        tick(16);
         let inner: Vec<String> = self.parts().iter().map(Self::pattern).collect();
         match self {
             Self::Literal(character) => regex::escape(character.encode_utf8(&mut [0; 4])),

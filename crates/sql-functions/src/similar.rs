@@ -3,6 +3,8 @@
 use super::Function;
 use super::args::{any, text};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::Pace;
+use meridian_sql_types::limits;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 /// The SQLSTATE for a third separator.
@@ -35,7 +37,7 @@ pub fn translate(pattern: &str, escape: Option<&str>) -> SqlResult<String> {
     }
     let mut result = String::from("^(?:");
     let (mut is_escaped, mut separators, mut bracket) = (false, 0, Bracket::None);
-    for character in pattern.chars() {
+    for character in limits::REGEX.check(pattern)?.chars().paced() {
         if is_escaped {
             is_escaped = false;
             if character == '"' && bracket == Bracket::None {

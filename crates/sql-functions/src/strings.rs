@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use super::args::{any, bytea, check_bytes, grow, int, int4, reserve, text};
 use super::{Function, Operator, Volatility};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, types, unicode};
 
 /// In lower case. Characters whose lower form has several characters stay.
@@ -19,6 +20,7 @@ pub fn upper(text: &str) -> String {
 
 fn map_case(text: &str, map: impl Fn(char) -> (char, &'static [char])) -> String {
     text.chars()
+        .paced()
         .map(|character| match map(character) {
             (only, []) => only,
             _ => character,
@@ -64,6 +66,7 @@ pub fn offset_of(text: &str, index: usize) -> usize {
         return index.min(text.len());
     }
     text.char_indices()
+        .paced()
         .nth(index)
         .map_or(text.len(), |(offset, _)| offset)
 }
@@ -156,7 +159,10 @@ enum Ends {
 
 fn trim(args: &[Datum], ends: Ends) -> SqlResult<Datum> {
     let set = if args.len() > 1 { text(args, 1)? } else { " " };
-    let is_trimmed = |character| set.contains(character);
+    let is_trimmed = |character| {
+        tick(4 + set.len() / 8);
+        set.contains(character)
+    };
     let value = text(args, 0)?;
     Ok(Datum::text(match ends {
         Ends::Start => value.trim_start_matches(is_trimmed),
@@ -224,12 +230,20 @@ fn replace(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         return Ok(Datum::text(value));
     }
     let added = match new.len() > old.len() {
-        true => value.matches(old).count().saturating_mul(new.len() - old.len()),
+        true => value
+            .matches(old)
+            .paced()
+            .count()
+            .saturating_mul(new.len() - old.len()),
         false => 0,
     };
     let _scratch = reserve(context, added)?;
     check_bytes(value.len().saturating_add(added))?;
-    Ok(Datum::text(value.replace(old, new)))
+    let mut parts = value.split(old).paced();
+    let mut replaced = String::with_capacity(value.len() + added);
+    replaced.extend(parts.next());
+    parts.for_each(|part| replaced.extend([new, part]));
+    Ok(Datum::text(replaced))
 }
 
 fn split_part(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
@@ -244,13 +258,13 @@ fn split_part(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let part = if separator.is_empty() {
         (index == 0).then_some(value)
     } else if wanted > 0 {
-        value.split(separator).nth(index)
+        value.split(separator).paced().nth(index)
     } else {
         // Separators are found from the left even then, because they may overlap.
-        let count = value.split(separator).count();
+        let count = value.split(separator).paced().count();
         count
             .checked_sub(index + 1)
-            .and_then(|index| value.split(separator).nth(index))
+            .and_then(|index| value.split(separator).paced().nth(index))
     };
     Ok(Datum::text(part.unwrap_or_default()))
 }
@@ -259,12 +273,13 @@ fn translate(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (from, to) = (text(args, 1)?, text(args, 2)?);
     let mut replacements = HashMap::new();
     let mut new = to.chars();
-    for old in from.chars() {
+    for old in from.chars().paced() {
         let new = new.next();
         replacements.entry(old).or_insert(new);
     }
     let translated: String = text(args, 0)?
         .chars()
+        .paced()
         .filter_map(|character| replacements.get(&character).copied().unwrap_or(Some(character)))
         .collect();
     Ok(Datum::text(translated))
@@ -296,7 +311,7 @@ fn chr(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 fn initcap(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let mut is_in_word = false;
     let mut result = String::new();
-    for character in text(args, 0)?.chars() {
+    for character in text(args, 0)?.chars().paced() {
         let mut buffer = [0; 4];
         let character_text = character.encode_utf8(&mut buffer);
         result += &if is_in_word {
@@ -418,7 +433,9 @@ pub const FUNCTIONS: &[Function] = &[
     Function::new("replace", THREE_TEXTS, Oid::TEXT, replace),
     Function::new("translate", THREE_TEXTS, Oid::TEXT, translate),
     Function::new("reverse", TEXT, Oid::TEXT, |_, args| {
-        Ok(Datum::text(text(args, 0)?.chars().rev().collect::<String>()))
+        Ok(Datum::text(
+            text(args, 0)?.chars().rev().paced().collect::<String>(),
+        ))
     }),
     Function::new(
         "split_part",

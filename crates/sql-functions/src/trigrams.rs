@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use crate::args::{float4, text, texts_of};
-use crate::effort::Effort;
 use crate::text_search::is_letter;
 use crate::{Function, Operator, Volatility};
+use meridian_sql_types::interrupt::{Pace, spend, tick};
 use meridian_sql_types::types::text_search::checksum;
 use meridian_sql_types::unicode::fold_case;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
@@ -41,6 +41,7 @@ impl Measure {
 
 /// Whether a character belongs to words.
 pub fn is_in_word(c: char) -> bool {
+    tick(16);
     is_letter(c) || c.is_ascii_digit()
 }
 
@@ -54,6 +55,7 @@ pub fn of_word(word: &str, has_start: bool, has_end: bool) -> Vec<Trigram> {
     .concat();
     let bounds: Vec<usize> = padded
         .char_indices()
+        .paced()
         .map(|(at, _)| at)
         .chain([padded.len()])
         .collect();
@@ -64,7 +66,7 @@ pub fn of_word(word: &str, has_start: bool, has_end: bool) -> Vec<Trigram> {
             [a, b, c]
         })
     };
-    bounds.windows(4).map(trigram).collect()
+    bounds.windows(4).paced().map(trigram).collect()
 }
 
 fn words(text: &str) -> impl Iterator<Item = Vec<Trigram>> {
@@ -73,6 +75,7 @@ fn words(text: &str) -> impl Iterator<Item = Vec<Trigram>> {
 }
 
 fn order(trigram: &Trigram) -> [i8; 3] {
+    tick(2);
     trigram.map(u8::cast_signed)
 }
 
@@ -103,7 +106,7 @@ impl Counts {
 
 /// The greatest similarity with a part of a text. Like PostgreSQL, it moves the start of the part
 /// only forward, whenever that is better for the present end.
-fn best_part(wanted: &[Trigram], text: &str, is_strict: bool, effort: &Effort<'_>) -> SqlResult<f32> {
+fn best_part(wanted: &[Trigram], text: &str, is_strict: bool) -> SqlResult<f32> {
     struct Occurrence {
         is_shared: bool,
         may_start: bool,
@@ -140,7 +143,7 @@ fn best_part(wanted: &[Trigram], text: &str, is_strict: bool, effort: &Effort<'_
             if !may_end {
                 continue;
             }
-            effort.spend(occurrences.len() - start)?;
+            spend(occurrences.len() - start)?;
             let (mut rest, first) = (counts, start);
             for (at, occurrence) in occurrences.iter().enumerate().skip(first) {
                 if occurrence.may_start && rest.similarity(wanted.len()) > counts.similarity(wanted.len()) {
@@ -161,8 +164,7 @@ fn similarity(context: &Context, args: &[Datum], measure: Measure, first: usize)
     let _memory = crate::args::reserve(context, 8 * (wanted.len() + other.len()))?;
     let wanted = of_text(wanted);
     if measure != Measure::Whole {
-        let effort = Effort::new(context, "word_similarity");
-        return best_part(&wanted, other, measure == Measure::StrictWord, &effort);
+        return best_part(&wanted, other, measure == Measure::StrictWord);
     }
     let other = of_text(other);
     let shared = other.iter().filter(|trigram| has(&wanted, trigram)).count();

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use crate::args::{any, text};
 use crate::text_search::lexemes;
 use crate::{Function, Volatility};
+use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::{Datum, Oid};
 
 /// Each word of the file is a replacement, `→`, and the characters that get it. They follow from
@@ -22,7 +23,7 @@ static REPLACEMENTS: LazyLock<HashMap<char, String>> = LazyLock::new(|| {
 /// The text without its accents.
 pub fn remove(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
-    for c in text.chars() {
+    for c in text.chars().paced() {
         match (!c.is_ascii()).then(|| REPLACEMENTS.get(&c)).flatten() {
             Some(replacement) => plain.push_str(replacement),
             None => plain.push(c),

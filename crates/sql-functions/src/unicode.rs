@@ -1,9 +1,8 @@
 //! Unicode's normal forms and escapes.
 
-use std::borrow::Cow;
-
 use icu_normalizer::{ComposingNormalizer, DecomposingNormalizer};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::Function;
@@ -12,17 +11,25 @@ use crate::args::{reserve, text};
 /// A compatibility decomposition has at most so many times the bytes of its character.
 const MAX_EXPANSION: usize = 11;
 
-fn normalized<'a>(context: &Context, args: &'a [Datum]) -> SqlResult<Cow<'a, str>> {
+fn normalized(context: &Context, args: &[Datum]) -> SqlResult<String> {
     let (value, form) = (text(args, 0)?, text(args, 1)?);
     let _scratch = reserve(
         context,
-        MAX_EXPANSION * value.bytes().filter(|byte| !byte.is_ascii()).count(),
+        MAX_EXPANSION * value.bytes().paced().filter(|byte| !byte.is_ascii()).count(),
     )?;
     match form.to_ascii_uppercase().as_str() {
-        "NFC" => Ok(ComposingNormalizer::new_nfc().normalize(value)),
-        "NFKC" => Ok(ComposingNormalizer::new_nfkc().normalize(value)),
-        "NFD" => Ok(DecomposingNormalizer::new_nfd().normalize(value)),
-        "NFKD" => Ok(DecomposingNormalizer::new_nfkd().normalize(value)),
+        "NFC" => Ok(ComposingNormalizer::new_nfc()
+            .normalize_iter(value.chars().paced())
+            .collect()),
+        "NFKC" => Ok(ComposingNormalizer::new_nfkc()
+            .normalize_iter(value.chars().paced())
+            .collect()),
+        "NFD" => Ok(DecomposingNormalizer::new_nfd()
+            .normalize_iter(value.chars().paced())
+            .collect()),
+        "NFKD" => Ok(DecomposingNormalizer::new_nfkd()
+            .normalize_iter(value.chars().paced())
+            .collect()),
         _ => Err(SqlError::new(
             state::INVALID_PARAMETER_VALUE,
             format!("invalid normalization form: {form}"),
@@ -32,6 +39,7 @@ fn normalized<'a>(context: &Context, args: &'a [Datum]) -> SqlResult<Cow<'a, str
 
 /// Reads what follows a backslash: the code point, and the rest of the text.
 fn escape(text: &str) -> Option<(u32, &str)> {
+    tick(16);
     let (start, end) = match text.bytes().next()? {
         b'\\' => return Some(('\\'.into(), &text[1..])),
         b'u' => (1, 5),
@@ -53,7 +61,7 @@ fn unistr(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
             SqlError::new(state::SYNTAX_ERROR, "invalid Unicode escape")
                 .hint(r"Write \XXXX, \+XXXXXX, \uXXXX or \UXXXXXXXX.")
         })?;
-        units.extend(before.encode_utf16());
+        units.extend(before.encode_utf16().paced());
         match (u16::try_from(code), char::from_u32(code)) {
             (Ok(unit @ 1..), _) => units.push(unit),
             (Err(_), Some(character)) => units.extend_from_slice(character.encode_utf16(&mut [0; 2])),
@@ -65,8 +73,10 @@ fn unistr(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
             }
         }
     }
-    units.extend(rest.encode_utf16());
-    let text = String::from_utf16(&units)
+    units.extend(rest.encode_utf16().paced());
+    let text = char::decode_utf16(units)
+        .paced()
+        .collect::<Result<String, _>>()
         .map_err(|_| SqlError::new(state::SYNTAX_ERROR, "invalid Unicode surrogate pair"))?;
     Ok(Datum::text(text))
 }

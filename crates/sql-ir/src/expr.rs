@@ -20,10 +20,10 @@ use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, Type};
 
-pub use arrays::check_dimensions;
 pub use callee::{Callee, DetachedCall, Fields, Fold};
 pub use eval::{Env, eval_all};
 pub use implication::implies;
+pub use meridian_sql_types::types::array::check_dimensions;
 
 use crate::function::Descriptor;
 use crate::logical::Subquery;

@@ -10,6 +10,7 @@ use std::fmt;
 use futures::future::BoxFuture;
 pub use meridian_sql_functions::Volatility;
 use meridian_sql_functions::{Aggregate, Call, Function, Operator, Rows, SetFunction};
+use meridian_sql_types::interrupt::{self, tick};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 pub use registry::Registry;
 pub use window::WindowFunction;
@@ -341,13 +342,8 @@ impl Descriptor {
     pub fn invoke(&self, args: &[Datum], env: &Env) -> SqlResult<Datum> {
         match self.implementation {
             _ if self.is_strict && args.iter().any(Datum::is_null) => Ok(Datum::Null),
-            Implementation::Pure(call) => {
-                if args.iter().any(Datum::is_huge_numeric) {
-                    env.context.check_interrupts()?;
-                }
-                call(&env.context, args)
-            }
-            Implementation::Catalog(call) => call(&*env.for_call()?, args),
+            Implementation::Pure(call) => interruptibly(args, || call(&env.context, args)),
+            Implementation::Catalog(call) => interruptibly(args, || call(&*env.for_call()?, args)),
             _ => Err(SqlError::unsupported(format!(
                 "calling {} in this context",
                 self.name
@@ -359,9 +355,28 @@ impl Descriptor {
     pub fn invoke_set(&self, args: &[Datum], env: &Env) -> SqlResult<Rows> {
         match self.implementation {
             _ if self.is_strict && args.iter().any(Datum::is_null) => Ok(Box::new(std::iter::empty())),
-            Implementation::Set(function) => (function.call)(&env.context, args),
-            Implementation::CatalogSet(call) => call(&*env.for_call()?, args),
+            Implementation::Set(function) => {
+                let mut rows = interruptibly(args, || (function.call)(&env.context, args))?;
+                let next = move || interruptibly(&[], || rows.next().transpose()).transpose();
+                Ok(Box::new(std::iter::from_fn(next)))
+            }
+            Implementation::CatalogSet(call) => interruptibly(args, || call(&*env.for_call()?, args)),
             _ => Err(SqlError::internal(format!("{} does not return a set", self.name))),
         }
     }
+}
+
+/// Runs a function or a step of an aggregate. Its arguments count first, so a function that only
+/// copies or compares them needs no interrupt points of its own.
+#[inline]
+pub fn interruptibly<T>(args: &[Datum], call: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
+    const CALL_STEPS: usize = 32;
+    interrupt::catch(|| {
+        tick(
+            args.iter()
+                .map(Datum::steps)
+                .fold(CALL_STEPS, usize::saturating_add),
+        );
+        call()
+    })
 }

@@ -19,6 +19,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use meridian_sql_functions::index_terms::{self, Needs};
 use meridian_sql_types::encoding::key;
+use meridian_sql_types::interrupt::{self, tick};
 use meridian_sql_types::{Context, Datum, SqlResult};
 use serde::{Deserialize, Serialize};
 
@@ -139,20 +140,22 @@ impl From<Needs> for ItemQuery {
 impl ItemKind {
     /// The distinct items of a value.
     pub fn items(self, value: &Datum) -> SqlResult<Vec<Item>> {
-        Ok(distinct(match (self, value) {
-            (_, Datum::Null) => Vec::new(),
-            (Self::Value | Self::Unpadded, _) => vec![self.whole(value)],
-            (Self::Elements, _) => Some(elements(value))
-                .filter(|items| !items.is_empty())
-                .unwrap_or_else(|| vec![EMPTY]),
-            (Self::Json | Self::JsonPaths, _) => json::items(value, self == Self::Json),
-            (Self::Lexemes, _) => index_terms::lexemes(value)?,
-            (Self::Trigrams, _) => index_terms::trigrams(&text_of(value)),
-            (Self::Pairs, _) => index_terms::hstore_terms(value)?,
-            (Self::Range, _) => vec![extent::item(extent::of_range(value))],
-            (Self::Shape, _) => vec![extent::item(extent::of_shape(value))],
-            (Self::Network, _) => vec![extent::item(extent::of_network(value))],
-        }))
+        interrupt::catch(|| {
+            Ok(distinct(match (self, value) {
+                (_, Datum::Null) => Vec::new(),
+                (Self::Value | Self::Unpadded, _) => vec![self.whole(value)],
+                (Self::Elements, _) => Some(elements(value))
+                    .filter(|items| !items.is_empty())
+                    .unwrap_or_else(|| vec![EMPTY]),
+                (Self::Json | Self::JsonPaths, _) => json::items(value, self == Self::Json),
+                (Self::Lexemes, _) => index_terms::lexemes(value)?,
+                (Self::Trigrams, _) => index_terms::trigrams(&text_of(value)),
+                (Self::Pairs, _) => index_terms::hstore_terms(value)?,
+                (Self::Range, _) => vec![extent::item(extent::of_range(value))],
+                (Self::Shape, _) => vec![extent::item(extent::of_shape(value))],
+                (Self::Network, _) => vec![extent::item(extent::of_network(value))],
+            }))
+        })
     }
 
     /// Bytes that equal values share.
@@ -182,25 +185,27 @@ impl ItemKind {
 
     /// What the rows have for which one of these operators is true with `value` on its right.
     pub fn query(self, operator: &str, value: &Datum, context: &Context) -> SqlResult<ItemQuery> {
-        Ok(match (self, operator) {
-            _ if value.is_null() => ItemQuery::any([]),
-            (Self::Value, "<=") => ItemQuery::Between(Vec::new(), encoded(value)),
-            (Self::Value, ">=") => ItemQuery::Between(encoded(value), Vec::new()),
-            (Self::Value | Self::Unpadded, _) => ItemQuery::Item(self.whole(value)),
-            (Self::Elements, "&&") => ItemQuery::any_of(elements(value)),
-            (Self::Elements, "@>") => ItemQuery::all_of(elements(value)),
-            (Self::Elements, "<@") => ItemQuery::any_of([elements(value), vec![EMPTY]].concat()),
-            (Self::Elements, _) => ItemQuery::all_of(self.items(value)?),
-            (Self::Json | Self::JsonPaths, _) => json::query(operator, value, self == Self::Json),
-            (Self::Lexemes, _) => index_terms::of_tsquery(value)?.into(),
-            (Self::Trigrams, "=") => ItemQuery::all_of(self.items(value)?),
-            (Self::Trigrams, "~~" | "~~*") => index_terms::of_like(&text_of(value)).into(),
-            (Self::Trigrams, "~" | "~*") => index_terms::of_regex(&text_of(value)).into(),
-            (Self::Trigrams, _) => index_terms::of_similarity(context, operator, &text_of(value)).into(),
-            (Self::Pairs, _) => index_terms::of_hstore(operator, value)?.into(),
-            (Self::Range, _) => extent::range_query(operator, extent::of_range(value)),
-            (Self::Shape, _) => extent::overlapping(extent::of_shape(value)),
-            (Self::Network, _) => extent::overlapping(extent::of_network(value)),
+        interrupt::catch(|| {
+            Ok(match (self, operator) {
+                _ if value.is_null() => ItemQuery::any([]),
+                (Self::Value, "<=") => ItemQuery::Between(Vec::new(), encoded(value)),
+                (Self::Value, ">=") => ItemQuery::Between(encoded(value), Vec::new()),
+                (Self::Value | Self::Unpadded, _) => ItemQuery::Item(self.whole(value)),
+                (Self::Elements, "&&") => ItemQuery::any_of(elements(value)),
+                (Self::Elements, "@>") => ItemQuery::all_of(elements(value)),
+                (Self::Elements, "<@") => ItemQuery::any_of([elements(value), vec![EMPTY]].concat()),
+                (Self::Elements, _) => ItemQuery::all_of(self.items(value)?),
+                (Self::Json | Self::JsonPaths, _) => json::query(operator, value, self == Self::Json),
+                (Self::Lexemes, _) => index_terms::of_tsquery(value)?.into(),
+                (Self::Trigrams, "=") => ItemQuery::all_of(self.items(value)?),
+                (Self::Trigrams, "~~" | "~~*") => index_terms::of_like(&text_of(value)).into(),
+                (Self::Trigrams, "~" | "~*") => index_terms::of_regex(&text_of(value)).into(),
+                (Self::Trigrams, _) => index_terms::of_similarity(context, operator, &text_of(value)).into(),
+                (Self::Pairs, _) => index_terms::of_hstore(operator, value)?.into(),
+                (Self::Range, _) => extent::range_query(operator, extent::of_range(value)),
+                (Self::Shape, _) => extent::overlapping(extent::of_shape(value)),
+                (Self::Network, _) => extent::overlapping(extent::of_network(value)),
+            })
         })
     }
 }
@@ -242,12 +247,16 @@ fn hash(seed: u64, bytes: &[u8]) -> u64 {
 }
 
 fn distinct(mut items: Vec<Item>) -> Vec<Item> {
-    items.sort_unstable();
+    items.sort_unstable_by(|a, b| {
+        tick(4);
+        a.cmp(b)
+    });
     items.dedup();
     items
 }
 
 fn encoded(value: &Datum) -> Item {
+    tick(16 + value.steps());
     let mut item = Item::new();
     key::append(value, false, &mut item);
     item

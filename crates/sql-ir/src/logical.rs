@@ -17,6 +17,7 @@ mod window;
 use std::sync::Arc;
 
 use meridian_sql_types::collation::Collation;
+use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Oid, Type};
 pub use modify::{CheckOption, ConflictUpdate, Modify, OnConflict, Operation, PolicyStage, TableRules};
 pub use modify::{MergeAction, MergeClause, TransitionTables};
@@ -78,7 +79,7 @@ impl From<Query> for Relation {
 }
 
 /// An operator with its inputs.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Debug, PartialEq)]
 pub enum Plan {
     /// Rows of expressions, with an id for each column.
     Values(Vec<Vec<Expr>>, Vec<ColumnId>),
@@ -127,6 +128,35 @@ pub enum Plan {
     Lock(Box<Plan>, Vec<RowLock>),
     /// Writes a table.
     Modify(Box<Modify>),
+}
+
+/// The derived implementation would overflow the stack on a deep plan.
+impl Clone for Plan {
+    fn clone(&self) -> Self {
+        with_stack(|| match self {
+            Self::Values(rows, columns) => Self::Values(rows.clone(), columns.clone()),
+            Self::Scan(table, columns) => Self::Scan(table.clone(), columns.clone()),
+            Self::System(relation, columns) => Self::System(relation, columns.clone()),
+            Self::Input(columns) => Self::Input(columns.clone()),
+            Self::Cte(id, columns) => Self::Cte(*id, columns.clone()),
+            Self::Functions(calls, ordinality) => Self::Functions(calls.clone(), *ordinality),
+            Self::Project(input, columns) => Self::Project(input.clone(), columns.clone()),
+            Self::ProjectSet(input, calls) => Self::ProjectSet(input.clone(), calls.clone()),
+            Self::Filter(input, condition) => Self::Filter(input.clone(), condition.clone()),
+            Self::Join(join) => Self::Join(join.clone()),
+            Self::Aggregate(aggregate) => Self::Aggregate(aggregate.clone()),
+            Self::Window(input, calls) => Self::Window(input.clone(), calls.clone()),
+            Self::Sort(input, keys) => Self::Sort(input.clone(), keys.clone()),
+            Self::Distinct(input, keys) => Self::Distinct(input.clone(), keys.clone()),
+            Self::Limit(input, limit) => Self::Limit(input.clone(), limit.clone()),
+            Self::Barrier(input) => Self::Barrier(input.clone()),
+            Self::Set(set) => Self::Set(set.clone()),
+            Self::With(cte, body) => Self::With(cte.clone(), body.clone()),
+            Self::Recursive(recursive) => Self::Recursive(recursive.clone()),
+            Self::Lock(input, locks) => Self::Lock(input.clone(), locks.clone()),
+            Self::Modify(modify) => Self::Modify(modify.clone()),
+        })
+    }
 }
 
 /// A function call that produces rows.

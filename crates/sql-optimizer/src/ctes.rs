@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use meridian_sql_ir::expr::Expr;
+use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnId, Cte, CteId, Plan, Relation};
-use meridian_sql_types::Oid;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::properties::{calls_volatile, contains, has_effects};
 
@@ -18,12 +19,17 @@ const MAX_COPIED_NODES: usize = 10_000;
 /// Further WITH queries stay as they are. Each costs a pass over the statement, and inlining it
 /// makes the plan deeper.
 const MAX_EXAMINED: usize = 100;
+/// How many levels inlining may add to a plan, which is dropped by recursion.
+const MAX_ADDED_HEIGHT: usize = 1_000;
+/// How many WITH queries may move to the top of a plan, where each is a level.
+const MAX_HOISTED: usize = 2_000;
 
-pub(crate) fn inline(plan: &mut Plan) {
+pub(crate) fn inline(plan: &mut Plan) -> SqlResult<()> {
     let mut inliner = Inliner {
         next_column: FIRST_NEW_COLUMN,
         copied: BTreeMap::new(),
         examined: 0,
+        added_height: 0,
         budget: MAX_COPIED_NODES,
     };
     let mut hoisted = Vec::new();
@@ -40,9 +46,15 @@ pub(crate) fn inline(plan: &mut Plan) {
             *plan = *body;
         }
     });
+    if hoisted.len() > MAX_HOISTED {
+        let what =
+            format!("a statement can have at most {MAX_HOISTED} WITH queries that call volatile functions");
+        return Err(SqlError::new(state::STATEMENT_TOO_COMPLEX, what).hint("Split the statement."));
+    }
     *plan = hoisted
         .into_iter()
         .fold(plan.take(), |body, cte| Plan::With(cte, Box::new(body)));
+    Ok(())
 }
 
 /// Whether a WITH query is volatile and self-contained. It moves to the top of the statement, so
@@ -59,6 +71,7 @@ struct Inliner {
     /// duplicated has the same ids twice, and they must keep meaning the same.
     copied: BTreeMap<(Option<ColumnId>, ColumnId), ColumnId>,
     examined: usize,
+    added_height: usize,
     /// How many more nodes may be copied.
     budget: usize,
 }
@@ -76,6 +89,10 @@ impl Inliner {
             return !contains(&cte.query.plan, &|plan| matches!(plan, Plan::Modify(_)));
         }
         if cte.materialized == Some(true) || has_effects(&cte.query.plan) {
+            return false;
+        }
+        self.added_height += height(&cte.query.plan);
+        if self.added_height > MAX_ADDED_HEIGHT {
             return false;
         }
         if readers == 1 && move_to_reader(body, cte.id, &mut cte.query) {
@@ -155,4 +172,18 @@ fn renamed(query: &mut Relation, columns: &[ColumnId]) -> Plan {
         .plan
         .take()
         .project(columns.iter().copied().zip(values).collect())
+}
+
+/// The levels of a plan, with those of its subqueries.
+fn height(plan: &Plan) -> usize {
+    let mut below = 0;
+    plan.for_each_input(&mut |input| below = below.max(height(input)));
+    plan.exprs(&mut |expr| {
+        expr.walk(&mut |node| {
+            if let Kind::Subquery(subquery) = &node.kind {
+                below = below.max(height(&subquery.query.plan));
+            }
+        });
+    });
+    below + 1
 }

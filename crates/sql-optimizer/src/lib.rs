@@ -41,6 +41,7 @@ use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::logical::{self, Relation, TableRules};
 use meridian_sql_ir::plan;
 use meridian_sql_ir::statistics::TableStatistics;
+use meridian_sql_types::interrupt::{self, spend};
 use meridian_sql_types::{Context, Oid, SqlResult};
 
 pub use self::cost::estimate_operator;
@@ -86,36 +87,48 @@ pub fn optimize_with(
     env: &Env,
     metadata: &dyn Metadata,
 ) -> SqlResult<(plan::Query, Assumptions)> {
-    let logical::Query { plan, columns } = query;
-    let mut relation = Relation {
-        plan,
-        columns: columns.iter().map(|column| column.id).collect(),
-    };
-    let is_optimizing = env.context.settings.is_on("meridian.optimizer");
-    let constants = constant_env(&env.context, &env.catalog);
-    rewrite::rewrite(&mut relation, &constants, metadata, is_optimizing)?;
-    if is_optimizing {
-        system_keys::pass_on(&mut relation.plan);
-    }
-    let estimator = Estimator::new(&[&relation.plan], env, metadata, is_optimizing);
-    let mut plan = lower::statement(relation, &estimator)?;
-    storage::push_down(&mut plan, &env.context);
-    Ok((plan::Query { plan, columns }, estimator.into_assumptions()))
+    planning(|| {
+        let logical::Query { plan, columns } = query;
+        let mut relation = Relation {
+            plan,
+            columns: columns.iter().map(|column| column.id).collect(),
+        };
+        let is_optimizing = env.context.settings.is_on("meridian.optimizer");
+        let constants = constant_env(&env.context, &env.catalog);
+        rewrite::rewrite(&mut relation, &constants, metadata, is_optimizing)?;
+        if is_optimizing {
+            system_keys::pass_on(&mut relation.plan);
+        }
+        let estimator = Estimator::new(&[&relation.plan], env, metadata, is_optimizing);
+        let mut plan = lower::statement(relation, &estimator)?;
+        storage::push_down(&mut plan, &env.context);
+        Ok((plan::Query { plan, columns }, estimator.into_assumptions()))
+    })
 }
 
 /// Prepares an expression that belongs to no query for the executor. It may name columns by
 /// position, outside of its subqueries.
 pub fn optimize_expr(mut expr: Expr, context: &Arc<Context>, catalog: &Arc<Catalog>) -> SqlResult<Expr> {
-    let env = constant_env(context, catalog);
-    rewrite::standalone(&mut expr, &env)?;
-    let mut subqueries = Vec::new();
-    expr.walk(&mut |node| {
-        if let Kind::Subquery(subquery) = &node.kind {
-            subqueries.push(&subquery.query.plan);
-        }
-    });
-    let estimator = Estimator::new(&subqueries, &env, &(), true);
-    lower::standalone(expr, &estimator)
+    planning(|| {
+        let env = constant_env(context, catalog);
+        rewrite::standalone(&mut expr, &env)?;
+        let mut subqueries = Vec::new();
+        expr.walk(&mut |node| {
+            if let Kind::Subquery(subquery) = &node.kind {
+                subqueries.push(&subquery.query.plan);
+            }
+        });
+        let estimator = Estimator::new(&subqueries, &env, &(), true);
+        lower::standalone(expr, &estimator)
+    })
+}
+
+/// Runs the passes so that they can be interrupted.
+fn planning<T>(passes: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
+    let planned = interrupt::catch(passes)?;
+    // An estimate takes any error for a lack of knowledge. Such a plan must not be kept.
+    spend(0)?;
+    Ok(planned)
 }
 
 fn constant_env(context: &Arc<Context>, catalog: &Arc<Catalog>) -> Env {

@@ -48,6 +48,8 @@ use crate::{Metadata, aliases, ctes, fold, prune, pullup, pushdown};
 const FIRST_NEW_COLUMN: u32 = 3 << 30;
 /// The limit on rounds of predicate inference. A round can reach the joins of one more subquery.
 const MAX_IMPLYING_ROUNDS: usize = 3;
+/// Projection pull-up can stack all projections of a plan, which is dropped by recursion.
+const MAX_LIFTED_PROJECTIONS: usize = 2_000;
 
 /// Rewrites a statement. `env` has no parameters.
 pub(crate) fn rewrite(
@@ -57,7 +59,7 @@ pub(crate) fn rewrite(
     is_optimizing: bool,
 ) -> SqlResult<()> {
     lateral::add_anchors(&mut relation.plan);
-    ctes::inline(&mut relation.plan);
+    ctes::inline(&mut relation.plan)?;
     aliases::remove(relation);
     if !is_optimizing {
         return basic_passes(relation, env);
@@ -76,8 +78,8 @@ pub(crate) fn standalone(expr: &mut Expr, env: &Env) -> SqlResult<()> {
     expr.transform(&mut |node| {
         if let (Kind::Subquery(subquery), Ok(())) = (&mut node.kind, &result) {
             lateral::add_anchors(&mut subquery.query.plan);
-            ctes::inline(&mut subquery.query.plan);
-            result = basic_passes(&mut subquery.query, env);
+            result =
+                ctes::inline(&mut subquery.query.plan).and_then(|()| basic_passes(&mut subquery.query, env));
         }
     });
     result
@@ -88,7 +90,7 @@ fn basic_passes(relation: &mut Relation, env: &Env) -> SqlResult<()> {
     let found = Census::of(&relation.plan);
     prune::columns(relation);
     fold::constants(&mut relation.plan, env)?;
-    if found.joins > 0 && found.projections > 0 {
+    if found.joins > 0 && (1..=MAX_LIFTED_PROJECTIONS).contains(&found.projections) {
         pullup::projections(&mut relation.plan);
     }
     pushdown::predicates(&mut relation.plan, false);
@@ -120,7 +122,7 @@ impl Rewriter<'_> {
         if found.has_outer_joins {
             outer_joins::simplify(plan);
         }
-        if found.joins > 0 && found.projections > 0 {
+        if found.joins > 0 && (1..=MAX_LIFTED_PROJECTIONS).contains(&found.projections) {
             pullup::projections(plan);
         }
         pushdown::predicates(plan, true);

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::keywords::{self, Category};
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -155,6 +156,7 @@ impl<'a> Lexer<'a> {
 
     /// Reads the next token.
     pub fn token(&mut self) -> SqlResult<Token<'a>> {
+        tick(32 + self.offset.saturating_sub(self.start));
         self.skip_blanks()?;
         self.start = self.offset;
         let length = match self.rest() {

@@ -20,6 +20,7 @@ mod tests;
 
 use std::ops::Range;
 
+use meridian_sql_types::interrupt;
 use meridian_sql_types::{SqlError, SqlResult};
 
 pub use fingerprint::Fingerprint;
@@ -70,6 +71,10 @@ pub fn parse(text: &str) -> SqlResult<Vec<Parsed>> {
 
 /// Parses the statements of a text under the settings of a session.
 pub fn parse_with(text: &str, options: Options) -> SqlResult<Vec<Parsed>> {
+    interrupt::catch(|| statements(text, options))
+}
+
+fn statements(text: &str, options: Options) -> SqlResult<Vec<Parsed>> {
     Parser::new(Lexer::new(text, options).tokenize()?, limits::MAX_DEPTH).statements()
 }
 
@@ -90,10 +95,11 @@ pub fn parse_type_name(text: &str) -> SqlResult<ast::TypeName> {
 
 /// The fingerprint of one statement or expression of PL/pgSQL.
 pub fn fingerprint(text: &str) -> Option<Fingerprint> {
-    match parse(text) {
+    // Callers keep the result, for other statements too.
+    interrupt::hold(|| match statements(text, Options::default()) {
         Ok(mut all) => all.pop().map(|parsed| parsed.fingerprint),
         Err(_) => fragment(text, limits::MAX_DEPTH).ok()?.expression_fingerprint(),
-    }
+    })
 }
 
 fn fragment(text: &str, max_depth: usize) -> SqlResult<Parser<'_>> {

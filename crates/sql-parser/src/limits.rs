@@ -1,6 +1,7 @@
 //! Limits that bound the memory and the stack that a text can take.
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::Options;
@@ -83,9 +84,9 @@ pub fn count_tokens(text: &str) -> SqlResult<usize> {
         tokens.take(MAX_TOKENS + 1).count()
     };
     // The settings of the session decide where such a string ends.
-    let standard = count(true);
+    let standard = interrupt::catch(|| Ok(count(true)))?;
     let escaped = if text.contains("\\'") {
-        count(false)
+        interrupt::catch(|| Ok(count(false)))?
     } else {
         standard
     };

@@ -35,6 +35,7 @@ mod utility;
 mod windows;
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -115,6 +116,7 @@ impl<'a> Parser<'a> {
     pub fn statements(mut self) -> SqlResult<Vec<Parsed>> {
         let mut statements = Vec::new();
         while self.token(0).kind != Kind::End {
+            tick(64);
             if self.eat(";") {
                 continue;
             }
@@ -194,6 +196,7 @@ impl<'a> Parser<'a> {
 
     /// Takes the next token, and returns its value.
     fn take_value(&mut self) -> String {
+        tick(16);
         let value = self
             .tokens
             .list

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 
 use self::table::{DEFINITIONS, Definition, Form};
 use crate::error::state;
+use crate::interrupt::{Pace, tick};
 use crate::{SqlError, SqlResult};
 
 /// A character set, which PostgreSQL also calls an encoding.
@@ -84,7 +85,7 @@ impl Charset {
 
     /// Decodes a text, which cannot contain the character 0.
     pub fn decode(self, bytes: &[u8]) -> SqlResult<Cow<'_, str>> {
-        if self.is_plain() || bytes.iter().all(|byte| (1..0x80).contains(byte)) {
+        if self.is_plain() || bytes.iter().paced().all(|byte| (1..0x80).contains(byte)) {
             return utf8(bytes).map(Cow::Borrowed);
         }
         let (mapping, mut text) = (self.supported()?.definition().mapping(), String::new());
@@ -103,7 +104,7 @@ impl Charset {
             return Ok(text.as_bytes().into());
         }
         let (mapping, mut bytes) = (self.supported()?.definition().mapping(), Vec::new());
-        for character in text.chars() {
+        for character in text.chars().paced() {
             if !mapping.append(character, &mut bytes) {
                 return Err(untranslatable(character.to_string().as_bytes(), Self::UTF8, self));
             }
@@ -114,7 +115,7 @@ impl Charset {
     /// The same for a message that must not fail: `?` stands for the characters that it lacks.
     pub fn encode_lossy(self, text: &str) -> Vec<u8> {
         let mut bytes = Vec::new();
-        for character in text.chars() {
+        for character in text.chars().paced() {
             let buffer = &mut [0; 4];
             let encoded = self.encode(character.encode_utf8(buffer));
             bytes.extend_from_slice(encoded.as_deref().unwrap_or(b"?"));
@@ -145,6 +146,7 @@ impl Charset {
     }
 
     fn split_character<'a>(self, bytes: &mut &'a [u8]) -> SqlResult<&'a [u8]> {
+        tick(8);
         let form = self.definition().form;
         match bytes.split_at_checked(form.length(bytes)) {
             Some((sequence, rest)) if form.is_well_formed(sequence) => {

@@ -4,10 +4,14 @@
 //! their work with [`spend`], which regularly calls the [`Handler`] of the statement that runs on
 //! this thread.
 
+mod unwind;
+
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use crate::SqlResult;
+
+pub use unwind::{Pace, Paced, catch, hold, pieces, tick};
 
 /// The handler is called after so many steps. A step is a few nanoseconds of work, such as looking
 /// at one byte.

@@ -10,6 +10,7 @@ pub mod encoding;
 pub mod error;
 pub mod interrupt;
 pub mod keywords;
+pub mod limits;
 pub mod memory;
 pub mod missing;
 pub mod peers;

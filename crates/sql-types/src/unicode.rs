@@ -7,6 +7,7 @@
 //! A line of `17.0.txt` has the name of a table, and entries with hexadecimal code points: `41-5A`
 //! is a range of a class, and `DF>53+53` maps a character to others.
 
+use crate::interrupt::Pace;
 use std::sync::LazyLock;
 
 static ALPHABETIC: LazyLock<Class> = LazyLock::new(|| Class::read("alphabetic"));
@@ -99,13 +100,13 @@ pub fn upper(c: char) -> (char, &'static [char]) {
 
 /// A text in lower case with one character for each, for comparisons that ignore case.
 pub fn fold_case(text: &str) -> String {
-    text.chars().map(|c| lower(c).0).collect()
+    text.chars().paced().map(|c| lower(c).0).collect()
 }
 
 /// A text in lower case by the full mapping, which has a final sigma.
 pub fn full_lower(text: &str) -> String {
     let mut mapped = String::with_capacity(text.len());
-    for (offset, c) in text.char_indices() {
+    for (offset, c) in text.char_indices().paced() {
         let (first, further) = lower(c);
         let is_final_sigma = c == 'Σ' && {
             let (before, after) = text.split_at(offset);
@@ -126,7 +127,7 @@ fn begins_cased(mut characters: impl Iterator<Item = char>) -> bool {
 /// A text in upper case by the full mapping, which may make it longer.
 pub fn full_upper(text: &str) -> String {
     let mut mapped = String::with_capacity(text.len());
-    for (first, further) in text.chars().map(upper) {
+    for (first, further) in text.chars().paced().map(upper) {
         mapped.push(first);
         mapped.extend(further);
     }

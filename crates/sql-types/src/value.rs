@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bigdecimal::BigDecimal;
 use bytes::Bytes;
 
+use crate::interrupt::tick;
 use crate::types::Oid;
 pub use crate::types::range::{Range, Span};
 
@@ -202,7 +203,7 @@ pub struct Inet {
 
 /// A value of jsonb: no duplicate keys, and keys in the order of PostgreSQL (shorter ones first,
 /// then by their bytes).
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Debug, PartialEq)]
 pub enum Json {
     /// null
     Null,
@@ -216,6 +217,34 @@ pub enum Json {
     Array(Vec<Json>),
     /// An object. Sorted: see above.
     Object(Vec<(Arc<str>, Json)>),
+}
+
+impl Json {
+    /// About the steps of one pass over the value, without what is nested in it.
+    pub fn steps(&self) -> usize {
+        8 + match self {
+            Self::Null | Self::Bool(_) => 0,
+            Self::Number(number) => crate::types::numeric::steps(number),
+            Self::String(text) => text.len(),
+            Self::Array(values) => values.len(),
+            Self::Object(pairs) => pairs.len(),
+        }
+    }
+}
+
+/// Copying a document is an interrupt point, because it can have millions of nodes.
+impl Clone for Json {
+    fn clone(&self) -> Self {
+        tick(16);
+        match self {
+            Self::Null => Self::Null,
+            Self::Bool(value) => Self::Bool(*value),
+            Self::Number(number) => Self::Number(number.clone()),
+            Self::String(text) => Self::String(text.clone()),
+            Self::Array(values) => Self::Array(values.clone()),
+            Self::Object(pairs) => Self::Object(pairs.clone()),
+        }
+    }
 }
 
 /// A value of an enum type.
@@ -257,15 +286,19 @@ impl Array {
 }
 
 impl Datum {
-    /// Whether it is a numeric of about 10,000 digits or more. The work on one is not linear, so
-    /// it is too much to do for a whole batch of rows without a check for interrupts.
+    /// About the steps of one pass over the value, without what is nested in it.
     #[inline]
-    pub fn is_huge_numeric(&self) -> bool {
-        let Self::Numeric(Numeric::Finite(number)) = self else {
-            return false;
-        };
-        let (digits, scale) = number.as_bigint_and_scale();
-        digits.bits() > 1 << 15 || scale.unsigned_abs() > 10_000
+    pub fn steps(&self) -> usize {
+        match self {
+            Self::Text(text) | Self::Json(text) => text.len(),
+            Self::Bytea(bytes) => bytes.len(),
+            Self::Opaque(_, bytes) => bytes.len(),
+            Self::Numeric(Numeric::Finite(number)) => crate::types::numeric::steps(number),
+            Self::Jsonb(json) => json.steps(),
+            Self::Array(array) => array.values.len(),
+            Self::Range(range) => range.spans.len(),
+            _ => 1,
+        }
     }
 
     /// A text.

@@ -45,6 +45,7 @@ use meridian_sql_ir::catalog::{self, Catalog, Object, PUBLIC, Schema, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
@@ -156,6 +157,8 @@ impl<'a> Ddl<'a> {
                 .hint("Connect to the database that needs them."));
         }
         Box::pin(ddl.follow_types()).await?;
+        // A definition that cannot be bound is passed over, but not because of an interrupt.
+        interrupt::check()?;
         ddl.store().await?;
         Ok(Done {
             has_changed: ddl.has_changed_database || ddl.has_stored,

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use meridian_sql_functions::{Accumulator, ExactSum};
 use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::function::interruptibly;
 use meridian_sql_ir::function::{Descriptor, Implementation};
 use meridian_sql_ir::plan::AggregateCall;
+use meridian_sql_types::interrupt::spend;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -196,11 +198,12 @@ fn accumulate(state: &mut State, args: &[Datum], held: &mut Held) -> SqlResult<(
         }
         State::Sum(sum) => {
             let before = sum.bytes();
+            spend(args.iter().map(Datum::steps).sum())?;
             sum.add(args)?;
             sum.bytes().saturating_sub(before)
         }
         State::Other(accumulator, bytes) => {
-            accumulator.add(args)?;
+            interruptibly(args, || accumulator.add(args))?;
             let grown = accumulator.bytes().saturating_sub(*bytes);
             *bytes += grown;
             grown
@@ -215,7 +218,7 @@ pub(super) fn result(state: State, env: &Env) -> SqlResult<Datum> {
     match state {
         State::Count(count) => Ok(Datum::Int8(count)),
         State::Sum(sum) => sum.result(&env.context),
-        State::Other(accumulator, _) => accumulator.result(&env.context),
+        State::Other(accumulator, _) => interruptibly(&[], || accumulator.result(&env.context)),
         State::Ordered(_) => Err(unsorted()),
     }
 }

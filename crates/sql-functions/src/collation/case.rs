@@ -1,5 +1,6 @@
 //! Case mapping under the collation C and under those of ICU.
 
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::unicode;
 
 const DOT_ABOVE: char = '\u{307}';
@@ -63,6 +64,7 @@ impl CaseRules {
     }
 
     fn is_alphanumeric(self, character: char) -> bool {
+        tick(16);
         unicode::is_alphanumeric(character) && (self != Self::Ascii || character.is_ascii())
     }
 

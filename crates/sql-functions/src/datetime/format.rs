@@ -96,7 +96,7 @@ pub fn to_char(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         _ => return Err(unexpected(args)),
     };
     let mut out = String::new();
-    for item in parse(template) {
+    for item in parse(template)? {
         match item {
             Item::Pattern(pattern) => write(&fields, pattern, &mut out)?,
             Item::Space(c) | Item::Separator(c) | Item::Char(c) => out.push(c),

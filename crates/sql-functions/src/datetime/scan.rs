@@ -105,7 +105,7 @@ fn scan(text: &str, template: &str) -> SqlResult<Found> {
     let mut input = Input { text, position: 0 };
     // Characters that were skipped beyond those of the template.
     let mut extra = 0;
-    let items = parse(template);
+    let items = parse(template)?;
     for (index, item) in items.iter().enumerate() {
         if input.rest().is_empty() {
             break;

@@ -1,5 +1,8 @@
 //! The templates of `to_char`, `to_date` and `to_timestamp`: `YYYY-MM-DD HH24:MI:SS`.
 
+use meridian_sql_types::interrupt::tick;
+use meridian_sql_types::{SqlResult, limits};
+
 /// What a pattern stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Field {
@@ -233,6 +236,7 @@ pub fn is_separator(c: char) -> bool {
 
 /// Finds a pattern at the start of a text: in upper or lower case, and some names with a capital.
 fn find(text: &str) -> Option<(&'static str, Field, Case)> {
+    tick(256);
     let title = |name: &str| match name {
         "DAY" => text.starts_with("Day"),
         "DY" => text.starts_with("Dy"),
@@ -259,7 +263,8 @@ fn find(text: &str) -> Option<(&'static str, Field, Case)> {
 }
 
 /// Splits a template into its parts.
-pub fn parse(template: &str) -> Vec<Item> {
+pub fn parse(template: &str) -> SqlResult<Vec<Item>> {
+    limits::TEMPLATE.check(template)?;
     let (mut items, mut rest) = (Vec::new(), template);
     while !rest.is_empty() {
         let prefix = rest.get(..2).unwrap_or_default();
@@ -303,7 +308,7 @@ pub fn parse(template: &str) -> Vec<Item> {
         }));
         rest = characters.as_str();
     }
-    items
+    Ok(items)
 }
 
 /// Adds a text up to the next quote, and returns what follows.

@@ -1,12 +1,12 @@
 //! Boxes, polygons and paths: what they contain, and how far away they are.
 
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::interrupt::{Pace, spend};
 use meridian_sql_types::types::geometry::{Circle, Path, Point, Polygon, Rectangle, Segment};
 use meridian_sql_types::types::order::compare_float;
 
 use super::lines::{self, Nearest};
 use super::{is_at_most, is_zero};
-use crate::effort::Effort;
 
 /// The steps that a test of two segments counts as.
 const PAIR_STEPS: usize = 20;
@@ -149,6 +149,7 @@ impl Outline<'_> {
         points
             .clone()
             .zip(points.skip(1))
+            .paced()
             .map(|(from, to)| Segment(*from, *to))
     }
 
@@ -177,12 +178,12 @@ impl Outline<'_> {
         least(self.edges().map(|edge| lines::on_segment(edge, point).distance)).unwrap_or_default()
     }
 
-    pub(super) fn crosses(self, other: Outline<'_>, effort: &Effort<'_>) -> SqlResult<bool> {
+    pub(super) fn crosses(self, other: Outline<'_>) -> SqlResult<bool> {
         if !boxes_overlap(Rectangle::around(self.points), Rectangle::around(other.points)) {
             return Ok(false);
         }
         for own in self.edges() {
-            effort.spend(PAIR_STEPS * other.points.len())?;
+            spend(PAIR_STEPS * other.points.len())?;
             if other
                 .edges()
                 .any(|edge| lines::crossing_segment(own, edge).is_some())
@@ -194,10 +195,10 @@ impl Outline<'_> {
     }
 
     /// `None` if one of them has no edge.
-    pub(super) fn distance(self, other: Outline<'_>, effort: &Effort<'_>) -> SqlResult<Option<f64>> {
+    pub(super) fn distance(self, other: Outline<'_>) -> SqlResult<Option<f64>> {
         let mut found = None;
         for own in self.edges() {
-            effort.spend(4 * PAIR_STEPS * other.points.len())?;
+            spend(4 * PAIR_STEPS * other.points.len())?;
             let distances = other
                 .edges()
                 .map(|edge| lines::nearest_to_segment(own, edge).distance);
@@ -216,14 +217,14 @@ pub(super) fn polygon_distance(polygon: &Polygon, point: Point) -> f64 {
     }
 }
 
-pub(super) fn polygons_overlap(a: &Polygon, b: &Polygon, effort: &Effort<'_>) -> SqlResult<bool> {
+pub(super) fn polygons_overlap(a: &Polygon, b: &Polygon) -> SqlResult<bool> {
     let begins_in = |inner: &Polygon, outer| inner.0.first().is_some_and(|it| Outline::has(outer, *it));
-    Ok(begins_in(a, b.into()) || begins_in(b, a.into()) || Outline::from(a).crosses(b.into(), effort)?)
+    Ok(begins_in(a, b.into()) || begins_in(b, a.into()) || Outline::from(a).crosses(b.into())?)
 }
 
 /// An edge can leave a polygon only where it crosses the outline. So one point of each piece
 /// between such crossings tells where that piece lies.
-pub(super) fn polygon_contains(outer: &Polygon, inner: &Polygon, effort: &Effort<'_>) -> SqlResult<bool> {
+pub(super) fn polygon_contains(outer: &Polygon, inner: &Polygon) -> SqlResult<bool> {
     if !box_contains(outer.bounds(), inner.bounds()) {
         return Ok(false);
     }
@@ -239,7 +240,7 @@ pub(super) fn polygon_contains(outer: &Polygon, inner: &Polygon, effort: &Effort
             .zip(cuts.iter().skip(1))
             .map(|(from, to)| Segment(*from, *to).center());
         for point in middles.chain([edge.0]) {
-            effort.spend(PAIR_STEPS * outer.0.len())?;
+            spend(PAIR_STEPS * outer.0.len())?;
             if !outline.has(point) {
                 return Ok(false);
             }
@@ -249,7 +250,7 @@ pub(super) fn polygon_contains(outer: &Polygon, inner: &Polygon, effort: &Effort
 }
 
 /// Whether they have the same corners, from any start and in either direction.
-pub(super) fn are_same(a: &Polygon, b: &Polygon, effort: &Effort<'_>) -> SqlResult<bool> {
+pub(super) fn are_same(a: &Polygon, b: &Polygon) -> SqlResult<bool> {
     if a.0.len() != b.0.len() {
         return Ok(false);
     }
@@ -262,7 +263,7 @@ pub(super) fn are_same(a: &Polygon, b: &Polygon, effort: &Effort<'_>) -> SqlResu
         if forward.max(backward) == a.0.len() {
             return Ok(true);
         }
-        effort.spend(forward + backward + 1)?;
+        spend(forward + backward + 1)?;
     }
     Ok(false)
 }

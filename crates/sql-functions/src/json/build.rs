@@ -7,6 +7,7 @@ use super::args::texts;
 use super::invalid;
 use crate::args::{any, array, boolean};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::types::datetime::{style::DateStyle, write::write_in};
 use meridian_sql_types::types::json::{datum, number, object, parse, write_jsonb, write_string};
 use meridian_sql_types::types::{hstore, text};
@@ -129,6 +130,7 @@ fn write_record(
 
 /// Appends a value of any type as json.
 pub fn write_json(value: &Datum, ty: Oid, context: &Context, out: &mut String) {
+    tick(16 + value.steps());
     match value {
         Datum::Null => out.push_str("null"),
         Datum::Json(text) => out.push_str(text),
@@ -145,6 +147,7 @@ pub fn write_json(value: &Datum, ty: Oid, context: &Context, out: &mut String) {
 
 /// A value of any type as jsonb.
 pub fn json_of(value: &Datum, ty: Oid, context: &Context) -> SqlResult<Json> {
+    tick(16 + value.steps());
     Ok(match value {
         Datum::Null => Json::Null,
         Datum::Bool(value) => Json::Bool(*value),
@@ -354,7 +357,7 @@ fn pairs_of_texts(args: &[Datum]) -> SqlResult<Vec<(&str, Option<&str>)>> {
 /// json_object
 pub fn object_of_texts(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let mut out = String::from("{");
-    for (at, (key, value)) in pairs_of_texts(args)?.into_iter().enumerate() {
+    for (at, (key, value)) in pairs_of_texts(args)?.into_iter().paced().enumerate() {
         if at > 0 {
             out.push_str(", ");
         }
@@ -375,5 +378,7 @@ pub fn jsonb_object_of_texts(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         let value = value.map_or(Json::Null, |text| Json::String(text.into()));
         (key.into(), value)
     };
-    datum(object(pairs_of_texts(args)?.into_iter().map(pair).collect()))
+    datum(object(
+        pairs_of_texts(args)?.into_iter().paced().map(pair).collect(),
+    ))
 }

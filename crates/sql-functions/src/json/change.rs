@@ -7,6 +7,7 @@ use super::args::{jsonb, list};
 use super::{array_index, invalid, step_index};
 use crate::args::{any, boolean, int, reserve, text};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::json::{datum, key_order, object};
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
@@ -312,7 +313,11 @@ pub fn delete_key(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 /// `jsonb - text[]`
 pub fn delete_keys(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let keys: HashSet<_> = list(args, 1)?.into_iter().flatten().collect();
+    let keys: HashSet<_> = list(args, 1)?
+        .into_iter()
+        .flatten()
+        .inspect(|key| tick(16 + key.len()))
+        .collect();
     without(jsonb(args, 0)?, |found| keys.contains(found))
 }
 
@@ -350,6 +355,7 @@ pub fn concatenate(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 fn stripped(value: &Json) -> Json {
+    tick(16);
     match value {
         Json::Array(values) => Json::Array(values.iter().map(stripped).collect()),
         Json::Object(pairs) => {

@@ -6,6 +6,7 @@ use super::args::{jsonb, steps, texts};
 use super::{array_index, invalid};
 use crate::Rows;
 use crate::args::{int, text};
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::json::{self, write_jsonb, write_string};
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Context, Datum, SqlResult};
@@ -96,12 +97,13 @@ fn is_scalar(value: &Json) -> bool {
 fn holds(a: &Json, b: &Json) -> bool {
     match (a, b) {
         // A scalar counts as an element, but only outside of other containers.
-        (Json::Array(values), b) if is_scalar(b) => values.contains(b),
+        (Json::Array(values), b) if is_scalar(b) => values.iter().any(|a| holds_inner(a, b)),
         _ => holds_inner(a, b),
     }
 }
 
 fn holds_inner(a: &Json, b: &Json) -> bool {
+    tick(a.steps() + b.steps());
     match (a, b) {
         (Json::Object(a), Json::Object(b)) => b
             .iter()
@@ -141,7 +143,7 @@ fn has(value: &Json, key: &str) -> bool {
     let is_key = |value: &Json| matches!(value, Json::String(text) if text.as_ref() == key);
     match value {
         Json::Object(pairs) => json::field(pairs, key).is_some(),
-        Json::Array(values) => values.iter().any(is_key),
+        Json::Array(values) => values.iter().inspect(|value| tick(value.steps())).any(is_key),
         _ => is_key(value),
     }
 }
@@ -192,6 +194,7 @@ pub fn array_length(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 fn pretty(value: &Json, depth: usize, out: &mut String) {
+    tick(8 + depth);
     let line = |depth: usize, out: &mut String| {
         out.push('\n');
         out.extend(std::iter::repeat_n("    ", depth));

@@ -6,6 +6,7 @@ use super::args::{json, steps};
 use super::{array_index, invalid};
 use crate::Rows;
 use crate::args::{int, text};
+use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::types::json::reader::{Event, Reader};
 use meridian_sql_types::types::json::write_string;
 use meridian_sql_types::{Context, Datum, SqlResult};
@@ -71,6 +72,7 @@ fn unquoted(text: &str) -> SqlResult<Datum> {
 }
 
 fn quoted(text: &str) -> SqlResult<Datum> {
+    tick(16 + text.len());
     Ok(Datum::Json(text.into()))
 }
 
@@ -229,7 +231,13 @@ fn rows(rows: Vec<Vec<Datum>>) -> SqlResult<Rows> {
 /// json_object_keys
 pub fn keys(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     match parts(json(args, 0)?)? {
-        Parts::Object(pairs) => rows(pairs.into_iter().map(|(key, _)| vec![Datum::text(key)]).collect()),
+        Parts::Object(pairs) => rows(
+            pairs
+                .into_iter()
+                .paced()
+                .map(|(key, _)| vec![Datum::text(key)])
+                .collect(),
+        ),
         Parts::Array(_) => Err(invalid("cannot call json_object_keys on an array")),
         Parts::Scalar => Err(invalid("cannot call json_object_keys on a scalar")),
     }
@@ -240,6 +248,7 @@ fn pairs(args: &[Datum], convert: fn(&str) -> SqlResult<Datum>) -> SqlResult<Row
         Parts::Object(pairs) => rows(
             pairs
                 .into_iter()
+                .paced()
                 .map(|(key, value)| Ok(vec![Datum::text(key), convert(value)?]))
                 .collect::<SqlResult<_>>()?,
         ),

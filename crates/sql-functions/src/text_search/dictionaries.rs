@@ -10,6 +10,7 @@ use rust_stemmers::{Algorithm, Stemmer};
 
 use super::parser::{Kind, Tokens};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::types::text_search::MAX_LEXEME_BYTES;
 use meridian_sql_types::types::text_search::configurations::{ENGLISH, LANGUAGES, Language, SIMPLE};
@@ -72,6 +73,7 @@ fn algorithm(language: &Language) -> Option<Algorithm> {
 
 /// The lexeme of a word in the dictionary of a language; `None` for a stop word.
 pub fn lexize(language: &Language, word: &str) -> Option<String> {
+    tick(256);
     let mut word = fold_case(word);
     let is_stop_word = STOP_WORDS
         .get(language.name)
@@ -120,7 +122,7 @@ pub fn words<'a>(
     text: &'a str,
 ) -> impl Iterator<Item = SqlResult<Word<'a>>> {
     let mut place = 0;
-    let tokens = Tokens::new(context, text);
+    let tokens = Tokens::new(text);
     let tokens = tokens.filter(move |token| {
         let is_too_long = matches!(token, Ok((_, text)) if text.len() > MAX_LEXEME_BYTES);
         if is_too_long {

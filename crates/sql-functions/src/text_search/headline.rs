@@ -8,7 +8,7 @@ use super::headline_options::Options;
 use super::matching::{Document, matches};
 use super::parser::Kind;
 use crate::args::grow;
-use crate::effort::Effort;
+use meridian_sql_types::interrupt::{spend, tick};
 use meridian_sql_types::types::text_search::configurations::Language;
 use meridian_sql_types::types::text_search::query::{Lexeme, Query};
 use meridian_sql_types::{Context, SqlResult};
@@ -25,15 +25,18 @@ struct Token<'a> {
 impl Token<'_> {
     /// Whether it counts towards MinWords and MaxWords.
     fn is_word(&self) -> bool {
+        tick(1);
         !matches!(self.kind, Kind::Blank | Kind::Tag) && !self.kind.is_compound()
     }
 
     /// Equal operands are told apart, because each has its own copy of the token.
     fn is_for(&self, operand: &Lexeme) -> bool {
+        tick(1);
         self.operand.is_some_and(|own| std::ptr::eq(own, operand))
     }
 
     fn is_hit(&self) -> bool {
+        tick(1);
         self.operand.is_some() && !self.is_repeated
     }
 }
@@ -52,7 +55,6 @@ impl Document for &[Token<'_>] {
 struct Headline<'a> {
     tokens: Vec<Token<'a>>,
     options: &'a Options,
-    effort: Effort<'a>,
 }
 
 /// The headline of a text.
@@ -64,7 +66,6 @@ pub fn headline(
     options: &Options,
 ) -> SqlResult<String> {
     let (mut tokens, mut memory) = (Vec::new(), context.memory.scratch());
-    let effort = Effort::new(context, "ts_headline");
     for word in words(context, configuration, text) {
         let word = word?;
         let token = |operand, is_repeated| Token {
@@ -81,14 +82,10 @@ pub fn headline(
             .filter(|operand| lexeme.is_some_and(|word| operand.matches(word)));
         tokens.push(token(operands.next(), false));
         tokens.extend(operands.map(|operand| token(Some(operand), true)));
-        effort.spend(query.len())?;
+        spend(query.len())?;
         memory.at_least(2 * size_of_val(tokens.as_slice()))?;
     }
-    let headline = Headline {
-        tokens,
-        options,
-        effort,
-    };
+    let headline = Headline { tokens, options };
     let mut parts = match options.max_fragments {
         0 if options.highlights_all => vec![0..headline.tokens.len(); 1],
         0 => headline
@@ -167,7 +164,7 @@ impl Headline<'_> {
         for (index, first) in hits.iter().copied().enumerate() {
             for last in hits[index..].iter().take_while(|last| **last - first < longest) {
                 let tokens = &self.tokens[first..=*last];
-                self.effort.spend(tokens.len() * query.len())?;
+                spend(tokens.len() * query.len())?;
                 if matches(root, &tokens) {
                     covers.push(first..last + 1);
                     break;
@@ -182,7 +179,7 @@ impl Headline<'_> {
         let mut best = None;
         for cover in covers {
             let excerpt = self.excerpt(cover);
-            self.effort.spend(cover.len() + excerpt.len())?;
+            spend(cover.len() + excerpt.len())?;
             let hits = self.count(excerpt.clone(), |token| token.is_hit());
             let merit = (excerpt.end >= cover.end, hits, self.is_good_end(excerpt.end - 1));
             if best.as_ref().is_none_or(|(known, _)| merit > *known) {
@@ -254,7 +251,7 @@ impl Headline<'_> {
         });
         let mut chosen: Vec<Range<usize>> = Vec::new();
         for piece in pieces {
-            self.effort.spend(chosen.len() + piece.len())?;
+            spend(chosen.len() + piece.len())?;
             let is_free = chosen
                 .iter()
                 .all(|taken| taken.end <= piece.start || piece.end <= taken.start);

@@ -1,6 +1,8 @@
 //! The options of `ts_headline`.
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
+use meridian_sql_types::limits;
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
@@ -25,6 +27,7 @@ fn invalid(message: impl Into<String>) -> SqlError {
 impl Options {
     /// Reads a list such as `MaxWords=7, StartSel="<em>"`.
     pub fn parse(context: &Context, list: &str) -> SqlResult<Self> {
+        limits::OPTIONS.check(list)?;
         let [mut min_words, mut max_words, mut short_word, mut max_fragments] = [15, 35, 3, 0];
         let [mut start, mut stop, mut delimiter] = ["<b>", "</b>", " ... "].map(str::to_owned);
         let mut highlights_all = false;
@@ -107,6 +110,7 @@ fn pairs(mut rest: &str) -> Option<Vec<(String, String)>> {
 
 /// A word up to a space or `end`, or one in quotes, which are doubled within it.
 fn word<'a>(text: &'a str, end: char, quotes: &str) -> Option<(String, &'a str)> {
+    tick(32);
     let mut chars = text.chars();
     let first = chars.next()?;
     if !quotes.contains(first) {

@@ -49,7 +49,7 @@ fn rows_of_tokens(
     row: impl Fn(super::Kind, &str) -> Vec<Datum>,
 ) -> SqlResult<Rows> {
     let (mut rows, mut memory) = (Vec::new(), context.memory.scratch());
-    for token in Tokens::new(context, text) {
+    for token in Tokens::new(text) {
         let (kind, token) = token?;
         let row = row(kind, token);
         memory.at_least((rows.len() + 1) * 4 * size_of_val(row.as_slice()))?;

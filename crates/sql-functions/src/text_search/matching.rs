@@ -1,5 +1,6 @@
 //! Whether a document matches a query.
 
+use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::text_search::query::{Connective, Lexeme, Node, Tree};
 use meridian_sql_types::types::text_search::vector::{Entry, Position};
@@ -22,12 +23,12 @@ impl Document for Vec<Entry<'_>> {
     fn has(&self, lexeme: &Lexeme) -> bool {
         let fits =
             |entry: &Entry<'_>| entry.is_stripped() || entry.positions().any(|at| lexeme.takes(at.weight()));
-        named(self, lexeme).iter().any(fits)
+        named(self, lexeme).iter().paced().any(fits)
     }
 
     fn places(&self, lexeme: &Lexeme) -> Option<Vec<usize>> {
         let found = named(self, lexeme);
-        let positions = found.iter().flat_map(|entry| entry.positions());
+        let positions = found.iter().flat_map(|entry| entry.positions()).paced();
         let places = positions
             .filter(|at| lexeme.takes(at.weight()))
             .map(Position::place);
@@ -69,6 +70,7 @@ impl Spans {
 
     /// Whether it matches at a position, once it is moved to the right.
     fn contains(&self, place: usize, shift: usize) -> bool {
+        tick(8);
         let is_listed = place
             .checked_sub(shift)
             .is_some_and(|end| self.ends.binary_search(&end).is_ok());

@@ -4,8 +4,8 @@
 //! word is one token, and then its parts follow.
 
 use super::patterns::{self, is_letter, is_mark, run};
-use crate::effort::Effort;
-use meridian_sql_types::{Context, SqlResult};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::interrupt::spend;
 
 /// What a token counts as, with its dictionary.
 const STEPS_PER_TOKEN: usize = 32;
@@ -104,7 +104,6 @@ enum Within {
 /// The tokens of a text.
 pub struct Tokens<'a> {
     rest: &'a str,
-    effort: Effort<'a>,
     within: Within,
     /// Inside `<script>` or `<style>`, everything but tags is blank.
     is_in_code: bool,
@@ -113,9 +112,8 @@ pub struct Tokens<'a> {
 }
 
 impl<'a> Tokens<'a> {
-    pub fn new(context: &'a Context, text: &'a str) -> Self {
+    pub fn new(text: &'a str) -> Self {
         Self {
-            effort: Effort::new(context, "parsing the text"),
             rest: text,
             within: Within::Nothing,
             is_in_code: false,
@@ -190,8 +188,8 @@ impl<'a> Iterator for Tokens<'a> {
         } else {
             STEPS_PER_TOKEN
         };
-        let steps = steps + std::mem::take(&mut self.searched);
-        Some(self.effort.spend(steps).map(|()| (kind, token)))
+        let steps = steps + 4 * length + std::mem::take(&mut self.searched);
+        Some(spend(steps).map(|()| (kind, token)))
     }
 }
 

@@ -5,6 +5,7 @@
 use icu_normalizer::properties::CanonicalCombiningClassMapBorrowed;
 
 use super::parser::{Kind, token};
+use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::unicode;
 
 /// How far a host or a path is looked for. Longer tokens give no lexeme anyway.
@@ -27,7 +28,9 @@ pub fn is_mark(c: char) -> bool {
 /// The end of the characters from `start` on that pass a test.
 pub fn run(text: &str, start: usize, test: impl Fn(char) -> bool) -> usize {
     let rest = text.get(start..).unwrap_or_default();
-    text.len() - rest.trim_start_matches(test).len()
+    let other = rest.char_indices().paced().find(|(_, c)| !test(*c));
+    tick(16);
+    other.map_or(text.len(), |(at, _)| start + at)
 }
 
 /// A host with its port, or an e-mail address. A host ends with a point and two or more letters.
@@ -86,7 +89,7 @@ pub fn path(text: &str, start: usize) -> Option<usize> {
     }
     use After::{Extension, FirstPoint, Name, Nothing, Point, Slash, Tilde, TwoPoints};
     let (mut after, mut end) = (if start == 0 { Nothing } else { Name }, None);
-    for (at, byte) in text.bytes().enumerate().skip(start) {
+    for (at, byte) in text.bytes().enumerate().skip(start).paced() {
         let is_name = byte.is_ascii_alphanumeric() || byte == b'_';
         after = match (after, byte) {
             (Name | Slash | Tilde | Point | Extension, _) if is_name => Name,
@@ -159,7 +162,7 @@ pub fn tag(text: &str, is_in_code: &mut bool) -> Result<usize, usize> {
 }
 
 fn attributes(text: &str, start: usize) -> Result<usize, usize> {
-    let (mut chars, mut quote) = (text[start..].char_indices(), None);
+    let (mut chars, mut quote) = (text[start..].char_indices().paced(), None);
     while let Some((at, c)) = chars.next() {
         match (quote, c) {
             (Some(_), '\\') => _ = chars.next(),

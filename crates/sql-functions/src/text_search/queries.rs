@@ -3,8 +3,9 @@
 use super::dictionaries::words;
 use super::{configured, query_at};
 use crate::args::{int, text};
-use crate::effort::Effort;
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
+use meridian_sql_types::limits;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::text as text_form;
@@ -45,7 +46,7 @@ fn of_text(
     is_phrase: bool,
 ) -> SqlResult<Query> {
     let operand = Lexeme {
-        text: text.to_owned(),
+        text: limits::TSQUERY.check(text)?.to_owned(),
         ..Lexeme::default()
     };
     normalized(context, configuration, &operand, is_phrase)
@@ -84,7 +85,9 @@ pub fn web_search(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (configuration, args) = configured(context, args)?;
     let is_ignored = |c: char| c.is_whitespace() || OPERATORS.contains(c);
     let (mut alternatives, mut all, mut rest) = (Query::default(), Query::default(), text(args, 0)?);
+    limits::TSQUERY.check(rest)?;
     while !rest.is_empty() {
+        tick(32);
         let start = rest.trim_start_matches(|c| c == '-' || is_ignored(c));
         let negations = rest[..rest.len() - start.len()].matches('-').count();
         let (operand, after) = match start.strip_prefix('"') {
@@ -163,8 +166,7 @@ fn without_negations(tree: Tree<'_>) -> SqlResult<Query> {
 }
 
 /// `ts_rewrite` with a target and a substitute.
-pub fn rewrite(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let effort = Effort::new(context, "ts_rewrite");
+pub fn rewrite(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (query, target, substitute) = (query_at(args, 0)?, query_at(args, 1)?, query_at(args, 2)?);
-    super::rewrite::replace(query, &target, &substitute, &effort)?.finish()
+    super::rewrite::replace(query, &target, &substitute)?.finish()
 }

@@ -2,8 +2,8 @@
 
 use super::matching::{Document, matches, named};
 use super::{query_at, vector_at};
-use crate::effort::Effort;
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{spend, tick};
 use meridian_sql_types::types::text_search::query::{Connective, Lexeme, Node, Query, Tree};
 use meridian_sql_types::types::text_search::vector::{Entry, MAX_POSITION, Position};
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
@@ -27,11 +27,10 @@ struct Ranking<'a> {
     entries: Vec<Entry<'a>>,
     query: Query,
     normalization: i64,
-    effort: Effort<'a>,
 }
 
 impl<'a> Ranking<'a> {
-    fn new(context: &'a Context, args: &'a [Datum]) -> SqlResult<Self> {
+    fn new(args: &'a [Datum]) -> SqlResult<Self> {
         let (weights, args) = match args {
             [Datum::Array(array), rest @ ..] if array.dimensions.len() == 1 => {
                 (weights(&array.values)?, rest)
@@ -47,7 +46,6 @@ impl<'a> Ranking<'a> {
             entries: vector_at(args, 0)?.collect(),
             query: query_at(args, 1)?,
             normalization: args.get(2).and_then(Datum::as_int).unwrap_or(0),
-            effort: Effort::new(context, "ranking"),
         })
     }
 
@@ -107,7 +105,7 @@ impl<'a> Ranking<'a> {
             for entry in named(&self.entries, lexeme) {
                 let own = positions_of(*entry);
                 for (is_stripped, others) in &earlier {
-                    self.effort.spend(4 * own.len() * others.len())?;
+                    spend(4 * own.len() * others.len())?;
                     for (a, b) in own.iter().flat_map(|a| others.iter().map(move |b| (*a, *b))) {
                         let closeness = match a.place().abs_diff(b.place()) {
                             0 if !is_stripped && !entry.is_stripped() => continue,
@@ -161,13 +159,14 @@ fn weights(values: &[Datum]) -> SqlResult<[f32; 4]> {
 
 /// A stripped lexeme counts as one at the very end.
 fn positions_of(entry: Entry<'_>) -> Vec<Position> {
+    tick(16 + 4 * entry.positions().len());
     let substitute = entry.is_stripped().then(|| Position::new(MAX_POSITION.into(), 0));
     entry.positions().chain(substitute).collect()
 }
 
 /// `ts_rank`
-pub fn rank(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let ranking = Ranking::new(context, args)?;
+pub fn rank(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let ranking = Ranking::new(args)?;
     let Some(root) = ranking.query.root().filter(|_| !ranking.entries.is_empty()) else {
         return Ok(Datum::Float4(0.0));
     };
@@ -188,6 +187,7 @@ struct Window<'a>(&'a [(Position, &'a str)]);
 
 impl Window<'_> {
     fn occurrences(&self, lexeme: &Lexeme) -> impl Iterator<Item = usize> {
+        tick(self.0.len());
         let found = self
             .0
             .iter()
@@ -213,7 +213,7 @@ fn first_match<'a>(
     windows: impl Iterator<Item = &'a [(Position, &'a str)]>,
 ) -> SqlResult<Option<&'a [(Position, &'a str)]>> {
     for window in windows {
-        ranking.effort.spend(window.len() * ranking.query.len())?;
+        spend(window.len() * ranking.query.len())?;
         if matches(root, &Window(window)) {
             return Ok(Some(window));
         }
@@ -222,14 +222,14 @@ fn first_match<'a>(
 }
 
 /// `ts_rank_cd`: a sum over the covers, which are the shortest parts of the document that match.
-pub fn cover_density(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let ranking = Ranking::new(context, args)?;
+pub fn cover_density(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    let ranking = Ranking::new(args)?;
     let Some(root) = ranking.query.root() else {
         return Ok(Datum::Float4(0.0));
     };
     let mut all = Vec::new();
     for entry in &ranking.entries {
-        ranking.effort.spend(ranking.query.len())?;
+        spend(ranking.query.len())?;
         let lexemes: Vec<_> = ranking
             .query
             .lexemes()

@@ -1,8 +1,8 @@
 //! `ts_rewrite`: replaces a part of a query, in whatever order it has the operands of `&` and `|`.
 
+use std::cell::Cell;
 use std::cmp::{Ordering, Reverse};
 
-use crate::effort::Effort;
 use meridian_sql_types::error::state;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::text_search::checksum;
@@ -108,21 +108,27 @@ impl Term {
     }
 }
 
-struct Rule<'a> {
+struct Rule {
     target: Term,
     substitute: Option<Term>,
-    /// The nodes of both.
+    /// The nodes of `substitute`.
     size: usize,
-    effort: &'a Effort<'a>,
+    /// The nodes of all its copies so far.
+    copied: Cell<usize>,
 }
 
-impl Rule<'_> {
+impl Rule {
+    /// A copy of the substitute, unless the copies alone make the result too large.
+    fn copy(&self) -> SqlResult<Option<Term>> {
+        self.copied.set(self.copied.get() + self.size);
+        Query::check_length(self.copied.get())?;
+        Ok(self.substitute.clone())
+    }
+
     /// The term after the replacement; `None` if nothing is left of it.
     fn apply(&self, term: Term) -> SqlResult<Option<Term>> {
-        // Copies of the substitute take memory, so they count more than their time.
-        self.effort.spend(100 * self.size)?;
         if term.compare(&self.target).is_eq() {
-            return Ok(self.substitute.clone());
+            return self.copy();
         }
         let Term::Operator(connective, mut operands) = term else {
             return Ok(Some(term));
@@ -131,11 +137,7 @@ impl Rule<'_> {
         // What is put in is not searched again.
         let mut marked: Vec<(Term, bool)> = operands.into_iter().map(|operand| (operand, false)).collect();
         if is_replaced {
-            marked.extend(
-                self.substitute
-                    .clone()
-                    .map(|substitute| (substitute.sorted(), true)),
-            );
+            marked.extend(self.copy()?.map(|substitute| (substitute.sorted(), true)));
             marked.sort_by(|a, b| a.0.compare(&b.0));
         }
         let mut kept = Vec::new();
@@ -169,7 +171,7 @@ impl Rule<'_> {
 }
 
 /// The query with the substitute in place of each occurrence of the target.
-pub fn replace(query: Query, target: &Query, substitute: &Query, effort: &Effort<'_>) -> SqlResult<Query> {
+pub fn replace(query: Query, target: &Query, substitute: &Query) -> SqlResult<Query> {
     let (Some(root), Some(wanted)) = (query.root(), target.root()) else {
         return Ok(query);
     };
@@ -179,8 +181,8 @@ pub fn replace(query: Query, target: &Query, substitute: &Query, effort: &Effort
             .root()
             .map(|root| Term::of(root, false, 0))
             .transpose()?,
-        size: target.len() + substitute.len(),
-        effort,
+        size: substitute.len(),
+        copied: Cell::new(0),
     };
     rule.apply(Term::of(root, true, 0)?)?
         .map_or(Ok(Query::default()), Term::into_query)

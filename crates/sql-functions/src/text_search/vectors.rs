@@ -6,6 +6,7 @@ use super::vector_at;
 use crate::Rows;
 use crate::args::{any, array, text, texts_of};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::text::char_byte;
 use meridian_sql_types::types::text_search::vector::{Builder, Entry, Position};
 use meridian_sql_types::types::text_search::{WEIGHTS, weight_of};
@@ -26,7 +27,12 @@ fn rebuilt(args: &[Datum], change: impl Fn(Entry<'_>) -> Option<Vec<Position>>) 
 /// The lexemes in a text or an array of them.
 fn listed(value: &Datum) -> HashSet<&str> {
     match value {
-        Datum::Array(array) => array.values.iter().filter_map(Datum::as_text).collect(),
+        Datum::Array(array) => array
+            .values
+            .iter()
+            .inspect(|value| tick(16 + value.steps()))
+            .filter_map(Datum::as_text)
+            .collect(),
         single => single.as_text().into_iter().collect(),
     }
 }

@@ -69,7 +69,7 @@ async fn a_long_statement_is_shown_and_can_be_cancelled() {
 async fn a_function_that_does_not_yield_can_be_cancelled() {
     let server = Server::open().await;
     let client = server.connect().await;
-    // Without the request, it ends with 54001.
+
     let endless = r"SELECT repeat('a', 200) || 'b' || repeat('a', 201) || 'c' ~ '^(a*)*(a*)*\1\2b\1c'";
     let cancel = async {
         loop {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Catalog, FIRST_OID, Object};
 use crate::acl::Granted;
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt;
 use meridian_sql_types::types::{binary, text};
 use meridian_sql_types::value::EnumValue;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
@@ -69,7 +70,7 @@ impl Catalog {
         }
         let value = text::parse(text, ty, context)?;
         if ty.oid == Oid::JSONPATH && text.contains("like_regex") {
-            meridian_sql_functions::json::check_patterns(&value)?;
+            interrupt::catch(|| meridian_sql_functions::json::check_patterns(&value))?;
         }
         Ok(value)
     }

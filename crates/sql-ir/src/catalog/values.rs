@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::{array, binary, range, record};
 use meridian_sql_types::value::Record;
@@ -28,7 +29,8 @@ impl Catalog {
 
     /// Reads the text form of a user-defined type.
     pub(super) fn read_own_text(&self, text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
-        let read = |text: &str, ty: Type| with_stack(|| self.read_text(text, ty, context));
+        let read =
+            |text: &str, ty: Type| interrupt::catch(|| with_stack(|| self.read_text(text, ty, context)));
         if let Some(base) = Some(self.base_type(ty)).filter(|base| base.oid != ty.oid) {
             read(text, base)
         } else if let Some(element) = self.element_type(ty.oid) {
@@ -53,7 +55,7 @@ impl Catalog {
 
     /// Reads the binary form of a user-defined type.
     pub(super) fn read_own_binary(&self, bytes: &[u8], ty: Type) -> SqlResult<Datum> {
-        let read = |bytes: &[u8], ty: Type| with_stack(|| self.read_binary(bytes, ty));
+        let read = |bytes: &[u8], ty: Type| interrupt::catch(|| with_stack(|| self.read_binary(bytes, ty)));
         if let Some(element) = self.element_type(ty.oid) {
             let element = self.base_type(element.into());
             binary::parse_array(bytes, element.oid, &|bytes| read(bytes, element))

@@ -2,13 +2,11 @@
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::size;
+use meridian_sql_types::types::array::check_dimensions;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::{Env, Subscript};
-
-/// How many dimensions an array can have.
-const MAX_DIMENSIONS: usize = 6;
 
 /// ARRAY[…] of type `ty`. If the values have that type, too, they become the next dimension.
 pub(super) fn construct(values: Vec<Datum>, value_type: Option<Oid>, ty: Oid, env: &Env) -> SqlResult<Datum> {
@@ -61,16 +59,6 @@ fn vector(values: Vec<Datum>, element: Oid, ty: Oid) -> SqlResult<Datum> {
         }
         .into(),
     ))
-}
-
-/// Refuses an array with too many dimensions.
-pub fn check_dimensions(count: usize) -> SqlResult<()> {
-    if count <= MAX_DIMENSIONS {
-        return Ok(());
-    }
-    let message =
-        format!("number of array dimensions ({count}) exceeds the maximum allowed ({MAX_DIMENSIONS})");
-    Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, message))
 }
 
 /// An element or a slice; `None` is NULL. `bounds` has the values of the expressions in `indexes`.

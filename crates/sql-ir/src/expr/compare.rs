@@ -1,5 +1,6 @@
 //! Comparisons with lists of values, in three-valued logic.
 
+use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::{Datum, SqlResult};
 
 use super::{Env, quick};
@@ -14,7 +15,7 @@ pub(super) fn quantified(
     env: &Env,
 ) -> SqlResult<Datum> {
     let mut result = Datum::Bool(is_all);
-    for value in values {
+    for value in values.iter().paced() {
         let found = match quick::compare(operator, left, value) {
             None => operator.invoke(&[left.clone(), value.clone()], env)?.as_bool(),
             found => found,

@@ -3,6 +3,7 @@
 use std::mem::discriminant;
 
 use meridian_sql_types::Datum;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::order;
 use meridian_sql_types::value::{Json, Numeric};
@@ -11,6 +12,7 @@ use super::{Expr, Kind};
 
 impl PartialEq for Expr {
     fn eq(&self, other: &Self) -> bool {
+        tick(1);
         self.ty.oid == other.ty.oid
             && discriminant(&self.kind) == discriminant(&other.kind)
             && with_stack(|| same_kind(self, other))
@@ -80,6 +82,7 @@ fn same_kind(this: &Expr, other: &Expr) -> bool {
 
 /// Whether nothing can tell two constants apart. `1.0` and `1.00` are equal, but not identical.
 fn identical(a: &Datum, b: &Datum) -> bool {
+    tick(a.steps());
     let all = |a: &[Datum], b: &[Datum]| a.len() == b.len() && a.iter().zip(b).all(|(a, b)| identical(a, b));
     match (a, b) {
         (Datum::Null, Datum::Null) => true,

@@ -5,8 +5,10 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::{self, Pace, spend, tick};
 use meridian_sql_types::memory::{Scratch, size};
 use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::types::record::check_depth;
 use meridian_sql_types::types::{cast, order};
 use meridian_sql_types::value::Record;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
@@ -99,12 +101,17 @@ impl Expr {
     /// The value of this node, given those of its [children](Self::children). Not for leaves, for
     /// nodes that wait, or for those that choose what to evaluate: AND, OR, CASE, COALESCE,
     /// [`Kind::Let`] and [`Kind::Each`].
-    pub fn apply(&self, mut values: Vec<Datum>, env: &Env) -> SqlResult<Datum> {
+    pub fn apply(&self, values: Vec<Datum>, env: &Env) -> SqlResult<Datum> {
+        interrupt::catch(|| self.combine(values, env))
+    }
+
+    fn combine(&self, mut values: Vec<Datum>, env: &Env) -> SqlResult<Datum> {
+        tick(values.iter().map(Datum::steps).sum());
         Ok(match (&self.kind, values.as_slice()) {
             (Kind::Call { function, .. }, args) => call(function, args, self.ty.oid, env)?,
             (Kind::VariadicCall { function, .. }, _) => call_variadic(function, values, self.ty.oid, env)?,
             (Kind::Routine { callee, .. }, args) if callee.is_skipped(args) => Datum::Null,
-            (Kind::Routine { callee, .. }, _) => (callee.detached)(env, callee, values)?,
+            (Kind::Routine { callee, .. }, _) => interrupt::hold(|| (callee.detached)(env, callee, values))?,
             (Kind::IsDistinct(..), [a, b]) => Datum::Bool(match (a.is_null(), b.is_null()) {
                 (false, false) => order::compare(a, b).is_ne(),
                 (a, b) => a != b,
@@ -114,8 +121,8 @@ impl Expr {
                 let element = elements.first().map(|element| element.ty.oid);
                 arrays::construct(values, element, self.ty.oid, env)?
             }
-            (Kind::Row(fields), _) => typed(values.into(), fields),
-            (Kind::NamedRow(fields, names), _) => typed(Record::named(values, names.clone()), fields),
+            (Kind::Row(fields), _) => typed(values.into(), fields)?,
+            (Kind::NamedRow(fields, names), _) => typed(Record::named(values, names.clone()), fields)?,
             (Kind::Quantified { function, is_all, .. }, [left, Datum::Array(array)]) => {
                 quantified(left, &array.values, function, *is_all, env)?
             }
@@ -186,7 +193,9 @@ impl Evaluator<'_> {
     fn computed(&self, expr: &Expr) -> SqlResult<Datum> {
         match self.number(expr) {
             Some(number) => Ok(number),
-            None => with_stack(|| self.compute(expr)),
+            None => {
+                interrupt::catch(|| with_stack(|| self.compute(expr)).inspect(|value| tick(value.steps())))
+            }
         }
     }
 
@@ -264,7 +273,10 @@ impl Evaluator<'_> {
                 let mut scratch = env.context.memory.scratch();
                 scratch.add(size::buffer(&array.values))?;
                 let each = |operand| Evaluator { row, env, operand }.counted(body, &mut scratch);
-                Ok(body.gathered(&array, array.values.iter().map(each).collect::<SqlResult<_>>()?))
+                Ok(body.gathered(
+                    &array,
+                    array.values.iter().paced().map(each).collect::<SqlResult<_>>()?,
+                ))
             }
             Kind::And(_) | Kind::Or(_) => Ok(self.computed_truth(expr)?.map_or(Datum::Null, Datum::Bool)),
             Kind::Case(branches, otherwise) => {
@@ -350,6 +362,7 @@ impl Evaluator<'_> {
     fn connective(&self, operands: &[Expr], deciding: bool) -> SqlResult<Option<bool>> {
         let mut result = Some(!deciding);
         for operand in operands {
+            spend(4)?;
             match self.truth(operand)? {
                 Some(value) if value == deciding => return Ok(Some(deciding)),
                 Some(_) => {}
@@ -385,8 +398,9 @@ fn call_variadic(function: &Descriptor, mut args: Vec<Datum>, result: Oid, env: 
     call(function, &args, result, env)
 }
 
-fn typed(record: Record, fields: &[Expr]) -> Datum {
-    Datum::Record(record.with_types(fields.iter().map(|field| field.ty.oid)))
+fn typed(record: Record, fields: &[Expr]) -> SqlResult<Datum> {
+    let row = Datum::Record(record.with_types(fields.iter().map(|field| field.ty.oid)));
+    check_depth(&row).map(|()| row)
 }
 
 fn extreme(values: Vec<Datum>, wanted: Ordering, ty: Oid) -> Datum {

@@ -3,6 +3,7 @@
 
 use std::cmp::Ordering;
 
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::numeric::{self, Small};
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, Oid};
@@ -30,8 +31,14 @@ pub(super) fn compare(operator: &Descriptor, a: &Datum, b: &Datum) -> Option<boo
         (Datum::Uuid(a), Datum::Uuid(b)) => a.cmp(b),
         (Datum::Text(a), Datum::Text(b)) => match *operator.args.first()? {
             Oid::TEXT if !comparison.is_ordering() && a.len() != b.len() => Ordering::Less,
-            Oid::TEXT => a.cmp(b),
-            Oid::BPCHAR => order::compare_char(a, b),
+            Oid::TEXT => {
+                tick(a.len() / 16);
+                a.cmp(b)
+            }
+            Oid::BPCHAR => {
+                tick(a.len() + b.len());
+                order::compare_char(a, b)
+            }
             _ => return None,
         },
         _ => return None,

@@ -2,6 +2,7 @@
 //!
 //! The children of a subquery are the operands that it is compared with. Its plan is not entered.
 
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::cast;
 
@@ -69,11 +70,13 @@ macro_rules! each_child {
 impl Expr {
     /// Calls `visit` for each child, in the order of evaluation.
     pub fn for_each_child<'a>(&'a self, visit: &mut dyn FnMut(&'a Self)) {
+        tick(2);
         each_child!(&self.kind, visit, iter, operands);
     }
 
     /// Calls `visit` for each child, in the order of evaluation.
     pub fn for_each_child_mut<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Self)) {
+        tick(2);
         each_child!(&mut self.kind, visit, iter_mut, operands_mut);
     }
 

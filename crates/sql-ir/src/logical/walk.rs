@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::stack::with_stack;
 
 use super::{Bound, ColumnId, Operation, Plan};
@@ -286,6 +287,7 @@ impl Plan {
 
     fn add_columns(&self, columns: &mut ColumnSet) {
         self.defined(&mut |id| {
+            tick(8);
             columns.insert(*id);
         });
         match self {
@@ -308,6 +310,7 @@ impl Plan {
     fn remove_defined(&self, columns: &mut ColumnSet) {
         self.visit(&mut |plan| {
             plan.defined(&mut |id| {
+                tick(4);
                 columns.remove(id);
             });
         });

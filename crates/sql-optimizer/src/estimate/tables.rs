@@ -10,6 +10,7 @@ use meridian_sql_ir::logical::{ColumnId, Plan};
 use meridian_sql_ir::plan::has_uneven_padding;
 use meridian_sql_ir::statistics::TableStatistics;
 use meridian_sql_types::Oid;
+use meridian_sql_types::interrupt;
 
 use super::distribution::Distribution;
 use super::{DEFAULT_DISTINCT, DEFAULT_ROWS, Estimator};
@@ -139,7 +140,7 @@ impl Estimator<'_> {
     pub(crate) fn statistics<'s>(&self, scan: &'s ScanInfo) -> Option<&'s TableStatistics> {
         let known = scan
             .statistics
-            .get_or_init(|| self.metadata.statistics(&scan.table));
+            .get_or_init(|| interrupt::hold(|| self.metadata.statistics(&scan.table)));
         known.as_deref()
     }
 

@@ -13,6 +13,7 @@ use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::function::Comparison;
 use meridian_sql_ir::logical::{ColumnId, ColumnSet, JoinKind, Plan, free_columns};
 use meridian_sql_ir::plan::Estimate;
+use meridian_sql_types::interrupt::tick;
 
 use self::parts::{Part, Parts};
 use crate::access_path::{self, Request};
@@ -187,6 +188,7 @@ impl<'p> Graph<'p> {
             .flat_map(|input| &self.input(input).conditions)
             .copied()
             .collect();
+        tick(128 + 16 * positions.len());
         positions.sort_unstable();
         positions.dedup();
         let mut ready: Vec<&Condition> = Vec::new();
@@ -291,6 +293,7 @@ fn link(inputs: &mut [Input<'_>], conditions: &[Condition]) {
     let needs: Vec<Inputs> = inputs.iter().map(|input| input.needs).collect();
     for (position, input) in inputs.iter_mut().enumerate() {
         let bit = 1 << position;
+        tick(conditions.len());
         for (number, condition) in conditions.iter().enumerate() {
             if condition.uses == 0 || condition.uses & bit != 0 {
                 input.conditions.push(number);

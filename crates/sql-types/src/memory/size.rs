@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bigdecimal::BigDecimal;
 
+use crate::interrupt::tick;
 use crate::value::{Json, Numeric};
 use crate::{Datum, Oid};
 
@@ -143,6 +144,8 @@ fn work_of_long(name: &str, argument: &Datum, result: Oid) -> usize {
         // Too short to matter, whatever is made of it.
         Datum::Text(text) | Datum::Json(text) if text.len() < 1 << 10 => return text.len(),
         Datum::Json(text) => return parsed(text),
+        // A cast makes one tree, and no copies.
+        Datum::Text(text) if name.is_empty() && result == Oid::JSONB => return parsed(text),
         Datum::Text(text) if is_json || result.element().is_some() => {
             parsed(text).max(written(argument, 1)) / 2
         }
@@ -264,6 +267,7 @@ impl Walk {
     }
 
     fn value(&mut self, value: &Datum, quotings: u32) {
+        tick(value.steps());
         match value {
             Datum::Text(text) | Datum::Json(text) => self.text(text, quotings),
             Datum::Bytea(bytes) => self.add(allocated(bytes.len()) * (1 + usize::from(self.is_written))),
@@ -308,6 +312,7 @@ impl Walk {
     }
 
     fn json(&mut self, json: &Json, quotings: u32, depth: usize) {
+        tick(json.steps());
         if self.is_written {
             // `jsonb_pretty` indents.
             self.add(4 * depth);

@@ -1,6 +1,7 @@
 //! The text form of arrays and records.
 
 use crate::error::state;
+use crate::interrupt::Pace;
 use crate::types::text::{self, is_space};
 use crate::value::Array;
 use crate::{Context, Datum, Oid, SqlError, SqlResult};
@@ -47,6 +48,7 @@ pub fn parse_with(
     let values = scanner
         .elements
         .iter()
+        .paced()
         .map(|element| element.as_deref().map_or(Ok(Datum::Null), &parse_element))
         .collect::<SqlResult<Vec<_>>>()?;
     let dimensions = if bounds.is_empty() {
@@ -80,9 +82,7 @@ fn parse_bounds<'a>(
     let mut bounds = Vec::new();
     let mut rest = text.trim_start_matches(is_space);
     while let Some(bound) = rest.strip_prefix('[') {
-        if bounds.len() >= MAX_DIMENSIONS {
-            return Err(too_many_dimensions(bounds.len() + 1));
-        }
+        check_dimensions(bounds.len() + 1)?;
         let (first, mut after) = number(bound);
         if first.is_empty() {
             return Err(malformed(
@@ -130,11 +130,15 @@ fn parse_bounds<'a>(
     Ok((bounds, contents))
 }
 
-fn too_many_dimensions(count: usize) -> SqlError {
-    SqlError::new(
+/// Refuses an array with too many dimensions.
+pub fn check_dimensions(count: usize) -> SqlResult<()> {
+    if count <= MAX_DIMENSIONS {
+        return Ok(());
+    }
+    Err(SqlError::new(
         state::PROGRAM_LIMIT_EXCEEDED,
         format!("number of array dimensions ({count}) exceeds the maximum allowed ({MAX_DIMENSIONS})"),
-    )
+    ))
 }
 
 /// What came last within the braces.
@@ -188,7 +192,7 @@ impl Scanner {
         let unexpected = |c: char| malformed(format!("Unexpected \"{c}\" character."));
         let at_end = || malformed("Unexpected end of input.".into());
         let misplaced = || malformed("Unexpected array element.".into());
-        let mut characters = text.chars();
+        let mut characters = text.chars().paced();
         while self.depth > 0 || self.state == State::Start {
             let c = characters.next().ok_or_else(at_end)?;
             let can_begin = matches!(self.state, State::Opened | State::ElementComma);
@@ -265,9 +269,7 @@ impl Scanner {
     }
 
     fn open(&mut self) -> SqlResult<()> {
-        if self.depth >= MAX_DIMENSIONS {
-            return Err(too_many_dimensions(self.depth + 1));
-        }
+        check_dimensions(self.depth + 1)?;
         self.depth += 1;
         if self.counts.len() < self.depth {
             self.counts.push(0);
@@ -368,7 +370,7 @@ fn write_dimension(
         }
         _ => {
             let mut element = String::new();
-            for (index, value) in values.iter().enumerate() {
+            for (index, value) in values.iter().enumerate().paced() {
                 if index > 0 {
                     out.push(delimiter);
                 }
@@ -394,7 +396,7 @@ fn write_dimension(
 /// Appends a text in quotes. A quote within it is preceded by `quote_escape`.
 pub(super) fn write_quoted(text: &str, quote_escape: &str, out: &mut String) {
     out.push('"');
-    for c in text.chars() {
+    for c in text.chars().paced() {
         match c {
             '"' => out.push_str(quote_escape),
             '\\' => out.push('\\'),
@@ -409,7 +411,7 @@ pub(super) fn write_quoted(text: &str, quote_escape: &str, out: &mut String) {
 pub fn write_record(values: &[Datum], context: &Context, out: &mut String) {
     out.push('(');
     let mut column = String::new();
-    for (index, value) in values.iter().enumerate() {
+    for (index, value) in values.iter().enumerate().paced() {
         if index > 0 {
             out.push(',');
         }

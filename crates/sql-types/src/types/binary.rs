@@ -2,8 +2,10 @@
 
 mod numeric;
 
-use super::{inet, json, range, text};
+use super::{inet, json, range, record, text};
 use crate::error::state;
+use crate::interrupt::{self, tick};
+use crate::stack::with_stack;
 use crate::value::{Array, Interval};
 use crate::{Datum, Oid, SqlError, SqlResult, Type};
 
@@ -16,8 +18,13 @@ const DAY_MICROS: i64 = 86_400_000_000;
 const JSONB_VERSION: u8 = 1;
 
 /// Reads a value as PostgreSQL's receive function of the type does.
-pub fn parse(mut bytes: &[u8], ty: Type) -> SqlResult<Datum> {
-    let value = read(&mut bytes, ty)?;
+pub fn parse(bytes: &[u8], ty: Type) -> SqlResult<Datum> {
+    interrupt::catch(|| parse_nested(bytes, ty, 0))
+}
+
+/// Reads a value that lies within `depth` records.
+fn parse_nested(mut bytes: &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
+    let value = read(&mut bytes, ty, depth)?;
     require_end(bytes).map(|()| value)
 }
 
@@ -54,7 +61,7 @@ fn take_text<'a>(bytes: &mut &'a [u8]) -> SqlResult<&'a str> {
     })
 }
 
-fn read(bytes: &mut &[u8], ty: Type) -> SqlResult<Datum> {
+fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
     let range = |what| SqlError::new(state::DATETIME_FIELD_OVERFLOW, format!("{what} out of range"));
     Ok(match ty.oid {
         Oid::BOOL => Datum::Bool(take::<1>(bytes)? != [0]),
@@ -126,7 +133,7 @@ fn read(bytes: &mut &[u8], ty: Type) -> SqlResult<Datum> {
             }
         }
         Oid::VOID => Datum::text(""),
-        Oid::RECORD => read_record(bytes)?,
+        Oid::RECORD => with_stack(|| read_record(bytes, depth))?,
         oid if oid.subtype().is_some() => {
             range::receive(std::mem::take(bytes), oid, oid.subtype().unwrap_or(oid))?
         }
@@ -142,7 +149,7 @@ fn read(bytes: &mut &[u8], ty: Type) -> SqlResult<Datum> {
                     oid: element,
                     modifier: ty.modifier,
                 };
-                read_array(bytes, element, &|part| parse(part, ty))?
+                read_array(bytes, element, &|part| parse_nested(part, ty, depth))?
             }
             None => match oid.codec() {
                 Some(codec) => match (codec.receive)(std::mem::take(bytes)) {
@@ -166,6 +173,7 @@ fn take_time(bytes: &mut &[u8]) -> SqlResult<i64> {
 
 /// Takes a length and as many bytes, which hold one value. -1 stands for NULL.
 pub(super) fn take_part<'a>(bytes: &mut &'a [u8]) -> SqlResult<Option<&'a [u8]>> {
+    tick(16);
     let length = take_i32(bytes)?;
     if length == -1 {
         return Ok(None);
@@ -176,10 +184,6 @@ pub(super) fn take_part<'a>(bytes: &mut &'a [u8]) -> SqlResult<Option<&'a [u8]>>
         .ok_or_else(insufficient)?;
     *bytes = rest;
     Ok(Some(part))
-}
-
-pub(super) fn read_part(bytes: &mut &[u8], ty: Type) -> SqlResult<Datum> {
-    take_part(bytes)?.map_or(Ok(Datum::Null), |part| parse(part, ty))
 }
 
 /// Refuses bytes that are left after a value.
@@ -257,12 +261,15 @@ fn read_array(bytes: &mut &[u8], element: Oid, read_element: ReadValue<'_>) -> S
     ))
 }
 
-fn read_record(bytes: &mut &[u8]) -> SqlResult<Datum> {
+fn read_record(bytes: &mut &[u8], depth: usize) -> SqlResult<Datum> {
+    if depth >= record::MAX_DEPTH {
+        return Err(record::too_deep());
+    }
     let count = take_i32(bytes)?;
     let columns = (0..count)
         .map(|_| {
             let ty = Oid(u32::from_be_bytes(take(bytes)?));
-            read_part(bytes, ty.into())
+            take_part(bytes)?.map_or(Ok(Datum::Null), |part| parse_nested(part, ty.into(), depth + 1))
         })
         .collect::<SqlResult<Vec<_>>>()?;
     Ok(Datum::Record(columns.into()))
@@ -270,6 +277,7 @@ fn read_record(bytes: &mut &[u8]) -> SqlResult<Datum> {
 
 /// Appends the value as PostgreSQL's send function of the type does. `value` is not NULL.
 pub fn write(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
+    tick(8 + value.steps());
     match value {
         Datum::Null => {}
         Datum::Bool(value) => out.push((*value).into()),

@@ -5,6 +5,7 @@
 
 use super::opaque::Codec;
 use crate::error::state;
+use crate::interrupt::Pace;
 use crate::{Datum, Oid, SqlError, SqlResult, Type};
 
 /// The maximum length of a value, in bits.
@@ -34,7 +35,7 @@ pub(super) const CODEC: Codec = Codec {
 
 fn encode(bits: impl IntoIterator<Item = bool>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for (bit, position) in bits.into_iter().zip((0..7).cycle()) {
+    for (bit, position) in bits.into_iter().paced().zip((0..7).cycle()) {
         let step: u8 = if bit { 0x80 >> position } else { 1 };
         match bytes.last_mut() {
             Some(last) if position > 0 => *last += step,
@@ -46,7 +47,7 @@ fn encode(bits: impl IntoIterator<Item = bool>) -> Vec<u8> {
 
 /// The bits of stored bytes, from the left.
 pub fn decode(bytes: &[u8]) -> impl Iterator<Item = bool> + '_ {
-    bytes.iter().flat_map(|byte| {
+    bytes.iter().paced().flat_map(|byte| {
         (0..7).scan(*byte, |rest, position| {
             let one: u8 = 0x80 >> position;
             let bit = *rest >= one;
@@ -76,14 +77,14 @@ fn input(text: &str) -> SqlResult<Vec<u8>> {
         Some(digits) => (digits, 4, "hexadecimal"),
         None => (text.strip_prefix(['b', 'B']).unwrap_or(text), 1, "binary"),
     };
-    if let Some(wrong) = digits.chars().find(|c| !c.is_digit(1 << width)) {
+    if let Some(wrong) = digits.chars().paced().find(|c| !c.is_digit(1 << width)) {
         let message = format!("\"{wrong}\" is not a valid {kind} digit");
         return Err(SqlError::new(state::INVALID_TEXT_REPRESENTATION, message));
     }
     if digits.len() > MAX_LENGTH / width {
         return Err(too_long());
     }
-    let values = digits.chars().filter_map(|c| c.to_digit(16));
+    let values = digits.chars().paced().filter_map(|c| c.to_digit(16));
     Ok(encode(values.flat_map(|value| {
         (0..width).rev().map(move |position| value & (1 << position) != 0)
     })))

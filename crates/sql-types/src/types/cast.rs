@@ -8,6 +8,7 @@ pub use table::{context, is_immutable, listed};
 use super::opaque::{citext, money};
 use super::{bits, datetime, geometry, hstore, inet, json, numeric, text};
 use crate::error::state;
+use crate::interrupt::tick;
 use crate::value::{Array, Range};
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
@@ -49,15 +50,13 @@ pub fn cast(value: Datum, from: Type, to: Type, is_explicit: bool, context: &Con
         };
         return Ok(Datum::Array(array.into()));
     }
-    let was_huge = value.is_huge_numeric();
+    tick(16 + value.steps());
     let value = if from.oid == to.oid {
         value
     } else {
         convert(value, from.oid, to, context)?
     };
-    if was_huge || value.is_huge_numeric() {
-        context.check_interrupts()?;
-    }
+    tick(value.steps());
     apply_modifier(value, to, is_explicit)
 }
 

@@ -34,10 +34,12 @@ use interval::Range;
 use read::Moment;
 
 use crate::error::state;
+use crate::limits;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 /// Reads a value as PostgreSQL's input function of the type does, and applies the typmod.
 pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
+    limits::DATETIME.check(text)?;
     if ty.oid == Oid::INTERVAL {
         let (range, _) = Range::of(ty.modifier);
         let interval = interval::read_in(text, range, context.interval_style)

@@ -7,6 +7,7 @@ mod text;
 use super::opaque::Codec;
 use super::order::compare_float;
 use crate::error::state;
+use crate::interrupt::Pace;
 use crate::{Datum, Oid, SqlError, SqlResult};
 
 pub(super) use text::write;
@@ -155,6 +156,7 @@ impl Rectangle {
         let first = points.first().copied().unwrap_or_default();
         points
             .iter()
+            .paced()
             .copied()
             .fold(Self::new(first, first), Self::including)
     }
@@ -186,7 +188,7 @@ impl Polygon {
     /// The circle around the mean of the corners, at their mean distance.
     pub fn circle(&self) -> Circle {
         let mean = |of: &dyn Fn(&Point) -> f64| {
-            self.0.iter().fold(0.0, |sum, point| sum + of(point)) / self.0.len() as f64
+            self.0.iter().paced().fold(0.0, |sum, point| sum + of(point)) / self.0.len() as f64
         };
         let center = Point::new(mean(&|point| point.x), mean(&|point| point.y));
         let radius = mean(&|point| point.distance(center));
@@ -220,6 +222,7 @@ impl Circle {
         let corner = |angle: f64| Point::new(x - self.radius * angle.cos(), y + self.radius * angle.sin());
         Ok(Polygon(
             (0..corners)
+                .paced()
                 .map(|index| corner(step * f64::from(index)))
                 .collect(),
         ))
@@ -293,7 +296,11 @@ impl Shape for Polygon {
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let (count, rest) = bytes.split_first_chunk()?;
-        let points: Vec<Point> = rest.chunks(16).map(Point::decode).collect::<Option<_>>()?;
+        let points: Vec<Point> = rest
+            .chunks(16)
+            .paced()
+            .map(Point::decode)
+            .collect::<Option<_>>()?;
         (!points.is_empty() && points.len() == u32::from_be_bytes(*count) as usize).then_some(Self(points))
     }
 
@@ -321,7 +328,7 @@ impl Shape for Path {
 }
 
 fn encode_points(points: &[Point]) -> impl Iterator<Item = u8> {
-    let numbers = points.iter().flat_map(|point| [point.x, point.y]);
+    let numbers = points.iter().paced().flat_map(|point| [point.x, point.y]);
     (points.len() as u32)
         .to_be_bytes()
         .into_iter()

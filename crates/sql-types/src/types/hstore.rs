@@ -9,6 +9,7 @@ use super::json::{self, key_order};
 use super::opaque::Codec;
 use super::text::is_space;
 use crate::error::state;
+use crate::interrupt::{Pace, tick};
 use crate::value::Json;
 use crate::{Datum, Oid, SqlError, SqlResult};
 
@@ -36,6 +37,7 @@ pub fn pairs(bytes: &[u8]) -> impl Iterator<Item = Pair<'_>> {
         let length = usize::try_from(i32::from_be_bytes(*length)).ok();
         let (text, after) = after.split_at_checked(length.unwrap_or(0))?;
         rest = after;
+        tick(16 + text.len());
         let text = str::from_utf8(text).ok().filter(|text| !text.contains('\0'))?;
         Some(length.map(|_| text))
     };
@@ -51,7 +53,11 @@ fn encode(mut pairs: Vec<Pair<'_>>) -> Vec<u8> {
     pairs.sort_by(|a, b| key_order(a.0, b.0));
     pairs.dedup_by_key(|pair| pair.0);
     let mut bytes = (pairs.len() as u32).to_be_bytes().to_vec();
-    for text in pairs.into_iter().flat_map(|(key, value)| [Some(key), value]) {
+    for text in pairs
+        .into_iter()
+        .paced()
+        .flat_map(|(key, value)| [Some(key), value])
+    {
         bytes.extend(text.map_or(u32::MAX, |text| text.len() as u32).to_be_bytes());
         bytes.extend(text.unwrap_or_default().as_bytes());
     }
@@ -88,7 +94,7 @@ pub fn from_array(array: &crate::value::Array) -> SqlResult<Datum> {
         [_, _] => return wrong("array must have two columns"),
         _ => return wrong("wrong number of array subscripts"),
     }
-    let pairs = array.values.as_chunks().0.iter();
+    let pairs = array.values.as_chunks().0.iter().paced();
     let pairs = pairs.map(|[key, value]| Ok((key_of(key)?, value.as_text())));
     Ok(datum(pairs.collect::<SqlResult<Vec<_>>>()?))
 }
@@ -157,6 +163,7 @@ fn word(text: &str, end: char) -> Result<(String, &str), &str> {
     let quoted = text.strip_prefix('"');
     let (mut chars, mut word) = (quoted.unwrap_or(text).chars(), String::new());
     let after = loop {
+        tick(4);
         let before = chars.as_str();
         match chars.next() {
             Some('\\') => word.push(chars.next().ok_or("")?),

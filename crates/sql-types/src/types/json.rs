@@ -13,6 +13,7 @@ use std::mem::swap;
 use std::sync::Arc;
 
 use crate::error::state;
+use crate::interrupt::{Pace, tick};
 use crate::value::Json;
 use crate::{Datum, SqlError, SqlResult};
 use reader::{Event, Reader};
@@ -64,8 +65,8 @@ pub fn parse(text: &str) -> SqlResult<Json> {
                 continue;
             }
             Event::ArrayEnd | Event::ObjectEnd => match open.pop() {
-                Some(Open::Array(values)) => Json::Array(values),
-                Some(Open::Object(pairs, _)) => object(pairs),
+                Some(Open::Array(values)) => Json::Array(fitted(values, text)),
+                Some(Open::Object(pairs, _)) => object(fitted(pairs, text)),
                 None => Json::Null,
             },
             Event::String(text) => Json::String(text.into()),
@@ -95,8 +96,18 @@ pub fn parse(text: &str) -> SqlResult<Json> {
     Ok(whole)
 }
 
+/// A list without spare room, if its document is long. In small objects, that room would take most
+/// of the memory.
+fn fitted<T>(mut list: Vec<T>, document: &str) -> Vec<T> {
+    if document.len() > 64 << 10 {
+        list.shrink_to_fit();
+    }
+    list
+}
+
 /// The order in which objects keep their keys: shorter ones first.
 pub fn key_order(a: &str, b: &str) -> Ordering {
+    tick(4 + a.len().min(b.len()) / 8);
     a.len().cmp(&b.len()).then_with(|| a.cmp(b))
 }
 
@@ -129,6 +140,7 @@ pub fn datum(value: Json) -> SqlResult<Datum> {
 }
 
 fn is_deeper(value: &Json, limit: usize) -> bool {
+    tick(4);
     match value {
         Json::Array(values) => limit == 0 || values.iter().any(|value| is_deeper(value, limit - 1)),
         Json::Object(pairs) => limit == 0 || pairs.iter().any(|(_, value)| is_deeper(value, limit - 1)),
@@ -145,7 +157,7 @@ fn too_deep() -> SqlError {
 pub fn write_string(text: &str, out: &mut String) {
     out.push('"');
     let mut rest = 0;
-    for (at, byte) in text.bytes().enumerate() {
+    for (at, byte) in text.bytes().paced().enumerate() {
         let escape = match byte {
             b'"' => "\\\"",
             b'\\' => "\\\\",
@@ -171,6 +183,7 @@ pub fn write_string(text: &str, out: &mut String) {
 
 /// Appends a value of jsonb as PostgreSQL prints it.
 pub fn write_jsonb(value: &Json, out: &mut String) {
+    tick(value.steps());
     match value {
         Json::Null => out.push_str("null"),
         Json::Bool(true) => out.push_str("true"),
@@ -230,6 +243,7 @@ fn rank(value: &Json) -> u8 {
 
 /// Compares values inside of containers.
 fn compare_inner(a: &Json, b: &Json) -> Ordering {
+    tick(a.steps() + b.steps());
     match (a, b) {
         (Json::String(a), Json::String(b)) => a.cmp(b),
         (Json::Number(a), Json::Number(b)) => a.cmp(b),
@@ -249,6 +263,7 @@ fn compare_inner(a: &Json, b: &Json) -> Ordering {
 
 /// Hashes a value so that equal values have equal hashes.
 pub fn hash(value: &Json, state: &mut impl Hasher) {
+    tick(value.steps());
     rank(value).hash(state);
     match value {
         Json::Null => {}

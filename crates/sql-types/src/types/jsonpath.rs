@@ -14,16 +14,17 @@ pub mod tree;
 pub use syntax::parse;
 
 use super::opaque::Codec;
+use crate::limits;
 
 /// The first byte of the binary form, which the text follows.
 const VERSION: u8 = 1;
 
 pub(super) const CODEC: Codec = Codec {
-    input: |text| parse(text).map(|_| text.into()),
+    input: |text| parse(limits::JSONPATH.check(text)?).map(|_| text.into()),
     output,
     receive: |bytes| {
         let text = str::from_utf8(bytes.strip_prefix(&[VERSION])?).ok()?;
-        (!text.contains('\0') && parse(text).is_ok()).then(|| text.into())
+        (!text.contains('\0') && limits::JSONPATH.check(text).and_then(parse).is_ok()).then(|| text.into())
     },
     send: |bytes, out| {
         let mut text = String::from(char::from(VERSION));

@@ -17,6 +17,7 @@ pub use self::small::Small;
 use super::float;
 use super::text::{invalid, is_space};
 use crate::error::state;
+use crate::interrupt::tick;
 use crate::value::Numeric;
 use crate::{SqlError, SqlResult};
 
@@ -112,6 +113,13 @@ fn from_digits(is_negative: bool, digits: &str, scale: i64, modifier: i32) -> Sq
             Err(overflow())
         };
     }
+    // Reading takes quadratic time, and no typmod rounds at a digit beyond the greatest scale.
+    let excess = usize::try_from(scale - MAX_SCALE)
+        .unwrap_or(0)
+        .min(digits.len() - 1);
+    let digits = digits.get(..digits.len() - excess).unwrap_or(digits);
+    let scale = scale - excess as i64;
+    tick(digits.len());
     let magnitude = match digits.parse::<u64>() {
         Ok(small) => BigUint::from(small),
         Err(_) => BigUint::parse_bytes(digits.as_bytes(), 10)
@@ -124,6 +132,14 @@ fn from_digits(is_negative: bool, digits: &str, scale: i64, modifier: i32) -> Sq
     } else {
         finite(integer, scale)
     })
+}
+
+/// About the steps of multiplying, dividing or writing a number, which are quadratic in its length.
+#[inline]
+pub fn steps(number: &BigDecimal) -> usize {
+    let (integer, scale) = number.as_bigint_and_scale();
+    let words = (2 + integer.bits() / 64 + scale.unsigned_abs() / 16).min(1 << 12) as usize;
+    words * words
 }
 
 /// The number `integer` / 10^scale.
@@ -158,6 +174,7 @@ fn overflow() -> SqlError {
 }
 
 fn power_of_ten(exponent: u64) -> BigInt {
+    tick(usize::try_from(exponent).unwrap_or(usize::MAX));
     match u32::try_from(exponent)
         .ok()
         .and_then(|small| 10u64.checked_pow(small))
@@ -213,6 +230,7 @@ pub fn apply_modifier(value: Numeric, modifier: i32) -> SqlResult<Numeric> {
 /// Rounds to a number of digits after the point, halves away from zero. A negative number rounds to
 /// tens, hundreds and so on.
 pub fn round(value: &BigDecimal, digits: i64) -> BigDecimal {
+    tick(steps(value));
     let (integer, scale) = value.as_bigint_and_scale();
     if digits >= scale {
         if digits == scale {
@@ -252,6 +270,7 @@ pub fn write(value: &Numeric, out: &mut String) {
 
 /// Appends a finite number with as many digits after the point as its scale says.
 pub fn write_decimal(value: &BigDecimal, out: &mut String) {
+    tick(steps(value));
     let (integer, scale) = value.as_bigint_and_scale();
     if integer.sign() == Sign::Minus {
         out.push('-');
@@ -302,13 +321,17 @@ pub fn compare(a: &Numeric, b: &Numeric) -> Ordering {
         return found;
     }
     match (a, b) {
-        (Numeric::Finite(a), Numeric::Finite(b)) => a.cmp(b),
+        (Numeric::Finite(a), Numeric::Finite(b)) => {
+            tick(steps(a) + steps(b));
+            a.cmp(b)
+        }
         _ => rank(a).cmp(&rank(b)),
     }
 }
 
 /// The number without trailing zeros: equal numbers have equal integers and scales.
 pub fn normalized(value: &BigDecimal) -> (BigInt, i64) {
+    tick(steps(value));
     let (integer, mut scale) = value.as_bigint_and_scale();
     if integer.is_zero() {
         return (BigInt::zero(), 0);

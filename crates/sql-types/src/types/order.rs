@@ -5,6 +5,7 @@ use std::hash::{Hash, Hasher};
 
 use super::opaque::citext::sort_key;
 use super::{json, numeric};
+use crate::interrupt::tick;
 use crate::value::{Array, Interval};
 use crate::{Datum, Oid};
 
@@ -79,6 +80,7 @@ fn compare_all(a: &[Datum], b: &[Datum], is_padded: impl Fn(usize) -> bool) -> O
     a.iter()
         .zip(b)
         .enumerate()
+        .inspect(|(_, (a, _))| tick(4 + a.steps()))
         .map(|(position, pair)| match pair {
             (Datum::Text(a), Datum::Text(b)) if is_padded(position) => compare_char(a, b),
             (a, b) => compare(a, b),
@@ -149,6 +151,7 @@ pub fn hash(value: &Datum, state: &mut impl Hasher) {
 
 /// Hashes an element or a field. Any text may be equal to one of type `character` with padding.
 fn hash_part(value: &Datum, state: &mut impl Hasher) {
+    tick(4 + value.steps());
     match value {
         Datum::Text(text) => text.trim_end_matches(' ').hash(state),
         _ => hash(value, state),

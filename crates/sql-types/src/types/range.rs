@@ -11,6 +11,7 @@ pub use io::{parse, parse_with, receive, receive_with, send, write};
 
 use super::{binary, order};
 use crate::error::state;
+use crate::interrupt::tick;
 use crate::{Datum, Oid, SqlError, SqlResult};
 
 /// A range or a multirange.
@@ -53,7 +54,10 @@ impl Ord for Cut<'_> {
             Self::Last => 3,
         };
         let values = match (self, other) {
-            (Self::Before(a) | Self::After(a), Self::Before(b) | Self::After(b)) => order::compare(a, b),
+            (Self::Before(a) | Self::After(a), Self::Before(b) | Self::After(b)) => {
+                tick(8 + a.steps());
+                order::compare(a, b)
+            }
             _ => Ordering::Equal,
         };
         values.then(rank(self).cmp(&rank(other)))

@@ -3,13 +3,15 @@
 use super::binary::{require_end, take, take_i32, take_part};
 use super::text::is_space;
 use crate::error::state;
-use crate::{SqlError, SqlResult};
+use crate::interrupt::{self, Pace, tick};
+use crate::{Datum, Oid, SqlError, SqlResult};
 
 /// Takes the text before one of the `ends`, without its quotes and backslashes. The inner `None`
 /// stands for no text at all, and the outer one for a missing end.
 pub(super) fn take_item(rest: &mut &str, ends: &[char]) -> Option<Option<String>> {
+    tick(16);
     let (mut item, mut is_quoted) = (String::new(), false);
-    let mut characters = rest.char_indices().peekable();
+    let mut characters = rest.char_indices().paced().peekable();
     loop {
         match characters.next()? {
             (at, c) if !is_quoted && ends.contains(&c) => {
@@ -63,4 +65,27 @@ pub fn receive(mut bytes: &[u8], count: usize) -> SqlResult<Vec<Received<'_>>> {
         fields.push((u32::from_be_bytes(take(&mut bytes)?), take_part(&mut bytes)?));
     }
     require_end(bytes).map(|()| fields)
+}
+
+/// How deep rows may be nested. A loop or a recursive query could nest them without end, and values
+/// are compared, written and dropped by recursion.
+pub(super) const MAX_DEPTH: usize = 200;
+
+pub(super) fn too_deep() -> SqlError {
+    SqlError::new(state::STATEMENT_TOO_COMPLEX, "rows are nested too deeply")
+        .hint(format!("At most {MAX_DEPTH} levels are possible."))
+}
+
+/// Refuses a value in which rows are nested too deeply.
+pub fn check_depth(value: &Datum) -> SqlResult<()> {
+    fn fits(value: &Datum, depth: usize) -> bool {
+        let parts: &[Datum] = match value {
+            Datum::Record(fields) => fields,
+            Datum::Array(array) if array.element == Oid::RECORD => &array.values,
+            _ => return true,
+        };
+        tick(parts.len());
+        depth > 0 && parts.iter().all(|part| fits(part, depth - 1))
+    }
+    interrupt::catch(|| fits(value, MAX_DEPTH).then_some(()).ok_or_else(too_deep))
 }

@@ -14,11 +14,17 @@ pub use string::{char_byte, fit_char, fit_varchar, truncate_name};
 use super::text_search::configurations;
 use super::{array, bits, datetime, float, geometry, inet, json, numeric, opaque, range};
 use crate::error::state;
+use crate::interrupt::{self, tick};
 use crate::value::Array;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 /// Reads a value as PostgreSQL's input function of the type does, and applies the typmod.
 pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
+    tick(16 + text.len());
+    interrupt::catch(|| read(text, ty, context))
+}
+
+fn read(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
     Ok(match ty.oid {
         Oid::BOOL => Datum::Bool(parse_bool(text)?),
         Oid::INT2 => Datum::Int2(integer::parse(text, "smallint")?),
@@ -162,6 +168,7 @@ fn parse_vector(text: &str, ty: Oid, context: &Context) -> SqlResult<Datum> {
 
 /// Appends the value as PostgreSQL's output function of the type does. `value` is not NULL.
 pub fn write(value: &Datum, ty: Type, context: &Context, out: &mut String) {
+    tick(16 + value.steps());
     match value {
         Datum::Null => {}
         Datum::Bool(value) => out.push(if *value { 't' } else { 'f' }),

@@ -12,6 +12,7 @@ pub mod syntax;
 pub mod vector;
 
 use crate::error::state;
+use crate::interrupt::tick;
 use crate::{SqlError, SqlResult};
 
 /// The maximum length of a lexeme, in bytes.
@@ -30,6 +31,7 @@ pub fn weight_of(letter: char) -> Option<u8> {
 /// The checksum by which PostgreSQL orders the lexemes of queries and shortens trigrams. It is
 /// CRC-32 with a reflected table, but shifted the other way.
 pub fn checksum(bytes: &[u8]) -> u32 {
+    tick(8 * bytes.len());
     let entry = |index: u32| (0..8).fold(index, |crc, _| (crc >> 1) ^ ((crc & 1) * 0xedb8_8320));
     !bytes.iter().fold(u32::MAX, |crc, byte| {
         entry((crc >> 24) ^ u32::from(*byte)) ^ (crc << 8)
@@ -68,6 +70,7 @@ impl<'a> Cursor<'a> {
     }
 
     fn take(&mut self) -> Option<char> {
+        tick(8);
         let mut chars = self.rest.chars();
         let next = chars.next();
         self.rest = chars.as_str();
@@ -138,12 +141,14 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 
 /// Takes a text that ends with a zero byte.
 fn take_text<'a>(bytes: &mut &'a [u8]) -> Option<&'a str> {
+    tick(32);
     let (text, rest) = bytes.split_at(bytes.iter().position(|byte| *byte == 0)?);
     *bytes = rest.get(1..)?;
     str::from_utf8(text).ok()
 }
 
 fn put_text(text: &str, out: &mut Vec<u8>) {
+    tick(32 + text.len());
     out.extend(text.as_bytes());
     out.push(0);
 }

@@ -9,6 +9,7 @@ use meridian_sql_parser::plpgsql::{self, Program, Returns, Signature, Sql, Types
 use meridian_sql_parser::{Options, ast};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt;
 use meridian_sql_types::variables::Shape;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -146,7 +147,15 @@ pub(super) fn compile(
         standard_conforming_strings: binder.context.settings.is_on("standard_conforming_strings"),
         ..Options::default()
     };
-    plpgsql::compile(&routine.body, signature, &Declared(binder), options)
+    let compile = || {
+        Ok(plpgsql::compile(
+            &routine.body,
+            signature,
+            &Declared(binder),
+            options,
+        ))
+    };
+    interrupt::catch(compile).map_err(|error| (error, 1))?
 }
 
 fn compilation_error(routine: &Routine, error: SqlError, line: u32) -> SqlError {

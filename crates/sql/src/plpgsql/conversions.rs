@@ -14,9 +14,6 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::locals::{Locals, Typed};
 
-/// A loop can nest rows without end, and dropping a value takes stack for each level.
-const MAX_DEPTH: usize = 200;
-
 /// A type, with its fields if it is composite.
 pub(super) fn shape_of(catalog: &Catalog, ty: Type) -> Shape {
     let attributes = || catalog.attributes(catalog.base_type(ty).oid);
@@ -28,24 +25,6 @@ pub(super) fn shape_of(catalog: &Catalog, ty: Type) -> Shape {
         Fields::from_iter(all.map(|field| (field.name.clone(), field.declared()))).with_collations(collations)
     });
     Shape { fields, ..ty.into() }
-}
-
-pub(super) fn check_depth(value: &Datum) -> SqlResult<()> {
-    fn fits(value: &Datum, depth: usize) -> bool {
-        let parts: &[Datum] = match value {
-            Datum::Record(fields) => fields,
-            Datum::Array(array) if array.element == Oid::RECORD => &array.values,
-            _ => return true,
-        };
-        depth > 0 && parts.iter().all(|part| fits(part, depth - 1))
-    }
-    match fits(value, MAX_DEPTH) {
-        true => Ok(()),
-        false => Err(
-            SqlError::new(state::STATEMENT_TOO_COMPLEX, "rows are nested too deeply")
-                .hint(format!("At most {MAX_DEPTH} levels are possible.")),
-        ),
-    }
 }
 
 /// The fields of a record that only its value tells.

@@ -8,12 +8,12 @@ use meridian_sql_parser::plpgsql::{Scope, Slot, Sql, Variable};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::types::record::check_depth;
 use meridian_sql_types::value::Record;
 use meridian_sql_types::variables::{Conflict, Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::body::Body;
-use super::conversions::check_depth;
 use crate::engine::routines::Spi;
 
 /// A value with its type.

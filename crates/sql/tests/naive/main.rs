@@ -13,6 +13,7 @@
 
 mod evaluate;
 mod generate;
+mod interrupts;
 mod plans;
 mod query;
 mod spilling;

@@ -10,8 +10,12 @@ use meridian_sql_types::{Oid, SqlResult};
 
 /// Refuses characters outside quotes that are no separators of the standard.
 pub fn check_template(template: &str) -> SqlResult<()> {
-    let unquoted = template.split('"').step_by(2).flat_map(parse);
-    let mut others = unquoted.filter_map(|item| match item {
+    let unquoted = template
+        .split('"')
+        .step_by(2)
+        .map(parse)
+        .collect::<SqlResult<Vec<_>>>()?;
+    let mut others = unquoted.into_iter().flatten().filter_map(|item| match item {
         Item::Space(c) | Item::Separator(c) | Item::Char(c) => Some(c),
         Item::Pattern(_) => None,
     });
@@ -25,7 +29,7 @@ pub fn check_template(template: &str) -> SqlResult<()> {
 pub fn read(text: &str, template: &str) -> SqlResult<(Oid, i64, i32)> {
     let (mut found, mut input) = (Found::default(), Input { text, position: 0 });
     let (mut has_date, mut has_time, mut has_zone) = (false, false, false);
-    let items = parse(template);
+    let items = parse(template)?;
     for (index, item) in items.iter().enumerate() {
         match (item, input.peek()) {
             (_, None) => return Err(syntax("input string is too short for datetime format")),

@@ -14,6 +14,8 @@ use super::moments::{self, string};
 use super::operations::{calculate, call, compare, signed};
 use crate::regex::Compiled;
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::tick;
+use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::json;
 use meridian_sql_types::types::jsonpath::tree::{Method, Node, Path, Step};
 use meridian_sql_types::value::Json;
@@ -25,7 +27,7 @@ const MEMBER_NOT_FOUND: &str = "2203A";
 const OBJECT_NOT_FOUND: &str = "2203C";
 
 /// The limit on the values that an evaluation visits. A short path such as `$.**.**.**` can lead to
-/// more than any computer handles, and an evaluation cannot be cancelled.
+/// more than fit into memory.
 pub const MAX_VISITS: usize = 10_000_000;
 
 /// Why an evaluation ended early.
@@ -111,6 +113,7 @@ pub fn evaluate<'a>(
 
 /// The elements of an array; another value as it is.
 fn elements(item: Cow<'_, Json>) -> Items<'_> {
+    tick(item.steps());
     match item {
         Cow::Borrowed(Json::Array(values)) => values.iter().map(Cow::Borrowed).collect(),
         Cow::Owned(Json::Array(values)) => values.into_iter().map(Cow::Owned).collect(),
@@ -120,6 +123,7 @@ fn elements(item: Cow<'_, Json>) -> Items<'_> {
 
 /// The parts of an array or an object.
 fn children(item: Cow<'_, Json>) -> Items<'_> {
+    tick(item.steps());
     match item {
         Cow::Borrowed(Json::Object(pairs)) => pairs.iter().map(|(_, value)| Cow::Borrowed(value)).collect(),
         Cow::Owned(Json::Object(pairs)) => pairs.into_iter().map(|(_, value)| Cow::Owned(value)).collect(),
@@ -151,6 +155,10 @@ fn is_container(value: &Json) -> bool {
 
 impl<'a> Scope<'a> {
     fn evaluate(self, node: &'a Node, found: &mut Items<'a>) -> Outcome {
+        with_stack(|| self.evaluate_node(node, found))
+    }
+
+    fn evaluate_node(self, node: &'a Node, found: &mut Items<'a>) -> Outcome {
         match node {
             Node::Root => found.push(Cow::Borrowed(self.root)),
             Node::Current => found.push(Cow::Borrowed(self.current)),
@@ -198,6 +206,7 @@ impl<'a> Scope<'a> {
     }
 
     fn visit(self, values: usize) -> Outcome {
+        tick(16 * values);
         let Some(left) = self.evaluation.visits.get().checked_sub(values) else {
             return Err(Failure::Query(SqlError::new(
                 state::PROGRAM_LIMIT_EXCEEDED,
@@ -499,6 +508,7 @@ impl<'a> Scope<'a> {
         for a in &left {
             self.visit(right.len())?;
             for b in &right {
+                tick(a.steps() + b.steps());
                 match condition(a, b)? {
                     Some(true) if self.is_lax => return Ok(Some(true)),
                     Some(true) => result = result.and(Some(true)),

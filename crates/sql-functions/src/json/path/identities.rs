@@ -8,6 +8,7 @@ use std::collections::HashMap;
 
 use bigdecimal::{BigDecimal, Zero};
 
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::value::Json;
 
@@ -44,6 +45,7 @@ impl Identities {
 
 /// Notes the objects in a value that begins at an offset, and returns its end.
 fn record_offsets(value: &Json, offset: u64, known: &mut HashMap<*const Json, u64>) -> u64 {
+    tick(value.steps());
     let aligned = offset.next_multiple_of(4);
     with_stack(|| match value {
         Json::Null | Json::Bool(_) => offset,

@@ -9,6 +9,7 @@ use super::evaluate::{Failure, fail};
 use super::moments::{Moment, string};
 use crate::json::lookup::name_of;
 use crate::numeric;
+use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::json::number;
 use meridian_sql_types::types::jsonpath::tree::Method;
 use meridian_sql_types::types::text;
@@ -46,6 +47,7 @@ pub fn compare(symbol: &str, a: &Json, b: &Json, zone: Option<&Context>) -> Resu
 
 /// Applies a sign to a number.
 pub fn signed<'a>(symbol: &str, item: Cow<'a, Json>) -> Result<Cow<'a, Json>, Failure> {
+    tick(item.steps());
     match item.as_ref() {
         Json::Number(value) if symbol == "-" => Ok(Cow::Owned(Json::Number(-value))),
         Json::Number(_) => Ok(item),
@@ -58,6 +60,7 @@ pub fn signed<'a>(symbol: &str, item: Cow<'a, Json>) -> Result<Cow<'a, Json>, Fa
 
 /// Computes `+ - * / %`. Each side must be a single number.
 pub fn calculate(symbol: &str, left: &[Cow<'_, Json>], right: &[Cow<'_, Json>]) -> Result<Json, Failure> {
+    tick(left.iter().chain(right).map(|item| item.steps()).sum());
     let single = |items: &[Cow<'_, Json>], side| match items {
         [item] if matches!(**item, Json::Number(_)) => match item.as_ref() {
             Json::Number(number) => Ok(Numeric::Finite(number.clone())),
@@ -84,6 +87,7 @@ pub fn calculate(symbol: &str, left: &[Cow<'_, Json>], right: &[Cow<'_, Json>]) 
 
 /// Calls a method.
 pub fn call(method: Method, item: Cow<'_, Json>, is_lax: bool) -> Result<Cow<'_, Json>, Failure> {
+    tick(item.steps());
     let name = method.name();
     let value = match (method, item.as_ref()) {
         (Method::Type, value) => {

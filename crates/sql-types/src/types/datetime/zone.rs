@@ -10,6 +10,7 @@ use super::calendar::{DAY, SECOND, UNIX_EPOCH_DAYS};
 use super::interval::{self, Range};
 use super::write::offset as write_offset;
 use crate::error::state;
+use crate::limits;
 use crate::{SqlError, SqlResult};
 
 /// The Gregorian calendar, with its weekdays, repeats after 400 years. So do the rules of time
@@ -46,7 +47,7 @@ impl Zone {
 
     /// The same, or the error for a name that is unknown.
     pub fn find(name: &str) -> SqlResult<Self> {
-        Self::named(name).ok_or_else(|| unknown(name))
+        Self::named(limits::TIME_ZONE.check(name)?).ok_or_else(|| unknown(name))
     }
 
     /// The time zone with this abbreviation, which is in lower case.
@@ -113,6 +114,7 @@ pub fn unknown(name: &str) -> SqlError {
 /// The time zone that `SET TimeZone` means, and its name as `SHOW TimeZone` writes it. A number
 /// counts hours east of UTC, and so does `interval '…'`. Abbreviations are no names here.
 pub fn for_session(value: &str) -> SqlResult<(TimeZone, String)> {
+    limits::TIME_ZONE.check(value)?;
     let invalid = || {
         SqlError::new(
             state::INVALID_PARAMETER_VALUE,

@@ -2,6 +2,7 @@
 
 use super::{Circle, Line, Path, Point, Polygon, Rectangle, Segment, Shape};
 use crate::error::state;
+use crate::interrupt::tick;
 use crate::types::float;
 use crate::types::text::{invalid, is_space};
 use crate::{Oid, SqlError, SqlResult};
@@ -44,6 +45,7 @@ impl<'a> Reader<'a> {
     }
 
     fn number(&mut self) -> SqlResult<f64> {
+        tick(64);
         let end = self.rest.find(|c| ",()]>}".contains(c) || is_space(c));
         let (number, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
         self.rest = rest.trim_start_matches(is_space);
@@ -167,6 +169,7 @@ pub(super) fn circle(text: &str) -> SqlResult<Circle> {
 /// Appends the text of a shape. `extra_digits` is the setting `extra_float_digits`.
 pub(in crate::types) fn write(ty: Oid, bytes: &[u8], extra_digits: i32, out: &mut String) {
     let number = |value: f64| {
+        tick(64);
         let mut text = String::new();
         float::write_f64(value, extra_digits, &mut text);
         text

@@ -4,6 +4,8 @@ use bigdecimal::BigDecimal;
 use num_bigint::{BigInt, Sign};
 
 use crate::error::state;
+use crate::interrupt::tick;
+use crate::types::numeric::steps;
 use crate::{SqlError, SqlResult};
 
 /// The maximum number of digits after the point.
@@ -47,11 +49,14 @@ pub fn parse(text: &str) -> SqlResult<BigDecimal> {
         // The check above bounds the number of zeros.
         number *= BigInt::from(10).pow(u32::try_from(-scale).map_err(|_| overflow())?);
     }
-    Ok(BigDecimal::new(number, scale.max(0)))
+    let number = BigDecimal::new(number, scale.max(0));
+    tick(steps(&number));
+    Ok(number)
 }
 
 /// Appends a number with all digits of its scale, never with an exponent.
 pub fn write(number: &BigDecimal, out: &mut String) {
+    tick(steps(number));
     let (digits, scale) = number.as_bigint_and_exponent();
     if digits.sign() == Sign::Minus {
         out.push('-');

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::MAX_DEPTH;
 use crate::error::state;
+use crate::interrupt::tick;
 use crate::{SqlError, SqlResult};
 
 /// What comes next in a text.
@@ -196,6 +197,7 @@ impl<'a> Reader<'a> {
     }
 
     fn token(&mut self) -> SqlResult<Token<'a>> {
+        tick(16 + self.end - self.start);
         self.start = self.end;
         while matches!(self.byte(self.start), Some(b' ' | b'\t' | b'\n' | b'\r')) {
             self.start += 1;
@@ -304,13 +306,19 @@ impl<'a> Reader<'a> {
                         rest = self.end;
                     }
                 }
-                Some(_) => self.end += 1,
+                Some(_) => {
+                    self.end += 1;
+                    if self.end.is_multiple_of(1 << 10) {
+                        tick(1 << 10);
+                    }
+                }
             }
         }
     }
 
     /// Reads an escape sequence. There is no character if strings are only checked.
     fn escape(&mut self) -> SqlResult<Option<char>> {
+        tick(8);
         self.end += 1;
         let Some(letter) = self.slice(self.end, self.text.len()).chars().next() else {
             return Err(self.invalid_token());

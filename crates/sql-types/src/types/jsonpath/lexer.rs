@@ -5,6 +5,7 @@ use std::ops::{Range, RangeInclusive};
 use bigdecimal::BigDecimal;
 
 use crate::error::state;
+use crate::interrupt::tick;
 use crate::types::json::number;
 use crate::{SqlError, SqlResult};
 
@@ -57,6 +58,7 @@ impl<'a> Lexer<'a> {
     }
 
     fn peek(&self) -> Option<char> {
+        tick(2);
         self.rest().chars().next()
     }
 
@@ -229,6 +231,7 @@ impl<'a> Lexer<'a> {
     }
 
     fn token(&mut self) -> SqlResult<Option<Token>> {
+        tick(64);
         self.skip_blank()?;
         let rest = self.rest();
         let Some(first) = rest.chars().next() else {

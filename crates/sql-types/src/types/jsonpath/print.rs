@@ -1,6 +1,8 @@
 //! Writes a jsonpath as PostgreSQL does.
 
 use super::tree::{Node, Path, Pattern, Step};
+use crate::interrupt::tick;
+use crate::stack::with_stack;
 use crate::types::json::{write_jsonb, write_string};
 use crate::value::Json;
 
@@ -44,7 +46,7 @@ impl Printer<'_> {
 
     fn between(&mut self, before: &str, node: &Node, after: &str) {
         self.out.push_str(before);
-        self.node(node);
+        with_stack(|| self.node(node));
         self.out.push_str(after);
     }
 
@@ -59,6 +61,7 @@ impl Printer<'_> {
     }
 
     fn node(&mut self, node: &Node) {
+        tick(16);
         let own = precedence(node);
         match node {
             Node::Root => self.out.push('$'),

@@ -14,6 +14,7 @@ use bigdecimal::BigDecimal;
 use super::lexer::{Token, syntax_error, tokens};
 use super::tree::{Method, Node, Path, Pattern, Step};
 use crate::error::state;
+use crate::interrupt::tick;
 use crate::value::Json;
 use crate::{SqlError, SqlResult};
 
@@ -166,7 +167,7 @@ impl Parser<'_> {
         parts: &mut Vec<Node>,
         parse: fn(&mut Self) -> SqlResult<Node>,
     ) -> SqlResult<()> {
-        if !parts.iter().all(Node::is_predicate) {
+        if !parts.last().is_some_and(Node::is_predicate) {
             return Err(self.unexpected());
         }
         self.at += 1;
@@ -277,6 +278,7 @@ impl Parser<'_> {
 
     /// A value or a predicate in parentheses, with the steps behind it.
     fn primary(&mut self) -> SqlResult<Node> {
+        tick(64);
         let word = |word: &str| match word {
             "true" => Some(Node::Literal(Json::Bool(true))),
             "false" => Some(Node::Literal(Json::Bool(false))),

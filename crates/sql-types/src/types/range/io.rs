@@ -4,6 +4,7 @@ use std::ops::Bound;
 
 use super::{Range, Span};
 use crate::error::state;
+use crate::interrupt::tick;
 use crate::types::array::write_quoted;
 use crate::types::binary::{
     self, ReadValue, malformed, require_end, take, take_i32, take_part, write_count, write_part,
@@ -50,6 +51,7 @@ impl Scanner<'_> {
     }
 
     fn range(&mut self) -> SqlResult<Written> {
+        tick(16);
         if self.eat("empty") {
             return Ok(None);
         }

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use crate::error::state;
+use crate::interrupt::{Pace, tick};
 use crate::types::text::invalid;
 use crate::{SqlError, SqlResult};
 
@@ -24,7 +25,7 @@ fn parse_hexadecimal(text: &str) -> SqlResult<Vec<u8>> {
         })
     };
     let mut bytes = Vec::with_capacity(text.len() / 2);
-    let mut characters = text.chars();
+    let mut characters = text.chars().paced();
     while let Some(high) = characters.next() {
         // Spaces may stand between bytes, but not within one.
         if matches!(high, ' ' | '\n' | '\t' | '\r') {
@@ -45,6 +46,7 @@ fn parse_hexadecimal(text: &str) -> SqlResult<Vec<u8>> {
 fn parse_escaped(mut text: &[u8]) -> SqlResult<Vec<u8>> {
     let mut bytes = Vec::with_capacity(text.len());
     loop {
+        tick(2);
         text = match text {
             [] => return Ok(bytes),
             [b'\\', b'\\', rest @ ..] => {
@@ -81,7 +83,7 @@ pub(super) fn write_bytea(bytes: &[u8], is_escaped: bool, out: &mut String) {
         out.push_str("\\x");
         return write_hexadecimal(bytes, out);
     }
-    for &byte in bytes {
+    for &byte in bytes.iter().paced() {
         match byte {
             b'\\' => out.push_str("\\\\"),
             0x20..=0x7e => out.push(byte.into()),
@@ -94,7 +96,7 @@ pub(super) fn write_bytea(bytes: &[u8], is_escaped: bool, out: &mut String) {
 
 fn write_hexadecimal(bytes: &[u8], out: &mut String) {
     out.reserve(bytes.len() * 2);
-    for byte in bytes {
+    for byte in bytes.iter().paced() {
         for digit in [byte >> 4, byte & 15] {
             out.push(char::from_digit(digit.into(), 16).unwrap_or('0'));
         }

@@ -15,6 +15,7 @@ use super::{
     write_lexeme,
 };
 use crate::error::state;
+use crate::interrupt::tick;
 use crate::stack::with_stack;
 use crate::types::opaque::Codec;
 use crate::{Datum, Oid, SqlError, SqlResult};
@@ -152,6 +153,7 @@ impl Query {
 
     /// Joins two queries. If one is empty, the other is the result.
     pub fn join(mut self, connective: Connective, right: Self) -> SqlResult<Self> {
+        tick(4 * right.len());
         let operator =
             (!self.is_empty() && !right.is_empty()).then_some(Item::Binary(connective, right.len()));
         self.0.extend(right.0.into_iter().chain(operator));
@@ -159,10 +161,15 @@ impl Query {
     }
 
     fn checked(self) -> SqlResult<Self> {
-        match self.len() > MAX_NODES {
-            true => Err(too_large()),
-            false => Ok(self),
+        Self::check_length(self.len()).map(|()| self)
+    }
+
+    /// Refuses a query of so many lexemes and operators.
+    pub fn check_length(nodes: usize) -> SqlResult<()> {
+        if nodes > MAX_NODES {
+            return Err(too_large());
         }
+        Ok(())
     }
 
     /// The number of its lexemes and operators.

@@ -3,6 +3,7 @@
 use super::query::{Connective, Lexeme, MAX_DISTANCE, Query};
 use super::{Cursor, weight_of};
 use crate::error::state;
+use crate::limits;
 use crate::stack::with_stack;
 use crate::{SqlError, SqlResult};
 
@@ -48,7 +49,7 @@ struct Parser<'a, 'b> {
 
 /// Reads a query, and passes each operand through `normalize`.
 pub fn parse(text: &str, normalize: Normalize<'_>) -> SqlResult<Query> {
-    let cursor = Cursor::new("tsquery", text);
+    let cursor = Cursor::new("tsquery", limits::TSQUERY.check(text)?);
     let mut parser = Parser { cursor, normalize };
     if !parser.cursor.has_more() {
         return Ok(Query::default());

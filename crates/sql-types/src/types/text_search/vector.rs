@@ -16,6 +16,7 @@ use super::{
     write_lexeme,
 };
 use crate::error::state;
+use crate::interrupt::tick;
 use crate::types::opaque::Codec;
 use crate::{Datum, Oid, SqlError, SqlResult};
 
@@ -86,6 +87,7 @@ pub fn entries(bytes: &[u8]) -> impl Iterator<Item = Entry<'_>> {
         };
         let (positions, after) = rest.split_at_checked(2 * usize::from(count))?;
         rest = after;
+        tick(4 * positions.len());
         Some(Entry {
             lexeme,
             positions: positions.as_chunks().0,
@@ -110,6 +112,7 @@ impl Builder {
             );
             return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, message));
         }
+        tick(64 + lexeme.len());
         let entry = self.lexemes.entry(lexeme.to_owned());
         if matches!(entry, std::collections::btree_map::Entry::Vacant(_)) {
             self.lexeme_bytes += lexeme.len();
@@ -127,7 +130,10 @@ impl Builder {
         let (count, mut size, mut body) = (self.lexemes.len(), 0, Vec::new());
         for (lexeme, mut positions) in self.lexemes {
             // Of two weights at one position, the higher one stays.
-            positions.sort_by_key(|position| (position.place(), !position.weight()));
+            positions.sort_by_key(|position| {
+                tick(1);
+                (position.place(), !position.weight())
+            });
             positions.dedup_by_key(|position| position.place());
             positions.truncate(MAX_POSITIONS);
             body.push(positions.is_empty().into());

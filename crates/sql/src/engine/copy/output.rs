@@ -3,6 +3,7 @@
 use bytes::{BufMut, Bytes};
 use futures::TryStreamExt;
 use meridian_sql_executor::Rows;
+use meridian_sql_types::interrupt;
 use meridian_sql_types::progress::Shown;
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Context, Datum, SqlResult, Type};
@@ -72,9 +73,7 @@ impl CopyOut {
                 continue;
             }
             let mut field = Vec::new();
-            self.format
-                .charset
-                .write_binary(value, *ty, context, &mut field)?;
+            interrupt::catch(|| self.format.charset.write_binary(value, *ty, context, &mut field))?;
             bytes.put_i32(field.len().try_into().unwrap_or(i32::MAX));
             bytes.extend(field);
         }
@@ -82,14 +81,16 @@ impl CopyOut {
     }
 
     fn text_row(&self, row: &[Datum], context: &Context) -> SqlResult<Bytes> {
-        let fields = row.iter().zip(&self.types).map(|(value, ty)| {
-            (!value.is_null()).then(|| {
-                let mut shown = String::new();
-                text::write(value, *ty, context, &mut shown);
-                shown
-            })
-        });
-        self.line(&fields.collect::<Vec<_>>(), false)
+        interrupt::catch(|| {
+            let fields = row.iter().zip(&self.types).map(|(value, ty)| {
+                (!value.is_null()).then(|| {
+                    let mut shown = String::new();
+                    text::write(value, *ty, context, &mut shown);
+                    shown
+                })
+            });
+            self.line(&fields.collect::<Vec<_>>(), false)
+        })
     }
 
     /// A line with these fields.

@@ -9,6 +9,7 @@ use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::statistics::{ColumnStatistics, IndexStatistics, TableStatistics};
 use meridian_sql_ir::store::{Transaction, pause};
 use meridian_sql_types::encoding::row::large;
+use meridian_sql_types::interrupt::spend;
 use meridian_sql_types::memory::{Held, Memory};
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, Datum, SqlResult};
@@ -97,6 +98,8 @@ impl<'a> Indexed<'a> {
             self.rows += 1;
             for (_, key, values) in &mut self.keys {
                 held.add(values.add(key.eval(row, env).unwrap_or_default(), block))?;
+                // An interrupt must not count as a NULL.
+                spend(1)?;
             }
         }
         Ok(())

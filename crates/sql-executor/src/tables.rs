@@ -12,6 +12,8 @@ use meridian_sql_types::memory::Held;
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
+use crate::pace;
+
 const CHUNK_ROWS: usize = 256;
 /// An index with more entries is divided into shards, which grow one by one.
 const MAX_UNDIVIDED: usize = 14_000;

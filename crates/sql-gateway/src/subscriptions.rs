@@ -62,7 +62,7 @@ impl Node {
             running.retain(|_, worker| !worker.is_finished());
             for DueSubscription { oid, name, work } in due.unwrap_or_default() {
                 running.entry(oid).or_insert_with(|| {
-let work = scheduler.spawn(work);
+                    let work = scheduler.spawn(work);
                     workers.spawn(async move {
                         if let Err(error) = work.await {
                             tracing::warn!(subscription = %name, %error, "a subscription has failed: see pg_stat_subscription");

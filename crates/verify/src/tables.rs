@@ -100,7 +100,7 @@ impl Check for TablesCheck {
         Box::pin(async move {
             let engines = self.engines.clone();
             let position = self.position.clone();
-            let step = Box::pin(async move { engines.verify_step(&position).await });
+            let step: BoxFuture<'static, _> = Box::pin(async move { engines.verify_step(&position).await });
             // The simulation has a current-thread runtime, and must not depend on real time.
             let step = if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
                 step

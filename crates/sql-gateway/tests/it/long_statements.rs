@@ -106,23 +106,23 @@ async fn timeouts_need_no_other_thread() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn a_statement_fails_if_it_grows_a_full_process() {
-    // Memory of the process that SQL knows nothing of.
-    let _ballast = std::hint::black_box(vec![1_u8; 256 << 20]);
+async fn memory_that_is_not_accounted_for_has_a_limit() {
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let shutdown = CancellationToken::new();
     let server = Server::at(socket.local_addr().unwrap(), FakeCluster::new(), shutdown.clone());
     let store = server.cluster.client_with(Builder::default().changes_tables());
-    let options = Options::for_process(Some(300 << 20));
+    let options = Options::for_process(Some(128 << 20));
     tokio::spawn(meridian_sql_gateway::serve_with(
         options, socket, store, None, None, shutdown,
     ));
     let client = server.connect().await;
-    let large = "DO $$ BEGIN LOOP BEGIN PERFORM length(repeat('xxxx', 9000000));
-        EXCEPTION WHEN OTHERS THEN END; END LOOP; END $$";
-    rows(&client, "SET statement_timeout = '30s'").await;
-    let error = crate::server::error(&client, large).await;
-    assert!(error.message().contains("of its 300 MiB"), "{error}");
+    // Each level keeps the error that it handles.
+    let hog = "CREATE FUNCTION hog(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+        RAISE 'large' USING DETAIL = repeat(repeat('x', 1000), 5000);
+        EXCEPTION WHEN OTHERS THEN RETURN CASE n WHEN 0 THEN 0 ELSE hog(n - 1) END; END $$";
+    rows(&client, hog).await;
+    let error = crate::server::error(&client, "SELECT hog(200)").await;
+    assert!(error.message().contains("of its 128 MiB"), "{error}");
     assert_eq!(error.code().code(), "53200");
     assert_eq!(answer(&client, "SELECT length(repeat('x', 1000))").await, "1000");
 }

@@ -42,7 +42,10 @@ impl EngineSession {
     /// Ends a call of the protocol server.
     async fn finish<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
         // A result may be wrong if some function has dropped the error of an interruption.
-        let result = interrupt::repeat_failure().and(result);
+        let result = match (result, interrupt::repeat_failure()) {
+            (Err(error), Err(cause)) if error.code == cause.code => Err(error),
+            (result, repeated) => repeated.and(result),
+        };
         // Before the end of the transaction undoes SET LOCAL.
         self.filter_notices();
         if let Err(error) = &result {

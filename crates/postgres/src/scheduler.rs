@@ -10,6 +10,7 @@
 //! A statement cannot change its thread within a function, so it keeps the thread, and the runtime
 //! moves. It waits only at interrupt points, where it holds no lock that others need. Its priority
 //! stays, because a process may not raise it again when the thread returns to the runtime.
+//! Instead, it often offers its processor to other threads.
 //!
 //! A current-thread runtime cannot move. There, statements yield wherever they can.
 //!
@@ -43,9 +44,13 @@ pub(crate) use self::job::Job;
 use self::resident::Watch;
 pub use self::threads::runtime;
 use self::turns::Turns;
+use crate::lock;
 
 /// All background work has the share of one user. No role has this name.
 const BACKGROUND: &str = "";
+/// A statement can have a thread for each so many bytes of the process. Its stack and the pages
+/// that the allocator keeps for it take about a quarter of that.
+const BYTES_PER_THREAD: u64 = 8 << 20;
 
 /// Shares the processors and the memory of a process among its statements.
 pub struct Scheduler {
@@ -57,6 +62,8 @@ pub struct Scheduler {
     long_statements: AtomicUsize,
     /// How many threads they have taken out of the runtime.
     threads: AtomicUsize,
+    /// For how many the process has memory.
+    max_threads: usize,
 }
 
 impl std::fmt::Debug for Scheduler {
@@ -77,7 +84,20 @@ impl Scheduler {
             next_id: AtomicU64::new(0),
             long_statements: AtomicUsize::new(0),
             threads: AtomicUsize::new(0),
+            max_threads: memory_bytes
+                .and_then(|bytes| usize::try_from(bytes / BYTES_PER_THREAD).ok())
+                .unwrap_or(usize::MAX),
         })
+    }
+
+    /// Counts a thread for a statement, if one is left. The last ones are for users who have few.
+    fn take_thread(&self, user: &str) -> bool {
+        let mut limit = self.max_threads.min(threads::limit());
+        if lock(&self.turns).sessions(user) >= self.processors {
+            limit -= limit / 8;
+        }
+        let add = |taken| (taken < limit).then_some(taken + 1);
+        self.threads.fetch_update(Relaxed, Relaxed, add).is_ok()
     }
 
     pub(crate) fn job(self: &Arc<Self>, user: &str) -> Arc<Job> {

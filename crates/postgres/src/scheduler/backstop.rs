@@ -60,12 +60,18 @@ impl<V> Backstop<V> {
         if resident <= respite.map_or(self.limit / 5 * 4, |(size, _)| size) {
             return None;
         }
+        // A statement that reuses freed pages seems small at first, so wait while there is room.
+        let has_room = resident <= self.limit / 8 * 7;
+        let least = MIN_BYTES.max(if has_room { self.limit / 32 } else { 0 });
         let large = self
             .statements
             .iter()
-            .filter(|(_, statement)| statement.bytes > MIN_BYTES);
+            .filter(|(_, statement)| statement.bytes > least);
         let (&id, _) = large.max_by_key(|(_, statement)| statement.bytes)?;
         let Statement { victim, bytes, .. } = self.statements.remove(&id)?;
+        // Much smaller ones have probably been charged for the growth of the victim.
+        self.statements
+            .retain(|_, statement| statement.bytes > bytes / 16);
         let margin = bytes.min(self.limit.saturating_sub(resident)) / 8;
         self.respite = Some((resident + margin, now + RELEASE_TIME));
         Some((victim, bytes))
@@ -102,6 +108,18 @@ mod tests {
     #[test]
     fn small_statements_go_on_in_a_full_process() {
         assert!(victims(&[(1, 2, 990), (2, 2, 992)]).is_empty());
+    }
+
+    #[test]
+    fn a_bystander_outlasts_a_statement_that_reuses_freed_pages() {
+        let steps = [
+            (1, 30, 100),
+            (2, 710, 810),
+            (1, 20, 830),
+            (3, 10, 840),
+            (3, 30, 870),
+        ];
+        assert_eq!(victims(&steps), [2, 3]);
     }
 
     #[test]

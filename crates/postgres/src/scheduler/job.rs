@@ -23,6 +23,8 @@ const LONG_STEPS: usize = 1 << 20;
 const LARGE: Duration = Duration::from_millis(20);
 /// How often a long statement measures memory.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(1);
+/// How often it offers its processor to other threads.
+const OFFER_INTERVAL: Duration = Duration::from_micros(250);
 /// A statement yields after so many turns, for the other futures of its task.
 const TURNS_PER_POLL: u32 = 10;
 /// How long a waiting statement takes to notice what does not wake it, such as a closed socket.
@@ -48,6 +50,8 @@ struct State {
     place: Place,
     /// When the poll or the turn began.
     began: Instant,
+    /// When it has last offered its processor.
+    offered: Instant,
     /// The number of turns in this poll.
     turns: u32,
     /// How long the statement has computed before `began`.
@@ -102,6 +106,7 @@ impl Job {
                 ticket: Ticket::new(id, user),
                 place: Place::Worker,
                 began: Instant::now(),
+                offered: Instant::now(),
                 turns: 0,
                 computed: Duration::ZERO,
                 is_long: false,
@@ -151,7 +156,11 @@ impl Job {
     /// Leaves the worker if it may take long to free the memory of a failed statement.
     pub(crate) fn prepare_drop(&self) {
         let state = &mut *lock(&self.state);
-        if state.place == Place::Worker && state.computed >= LARGE && threads::can_leave() {
+        if state.place == Place::Worker
+            && state.computed >= LARGE
+            && threads::can_leave()
+            && self.scheduler.take_thread(&self.user)
+        {
             self.leave_worker(state);
         }
     }
@@ -217,24 +226,35 @@ impl Job {
         match state.place {
             Place::Worker if !threads::can_leave() => interrupt::request_yield(),
             Place::Worker if !is_long_poll && !is_crowded => {}
-            Place::Worker => {
+            Place::Worker if self.scheduler.take_thread(&self.user) => {
                 if self.leave_worker(state) {
                     return self.next_turn(state, causes);
                 }
                 interrupt::request_yield();
-                if length >= MAX_WITHOUT_THREAD && self.scheduler.threads.load(Relaxed) >= threads::limit() {
-                    self.fail(no_thread());
-                    return causes.check();
-                }
             }
-            Place::Turn | Place::Thread if length < SLICE => {}
+            Place::Worker if length < MAX_WITHOUT_THREAD => interrupt::request_yield(),
+            Place::Worker => {
+                self.fail(no_thread());
+                return causes.check();
+            }
+            Place::Turn | Place::Thread if length < SLICE => self.offer_processor(state, now),
             Place::Turn | Place::Thread => return self.next_turn(state, causes),
         }
         Ok(())
     }
 
+    /// Lets a worker that has woken up run before the system's time slice ends.
+    fn offer_processor(&self, state: &mut State, now: Instant) {
+        let are_all_taken = self.scheduler.threads.load(Relaxed) >= self.scheduler.processors;
+        if are_all_taken && now - state.offered >= OFFER_INTERVAL {
+            thread::yield_now();
+            state.offered = Instant::now();
+        }
+    }
+
+    /// Uses the thread that the scheduler has counted, or gives it back.
     fn leave_worker(&self, state: &mut State) -> bool {
-        let has_left = self.scheduler.threads.fetch_add(1, Relaxed) < threads::limit() && threads::leave();
+        let has_left = threads::leave();
         if has_left {
             state.place = Place::Thread;
         } else {
@@ -306,9 +326,6 @@ impl Job {
 }
 
 fn no_thread() -> SqlError {
-    let what = format!(
-        "the {} threads that this server has for long statements are in use",
-        threads::limit()
-    );
+    let what = "all threads that this server has for long statements are in use";
     SqlError::new(state::INSUFFICIENT_RESOURCES, what).hint("Run the statement again when others have ended.")
 }

@@ -24,7 +24,7 @@ const HANDOVER: Duration = Duration::from_micros(20);
 const ATTEMPTS: u32 = 12;
 
 thread_local! {
-    /// How many blocking threads of this thread's runtime statements may take. The rest is for files.
+    /// How many blocking threads of its runtime statements may take. The rest is for files.
     static LIMIT: Cell<usize> = const { Cell::new(BLOCKING_THREADS / 4 * 3) };
 }
 

@@ -79,6 +79,13 @@ impl<W> Turns<W> {
         user.waiting.insert((ticket.served, ticket.id), waker);
     }
 
+    /// How many sessions of a user have or want a turn.
+    pub(super) fn sessions(&self, user: &str) -> usize {
+        self.users
+            .get(user)
+            .map_or(0, |user| user.running + user.waiting.len())
+    }
+
     pub(super) fn is_waiting(&self, ticket: &Ticket) -> bool {
         let user = self.users.get(&ticket.user);
         user.is_some_and(|user| user.waiting.contains_key(&(ticket.served, ticket.id)))

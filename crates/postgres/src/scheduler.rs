@@ -12,7 +12,7 @@
 //! stays, because a process may not raise it again when the thread returns to the runtime.
 //! Instead, it often offers its processor to other threads.
 //!
-//! A current-thread runtime cannot move. There, statements yield wherever they can.
+//! A current-thread runtime cannot move. There, statements yield by time where they can.
 //!
 //! | module | purpose |
 //! |---|---|

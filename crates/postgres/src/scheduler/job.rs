@@ -52,6 +52,8 @@ struct State {
     began: Instant,
     /// When it has last offered its processor.
     offered: Instant,
+    /// How long this poll has taken to reach a check, on a current-thread runtime.
+    first_check: Option<Duration>,
     /// The number of turns in this poll.
     turns: u32,
     /// How long the statement has computed before `began`.
@@ -107,6 +109,7 @@ impl Job {
                 place: Place::Worker,
                 began: Instant::now(),
                 offered: Instant::now(),
+                first_check: None,
                 turns: 0,
                 computed: Duration::ZERO,
                 is_long: false,
@@ -179,6 +182,7 @@ impl Job {
     fn begin_poll(self: &Arc<Self>) {
         let state = &mut *lock(&self.state);
         state.began = Instant::now();
+        state.first_check = None;
         state.turns = 0;
         // A statement can also pile up memory in polls that are too short for a check.
         if state.computed >= LARGE {
@@ -224,7 +228,13 @@ impl Job {
         let is_crowded =
             state.is_long && self.scheduler.long_statements.load(Relaxed) > self.scheduler.processors;
         match state.place {
-            Place::Worker if !threads::can_leave() => interrupt::request_yield(),
+            Place::Worker if !threads::can_leave() => {
+                // Resuming a deep recursion takes long, and must stay a small part of the work.
+                let resumed = *state.first_check.get_or_insert(length);
+                if length >= LONG.max(8 * resumed) {
+                    interrupt::request_yield();
+                }
+            }
             Place::Worker if !is_long_poll && !is_crowded => {}
             Place::Worker if self.scheduler.take_thread(&self.user) => {
                 if self.leave_worker(state) {

@@ -15,7 +15,7 @@ use meridian_sql_types::session::{
     Batch, Execution, Notice, Portal, Prepared, Reparse, Reply, ResultColumn, Session, Statement,
     TransactionStatus,
 };
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, interrupt};
 
 use super::EngineSession;
 use crate::engine::notifications::Listener;
@@ -42,6 +42,11 @@ impl EngineSession {
 
     /// Ends a call of the protocol server.
     async fn finish<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
+        // A result may be wrong if some function has dropped the error of an interruption.
+        let result = match (result, interrupt::repeat_failure()) {
+            (Err(error), Err(cause)) if error.code == cause.code => Err(error),
+            (result, repeated) => repeated.and(result),
+        };
         // Before the end of the transaction undoes SET LOCAL.
         self.filter_notices();
         if let Err(error) = &result {

@@ -123,7 +123,12 @@ impl StorageNodes {
         let mut attempt = 0;
         loop {
             let (round, index) = (attempt / order.count(), attempt % order.count());
-            let until = self.end_of_attempt(routes, order, round, deadline);
+            // A region's only replica has until the deadline, unless its shard may move meanwhile.
+            let until = if !routes.is_placed && holders.near.len() == 1 && index + 1 == order.count() {
+                deadline
+            } else {
+                deadline.min(Instant::now() + self.length_of_attempt(routes, round))
+            };
             let request = Request { read, context, until };
             let second = order.second().filter(|_| attempt == 0);
             attempt += 1;
@@ -149,15 +154,13 @@ impl StorageNodes {
         }
     }
 
-    /// A node without an alternative has until the deadline, unless its shard may move meanwhile.
-    /// The attempts at such shards grow, so that a long read ends too.
-    fn end_of_attempt(&self, routes: &Routes, order: Order<'_>, round: usize, deadline: Instant) -> Instant {
-        let length = match (routes.is_placed, order.count()) {
-            (false, 1) => return deadline,
-            (false, _) => self.attempt,
-            (true, _) => self.attempt.saturating_mul(1 << round.min(2)),
-        };
-        deadline.min(Instant::now() + length)
+    /// The attempts at placed shards grow, so that a long read ends too.
+    fn length_of_attempt(&self, routes: &Routes, round: usize) -> Duration {
+        if routes.is_placed {
+            self.attempt.saturating_mul(1 << round.min(2))
+        } else {
+            self.attempt
+        }
     }
 
     async fn ask_hedged(

@@ -57,6 +57,8 @@ struct Order<'a> {
     far: &'a [Arc<Node>],
     /// The index of the fittest near node that is not avoided.
     first: usize,
+    /// Whether the slow nodes of this region come first, because no other region does better.
+    lacks_stand_in: bool,
 }
 
 impl<'a> Order<'a> {
@@ -69,7 +71,12 @@ impl<'a> Order<'a> {
             }
         };
         let is_slow = |node: &Arc<Node>| fitness(node) >= Fitness::Slow;
-        let is_far_faster = !far.is_empty() && near.iter().all(is_slow) && !far.iter().all(is_slow);
+        let has_failed = |node: &Arc<Node>| fitness(node) == Fitness::Failed;
+        // A far node may answer probes promptly and still fail reads, for example while it catches up.
+        let can_stand_in =
+            |node: &Arc<Node>| !is_slow(node) && (!node.is_avoided() || near.iter().all(has_failed));
+        let needs_stand_in = !far.is_empty() && near.iter().all(is_slow);
+        let is_far_faster = needs_stand_in && far.iter().any(can_stand_in);
         let (near, far) = if is_far_faster {
             (far, &near[..])
         } else if is_placed {
@@ -81,7 +88,12 @@ impl<'a> Order<'a> {
         let steady = usable.clone().find(|(_, node)| fitness(node) == Fitness::Steady);
         let fittest = steady.or_else(|| usable.min_by_key(|(_, node)| fitness(node)));
         let first = fittest.map_or(0, |(index, _)| index);
-        Self { near, far, first }
+        Self {
+            near,
+            far,
+            first,
+            lacks_stand_in: needs_stand_in && !is_far_faster,
+        }
     }
 
     fn count(self) -> usize {
@@ -118,6 +130,11 @@ impl StorageNodes {
         let (deadline, near) = (context.deadline, order.near);
         for skipped in near.iter().take(order.first) {
             self.probe(skipped, read, context);
+        }
+        if order.lacks_stand_in {
+            for avoided in holders.far.iter().filter(|node| node.is_avoided()) {
+                self.probe(avoided, read, context);
+            }
         }
         let mut backoff = self.retry.backoff();
         let mut attempt = 0;

@@ -167,6 +167,8 @@ impl Plan {
             replace_after: Duration::from_secs(600),
             ..Growth::restless()
         });
+        // A change must meet transactions at every stage.
+        self.think /= 5;
         if let Some(host) = self.clients.hosts.get_mut(1) {
             host.endpoints.push("router-1");
         }

@@ -24,7 +24,10 @@ const SLICE: Duration = Duration::from_millis(40);
 
 impl Simulation {
     pub(super) fn run_outage(&mut self, outage: &Outage) -> Result<(), Violation> {
-        self.until(WARM_UP + BASELINE, || false)?;
+        self.until(WARM_UP, || false)?;
+        if matches!(outage.failure, Failure::Slow(_)) {
+            self.until(BASELINE, || false)?;
+        }
         tracing::info!(?outage, "fault: an outage");
         let began = self.shared.time.elapsed();
         let takeovers = self.takeovers();

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::exchange::Exchange;
-use crate::inherited_locks::InheritedLocks;
+use crate::inheritance::Inheritance;
 use crate::journal_nodes::JournalNodes;
 use crate::metrics::Metrics;
 use crate::outdated::Outdated;
@@ -38,7 +38,7 @@ pub(crate) struct Context {
     pub(crate) committed: CommittedWatch,
     /// The nodes that prevent deletions of key ranges.
     pub(crate) outdated: Outdated,
-    pub(crate) inherited_locks: InheritedLocks,
+    pub(crate) inheritance: Inheritance,
     /// The links to the other adjudicators.
     pub(crate) exchange: Exchange,
     pub(crate) metrics: Arc<Metrics>,

@@ -19,7 +19,7 @@ mod context;
 pub mod error;
 mod exchange;
 mod handover_parts;
-mod inherited_locks;
+mod inheritance;
 mod journal_nodes;
 mod journals;
 mod link;
@@ -133,7 +133,7 @@ async fn launch(
         metrics: Arc::default(),
         exchange: Exchange::new(env.clone(), registry.clone()),
         outdated: Outdated::default(),
-        inherited_locks: inherited_locks::InheritedLocks::default(),
+        inheritance: inheritance::Inheritance::default(),
         round_trips: round_trips::RoundTrips::default(),
         moves: Arc::new(Semaphore::new(MAX_CONCURRENT_MOVES)),
         // A refusal that waits is an open request. Most of each connection stays free for others.

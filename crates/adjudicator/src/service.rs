@@ -279,7 +279,7 @@ impl Adjudicator for AdjudicatorService {
         let handed = self.assemble(request.into_inner()).await?;
         let handle = self.stream(handed.stream.0)?;
         if handed.is_sealed {
-            self.ctx.inherited_locks.keep(Arc::new(handed));
+            self.ctx.inheritance.keep(Arc::new(handed));
             return Ok(Response::new(HandOverAnswer { accepted: true }));
         }
         let question = |reply| Question::HandOver(Arc::new(handed), reply);

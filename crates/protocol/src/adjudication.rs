@@ -321,7 +321,7 @@ impl Adjudication {
 
     /// Marks the stream as sealed, because the adopted log holds a `Sealed` record. The owner still
     /// answers for its transactions, but commits and closes nothing. It refuses late requests for
-    /// good: their home stays this stream, so no retry can commit anywhere.
+    /// good: only a new attempt with another home can commit.
     pub fn seal_stream(&mut self) {
         self.sealed = true;
     }

@@ -111,7 +111,7 @@ pub(crate) struct Prepared {
 }
 
 impl Prepared {
-    /// The token. It is fixed before any commit message is sent (R1).
+    /// The token. It is valid before any commit message is sent, and stays so if the home changes.
     pub(crate) fn token(&self) -> CommitToken {
         CommitToken {
             txn: self.guard.txn.id,
@@ -155,7 +155,7 @@ impl Prepared {
         self.plan.map_version == map.version
     }
 
-    /// Groups the keys again if the range map has changed. The home stays the same (R1).
+    /// Groups the keys again if the range map has changed.
     fn regroup(&mut self, map: &RangeMap) -> KvResult<()> {
         if !self.matches_map(map) {
             self.plan = Plan::new(map, &self.written, &self.deleted, &self.reads, self.uses_mirrors)?;
@@ -269,13 +269,7 @@ impl Processor {
         options.fit(&write_set, &reads)?;
         let map = self.owners.map();
         let plan = Plan::new(&map, &written, &deleted, &reads, true)?;
-        // R22: copies of a transaction may write different records for its expiries, so only the
-        // ranges of its other keys can be the home.
-        let round_trip = |stream: StreamId| self.round_trip(stream);
-        let home = match written.partition_point(|key| key.as_ref() < LEASES_PREFIX) {
-            own if own == 0 || own == written.len() => plan.choose_home(round_trip)?,
-            own => Plan::new(&map, &written[..own], &deleted, &[], true)?.choose_home(round_trip)?,
-        };
+        let home = self.choose_home(&map, &plan, &written, &deleted)?;
         txn.set_home(home);
         if !plan.is_single_range(home) {
             self.measure_delays(&plan);
@@ -298,6 +292,22 @@ impl Processor {
             is_repeated: AtomicBool::new(false),
             span,
         })
+    }
+
+    /// R22: copies of a transaction may write different records for its expiries, so only the
+    /// ranges of its other keys can be the home.
+    fn choose_home(
+        &self,
+        map: &RangeMap,
+        plan: &Plan,
+        written: &[Key],
+        deleted: &[KeyRange],
+    ) -> KvResult<StreamId> {
+        let round_trip = |stream: StreamId| self.round_trip(stream);
+        match written.partition_point(|key| key.as_ref() < LEASES_PREFIX) {
+            own if own == 0 || own == written.len() => plan.choose_home(round_trip),
+            own => Plan::new(map, &written[..own], deleted, &[], true)?.choose_home(round_trip),
+        }
     }
 
     /// The owner of a stream, or the most likely one. Used to estimate the round trip.
@@ -363,9 +373,9 @@ impl Processor {
     }
 
     async fn drive(&self, prepared: &mut Prepared, deadline: Instant) -> Ending {
-        let token = prepared.token();
         let sent = Instant::now();
         let ended = self.attempts(prepared, deadline).await;
+        let token = prepared.token();
         self.figures.attempts.record(sent.elapsed());
         let commit = ended.map_err(|error| explain_old_nodes(error, prepared))?;
         if is_broken(Rule::CommitWait) {

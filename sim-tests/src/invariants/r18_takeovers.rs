@@ -5,7 +5,8 @@
 //!
 //! After a handover, the new owner continues with its predecessor's state instead: the adopted log
 //! ends with that owner's `Released`, `window_low` is not below the value at the release, and open
-//! votes remain open (R11, R12).
+//! votes remain open (R11, R12). The first owner after a split or merge may likewise keep the
+//! highest `window_low` of its sources.
 //!
 //! So the leases of two epochs never overlap. An owner that fences again and resumes keeps its own
 //! promises. An owner that has stopped, or whose lease has ended, decides and closes nothing.
@@ -69,7 +70,7 @@ pub fn openings(log: &Log<'_>) -> Vec<Violation> {
             // The floor at the release may be above `window_low`.
             let window = match released(log, entries, &opening) {
                 Some((_, _, window_low)) if opening.handed => window_low,
-                _ => *floor,
+                _ => inherited_window(log, &opening).map_or(*floor, |window| window.min(*floor)),
             };
             violations.extend(below_the_floor(log, index, &opening, (*floor, window)));
         }
@@ -98,6 +99,20 @@ fn released(log: &Log<'_>, entries: &StreamLog, opening: &Opening) -> Option<(us
             }) => Some((*index, *floor, *window_low)),
             _ => None,
         })
+}
+
+/// For the first opening of a stream with sources: their highest `window_low` at their seals.
+fn inherited_window(log: &Log<'_>, opening: &Opening) -> Option<Timestamp> {
+    let origin = log.origin(opening.stream).filter(|_| opening.at.lsn.0 == 1)?;
+    let windows = origin.after.iter().filter_map(|(source, last)| {
+        let entries = log.streams.get(source)?;
+        let seal = Opening {
+            adopted: entries.committed.get(last)?.at,
+            ..*opening
+        };
+        released(log, entries, &seal).map(|(_, _, window_low)| window_low)
+    });
+    windows.max()
 }
 
 /// The lower bounds of the floor, with their events.

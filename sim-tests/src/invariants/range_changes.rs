@@ -4,7 +4,7 @@
 //! For every stream T that took over keys, and every source S of it:
 //! - T opens with a floor at or above the floor in S's `Sealed` record, every commit of S, every
 //!   closed timestamp sent for it, and every promise that was open when it was sealed. (R18
-//!   requires the same of T's `window_low`.)
+//!   bounds T's `window_low`.)
 //! - Every closed timestamp of T names the `Sealed` entry of S, or a later one.
 //!
 //! An owner votes only for a home that holds keys in the map version of its last durable `Opened`

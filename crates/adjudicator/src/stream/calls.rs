@@ -21,7 +21,7 @@ use crate::handover_parts;
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long raising a floor may take: the other stream may need a takeover first.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many candidates of the next streams get the locks of a sealed one.
+/// How many candidates of the next streams get the state of a sealed one.
 const HEIRS: usize = 3;
 /// How long that may take. The keys have no owner meanwhile.
 const HEIR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -184,9 +184,9 @@ pub(super) fn hand_over(
 }
 
 /// Sends the locks of a sealed stream to the likely owners of the streams that follow it. Returns
-/// when the likeliest one that can be reached has them.
-pub(super) async fn pass_on_locks(ctx: &Context, sealed: Arc<HandedOver>) {
-    ctx.inherited_locks.keep(sealed.clone());
+/// when the likeliest one that can be reached has it.
+pub(super) async fn pass_on(ctx: &Context, sealed: Arc<HandedOver>) {
+    ctx.inheritance.keep(sealed.clone());
     let map = ctx.map.borrow().clone();
     let target = map
         .pending_of(sealed.stream)

@@ -21,14 +21,14 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(2);
 /// Between two rounds for bars: nothing waits for that.
 const SETTLED_PAUSE: Duration = Duration::from_secs(5);
 
-/// Reports to the meta stream that the stream has ended, until the range map says so. Its `locks`
-/// go out first, because the next streams open as soon as the map names them.
-pub(super) fn sealed(ctx: &Arc<Context>, stream: StreamId, end: StreamEnd, locks: Option<HandedOver>) {
+/// Reports to the meta stream that the stream has ended, until the range map says so. Its `state`
+/// goes out first, because the next streams open as soon as the map names them.
+pub(super) fn sealed(ctx: &Arc<Context>, stream: StreamId, end: StreamEnd, state: Option<HandedOver>) {
     let ctx = ctx.clone();
     tokio::spawn(until_shutdown(ctx.clone(), async move {
         ctx.env.reached("adjudicator: sealed").await;
-        if let Some(locks) = locks {
-            super::calls::pass_on_locks(&ctx, Arc::new(locks)).await;
+        if let Some(state) = state {
+            super::calls::pass_on(&ctx, Arc::new(state)).await;
         }
         change_map(
             &ctx,

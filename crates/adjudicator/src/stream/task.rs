@@ -73,6 +73,8 @@ pub(super) struct Task {
     looked_at: Option<Instant>,
     /// Questions that wait for a takeover.
     parked: VecDeque<Question>,
+    /// This process has sealed the stream, and reports that once the heirs have its state.
+    has_sealed: bool,
     known_owner: Option<KnownOwner>,
     map: watch::Receiver<Arc<RangeMap>>,
     handover: Handover,
@@ -126,6 +128,7 @@ impl Task {
             retry_at: None,
             looked_at: None,
             parked: VecDeque::new(),
+            has_sealed: false,
             known_owner: None,
             map,
             handover: Handover::default(),
@@ -137,6 +140,7 @@ impl Task {
 
     /// Runs until the process shuts down and the range is handed over.
     pub(super) async fn run(mut self) {
+        self.open_if_heir();
         self.publish_status();
         self.update_following();
         let mut shutdown = Dormant::new(self.ctx.shutdown.clone().cancelled_owned());
@@ -351,6 +355,10 @@ impl Task {
                 question.not_owner(self.stream.0, self.known_owner.as_ref());
             }
             Role::Owner(owner) if owner.is_serving() => {
+                owner.on_question(question);
+            }
+            // The two sources of a merge may wait for each other's outcomes.
+            Role::Owner(owner) if owner.is_draining() && matches!(question, Question::AttemptOutcome(..)) => {
                 owner.on_question(question);
             }
             _ if self.parked.len() >= MAX_PARKED => question.not_owner(self.stream.0, None),

@@ -165,7 +165,7 @@ async fn a_split_ends_the_old_stream_and_keeps_its_promises() {
         assert!(closed(&cluster, "a1", stream).await >= origin.floor.0);
         let ranges = cluster.adjudicators["a1"].started.service.status().ranges;
         let range = ranges.iter().find(|range| range.stream == stream).unwrap();
-        assert!(range.window_low >= origin.floor.0 && range.floor >= origin.floor.0);
+        assert!(range.floor >= origin.floor.0);
         let closed_ts = next_closure(&cluster, stream).await;
         let last = origin.after[0].1.0;
         assert!(
@@ -200,6 +200,31 @@ async fn a_split_ends_the_old_stream_and_keeps_its_promises() {
         !cluster.change("a1", split).await.refused.is_empty(),
         "a range begins at m already"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn transactions_from_before_a_split_and_a_merge_fail_only_if_they_conflict() {
+    let (mut cluster, _journal) = cluster(&["a1"]).await;
+    let mut old = cluster.decider("a1").await;
+    let start = cluster.now();
+    old.commit(&Txn::writing(cluster.new_txn(), start, "k")).await;
+    let split = Change::Split(SplitRange { key: "m".into() });
+    let merge = Change::Merge(MergeRanges { key: "m".into() });
+    for (change, home, written, free) in [(split, 2, &["k"][..], "l"), (merge, 4, &["k", "l"], "p")] {
+        cluster.change("a1", change).await;
+        cluster
+            .until("changed", |cluster| cluster.map().entries[0].stream.0 == home)
+            .await;
+        let mut heir = cluster.decider_of("a1", home).await;
+        let mut writing = |key| Txn {
+            home,
+            ..Txn::writing(cluster.new_txn(), start, key)
+        };
+        for key in written {
+            assert_eq!(heir.refusal(&writing(*key)).await.0, Reason::Conflict);
+        }
+        heir.commit(&writing(free)).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

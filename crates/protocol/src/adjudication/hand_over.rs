@@ -12,12 +12,15 @@
 //!
 //! Invariant: an owner uses the state only if the log that it adopted ends with the `Released`
 //! record that belongs to it. Then no owner has decided, voted or closed anything in between.
+//!
+//! After a split or merge, the first owners of the new streams inherit only the locks and the
+//! recent writes of their keys: see [`HandedOver::add_source`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyRange, Lsn, Position, StreamId, Timestamp};
+use meridian_types::{Key, KeyRange, KnownKeys, Lsn, Position, StreamId, Timestamp};
 
 use super::close::RaisedFloors;
 use super::prepares::TouchedKeys;
@@ -54,8 +57,35 @@ pub struct HandedOver {
     pub locks: Vec<LockerRequest>,
     /// R23a: what is left of the owner's grace period.
     pub grace: Duration,
-    /// The stream is sealed, and the state has only the locks for the streams that follow it.
+    /// The stream is sealed, and the state is for the streams that follow it.
     pub is_sealed: bool,
+}
+
+impl HandedOver {
+    /// Adds what a new stream with the keys `heir` inherits of a source, which had these `keys` and
+    /// was sealed at `last`.
+    pub fn add_source(&mut self, sealed: &Self, last: Lsn, keys: &KeyRange, heir: &KnownKeys<'_>) {
+        let locks = sealed
+            .locks
+            .iter()
+            .filter_map(|request| request.inherited(keys, heir));
+        self.locks.extend(locks);
+        self.grace = self.grace.max(sealed.grace);
+        let writes = sealed
+            .recent
+            .iter()
+            .filter(|write| heir.contains(write.key.as_ref()));
+        self.recent.extend(writes.cloned());
+        self.outcome_low = self.outcome_low.max(sealed.outcome_low);
+        // Releases before 0.1.17 send neither writes nor a position. An open vote may add a write.
+        let is_complete = sealed.released.lsn == last && sealed.votes.is_empty();
+        let window_low = if is_complete {
+            sealed.window_low
+        } else {
+            Timestamp::MAX
+        };
+        self.window_low = self.window_low.max(window_low);
+    }
 }
 
 /// An open vote, with the keys that it protects.
@@ -126,18 +156,7 @@ impl Adjudication {
             ..opening
         };
         let mut owner = Self::open(opening, limits);
-        owner.recent = RecentWrites::new(limits.recent_writes_bytes, handed.window_low);
-        if opening.outcome_low > Timestamp::ZERO {
-            // Bars from before `outcome_low` are forgotten. Their starts may lie ahead by as much
-            // as clocks may differ.
-            let forgotten = opening.outcome_low.saturating_add(limits.max_clock_error);
-            owner.recent.raise_window_low(forgotten);
-        }
-        if !is_broken(Rule::HandOverWindow) {
-            for write in &handed.recent {
-                owner.recent.commit([&write.key], write.txn, write.at);
-            }
-        }
+        owner.take_writes(handed, opening.outcome_low);
         for vote in &handed.votes {
             owner.take_vote(vote);
         }
@@ -147,6 +166,28 @@ impl Adjudication {
         }
         owner.raised_floors = RaisedFloors::resume(handed.raise_floor, handed.raised.clone());
         Some(owner)
+    }
+
+    /// Lets transactions commit that began before a split or merge. Only for the first owner of a
+    /// stream, before it decides anything, with the states of all sources.
+    pub fn inherit(&mut self, sources: &HandedOver) {
+        if sources.window_low < self.window_low() {
+            self.take_writes(sources, sources.outcome_low);
+        }
+    }
+
+    fn take_writes(&mut self, handed: &HandedOver, outcome_low: Timestamp) {
+        self.recent = RecentWrites::new(self.limits.recent_writes_bytes, handed.window_low);
+        if outcome_low > Timestamp::ZERO {
+            // Bars from before `outcome_low` are forgotten. Their starts may lie ahead by as much
+            // as clocks may differ.
+            self.raise_window_low(outcome_low.saturating_add(self.limits.max_clock_error));
+        }
+        if !is_broken(Rule::HandOverWindow) {
+            for write in &handed.recent {
+                self.recent.commit([&write.key], write.txn, write.at);
+            }
+        }
     }
 
     fn take_vote(&mut self, vote: &HandedVote) {

@@ -1,5 +1,5 @@
-//! Repeats commit attempts until one has a definite result. All use the same start and the same
-//! home.
+//! Repeats commit attempts until one has a definite result. All use the same start, and the same
+//! home unless a split or merge retires it.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::hop::Kind;
-use meridian_types::{Attempt, CommitToken, RangeMap, Timestamp};
+use meridian_types::{Attempt, ClusterVersion, CommitToken, RangeMap, Timestamp};
 use tokio::time::Instant;
 
 use super::Prepared;
@@ -109,6 +109,12 @@ impl Processor {
                 return Ok(commit);
             }
             prepared.regroup(&map)?;
+            if state.current.is_none() && map.is_retired(prepared.home) && may_change_home(&map) {
+                prepared.home =
+                    self.choose_home(&map, &prepared.plan, &prepared.written, &prepared.deleted)?;
+                prepared.guard.txn.set_home(prepared.home);
+                continue;
+            }
             if let Some(commit) = self.retired_commit(prepared, &map, deadlines).await? {
                 return Ok(commit);
             }
@@ -172,7 +178,12 @@ impl Processor {
                 Verdict::RefusedForNow(error) => return Err(error),
                 Verdict::Refused(error) => {
                     state.mark_aborted();
-                    return Err(error);
+                    let is_too_old = matches!(error, KvError::SnapshotTooOld { .. });
+                    if !is_too_old || !Box::pin(self.await_heirs(prepared, deadlines)).await {
+                        return Err(error);
+                    }
+                    state.last_error = Some(error);
+                    continue;
                 }
                 Verdict::Aborted => {
                     state.mark_aborted();
@@ -213,6 +224,22 @@ impl Processor {
             }
             prepared.span.step(Kind::Retry, failed);
         }
+    }
+
+    /// A sealed stream refuses every transaction as too old. Returns whether one of the
+    /// transaction's streams is ending, as soon as the map names those that follow it.
+    async fn await_heirs(&self, prepared: &Prepared, deadlines: Deadlines) -> bool {
+        let has_ended = |map: &RangeMap| prepared.plan.streams().any(|stream| map.is_retired(stream));
+        let is_ending = |map: &RangeMap| {
+            prepared
+                .plan
+                .streams()
+                .any(|stream| map.pending_of(stream).is_some())
+        };
+        let mut maps = self.owners.map_changes();
+        let settled = maps.wait_for(|map| !is_ending(map));
+        let settled = tokio::time::timeout_at(deadlines.last_attempt, settled).await;
+        matches!(settled, Ok(Ok(map)) if has_ended(&map) && may_change_home(&map))
     }
 
     /// The commit of an earlier copy of the transaction in a stream that was split or merged since.
@@ -268,6 +295,12 @@ impl Processor {
             _ => Err(KvError::OutcomeUnknown { token: *token }),
         }
     }
+}
+
+/// The client may hold a token with the first home, so every node must know that it has to ask the
+/// other streams too (R22).
+fn may_change_home(map: &RangeMap) -> bool {
+    map.cluster_version >= ClusterVersion::V9
 }
 
 /// The timestamp at which another copy has committed, if one has.

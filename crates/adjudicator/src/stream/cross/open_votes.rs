@@ -1,6 +1,7 @@
 //! The attempts that this owner has voted yes on and whose outcome it does not know yet.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use meridian_types::{Attempt, StreamId, Timestamp};
@@ -11,6 +12,8 @@ use super::round_trip::RoundTrip;
 
 /// Questions to homes that may be in flight concurrently.
 const MAX_QUESTIONS: usize = 64;
+/// The time between two questions about an outcome for which a seal waits.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A yes whose outcome is not known yet.
 struct OpenVote {
@@ -39,6 +42,8 @@ pub(in crate::stream) struct OpenVotes {
     asking: usize,
     /// How long an outcome takes, by home.
     round_trips: BTreeMap<StreamId, RoundTrip>,
+    /// While a seal waits for the outcomes: from the next questions to the end of its patience.
+    drain: Option<Range<Instant>>,
 }
 
 impl OpenVotes {
@@ -48,6 +53,7 @@ impl OpenVotes {
             outcome_timeout,
             questions: Deadlines::default(),
             asking: 0,
+            drain: None,
             round_trips: BTreeMap::new(),
         }
     }
@@ -126,6 +132,29 @@ impl OpenVotes {
         self.asking += 1;
         let start = vote.start;
         Some(OutcomeQuestion { attempt, start })
+    }
+
+    /// Begins to wait for all outcomes, for a limited time.
+    pub(in crate::stream) fn begin_drain(&mut self, at: Instant) {
+        self.drain = Some(at..at + 2 * self.outcome_timeout);
+    }
+
+    /// When to call [`Self::drain`]. `None` if the wait is over.
+    pub(in crate::stream) fn drain_due(&self) -> Option<Instant> {
+        let left = self.drain.as_ref()?;
+        (!left.is_empty() && !self.by_attempt.is_empty()).then_some(left.start)
+    }
+
+    /// The questions that are due while all outcomes are awaited.
+    pub(in crate::stream) fn drain(&mut self, at: Instant) -> Vec<OutcomeQuestion> {
+        let Some(left) = self.drain.as_mut().filter(|left| left.start <= at) else {
+            return Vec::new();
+        };
+        left.start = at + DRAIN_INTERVAL;
+        let open = Vec::from_iter(self.by_attempt.keys().copied());
+        open.into_iter()
+            .filter_map(|attempt| self.begin_question(attempt))
+            .collect()
     }
 
     /// A question ended, with an answer or without.

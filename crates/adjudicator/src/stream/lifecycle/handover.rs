@@ -4,7 +4,7 @@
 //! ```text
 //! move: the successor is ready ──> in flight is committed ──> Released committed ──state──> the successor takes over; standby
 //!                                                                 └── not accepted ──> this node takes over again, with that state
-//! split or merge: map pending  ──> in flight is committed ──> Sealed committed ──> report to the meta stream; standby
+//! split or merge: map pending  ──> in flight is committed ──> Sealed committed ──> report to the meta stream; next epoch
 //! ```
 //! A move that fails half-way costs a takeover like any other: the next node that is asked for the
 //! stream takes it over.
@@ -204,12 +204,16 @@ impl Handover {
 
     /// This node takes over with the state of the previous owner.
     pub(in crate::stream) fn receive(&mut self, state: Arc<HandedOver>, at: Instant) {
-        self.claim = Some((state.released.epoch.next(), at + RECEIVED_FOR));
         self.received = Some((state, at + RECEIVED_FOR));
+    }
+
+    /// This node is expected to open the stream in this epoch.
+    pub(in crate::stream) fn begin_claim(&mut self, epoch: Epoch, at: Instant) {
+        self.claim = Some((epoch, at + RECEIVED_FOR));
         self.hold_until = Some(at + SUCCESSOR_FIRST);
     }
 
-    /// The epoch for which this node takes over with a received state, and until when it tries.
+    /// The epoch for which this node is expected to take over, and until when it tries.
     pub(in crate::stream) fn claim(&self) -> Option<(Epoch, Instant)> {
         self.claim
     }

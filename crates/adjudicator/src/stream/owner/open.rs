@@ -174,7 +174,10 @@ impl Owner {
             } else {
                 recovered.opened_by
             });
-        } else if let Some(inherited) = owner.ctx.inherited_locks.of(stream, &known_map) {
+        } else if let Some(inherited) = owner.ctx.inheritance.of(stream, &known_map) {
+            if origin.is_some() {
+                owner.adjudication.inherit(&inherited);
+            }
             owner.resume_locks(&inherited);
         } else {
             owner.begin_grace(None);

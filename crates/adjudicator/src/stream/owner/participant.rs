@@ -166,7 +166,7 @@ impl Owner {
         }
     }
 
-    fn ask_home(&mut self, question: OutcomeQuestion) {
+    pub(super) fn ask_home(&mut self, question: OutcomeQuestion) {
         let call = calls::ask_outcome(self.ctx.clone(), question.attempt, question.start);
         self.calls.push(call.boxed());
     }

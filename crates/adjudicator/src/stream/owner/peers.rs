@@ -15,8 +15,7 @@ impl Owner {
         // While it waits to hand over, the owner applies outcomes: it hands over as open only what
         // is not known.
         let is_outcome = !matches!(message.content, PeerContent::Vote { .. });
-        let is_releasing = self.phase() == Phase::Releasing { released: None };
-        let is_applied = self.is_serving() || (is_outcome && is_releasing);
+        let is_applied = self.is_serving() || (is_outcome && self.is_draining());
         if !is_applied {
             return;
         }
@@ -78,7 +77,7 @@ impl Owner {
     /// When the next of these is due.
     pub(super) fn attempts_due(&self, at: Instant) -> Option<Instant> {
         if !self.is_serving() {
-            return None;
+            return self.drain_due();
         }
         let promise_ends = self.adjudication.next_home_deadline().map(|promise| {
             let left = promise.since(self.ctx.now().latest);

@@ -3,6 +3,7 @@
 use meridian_protocol::adjudication::HandedOver;
 use meridian_protocol::events;
 use meridian_types::{MAX_CARRIED_BARS, StreamEnd};
+use tokio::time::Instant;
 
 use super::Owner;
 use crate::records;
@@ -15,6 +16,9 @@ impl Owner {
         self.abort_all_pending();
         self.send_outbox();
         self.lifecycle.begin_release(last_record);
+        if last_record == LastRecord::Sealed {
+            self.votes.begin_drain(Instant::now());
+        }
     }
 
     /// Appends the last record once everything before it is committed. Returns whether the last
@@ -26,10 +30,26 @@ impl Owner {
         if let Some(lsn) = released {
             return self.log.committed() >= lsn;
         }
-        if self.log.is_settled() {
+        if self.drain_due().is_some() {
+            for question in self.votes.drain(Instant::now()) {
+                self.ask_home(question);
+            }
+        }
+        if self.log.is_settled() && self.drain_due().is_none() {
             self.append_last_record();
         }
         false
+    }
+
+    /// Whether it decides nothing more, but still learns and tells the outcomes of attempts.
+    pub(in crate::stream) fn is_draining(&self) -> bool {
+        self.phase() == Phase::Releasing { released: None }
+    }
+
+    /// When to ask again for the outcomes that the seal waits for. With an open vote, the next
+    /// streams would have to begin above its promise, up to a second ahead.
+    pub(super) fn drain_due(&self) -> Option<Instant> {
+        self.votes.drain_due().filter(|_| self.is_draining())
     }
 
     fn append_last_record(&mut self) {
@@ -55,17 +75,6 @@ impl Owner {
             locks: self.locks.hand_over(),
             grace: self.locks.grace_left(),
             ..self.adjudication.hand_over(self.ctx.config.hand_over_bytes)
-        }
-    }
-
-    /// What the streams need that follow this sealed one.
-    pub(in crate::stream) fn locks_to_pass_on(&self) -> HandedOver {
-        HandedOver {
-            stream: self.stream,
-            locks: self.locks.hand_over(),
-            grace: self.locks.grace_left(),
-            is_sealed: true,
-            ..HandedOver::default()
         }
     }
 

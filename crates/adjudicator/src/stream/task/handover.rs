@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use meridian_protocol::adjudication::HandedOver;
 use meridian_rpc::internal::HandOverAnswer;
-use meridian_types::{NodeName, StreamId};
+use meridian_types::{Epoch, NodeName, StreamId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -143,14 +143,17 @@ impl Task {
                 self.hand_over_to(state, [to].into());
             }
             Goal::Seal => {
-                let locks = owner.locks_to_pass_on();
+                let state = HandedOver {
+                    is_sealed: true,
+                    ..owner.state_to_hand_over()
+                };
                 self.handover.watch_end(true, Instant::now());
                 self.step_down(None);
-                if !self.parked.is_empty() {
-                    self.begin_takeover();
-                }
+                // The commits that the seal has interrupted need its answers before they can go on.
+                self.take_over_in(state.released.epoch.next());
+                self.has_sealed = end.is_some();
                 if let Some(end) = end {
-                    map_reports::sealed(&self.ctx, self.stream, end, Some(locks));
+                    map_reports::sealed(&self.ctx, self.stream, end, Some(state));
                 }
             }
         }
@@ -241,9 +244,26 @@ impl Task {
 
     /// Takes over with the state of the previous owner.
     fn take_over_with(&mut self, state: Arc<HandedOver>) {
+        self.take_over_in(state.released.epoch.next());
+        self.handover.receive(state, Instant::now());
+    }
+
+    /// Opens a stream that a split or merge has just begun, if this node is to own it.
+    pub(super) fn open_if_heir(&mut self) {
+        let map = self.ctx.map.borrow().clone();
+        let first = map
+            .candidates(self.stream)
+            .into_iter()
+            .find(|node| !map.is_drained(node));
+        if first.as_ref() == Some(&self.ctx.env.node) && self.ctx.inheritance.is_fresh(self.stream, &map) {
+            self.take_over_in(Epoch(1));
+        }
+    }
+
+    /// Takes over without looking for an owner, because the epoch before this one is over.
+    fn take_over_in(&mut self, epoch: Epoch) {
         let at = Instant::now();
-        let epoch = state.released.epoch.next();
-        self.handover.receive(state, at);
+        self.handover.begin_claim(epoch, at);
         self.known_owner = None;
         self.looked_at = Some(at);
         self.retry_at = None;
@@ -264,7 +284,7 @@ impl Task {
             return;
         }
         match owner.end() {
-            _ if !is_to_end => self.handover.on_end_checked(),
+            _ if !is_to_end || self.has_sealed => self.handover.on_end_checked(),
             Some(end) => {
                 self.handover.on_end_checked();
                 map_reports::sealed(&self.ctx, self.stream, end, None);

@@ -1,4 +1,5 @@
-//! Keeps the locks of sealed streams for the streams that follow them after a split or merge.
+//! Keeps the locks and recent writes of sealed streams for the streams that follow them after a
+//! split or merge.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,14 +9,14 @@ use meridian_types::{LOCK_LEASE, RangeMap, StreamId};
 
 /// By sealed stream. Like the range map, it keeps a small entry for each for ever.
 #[derive(Clone, Default)]
-pub(crate) struct InheritedLocks(Arc<Mutex<BTreeMap<StreamId, Arc<HandedOver>>>>);
+pub(crate) struct Inheritance(Arc<Mutex<BTreeMap<StreamId, Arc<HandedOver>>>>);
 
-impl InheritedLocks {
+impl Inheritance {
     fn all(&self) -> MutexGuard<'_, BTreeMap<StreamId, Arc<HandedOver>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps the locks of a sealed stream until their leases have ended.
+    /// Keeps the state of a sealed stream until the leases of its locks have ended.
     pub(crate) fn keep(&self, sealed: Arc<HandedOver>) {
         let stream = sealed.stream;
         let lasts = LOCK_LEASE.max(sealed.grace);
@@ -27,19 +28,20 @@ impl InheritedLocks {
         });
     }
 
-    /// The locks with which the first owner of a stream begins. `None`: those of a source are
-    /// missing.
+    /// Whether the states of all sources of this stream have just arrived.
+    pub(crate) fn is_fresh(&self, stream: StreamId, map: &RangeMap) -> bool {
+        let all = self.all();
+        let sources = map.sources(stream);
+        let is_kept = |(source, _): &(StreamId, _)| all.get(source).is_some_and(|state| state.is_sealed);
+        !sources.is_empty() && sources.iter().all(is_kept)
+    }
+
+    /// What the first owner of a stream begins with. `None`: the state of a source is missing.
     pub(crate) fn of(&self, stream: StreamId, map: &RangeMap) -> Option<HandedOver> {
         let mut inherited = HandedOver::default();
-        for (source, _) in map.sources(stream) {
+        for (source, last) in map.sources(stream) {
             let sealed = self.all().get(&source)?.clone();
-            let keys = map.keys(source)?;
-            let heir = map.known_keys(stream)?;
-            let requests = sealed.locks.iter();
-            inherited
-                .locks
-                .extend(requests.filter_map(|request| request.inherited(keys, &heir)));
-            inherited.grace = inherited.grace.max(sealed.grace);
+            inherited.add_source(&sealed, last, map.keys(source)?, &map.known_keys(stream)?);
         }
         Some(inherited)
     }

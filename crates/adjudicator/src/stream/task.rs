@@ -79,6 +79,7 @@ pub(super) struct Task {
     map: watch::Receiver<Arc<RangeMap>>,
     handover: Handover,
     placement: Placement,
+    slowness_changed: Dormant<'static>,
     /// Shutdown: when handing over must have ended.
     release_until: Option<Instant>,
     rng: StdRng,
@@ -95,6 +96,7 @@ enum Event {
     CallResult(CallResult),
     Commit(Work),
     Map,
+    Slowness,
     /// The successor has accepted the state, or has not.
     Transferred(bool),
 }
@@ -116,6 +118,7 @@ impl Task {
         let rng = ctx.env.rng();
         let map = ctx.map.clone();
         Self {
+            slowness_changed: placement::slowness_changed(&ctx),
             ctx,
             stream,
             inbox,
@@ -157,6 +160,7 @@ impl Task {
                 Event::CallResult(result) => self.on_call_result(result),
                 Event::Commit(work) => self.on_commit(work),
                 Event::Map => self.on_map(),
+                Event::Slowness => self.slowness_changed = placement::slowness_changed(&self.ctx),
                 Event::Transferred(is_accepted) => self.on_transferred(is_accepted),
             }
             self.take_queued();
@@ -180,6 +184,7 @@ impl Task {
             map,
             role,
             handover,
+            slowness_changed,
             ..
         } = self;
         let calls = match role {
@@ -193,6 +198,7 @@ impl Task {
             verdict = finished(recovery) => Event::Verdict(verdict),
             is_accepted = handover.transferred() => Event::Transferred(is_accepted),
             Ok(()) = map.changed() => Event::Map,
+            () = slowness_changed => Event::Slowness,
             () = sleep_until(wake) => Event::Timer,
             Some(question) = inbox.questions.recv() => Event::Question(question),
             Some(message) = inbox.peer_messages.recv() => Event::Peer(message),

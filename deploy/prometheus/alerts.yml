@@ -58,6 +58,13 @@ groups:
           summary: '{{ $labels.node }} has an internal error'
           cause: 'A bug, or a corrupt disk.'
           remedy: 'Keep the logs of the node and report the error. If it is a journal node, check its disk.'
+      - alert: MeridianDiskStalled
+        expr: 'meridian_disk_stalled_seconds > 0'
+        labels: {severity: critical}
+        annotations:
+          summary: 'the disk of {{ $labels.node }} has stalled'
+          cause: 'A write or sync does not return: the device, its network or the file system hangs.'
+          remedy: 'Check the device and the log of the kernel. Stop no other node until this one is ready again.'
       - alert: MeridianCommitsLost
         expr: 'max(meridian_journal_lost_commits_alarms) > 0'
         labels: {severity: critical}
@@ -385,6 +392,13 @@ groups:
           summary: '{{ $labels.node }} has little room left for temporary files'
           cause: 'Large sorts, joins or transactions run concurrently.'
           remedy: 'Set meridian.user_temp_file_limit, or raise settings.sql_temp_bytes.'
+      - alert: MeridianSlotsUnreported
+        expr: 'meridian_journal_slots_unreported_seconds >= 300'
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.node }} hears nothing of the replication slots, so its log grows'
+          cause: 'All SQL nodes are down, or the node has reached too few journal nodes since its start.'
+          remedy: 'Start a node with the role sql. If the cluster has none, start or upgrade the other journal nodes.'
       - alert: MeridianSlotHold
         expr: 'max(meridian_journal_slot_held_bytes / meridian_journal_slot_limit_bytes) >= 0.5'
         for: 1m

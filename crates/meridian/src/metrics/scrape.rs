@@ -3,6 +3,7 @@
 
 use meridian_clock::BoundSource;
 use meridian_metrics::{Family, Kind, names};
+use meridian_rpc::disk_stall;
 use meridian_rpc::v1::{NodeStatus, OwnedRangeStatus, ServiceStatus};
 use metrics_exporter_prometheus::BuildError;
 
@@ -92,6 +93,12 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("journal", "log_bytes", &names::JOURNAL_LOG, &[]),
     ("journal", "slot_held_bytes", &names::JOURNAL_SLOT_HELD, &[]),
     ("journal", "slot_hold_bytes", &names::JOURNAL_SLOT_LIMIT, &[]),
+    (
+        "journal",
+        "slots_unreported_s",
+        &names::JOURNAL_SLOTS_UNREPORTED,
+        &[],
+    ),
     ("journal", "lost_slots", &names::JOURNAL_SLOTS_LOST, &[]),
     ("journal", "tail_bytes", &names::JOURNAL_TAIL, &[]),
     ("storage", "entries_applied", &names::STORAGE_ENTRIES, &[]),
@@ -178,6 +185,15 @@ fn record(status: &NodeStatus) {
         set(&names::DISK, &[], status.disk_bytes);
         set(&names::DISK_FREE, &[], status.disk_free_bytes);
     }
+    let stalls = status
+        .services
+        .iter()
+        .filter_map(|service| service.figures.get(disk_stall::FIGURE));
+    set(
+        &names::DISK_STALLED,
+        &[],
+        stalls.max().copied().unwrap_or_default(),
+    );
     for service in &status.services {
         let is_ready = u64::from(service.state == "ready");
         set(&names::READY, &[&service.role], is_ready);

@@ -85,7 +85,14 @@ pub(super) async fn check_record(
 
 /// Asks the current owner of an attempt's home for the outcome.
 pub(super) async fn ask_outcome(ctx: Arc<Context>, attempt: Attempt, start: Timestamp) -> CallResult {
-    let answer = outcome(&ctx, attempt, start).await;
+    let mut answer = outcome(&ctx, attempt, start).await;
+    // Homes are asked so rarely that the known owner is often a former one.
+    if answer
+        .as_ref()
+        .is_none_or(|answer| answer.outcome() == Outcome::NotOwner)
+    {
+        answer = outcome(&ctx, attempt, start).await;
+    }
     CallResult::Outcome { attempt, answer }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use meridian_types::{Attempt, StreamId, Timestamp};
+use meridian_types::{Attempt, Epoch, StreamId, Timestamp};
 use tokio::time::Instant;
 
 use super::deadlines::Deadlines;
@@ -104,6 +104,22 @@ impl OpenVotes {
     pub(in crate::stream) fn on_record_missing(&mut self, attempt: Attempt) -> Option<OutcomeQuestion> {
         self.by_attempt.get_mut(&attempt)?.is_checking = false;
         self.begin_question(attempt)
+    }
+
+    /// A request has arrived. Returns the question about another attempt of its transaction that
+    /// names another owner: that one may have handed over, and then announces no outcome.
+    pub(in crate::stream) fn on_request(&mut self, attempt: &Attempt) -> Option<OutcomeQuestion> {
+        let lowest = Attempt {
+            txn: attempt.txn,
+            number: 0,
+            home: StreamId(0),
+            home_epoch: Epoch(0),
+        };
+        let open = self.by_attempt.range(lowest..).map(|(open, _)| *open);
+        let other = open
+            .take_while(|open| open.txn == attempt.txn)
+            .find(|open| (open.home, open.home_epoch) != (attempt.home, attempt.home_epoch))?;
+        self.begin_question(other)
     }
 
     /// The next question about an outcome that is overdue.

@@ -103,6 +103,9 @@ impl Owner {
     }
 
     fn decide(&mut self, mut work: CommitWork, now: Interval) {
+        if let Some(question) = self.votes.on_request(&work.attempt) {
+            self.ask_home(question);
+        }
         if let Some(trace) = &mut work.reply.trace {
             trace.on_dequeued();
         } else if self.are_journals_near {

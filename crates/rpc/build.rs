@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 const PROTO_ROOT: &str = "../../proto";
-const FILES: [&str; 15] = [
+const FILES: [&str; 16] = [
     "meridian/v1/kv.proto",
     "meridian/v1/admin.proto",
     "meridian/v1/faults.proto",
@@ -19,6 +19,7 @@ const FILES: [&str; 15] = [
     "meridian/internal/v1/access.proto",
     "meridian/internal/v1/archive.proto",
     "meridian/internal/v1/sql.proto",
+    "meridian/internal/v1/disk.proto",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

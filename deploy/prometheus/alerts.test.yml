@@ -329,7 +329,7 @@ tests:
   - name: shards fill half of the disk of a new node
     interval: 1m
     input_series:
-      - series: 'meridian_disk_free_bytes{node="s1"}'
+      - series: 'meridian_disk_room_bytes{node="s1"}'
         values: '1000e9-5e9x100 500e9-1e6x400'
       - series: 'meridian_storage_replicas{node="s1", state="starting"}'
         values: '2x100 0x400'
@@ -338,10 +338,21 @@ tests:
         eval_time: 500m
         exp_samples: []
 
+  - name: only the reserve of a disk is left
+    interval: 1m
+    input_series:
+      - series: 'meridian_disk_room_bytes{node="s1"}'
+        values: '0x5'
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="MeridianDiskFull", node="s1"}', value: 1}
+
   - name: a disk fills steadily
     interval: 1m
     input_series:
-      - series: 'meridian_disk_free_bytes{node="s1"}'
+      - series: 'meridian_disk_room_bytes{node="s1"}'
         values: '1000e9-1e9x120'
       - series: 'meridian_storage_replicas{node="s1", state="starting"}'
         values: '0x120'

@@ -283,19 +283,26 @@ groups:
           remedy: '`kv-cli doctor` says which. Repair it before the disk is full, or decommission the storage node.'
   - name: meridian-disks
     rules:
+      - alert: MeridianDiskFull
+        expr: 'min_over_time(meridian_disk_room_bytes[2m]) == 0'
+        labels: {severity: critical}
+        annotations:
+          summary: 'the disk of {{ $labels.node }} is full: only its reserve is left'
+          cause: 'The data has grown, or something else uses the disk. New data that needs this node is refused.'
+          remedy: 'Delete data, remove other files, or enlarge the disk. Writes resume by themselves.'
       - alert: MeridianDiskNearlyFull
-        expr: 'meridian_disk_free_bytes < 0.1 * meridian_disk_bytes and meridian_disk_free_bytes < 2147483648'
+        expr: 'meridian_disk_room_bytes < 0.1 * meridian_disk_bytes and meridian_disk_room_bytes < 2147483648'
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: 'the disk of {{ $labels.node }} has only {{ $value | humanize1024 }}B free'
+          summary: 'the disk of {{ $labels.node }} has room for only {{ $value | humanize1024 }}B'
           cause: 'The log or the store has grown, or something else uses the disk.'
-          remedy: 'Free space or enlarge the disk: a full journal node refuses writes.'
+          remedy: 'Free space or enlarge the disk: new data is refused when only the reserve is left.'
       - alert: MeridianDiskFullSoon
         # Replicas that move to a node fill its disk quickly, but only as far as they have room.
         expr: |
-          predict_linear(meridian_disk_free_bytes[6h], 86400) < 0
-          and predict_linear(meridian_disk_free_bytes[1h], 86400) < 0
+          predict_linear(meridian_disk_room_bytes[6h], 86400) < 0
+          and predict_linear(meridian_disk_room_bytes[1h], 86400) < 0
           unless on (node) max_over_time(meridian_storage_replicas{state="starting"}[1h]) > 0
         for: 30m
         labels: {severity: warning}

@@ -19,6 +19,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// | [`KvError::Conflict`] | no | retry the transaction: it then sees the other one's write |
 /// | [`KvError::Aborted`], [`KvError::SnapshotTooOld`] | no | retry the transaction |
 /// | [`KvError::Unavailable`], [`KvError::Overloaded`] | no | retry after [`Error::retry_after`] |
+/// | the same, if [`KvError::is_disk_full`] | no | delete data, or enlarge the disk that it names |
 /// | [`Error::Refused`] | no, it was not sent | send fewer operations at a time, open more [sessions](crate::Builder::sessions), or raise the [queue timeout](crate::Builder::patience) |
 /// | [`KvError::OutcomeUnknown`] | unknown | ask with [`Client::outcome`](crate::Client::outcome) and [`Error::token`]; run it again only after *aborted* |
 /// | [`KvError::DeadlineExceeded`] | a transaction: no; a change of ranges: unknown | retry, or raise the deadline |

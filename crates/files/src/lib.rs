@@ -8,6 +8,7 @@
 mod memory;
 mod private;
 mod real;
+mod space;
 
 use std::io;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 pub use memory::{Fault, MemoryFiles};
 pub use private::{FILE_MODE, create_private_dir, make_private};
 pub use real::{RealFiles, open_read_only};
+pub use space::Space;
 
 /// One directory.
 pub trait Files: Send + Sync + 'static {
@@ -41,6 +43,10 @@ pub trait Files: Send + Sync + 'static {
     /// without blocking the thread. A real disk takes its time within the calls.
     fn delay(&self) -> Duration {
         Duration::ZERO
+    }
+    /// The space of the disk, if it is known.
+    fn space(&self) -> Option<Space> {
+        None
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::private::{self, FILE_MODE};
-use super::{File, Files};
+use super::{File, Files, Space};
 
 /// The limit on buffers per system call (IOV_MAX).
 const MAX_SLICES: usize = 1_024;
@@ -104,6 +104,10 @@ impl Files for RealFiles {
         // crashes.
         rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
         Ok(Box::new(file))
+    }
+
+    fn space(&self) -> Option<Space> {
+        Space::of(&self.dir)
     }
 
     fn describe(&self, name: &str) -> String {

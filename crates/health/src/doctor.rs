@@ -225,34 +225,50 @@ fn regions(found: &mut Findings, nodes: &[NodeStatus]) {
     }
 }
 
-/// How serious the lack of space on a node's disk is, if there is any.
+/// A figure about a node's disk. Older programs report none.
+fn disk_figure(node: &NodeStatus, name: &str) -> Option<u64> {
+    node.services
+        .iter()
+        .find_map(|service| service.figures.get(name).copied())
+}
+
+/// Whether only the reserve of a node's disk is left.
+pub(crate) fn is_disk_full(node: &NodeStatus) -> bool {
+    disk_figure(node, "disk_room_bytes") == Some(0)
+}
+
+/// How serious the lack of space on a node's disk is, if there is any and it is not full yet.
 pub(crate) fn lack_of_space(node: &NodeStatus) -> Option<Severity> {
     let low = (node.disk_bytes / LOW_DISK_PART).min(LOW_DISK_BYTES);
+    let is_near_reserve = disk_figure(node, "disk_room_bytes") < disk_figure(node, "disk_reserve_bytes");
     match node.disk_free_bytes {
+        _ if is_disk_full(node) => None,
         free if free < low / 10 => Some(Severity::Problem),
-        free if free < low => Some(Severity::Warning),
+        free if free < low || is_near_reserve => Some(Severity::Warning),
         _ => None,
     }
 }
 
 fn disks(found: &mut Findings, nodes: &[NodeStatus]) {
     for node in answering(nodes) {
-        let Some(severity) = lack_of_space(node) else {
-            continue;
-        };
-        let (free, all) = (node.disk_free_bytes >> 20, node.disk_bytes >> 20);
-        let what = format!(
-            "the disk of {} is nearly full: {} of {} MiB free",
-            node.node,
-            grouped(free),
-            grouped(all)
-        );
-        found.add(
-            severity,
-            "disk-nearly-full",
-            what,
-            "free space or enlarge the disk; a full journal node refuses writes, and a second one stops all commits",
-        );
+        let name = &node.node;
+        let free = grouped(node.disk_free_bytes >> 20);
+        let all = grouped(node.disk_bytes >> 20);
+        if is_disk_full(node) {
+            found.add(
+                Severity::Problem,
+                "disk-full",
+                format!("the disk of {name} is full: the {free} of {all} MiB that are free are its reserve"),
+                "delete data, remove other files, or enlarge the disk; until then, new data that needs this node is refused",
+            );
+        } else if let Some(severity) = lack_of_space(node) {
+            found.add(
+                severity,
+                "disk-nearly-full",
+                format!("the disk of {name} is nearly full: {free} of {all} MiB free"),
+                "free space or enlarge the disk; new data is refused when only the reserve is left",
+            );
+        }
     }
 }
 

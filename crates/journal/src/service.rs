@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use meridian_rpc::direct::{self, Responder};
+use meridian_rpc::disk::DiskUse;
 use meridian_rpc::internal::commit_log_server::{CommitLog, CommitLogServer};
 use meridian_rpc::internal::divergence_server::{Divergence as DivergenceRpc, DivergenceServer};
 use meridian_rpc::internal::journal_server::{Journal as JournalRpc, JournalServer};
@@ -47,6 +48,13 @@ impl JournalService {
 impl Service for JournalService {
     fn role(&self) -> &'static str {
         crate::ROLE
+    }
+
+    fn disk_use(&self) -> DiskUse {
+        DiskUse {
+            stored_bytes: self.journal.log_bytes(),
+            needed_bytes: 0,
+        }
     }
 
     fn register(&self, routes: &mut RoutesBuilder) {

@@ -174,7 +174,7 @@ impl Wal {
             previous_crc: self.end.crc,
             tag: None,
         };
-        let capacity = self.segment_bytes.max(HEADER_BYTES + group.bytes);
+        let capacity = next_segment_bytes(&*self.files, self.segment_bytes).max(HEADER_BYTES + group.bytes);
         let active = match Active::create(&*self.files, &header, capacity) {
             Ok(active) => active,
             Err(error) if is_full(&error) => {
@@ -247,6 +247,13 @@ impl Wal {
             }
         }
     }
+}
+
+/// The size of a new segment. On a disk with little space it is smaller than configured, so that
+/// the log can use the last megabytes, and is trimmed in small steps.
+fn next_segment_bytes(files: &dyn Files, configured: u64) -> u64 {
+    let fitting = files.space().map(|space| (space.free / 32).max(64 << 10));
+    fitting.map_or(configured, |fitting| fitting.min(configured))
 }
 
 fn failed(action: &str, file: &str, error: std::io::Error) -> WriteError {

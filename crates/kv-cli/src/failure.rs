@@ -104,6 +104,7 @@ impl From<KvError> for Failure {
                 Self::new(Code::Unknown, "it is not known whether the transaction committed")
                     .advise(format!("to find out, run: outcome {}", token_text(token)))
             }
+            full if full.is_disk_full() => plain(Code::Failed),
             KvError::Unavailable { .. } | KvError::Overloaded { .. } => {
                 plain(Code::Unavailable).advise("nothing was applied; try again")
             }

@@ -273,7 +273,7 @@ pub struct HealthArgs {
     /// The name of the node to ask. Default: the only one in the configuration.
     #[arg(long, env = "MERIDIAN_NODE")]
     pub node: Option<String>,
-    /// What to ask about: ready, live, or one of the node's roles.
+    /// What to ask about: ready, live, disk, or one of the node's roles.
     #[arg(long, default_value = "ready", value_name = "SERVICE")]
     pub service: String,
     /// Ask at this address instead of the node's.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `""` and `live` | the process answers |
 //! | `ready` | all of its services are ready, it knows the cluster version, is an active member, and is not draining |
+//! | `disk` | its disk has room for new data. A full node stays ready, because it serves reads and deletions |
 //! | a role, such as `storage` | that service is ready |
 //!
 //! The services are checked when a request arrives, not in the background. A request needs neither
@@ -23,6 +24,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
+use crate::disk::DiskMonitor;
 use crate::version_gate::VersionGate;
 
 /// How often a watched service is checked.
@@ -31,6 +33,8 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 const LIVE: &str = "live";
 /// The health service that answers whether all services of the process can work.
 const READY: &str = "ready";
+/// The health service that answers whether the disk has room.
+pub(crate) const DISK: &str = "disk";
 
 /// Answers the health checks of one node.
 #[derive(Clone)]
@@ -38,6 +42,7 @@ pub struct NodeHealth {
     services: Arc<[Arc<dyn Service>]>,
     draining: CancellationToken,
     gate: Option<VersionGate>,
+    disk: Option<DiskMonitor>,
     member: Option<(NodeName, watch::Receiver<Arc<RangeMap>>)>,
 }
 
@@ -48,6 +53,7 @@ impl NodeHealth {
             services: services.into(),
             draining,
             gate: None,
+            disk: None,
             member: None,
         }
     }
@@ -62,6 +68,10 @@ impl NodeHealth {
     pub(crate) fn with_members(self, node: NodeName, map: watch::Receiver<Arc<RangeMap>>) -> Self {
         let member = Some((node, map));
         Self { member, ..self }
+    }
+
+    pub(crate) fn with_disk(self, disk: Option<DiskMonitor>) -> Self {
+        Self { disk, ..self }
     }
 
     fn lacks_membership(&self) -> Option<String> {
@@ -106,6 +116,7 @@ impl NodeHealth {
         let is_serving = match name {
             "" | LIVE => true,
             READY => self.is_ready(),
+            DISK => self.disk.as_ref().is_none_or(|disk| disk.room().growth_bytes > 0),
             role => {
                 let service = self.services.iter().find(|service| service.role() == role)?;
                 service.is_ready() && !self.draining.is_cancelled()
@@ -122,6 +133,7 @@ impl NodeHealth {
         ["", LIVE, READY]
             .into_iter()
             .chain(self.services.iter().map(|service| service.role()))
+            .chain(self.disk.as_ref().map(|_| DISK))
     }
 }
 

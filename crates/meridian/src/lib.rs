@@ -37,6 +37,7 @@ pub mod certificates;
 mod cluster_version;
 pub mod config;
 mod console;
+mod disk;
 pub mod embedded;
 pub mod error;
 mod files;

@@ -23,6 +23,7 @@ use tonic::service::{Routes, RoutesBuilder};
 
 use crate::cluster_version::Records;
 use crate::config::{File, NodeSection, Role};
+use crate::disk::{DiskMonitor, Source, Volume};
 use crate::error::Error;
 use crate::front;
 use crate::health::NodeHealth;
@@ -145,6 +146,9 @@ impl Node {
         let (map, map_receiver) = watch::channel(Arc::new(map));
         let keeps_files = start.roles.iter().any(|role| role.keeps_files());
         let data_dir = start.node.data_dir.clone().filter(|_| keeps_files);
+        let volumes = data_dir
+            .as_ref()
+            .map(|dir| Volume::open_all(dir, start.roles, is_process));
         let records = Records { data_dir, config };
         let journals = start.file.founders();
         let membership = guard::Membership::new(journals.clone(), records.read()?);
@@ -233,6 +237,12 @@ impl Node {
                 }
             }
         }
+        let disk = if keeps_files {
+            let source = disk_source(volumes.unwrap_or_default(), &services, &common);
+            Some(DiskMonitor::start(identity.node.clone(), source, draining.clone()).await)
+        } else {
+            None
+        };
         let verifier = (start.roles.contains(&Role::Router))
             .then(|| services::verifier(&start, &common, draining.clone()));
         let detector = Detector::new(common.env.network.clone(), common.configured.clone(), &journals);
@@ -263,10 +273,15 @@ impl Node {
             ));
             health = health.behind(gate.clone());
         }
-        let health = health.with_members(identity.node.clone(), map.subscribe());
+        let health = health
+            .with_members(identity.node.clone(), map.subscribe())
+            .with_disk(disk.clone());
         let address = start.node.address.clone();
         let is_router = start.roles.contains(&Role::Router);
         let mut public = RoutesBuilder::default();
+        if let Some(disk) = &disk {
+            public.add_service(disk.server());
+        }
         if let Some(verifier) = verifier {
             verifier.register(&mut public);
             all.push(Arc::new(verifier));
@@ -279,6 +294,7 @@ impl Node {
             all,
         )
         .with_files(start.node.data_dir.clone())
+        .with_disk(disk)
         .with_membership(membership.clone())
         .with_configured_archive(start.file.cluster.archive.is_some())
         .with_storage_keys(configured.keys.clone())
@@ -421,6 +437,17 @@ pub(crate) async fn wait_ready(health: &NodeHealth, timeout: Duration) -> Result
             waited_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
             what: health.not_ready().join(", "),
         })
+}
+
+fn disk_source(volumes: Vec<Volume>, services: &[RunningService], common: &SharedParts) -> Source {
+    let with_service = |volume: Volume| {
+        let running = services.iter().find(|running| running.role == volume.role)?;
+        Some((volume, running.service.clone()))
+    };
+    match &common.simulated {
+        Some(machine) => Source::Simulated(machine.journal.clone()),
+        None => Source::Real(volumes.into_iter().filter_map(with_service).collect()),
+    }
 }
 
 async fn stop_all(services: &[RunningService]) {

@@ -12,13 +12,14 @@ use tonic_health::pb::health_client::HealthClient;
 
 use crate::config::Loaded;
 use crate::error::Error;
+use crate::health::DISK;
 use crate::security::node_tls;
 
 /// A node that does not answer in this time counts as not ready.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks the node, at its configured address or at `at`, about `service` (`ready`, `live` or a
-/// role).
+/// Asks the node, at its configured address or at `at`, about `service` (`ready`, `live`, `disk`
+/// or a role). Warns on standard error of a full disk, whatever the service.
 ///
 /// # Errors
 /// If the node does not answer within two seconds, is not ready, or has no such service.
@@ -46,7 +47,17 @@ pub async fn ask(config: &Path, node: &str, at: Option<&str>, service: &str) -> 
                 channel.map_err(|error| failed(format!("cannot be reached: {error}")))?
             }
         };
-        let answer = HealthClient::new(channel).check(request).await;
+        let mut client = HealthClient::new(channel);
+        // An older program does not know this service.
+        let disk = client
+            .check(HealthCheckRequest {
+                service: DISK.to_owned(),
+            })
+            .await;
+        if disk.is_ok_and(|disk| disk.get_ref().status() == ServingStatus::NotServing) {
+            eprintln!("warning: the disk of {node} is full: delete data, or enlarge it");
+        }
+        let answer = client.check(request).await;
         answer.map_err(|status| failed(status.message().to_owned()))
     };
     let answer = tokio::time::timeout(TIMEOUT, asked).await;

@@ -6,17 +6,19 @@ use std::time::SystemTime;
 
 use meridian_access::Rights;
 use meridian_clock::SharedClock;
+use meridian_files::Space;
 use meridian_rpc::convert::range_to_bytes;
 use meridian_rpc::guard::Membership;
 use meridian_rpc::v1::node_server::{Node, NodeServer};
-use meridian_rpc::v1::{NodeStatus, NodeStatusRequest, StorageKeys};
+use meridian_rpc::v1::{NodeStatus, NodeStatusRequest, ServiceStatus, StorageKeys};
 use meridian_rpc::{Identity, Service};
 use meridian_tls::NodeTls;
 use meridian_types::{ClusterVersion, KeyRange};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use crate::config::TlsMode;
+use crate::config::{Role, TlsMode};
+use crate::disk::DiskMonitor;
 
 /// The encryption of a node, as far as its status shows it.
 #[derive(Clone)]
@@ -42,6 +44,7 @@ pub struct NodeReport {
     clock: SharedClock,
     services: Arc<[Arc<dyn Service>]>,
     files: Option<PathBuf>,
+    disk: Option<DiskMonitor>,
     tls: Option<TlsStatus>,
     membership: Option<Arc<Membership>>,
     archive_configured: bool,
@@ -65,6 +68,7 @@ impl NodeReport {
             clock,
             services: services.into(),
             files: None,
+            disk: None,
             tls: None,
             membership: None,
             archive_configured: false,
@@ -77,6 +81,25 @@ impl NodeReport {
     #[must_use]
     pub fn with_files(self, dir: Option<PathBuf>) -> Self {
         Self { files: dir, ..self }
+    }
+
+    /// Also reports the room for new data, as a figure of the services that keep files.
+    pub(crate) fn with_disk(self, disk: Option<DiskMonitor>) -> Self {
+        Self { disk, ..self }
+    }
+
+    fn status_of(&self, service: &dyn Service) -> ServiceStatus {
+        let mut status = service.status();
+        let keeps_files = [Role::Journal, Role::Storage]
+            .map(Role::name)
+            .contains(&service.role());
+        if let Some(room) = self.disk.as_ref().filter(|_| keeps_files).map(DiskMonitor::room) {
+            status.figures.extend([
+                ("disk_room_bytes".to_owned(), room.growth_bytes),
+                ("disk_reserve_bytes".to_owned(), room.reserve_bytes),
+            ]);
+        }
+        status
     }
 
     /// Also reports how strictly TLS is required, and when the node's certificate expires.
@@ -136,7 +159,7 @@ impl NodeReport {
                 .services
                 .iter()
                 .filter(|service| !service.is_off())
-                .map(|service| service.status())
+                .map(|service| self.status_of(&**service))
                 .collect(),
             address: self.address.clone(),
             clock_earliest: now.earliest.0,
@@ -161,9 +184,7 @@ impl NodeReport {
 
 /// The size of the file system, and how much of it this process may still use.
 pub(crate) fn disk(dir: &Path) -> Option<(u64, u64)> {
-    let stat = rustix::fs::statvfs(dir).ok()?;
-    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-    Some((bytes(stat.f_blocks), bytes(stat.f_bavail)))
+    Space::of(dir).map(|space| (space.size, space.free))
 }
 
 #[tonic::async_trait]
@@ -192,7 +213,7 @@ fn shown_to(user: Option<&str>, mut status: NodeStatus) -> NodeStatus {
 
 #[cfg(test)]
 mod tests {
-    use meridian_rpc::v1::{ReplicaStatus, ServiceStatus};
+    use meridian_rpc::v1::ReplicaStatus;
 
     use super::*;
 

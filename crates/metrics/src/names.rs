@@ -140,6 +140,8 @@ families! {
         "Size of the file system that holds the data directory.";
     DISK_FREE: GAUGE "meridian_disk_free_bytes" [] ALL_ROLES KEEPS_FILES,
         "Free space of that file system for this process.";
+    DISK_ROOM: GAUGE "meridian_disk_room_bytes" [] ALL_ROLES KEEPS_FILES,
+        "The part of it that new data may take. At 0, only the reserve is left.";
     READY: GAUGE "meridian_service_ready" ["role"] ALL_ROLES ALWAYS,
         "1 while the service with this role can do its work.";
 

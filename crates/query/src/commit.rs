@@ -253,6 +253,7 @@ impl Processor {
         let first_start = txn.token().start.min(start);
         let began = Instant::now();
         let (deleted, writes) = work.buffer.into_parts();
+        let demand = self.disks.demand(&writes, options.take_space_hint(txn));
         let (write_set, written) = encode(writes, &deleted, &CommitBasis::new(start, is_blind));
         if let Some(earlier) = &work.earlier {
             earlier.join(&mut work.reads, &written)?;
@@ -276,6 +277,9 @@ impl Processor {
             own if own == 0 || own == written.len() => plan.choose_home(round_trip)?,
             own => Plan::new(&map, &written[..own], &deleted, &[], true)?.choose_home(round_trip)?,
         };
+        if let Some(demand) = demand {
+            Box::pin(self.disks.admit(demand, home, &written, deadline)).await?;
+        }
         txn.set_home(home);
         if !plan.is_single_range(home) {
             self.measure_delays(&plan);

@@ -13,6 +13,7 @@
 //! | `leases` | times to live and leases, and the reaper that deletes expired keys |
 //! | `watch` | the change feed: one reader of the journal for all watches |
 //! | `registry`, `budget`, `client` | open transactions and their memory, in total and per client |
+//! | `disks` | refuses the commits that full disks have no room for |
 //! | `mux`, `storage`, `shards`, `adjudicators`, `delays` | calls to other nodes |
 //!
 //! Invariant: nothing here is durable. If a query processor dies, its open transactions are
@@ -31,6 +32,7 @@ mod copies;
 mod cursor;
 mod delays;
 mod deleted;
+mod disks;
 mod earlier;
 mod error;
 mod execute;
@@ -116,7 +118,13 @@ async fn launch(
     };
     let stopped = tokio::spawn(async move {
         let serve = async {
-            let upkeep = async { tokio::join!(processor.reap(), leases::reap(&processor)) };
+            let upkeep = async {
+                tokio::join!(
+                    processor.reap(),
+                    leases::reap(&processor),
+                    processor.disks.follow()
+                )
+            };
             shutdown.run_until_cancelled(upkeep).await;
             processor.drain().await;
         };

@@ -23,6 +23,7 @@ use crate::budget::Budget;
 use crate::client::Client;
 use crate::config::Config;
 use crate::copies::RetiredStreams;
+use crate::disks::Disks;
 use crate::figures::Figures;
 use crate::leases::Wakers;
 use crate::locks::RecentWaits;
@@ -70,6 +71,7 @@ pub(crate) struct Processor {
     pub(crate) reapers: Wakers,
     pub(crate) sessions: Arc<Semaphore>,
     pub(crate) feed: Arc<Feed>,
+    pub(crate) disks: Disks,
 }
 
 impl Processor {
@@ -92,11 +94,13 @@ impl Processor {
         };
         let outcome_attempt = Duration::from_millis(config.outcome_attempt_ms);
         let network = env.network.clone();
+        let disks = Disks::new(network.clone(), owners.clone(), config.journals.clone(), storage);
         let storage = StorageNodes::new(&config, &env, storage, limits, &retry, &closed, spread);
         Self {
             feed: Arc::new(Feed::new(env.clone(), owners.clone(), config.journals.clone())),
             owners,
             storage,
+            disks,
             adjudicators: Arc::new(Adjudicators::new(
                 network,
                 limits,

@@ -33,6 +33,8 @@ const HEADER_OVERHEAD: usize = 32;
 /// both are what `Invalid` says: the same call fails again until something is corrected.
 const DENIED: &str = "permission denied: ";
 const UNAUTHENTICATED: &str = "not logged in: ";
+/// The same for [`KvError::disk_full`], which such programs see as `Overloaded`.
+const DISK_FULL: &str = "disk full: ";
 
 /// An error of the public interface.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -99,7 +101,7 @@ pub enum KvError {
         token: CommitToken,
     },
     /// Load shedding: refused because a limit is reached, before any work was done. Not applied.
-    #[error("overloaded: {what}; try again in {retry_after:?}")]
+    #[error("{}", overload(what, *retry_after))]
     Overloaded {
         /// Which limit was reached.
         what: String,
@@ -155,6 +157,14 @@ fn prefix(what: &str) -> &'static str {
     } else {
         "invalid request: "
     }
+}
+
+/// The text of a refusal at a limit. That of a full disk has its own advice.
+fn overload(what: &str, retry_after: Duration) -> String {
+    if what.starts_with(DISK_FULL) {
+        return what.to_owned();
+    }
+    format!("overloaded: {what}; try again in {retry_after:?}")
 }
 
 /// Shorthand for results of the public interface.
@@ -230,14 +240,25 @@ impl KvError {
         }
     }
 
+    /// Refused because disks have no room for it. `what` names their nodes, and says what to do.
+    #[doc(hidden)]
+    pub fn disk_full(what: impl std::fmt::Display) -> Self {
+        Self::overloaded(format!("{DISK_FULL}{what}"), Duration::from_secs(1))
+    }
+
+    /// Whether a commit was refused because disks are full. Nothing was applied.
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Overloaded { what, .. } if what.starts_with(DISK_FULL))
+    }
+
     /// Whether running the whole transaction again from the start is safe and may succeed.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Aborted { .. }
             | Self::Conflict { .. }
             | Self::SnapshotTooOld { .. }
-            | Self::Overloaded { .. }
             | Self::Unavailable { .. } => true,
+            Self::Overloaded { .. } => !self.is_disk_full(),
             Self::Invalid { .. }
             | Self::LimitExceeded { .. }
             | Self::TransactionNotFound { .. }

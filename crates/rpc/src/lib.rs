@@ -13,6 +13,7 @@ pub mod committed;
 pub mod convert;
 pub mod descriptors;
 pub mod direct;
+pub mod disk;
 pub mod dormant;
 mod env;
 pub mod error;

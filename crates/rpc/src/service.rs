@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 use tonic::service::RoutesBuilder;
 
+use crate::disk::DiskUse;
 use crate::v1::ServiceStatus;
 
 /// A running service of any role.
@@ -26,6 +27,12 @@ pub trait Service: Send + Sync + 'static {
     /// Whether it is switched off. The status of the node then leaves it out.
     fn is_off(&self) -> bool {
         false
+    }
+
+    /// What it has on its disk. May block briefly.
+    #[doc(hidden)]
+    fn disk_use(&self) -> DiskUse {
+        DiskUse::default()
     }
 }
 

@@ -109,7 +109,7 @@ impl Options {
     }
 
     /// Statements spill to the disk of this directory, within `quota_bytes` for all of them. The
-    /// default is a quarter of the free space, and at most 16 GiB. With a quota of 0, or if the
+    /// default is a quarter of the free space, from 64 MiB to 16 GiB. With a quota of 0, or if the
     /// directory is not writable, they keep their rows in memory.
     #[must_use]
     pub fn temp_files(mut self, directory: &Path, quota_bytes: Option<u64>) -> Self {

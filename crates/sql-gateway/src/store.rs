@@ -236,6 +236,9 @@ pub(crate) fn error(error: Error) -> SqlError {
                 "Find out whether it is committed with SELECT meridian.outcome('{token}')."
             ))
         }
+        KvError::Overloaded { .. } if kv.is_disk_full() => SqlError::new(state::DISK_FULL, shown).hint(
+            "DROP and TRUNCATE need the least room. Writes resume by themselves when the space is free.",
+        ),
         KvError::Overloaded { .. } => SqlError::new(state::INSUFFICIENT_RESOURCES, shown),
         KvError::Unavailable { .. } | KvError::DeadlineExceeded { .. } => {
             SqlError::new(state::CANNOT_CONNECT_NOW, shown)

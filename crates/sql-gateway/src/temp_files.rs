@@ -9,17 +9,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use meridian_files::Space;
 use meridian_sql::execute::{TempFile, TempFiles, TempSpace};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
 const MAX_DEFAULT_QUOTA_BYTES: u64 = 16 << 30;
+/// A node that starts on a full disk must be able to spill once there is room again.
+const MIN_DEFAULT_QUOTA_BYTES: u64 = 64 << 20;
 
 /// Files on the disk of a directory. Fails if none can be created there.
 pub(crate) fn space(directory: PathBuf, quota_bytes: Option<u64>) -> io::Result<Arc<TempSpace>> {
     let disk = rustix::fs::fstatvfs(open(&directory)?)?;
     // The journal and storage may need the same disk.
-    let default = (disk.f_bavail.saturating_mul(disk.f_frsize) / 4).min(MAX_DEFAULT_QUOTA_BYTES);
+    let default = (disk.f_bavail.saturating_mul(disk.f_frsize) / 4)
+        .clamp(MIN_DEFAULT_QUOTA_BYTES, MAX_DEFAULT_QUOTA_BYTES);
     Ok(TempSpace::new(
         Directory(directory),
         quota_bytes.unwrap_or(default),
@@ -67,7 +71,13 @@ impl Unnamed {
 
 impl TempFile for Unnamed {
     fn write(&self, offset: u64, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
-        self.blocking(move |file| file.write_all_at(&bytes, offset))
+        let opening = self.0.clone();
+        self.blocking(move |file| {
+            if let Some(space) = Space::of(&opening.directory) {
+                space.check_spare(bytes.len() as u64)?;
+            }
+            file.write_all_at(&bytes, offset)
+        })
     }
 
     fn read(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {

@@ -13,6 +13,7 @@ use meridian_client::{
     Client, CommitOptions, Error, Isolation, Key, KeyRange, Locker, RangesRequest, Resumable, ScanOptions,
     Timestamp, Trace, Txn, TxnOptions,
 };
+use meridian_rpc::disk::SpaceHint;
 use meridian_sql::error::state;
 use meridian_sql::store::{
     self, Begin, Hop, Observer, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation,
@@ -311,6 +312,11 @@ impl Validation for ClientTransaction {
         (given.fails_if_locked, given.ignores_locks) = (options.fails_if_locked, options.ignores_locks);
         given.additions = options.additions;
         given.addition_reads = options.addition_reads.into_iter().map(Key).collect();
+        let hint = SpaceHint {
+            is_deletion: options.is_deletion,
+            deferred_bytes: options.deferred_bytes,
+        };
+        given.addition_reads.extend(hint.to_key().map(Key));
         if let Some(observer) = options.observer {
             given.trace = observer.is_tracing();
             if given.trace || !given.additions.is_empty() {

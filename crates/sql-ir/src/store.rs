@@ -292,6 +292,10 @@ pub struct CommitOptions {
     pub fails_if_locked: bool,
     /// No lock blocks it. For writes that change no row, such as those of a fold.
     pub ignores_locks: bool,
+    /// Its values belong to a deletion, so it may use the reserve of a full disk.
+    pub is_deletion: bool,
+    /// The size of the layer that it publishes. The disks must have room for its fold.
+    pub deferred_bytes: u64,
     /// Writes that may be repeated on a newer value instead of conflicting (R26).
     pub additions: Vec<Addition>,
     /// The keys that must be unchanged in that case.

@@ -42,7 +42,7 @@ use crate::layer::{Layer, encode_list, fence_value, folded_by};
 use crate::lease::check_mark;
 use crate::pipeline::send;
 use crate::snapshot::Snapshot;
-use crate::workspace::is_row_key;
+use crate::workspace::{Growth, is_row_key};
 use crate::{Span, Workspace};
 
 /// How many refusals it tolerates that name a key, and how many that name none.
@@ -354,7 +354,7 @@ impl<'a> Commit<'a> {
         let committed = txn.commit().await;
         if committed
             .as_ref()
-            .is_err_and(|error| error.code == state::SERIALIZATION_FAILURE)
+            .is_err_and(|error| [state::SERIALIZATION_FAILURE, state::DISK_FULL].contains(&error.code))
         {
             self.set_may_be_committed(false);
         }
@@ -381,7 +381,12 @@ impl<'a> Commit<'a> {
         } else {
             (additions, addition_reads)
         };
+        let staged = self.divided.staged.as_ref();
+        let growth = self.workspace.state().sizes.growth;
         CommitOptions {
+            // The store recognizes other deletions by their writes.
+            is_deletion: growth == Growth::ByDeletion || (growth == Growth::None && staged.is_some()),
+            deferred_bytes: staged.map_or(0, |staged| staged.bytes),
             locker: self.options.locker.clone().or_else(|| self.waits.locker.clone()),
             // The holder of that lock may be waiting for its fences.
             fails_if_locked: self.options.fails_if_locked || self.waits.has_fences(),

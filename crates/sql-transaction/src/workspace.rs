@@ -20,7 +20,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::Addition;
 
 use self::reads::{Sight, View};
-pub(crate) use self::sizes::{Size, Sizes, is_row_key};
+pub(crate) use self::sizes::{Growth, Size, Sizes, is_row_key};
 pub(crate) use self::writes::Load;
 use crate::buffer::{Buffer, Mark};
 use crate::checks::{Checked, Checks};

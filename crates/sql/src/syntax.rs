@@ -41,6 +41,11 @@ pub fn tree(statement: &Statement) -> Option<&ast::Statement> {
     statement.tree::<Syntax>().map(|syntax| &syntax.tree)
 }
 
+/// Whether it is a `DELETE`.
+pub(crate) fn is_delete(statement: &Statement) -> bool {
+    matches!(tree(statement), Some(ast::Statement::Dml(ast::Dml::Delete(_))))
+}
+
 pub(crate) fn options(statement: &Statement) -> Options {
     statement
         .tree::<Syntax>()

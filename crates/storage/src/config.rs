@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_files::Space;
 use meridian_types::{ClusterId, ClusterVersion, KeyRange, NodeName, ReplicaId, StartProgram, limits};
 use serde::{Deserialize, Serialize};
 
@@ -211,6 +212,17 @@ impl Config {
     /// [`Self::retention_ms`] as a duration.
     pub fn retention(&self) -> Duration {
         Duration::from_millis(self.retention_ms)
+    }
+
+    /// The space of its disk, if that is known.
+    pub(crate) fn space(&self) -> Option<Space> {
+        let (size, free) = self.disk_space?(&self.data_dir)?;
+        Some(Space { size, free })
+    }
+
+    /// See [`Space::spare`].
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        self.space().map_or(u64::MAX, Space::spare)
     }
 
     /// Checks the values. The error names the invalid field.

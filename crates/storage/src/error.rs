@@ -14,13 +14,25 @@ const ENGINE_FILES: &str = "the engine's files (`fjall`, or sled's `db`, `conf`,
 /// a store and its checkpoint may be the only copy.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The disk fails or is full, or the cause is unknown. The data may be intact.
+    /// The disk fails, or the cause is unknown. The data may be intact.
     #[error(
         "the versions in {} cannot be read or written: {what}. Check that the disk is healthy and has room, \
          then start the node again: it continues with what it has",
         .dir.display()
     )]
     Unusable {
+        /// The store's directory.
+        dir: PathBuf,
+        /// What the store reported.
+        what: String,
+    },
+    /// The engine takes no more writes, usually because the disk was full. The data is intact.
+    #[error(
+        "the store in {} takes no writes until it is opened again: {what}. If that recurs, check that the \
+         disk has room and is healthy",
+        .dir.display()
+    )]
+    Interrupted {
         /// The store's directory.
         dir: PathBuf,
         /// What the store reported.

@@ -43,6 +43,7 @@ mod retention;
 mod service;
 mod shared;
 mod sources;
+mod space;
 mod status;
 pub mod store;
 mod supervisor;

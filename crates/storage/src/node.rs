@@ -2,7 +2,7 @@
 //! them.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use meridian_protocol::events;
@@ -35,6 +35,13 @@ pub(crate) struct Common {
     pub other_requests: AtomicU64,
     /// The size of all stores.
     pub disk_bytes: AtomicU64,
+    /// What the running full compaction of a store has written.
+    pub compacted_bytes: AtomicU64,
+    /// Whether the disk has little room for growth, and whether it has none.
+    pub is_short: AtomicBool,
+    pub is_full: AtomicBool,
+    /// Held during the full compaction of a store, and by merges that would not fit beside one.
+    pub rewriting: tokio::sync::Mutex<()>,
     /// Held during the pauses of garbage collection.
     pub gc_pause_lock: tokio::sync::Mutex<()>,
     /// Held while a replica walks through its store to measure it.
@@ -51,6 +58,10 @@ impl Common {
             read_bytes_open: AtomicUsize::new(0),
             other_requests: AtomicU64::new(0),
             disk_bytes: AtomicU64::new(0),
+            compacted_bytes: AtomicU64::new(0),
+            is_short: AtomicBool::new(false),
+            is_full: AtomicBool::new(false),
+            rewriting: tokio::sync::Mutex::default(),
             gc_pause_lock: tokio::sync::Mutex::default(),
             measuring: tokio::sync::Mutex::default(),
         }

@@ -20,7 +20,7 @@ use crate::disks::{OpenError, ReplicaDisk};
 use crate::node::Node;
 use crate::retention::Retention;
 use crate::shared::Shared;
-use crate::store::{VersionStore, aside};
+use crate::store::aside;
 use crate::{ended_streams, readiness, usage};
 
 /// How long to wait for the tasks of a failed replica or node.
@@ -32,8 +32,6 @@ const MAX_OWNER_ANSWERS: usize = 256;
 /// A replica with its tasks.
 pub(crate) struct Running {
     pub shared: Arc<Shared>,
-    /// The store without its caches. It closes with the last reference.
-    pub store: Arc<dyn VersionStore>,
     workers: JoinSet<()>,
     /// Whether a task has panicked, or does not end.
     is_wrecked: bool,
@@ -67,7 +65,7 @@ impl Running {
             config,
             env,
             owners,
-            store.clone(),
+            store,
             checkpoints,
             common,
             shutdown,
@@ -79,7 +77,6 @@ impl Running {
         Ok(Self {
             workers: span.in_scope(|| spawn_tasks(&shared, env, journals, &span))?,
             shared,
-            store,
             is_wrecked: false,
         })
     }
@@ -115,6 +112,12 @@ impl Running {
                 self.shared.fail(format!("a task of the node panicked: {error}"));
             }
         }
+    }
+
+    /// Whether it has failed for lack of space, so that it can continue when it is opened again.
+    pub fn is_interrupted(&self) -> bool {
+        let shared = &self.shared;
+        !self.is_wrecked && (shared.engine.needs_reopening() || shared.lacks_space.load(Ordering::Relaxed))
     }
 
     /// Whether its failure concerns only its own store, which a start restores. A failing disk, a

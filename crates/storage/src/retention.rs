@@ -27,6 +27,10 @@ use crate::shared::{Figures, Shared};
 use crate::store::Swept;
 use effort::{Compaction, Effort};
 
+/// Garbage collection pauses while the disk has less to spare.
+const MIN_SPARE_BYTES: u64 = 1 << 20;
+const SPACE_PAUSE: Duration = Duration::from_secs(1);
+
 pub(crate) struct Retention {
     shared: Arc<Shared>,
     /// When to move the horizon next.
@@ -224,6 +228,13 @@ impl Retention {
         let pause = self
             .effort
             .pause_after(work, self.pass_began.elapsed(), newest_deletion);
+        let is_short = self.shared.common.is_short.load(Ordering::Relaxed);
+        let pause = if is_short { pause.min(work) } else { pause };
+        // A removal is a write too, so it must leave room for the compaction that follows.
+        while is_short && self.shared.config.spare_bytes() < MIN_SPARE_BYTES {
+            sleep(SPACE_PAUSE).await;
+            self.move_horizon()?;
+        }
         // One replica pauses after another, so that all together take no more than one would.
         let turn = self.shared.common.gc_pause_lock.lock().await;
         sleep(shortest.max(pause)).await;

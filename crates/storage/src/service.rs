@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use meridian_clock::SharedClock;
 use meridian_files::Files;
+use meridian_rpc::disk::DiskUse;
 use meridian_rpc::internal::storage_server::StorageServer;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::ServiceStatus;
@@ -20,9 +21,9 @@ use crate::disks::{Disks, OpenError, RealDisks, ReplicaDisk};
 use crate::error::StoreError;
 use crate::node::{Common, Node};
 use crate::reads::Reads;
-use crate::status;
 use crate::store::VersionStore;
 use crate::supervisor::{Keeper, Supervisor};
+use crate::{space, status};
 
 const ROLE: &str = "storage";
 /// How long to wait for a previous instance to release the directory.
@@ -112,6 +113,13 @@ fn launch(
         journals.to_vec(),
         node.shutdown.clone(),
     ));
+    if config.disk_space.is_some() {
+        tokio::spawn(
+            node.shutdown
+                .clone()
+                .run_until_cancelled_owned(space::run(node.clone())),
+        );
+    }
     let stopped = tokio::spawn(async move { supervisor.run().await.map_or(Ok(()), |why| Err(failure(why))) });
     let clock = env.clock.clone();
     Ok(Started {
@@ -178,6 +186,10 @@ impl Service for StorageService {
             role: ROLE.to_owned(),
             ..status::of(&self.node, self.clock.now().latest)
         }
+    }
+
+    fn disk_use(&self) -> DiskUse {
+        space::disk_use(&self.node)
     }
 
     fn is_ready(&self) -> bool {

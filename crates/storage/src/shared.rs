@@ -44,6 +44,8 @@ pub(crate) struct Shared {
     pub clock: SharedClock,
     pub owners: Owners,
     pub store: Arc<dyn VersionStore>,
+    /// The store without its caches. It closes with the last reference.
+    pub engine: Arc<dyn VersionStore>,
     /// The closed timestamps (R5). Only the applier raises them, after it has applied everything
     /// that they depend on.
     pub closed: watch::Sender<ClosedMap>,
@@ -61,6 +63,8 @@ pub(crate) struct Shared {
     pub read_span: Span,
     /// Whether starting it again is likely to cure its failure.
     pub needs_restart: AtomicBool,
+    /// Whether it has failed because its checkpoint met a full disk.
+    pub lacks_space: AtomicBool,
     pub checkpoints: Checkpoints,
     /// The current step while the store is being restored.
     restore_status: Mutex<Option<String>>,
@@ -164,6 +168,7 @@ impl Shared {
         common: Arc<Common>,
         shutdown: CancellationToken,
     ) -> Result<Self, StoreError> {
+        let engine = store.clone();
         let mut horizon = store.horizon()?;
         let applied = store
             .progress()?
@@ -197,6 +202,7 @@ impl Shared {
             clock: env.clock.clone(),
             owners,
             store: Arc::new(store),
+            engine,
             closed: watch::Sender::new(ClosedMap::new()),
             wanted: WantedClosedTimestamps::default(),
             common,
@@ -206,6 +212,7 @@ impl Shared {
             readers: TaskTracker::new(),
             read_span,
             needs_restart: AtomicBool::new(false),
+            lacks_space: AtomicBool::new(false),
             checkpoints,
             restore_status: Mutex::default(),
             following: Mutex::default(),
@@ -303,16 +310,14 @@ impl Shared {
 
     /// R27: moves the horizon to the retention, or as far as pins allow. Returns it.
     pub fn advance_horizon(&self) -> Timestamp {
-        let space = self
-            .config
-            .disk_space
-            .and_then(|space| space(&self.config.data_dir));
+        let space = self.config.space();
+        let is_full = self.common.is_full.load(Ordering::Relaxed) && self.config.pin_min_free_percent > 0;
         let wanted_free = |total| total / 100 * u64::from(self.config.pin_min_free_percent);
         let mut pins = lock(&self.common.pins);
         let now = self.clock.now();
         let mut horizon = Horizon::default();
         horizon.advance(now, self.config.retention());
-        pins.is_disk_short = space.is_some_and(|(total, free)| free < wanted_free(total));
+        pins.is_disk_short = is_full || space.is_some_and(|space| space.free < wanted_free(space.size));
         let bytes = self.common.disk_bytes.load(Ordering::Relaxed);
         if let Some(pin) = pins.status(Instant::now(), bytes)
             && pins.is_disk_short

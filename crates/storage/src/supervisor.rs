@@ -20,6 +20,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::disks::OpenError;
+use crate::error::StoreError;
 use crate::node::{Assignment, Slot};
 use crate::replica::{Running, gave_up};
 use disposal::{Disposal, Unchecked};
@@ -61,9 +62,15 @@ impl Supervisor {
         let keeper = supervisor.keeper.clone();
         let mut assigned = supervisor.assign(&keeper.node.owners.map());
         if let Some(assignment) = assigned.remove(&ReplicaId::CONFIGURED) {
-            let running = keeper.open_configured(&assignment.keys)?;
-            keeper.publish(ReplicaId::CONFIGURED, &running);
-            supervisor.keep(ReplicaId::CONFIGURED, assignment, Some(running));
+            let running = match keeper.open_configured(&assignment.keys) {
+                // Its keeper tries again, and logs why that fails.
+                Err(OpenError::Store(StoreError::Interrupted { .. })) => None,
+                opened => Some(opened?),
+            };
+            if let Some(running) = &running {
+                keeper.publish(ReplicaId::CONFIGURED, running);
+            }
+            supervisor.keep(ReplicaId::CONFIGURED, assignment, running);
         }
         supervisor.keep_all(assigned);
         Ok(supervisor)

@@ -36,6 +36,13 @@ impl Faults {
             FaultKind::DiskFull => {
                 node.disk.fill(&mut self.rng);
                 self.repairs.push((until, Repair::Room(index)));
+                // Without a majority that has room, the query processors refuse commits.
+                if let Some(second) = journals.get(1).filter(|_| self.rng.random_bool(0.5))
+                    && let Some(node) = cluster.nodes.get(*second)
+                {
+                    node.disk.fill(&mut self.rng);
+                    self.repairs.push((until, Repair::Room(*second)));
+                }
                 self.count(kind.to_string());
             }
             FaultKind::DiskSlow => {

@@ -51,6 +51,7 @@ const PATHS: &[(&str, u64)] = &[
     ("restore-of-parts", 24),
     ("restore", 24),
     ("hedged-read", 24),
+    ("disk-full-refusal", 100),
     ("read-rerouted", 200),
     ("filtered-feed", 200),
     ("partial-feed", 200),

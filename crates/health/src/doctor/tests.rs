@@ -187,6 +187,12 @@ fn every_finding_has_its_cause() {
         [(Problem, "disk-nearly-full")]
     );
     assert_eq!(
+        one(|nodes| nodes[0].services[0]
+            .figures
+            .extend([("disk_room_bytes".to_owned(), 0)])),
+        [(Problem, "disk-full")]
+    );
+    assert_eq!(
         one(|nodes| nodes[0].services[2].applied[0].applied_lsn = 9_999),
         [(Warning, "storage-behind")]
     );

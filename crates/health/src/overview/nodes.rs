@@ -30,6 +30,7 @@ fn troubles(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
         let mut replicas = node.services.iter().flat_map(|service| &service.replicas);
         let others = [
             (!node.clock_healthy, "its clock is not synchronised"),
+            (doctor::is_disk_full(node), "its disk is full"),
             (doctor::lack_of_space(node).is_some(), "its disk is nearly full"),
             (lacking.contains_key(name), "its journal is being rebuilt"),
             (behind.contains_key(name), "its journal is far behind"),

@@ -125,6 +125,11 @@ impl Journal {
         }
     }
 
+    /// The size of the log on disk in bytes, as last recorded.
+    pub fn log_bytes(&self) -> u64 {
+        self.lock().figures.log_bytes
+    }
+
     /// Records the size of the log on disk in bytes.
     pub fn note_log_bytes(&self, bytes: u64) {
         self.lock().figures.log_bytes = bytes;

@@ -92,15 +92,16 @@ impl Wal {
         discard_unfinished(&*files, &mut numbers, position, begin_at)?;
         let begin_at = begin_at.unwrap_or_default();
         let mut index = IndexBuilder::default();
+        let capacity = super::next_segment_bytes(&*files, segment_bytes);
         let (active, end) = if numbers.is_empty() {
-            begin(&*files, &label, segment_bytes)?
+            begin(&*files, &label, capacity)?
         } else {
             let last = read_completed(&*files, &label, &numbers, begin_at, scan, each, &mut recovered)?;
             let mut each = |body: Body, location| {
                 index.add(&body, location, segment_bytes);
                 each(body, location)
             };
-            read_active(&last, position, segment_bytes, &mut each, &mut recovered)?
+            read_active(&last, position, capacity, &mut each, &mut recovered)?
         };
         // A killed process may have created a segment without syncing its name.
         let synced = files.sync_dir();

@@ -145,7 +145,7 @@ pub struct ServiceSettings {
     /// `ulimit`.
     pub memory_bytes: Option<u64>,
     /// The size limit of the temporary files to which SQL spills, in bytes; 0: nothing spills.
-    /// Default: a quarter of the free space of their disk, and at most 16 GiB.
+    /// Default: a quarter of the free space of their disk, from 64 MiB to 16 GiB.
     pub sql_temp_bytes: Option<u64>,
     /// The settings of the role `journal`.
     pub journal: meridian_journal::Config,

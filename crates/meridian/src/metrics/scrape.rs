@@ -177,6 +177,15 @@ fn record(status: &NodeStatus) {
     if status.disk_bytes > 0 {
         set(&names::DISK, &[], status.disk_bytes);
         set(&names::DISK_FREE, &[], status.disk_free_bytes);
+        let room = status
+            .services
+            .iter()
+            .find_map(|service| service.figures.get("disk_room_bytes"));
+        set(
+            &names::DISK_ROOM,
+            &[],
+            room.copied().unwrap_or(status.disk_free_bytes),
+        );
     }
     for service in &status.services {
         let is_ready = u64::from(service.state == "ready");

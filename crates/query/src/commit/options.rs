@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_rpc::KvError;
+use meridian_rpc::disk::SpaceHint;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::internal::EarlierCheck;
 use meridian_rpc::v1::{Addition, CommitRequest, Locker};
@@ -85,6 +86,25 @@ impl CommitOptions {
     /// Whether no lock holds the commit up.
     pub(super) fn ignores_locks(&self) -> bool {
         self.extras.as_ref().is_some_and(|extras| extras.ignores_locks)
+    }
+
+    /// What an SQL engine has said about the space that the commit takes.
+    pub(super) fn take_space_hint(&mut self, txn: &Txn) -> SpaceHint {
+        let Some(extras) = self.extras.as_mut().filter(|_| txn.options.changes_tables) else {
+            return SpaceHint::default();
+        };
+        let sent = extras
+            .addition_reads
+            .last()
+            .and_then(|key| SpaceHint::from_key(key));
+        if sent.is_some() {
+            extras.addition_reads.pop();
+        }
+        sent.unwrap_or(SpaceHint {
+            // Only a fold ignores locks. It deletes its layer, whose rows are committed already.
+            is_deletion: extras.ignores_locks,
+            deferred_bytes: 0,
+        })
     }
 
     /// Checks what the client has asked for, and adds what the transaction has collected.

@@ -128,6 +128,7 @@ impl Job {
             } => {
                 let code = ROW_ERRORS
                     .into_iter()
+                    .chain([state::DISK_FULL])
                     .find(|known| known == code)
                     .unwrap_or(state::DATA_EXCEPTION);
                 let mut error = SqlError::new(code, message.clone());

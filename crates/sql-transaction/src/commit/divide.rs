@@ -31,6 +31,8 @@ pub(super) struct Staged {
     /// The row keys of each of its tables, with the earliest snapshot of their writes.
     pub(super) spans: Vec<(Checked, u64)>,
     pub(super) keys: usize,
+    /// Of its keys and values, uncompressed.
+    pub(super) bytes: u64,
 }
 
 /// The tables that go into the layer: all but the smallest, whose writers need not wait for a fold.
@@ -80,6 +82,7 @@ impl Divided {
             workspace.enter(CommitPhase::Staging, &done, total);
         }
         let mut writes = workspace.write_set();
+        let mut bytes = 0;
         while let Some((key, version)) = writes.next().await? {
             let storage = keys::storage(&key).filter(|_| is_row_key(&key));
             if let Some(load) = storage.and_then(|storage| loads.get(&storage)) {
@@ -91,8 +94,9 @@ impl Divided {
                 *since = version.since.min(*since);
                 let stager = match &mut stager {
                     Some(stager) => stager,
-                    None => stager.insert(Stager::new(&workspace.shared).await?),
+                    None => stager.insert(Stager::new(workspace).await?),
                 };
+                bytes += workspace.write_bytes(&key, version.value.as_ref()) as u64;
                 stager.add(key, version).await?;
                 done.fetch_add(1, Relaxed);
             } else if keys::is_event(&key) {
@@ -118,6 +122,7 @@ impl Divided {
                 layer,
                 spans: earliest.into_iter().map(span).collect(),
                 keys: done.load(Relaxed) as usize,
+                bytes,
             });
         }
         Ok(divided)

@@ -33,7 +33,7 @@ impl Divided {
             while pending.len() > part_bytes {
                 let stager = match &mut stager {
                     Some(stager) => stager,
-                    None => stager.insert(Stager::new(&workspace.shared).await?),
+                    None => stager.insert(Stager::new(workspace).await?),
                 };
                 let part = pending.split_to(part_bytes).freeze();
                 stager.add_events(parts, part).await?;

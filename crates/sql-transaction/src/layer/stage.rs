@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::{KeyValue, Transaction};
+use meridian_sql_ir::store::{CommitOptions, KeyValue, Transaction};
 use meridian_sql_types::SqlResult;
 
 use super::{Layer, PART_BYTES, block_keys, encode_info, page_key};
 use crate::block::{BlockInfo, BlockWriter, Version};
 use crate::lease::{Lease, check_mark};
 use crate::pipeline::{Pipeline, persist};
-use crate::{CHUNK_BYTES, Transactions};
+use crate::workspace::Growth;
+use crate::{CHUNK_BYTES, Transactions, Workspace};
 
 const PAGE_BYTES: usize = 256 << 10;
 const IN_FLIGHT: usize = 2;
@@ -28,11 +29,16 @@ pub(crate) struct Stager {
     chunk: Vec<KeyValue>,
     chunk_bytes: usize,
     pipeline: Pipeline,
+    /// Whether the transaction only deletes.
+    is_deletion: bool,
 }
 
 impl Stager {
-    pub(crate) async fn new(shared: &Arc<Transactions>) -> SqlResult<Self> {
+    pub(crate) async fn new(workspace: &Workspace) -> SqlResult<Self> {
+        let shared = &workspace.shared;
+        let is_deletion = workspace.state().sizes.growth < Growth::Data;
         Ok(Self {
+            is_deletion,
             lease: Lease::take(shared, true).await?,
             writer: BlockWriter::new(false, shared.resources.thresholds.chunk_keys()),
             blocks: 0,
@@ -107,6 +113,7 @@ impl Stager {
             self.lease.clone(),
         );
         self.chunk_bytes = 0;
+        let is_deletion = self.is_deletion;
         self.pipeline.start(async move {
             let (chunk, lease) = (&chunk, &lease);
             let write = |txn: Arc<dyn Transaction>| async move {
@@ -115,6 +122,12 @@ impl Stager {
                 check_mark(mark.flatten().as_ref())?;
                 for (key, value) in chunk {
                     txn.put(key.clone(), value.clone()).await?;
+                }
+                if let Some(validation) = txn.validation().filter(|_| is_deletion) {
+                    validation.set_commit_options(CommitOptions {
+                        is_deletion,
+                        ..CommitOptions::default()
+                    });
                 }
                 Ok(())
             };

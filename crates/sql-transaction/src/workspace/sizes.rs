@@ -39,6 +39,18 @@ pub(crate) fn is_row_key(key: &[u8]) -> bool {
     keys::index_of(key).is_some_and(|index| index != u32::MAX)
 }
 
+/// Why a transaction has stored rows or index entries. A full disk takes only deletions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Growth {
+    /// It has stored none.
+    #[default]
+    None,
+    /// Only for the referential actions and triggers of `DELETE` statements.
+    ByDeletion,
+    /// For another statement.
+    Data,
+}
+
 /// Upper bounds: replaced and undone writes may count.
 #[derive(Default)]
 pub(crate) struct Sizes {
@@ -51,6 +63,9 @@ pub(crate) struct Sizes {
     /// The other keys, which no layer takes, with the epoch of their first write and their bytes.
     direct: BTreeMap<Bytes, (u64, usize)>,
     direct_bytes: usize,
+    pub(crate) growth: Growth,
+    /// Whether the running statement is a `DELETE`.
+    pub(super) is_deleting: bool,
 }
 
 impl Sizes {
@@ -59,6 +74,16 @@ impl Sizes {
             keys: self.direct.len(),
             bytes: self.direct_bytes,
         }
+    }
+
+    /// Notes that the running statement stores a row or an index entry.
+    pub(super) fn grow(&mut self) {
+        let growth = if self.is_deleting {
+            Growth::ByDeletion
+        } else {
+            Growth::Data
+        };
+        self.growth = self.growth.max(growth);
     }
 
     pub(crate) fn has_direct(&self, key: &Bytes) -> bool {

@@ -65,6 +65,11 @@ impl Workspace {
         self.shared.key_overhead + key.len() + value.map_or(0, Bytes::len)
     }
 
+    /// Says whether the writes that follow are those of a `DELETE` statement.
+    pub fn set_deleting(&self, is_deleting: bool) {
+        self.state().sizes.is_deleting = is_deleting;
+    }
+
     /// Writes a key that was locked in an earlier snapshot. `None` deletes it.
     pub fn write_since(&self, key: Bytes, value: Option<Bytes>, since: u64) -> BoxFuture<'_, SqlResult<()>> {
         self.write(key, value, Some(since))
@@ -97,6 +102,9 @@ impl Workspace {
             self.shared.key_overhead + key.len(),
             value.as_ref().map_or(0, Bytes::len),
         )?;
+        if value.is_some() && is_row_key(&key) {
+            state.sizes.grow();
+        }
         let since = since.unwrap_or(state.since());
         if let Some(number) =
             keys::garbage_storage(&key).filter(|number| *number >= FIRST_AHEAD && value.is_some())

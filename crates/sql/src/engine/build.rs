@@ -126,6 +126,9 @@ impl Engine {
                     self.store.wait().await;
                 }
                 Err(error) if error.code == state::SERIALIZATION_FAILURE => pace = pace.refused(),
+                Err(error) if error.code == state::DISK_FULL => {
+                    self.end_building(index, Some(&error)).await?
+                }
                 Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED => match pace.rows {
                     // A value is too long for an index.
                     1 => self.end_building(index, Some(&error)).await?,

@@ -151,6 +151,8 @@ impl Engine {
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> Frame {
         open.note_origin(&step.prepared.statement, &step.context.user);
+        open.workspace
+            .set_deleting(syntax::is_delete(&step.prepared.statement));
         let mut run = self.new_run(open, sequences, step.effects.clone());
         run.is_repeated = true;
         Frame {

@@ -140,6 +140,8 @@ impl EngineSession {
         if !(self.is_autocommit && open.is_redoable && is_dml()) {
             open.note_origin(&prepared.statement, &self.context.user);
         }
+        open.workspace
+            .set_deleting(syntax::is_delete(&prepared.statement));
         let values = params.into_iter().zip(&prepared.parameters);
         let params = values.map(|(value, ty)| open.catalog.parameter(value, *ty, &self.context));
         let env = Env {

@@ -124,6 +124,8 @@ pub(crate) struct Changes {
     recording: Mutex<Option<Recording>>,
     /// The bytes of all versions that were applied, recorded or not.
     applied_bytes: AtomicU64,
+    /// Those of them that the checkpoint has.
+    saved_bytes: AtomicU64,
     /// Notified when the changes fill an increment.
     pub(super) filled: Notify,
 }
@@ -179,6 +181,17 @@ impl Changes {
     /// Forgets the changes, and records no more.
     pub fn stop(&self) {
         *lock(&self.recording) = None;
+    }
+
+    /// Notes that the checkpoint has caught up with this value of [`Self::applied_bytes`].
+    pub(super) fn note_saved(&self, applied_bytes: u64) {
+        self.saved_bytes.store(applied_bytes, Ordering::Relaxed);
+    }
+
+    /// About how much the checkpoint grows when it catches up.
+    pub fn unsaved_bytes(&self) -> u64 {
+        self.applied_bytes()
+            .saturating_sub(self.saved_bytes.load(Ordering::Relaxed))
     }
 
     pub(super) fn applied_bytes(&self) -> u64 {

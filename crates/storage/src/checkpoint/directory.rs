@@ -96,6 +96,22 @@ impl Checkpoints {
         Ok(self.files.create(name)?.into())
     }
 
+    /// Fails before a further frame takes the last space of the disk, which commits need.
+    pub(super) fn check_space(&self) -> io::Result<()> {
+        self.files
+            .space()
+            .map_or(Ok(()), |space| space.check_spare(space.reserve(0) / 8))
+    }
+
+    /// The size of the files that are being written.
+    pub fn unfinished_bytes(&self) -> u64 {
+        let files = MERGES
+            .iter()
+            .chain([&NEXT])
+            .filter_map(|name| self.files.open(name).ok());
+        files.filter_map(|file| file.len().ok()).sum()
+    }
+
     /// Frees the space of a file that is not needed. If this fails, the next start deletes it.
     pub fn discard(&self, name: &str) {
         let _ = self.files.remove(name);

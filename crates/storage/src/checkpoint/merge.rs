@@ -4,6 +4,7 @@
 //! change no positions, and hold `write_lock` only to publish their result.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -106,9 +107,13 @@ impl Merger {
             expiry = expiry.without_deletions();
         }
         let min_waste = MIN_WASTE_PER_CHUNK_VERSION.saturating_mul(config.checkpoint_chunk as u64);
+        let freed_through = shared.checkpoints.freed_through.load(Ordering::Relaxed);
+        let has_garbage = (1..=expiry.deletions.0).contains(&freed_through) && !checkpoint.parts.is_empty();
+        // What the merge keeps must fit on the disk.
+        let min_waste = min_waste.max(checkpoint.size().saturating_sub(config.spare_bytes()));
         let mut running = lock(&self.running);
         let inputs = if !running.values().any(|job| job.is_complete)
-            && is_wasteful(&checkpoint.parts, &config.keys, expiry, min_waste)
+            && (has_garbage || is_wasteful(&checkpoint.parts, &config.keys, expiry, min_waste))
         {
             running.clear();
             checkpoint.parts.clone()
@@ -134,6 +139,12 @@ impl Merger {
     /// Replaces the parts of a claimed job by one, unless it becomes obsolete.
     async fn merge(&self, name: &'static str, job: &Job, rng: &mut StdRng) -> Result<(), WriteError> {
         let checkpoints = &self.shared.checkpoints;
+        let bytes: u64 = job.inputs.iter().map(|part| part.size).sum();
+        let _turn = if self.shared.config.spare_bytes() / 3 < bytes {
+            Some(self.shared.common.rewriting.lock().await)
+        } else {
+            None
+        };
         let Err(stopped) = self.write_and_publish(name, job, rng).await else {
             return Ok(());
         };
@@ -171,6 +182,10 @@ impl Merger {
         };
         let revised = shared.checkpoints.revise(&current, revision, &shared.figures);
         revised.map_err(Stopped::Write)?;
+        let freed_through = &shared.checkpoints.freed_through;
+        if freed_through.load(Ordering::Relaxed) <= job.expiry.deletions.0 {
+            freed_through.store(0, Ordering::Relaxed);
+        }
         let path = if job.is_complete {
             "complete-merge"
         } else {

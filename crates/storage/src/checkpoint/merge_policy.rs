@@ -5,9 +5,10 @@
 //! |---|---|---|
 //! | partial | four parts have about the same size | the number of files: three for each power of four |
 //! | complete | a third of all bytes is waste, at a guess | the size: one and a half times what is needed |
+//! | complete | the store has freed the space of deleted data | how long that data takes space |
 //!
 //! So a version is written once for each power of four between an increment and the checkpoint, and
-//! complete merges write at most three bytes for each one that was changed or deleted.
+//! merges for waste write at most three bytes for each one that was changed or deleted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

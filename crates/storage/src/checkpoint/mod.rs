@@ -40,7 +40,7 @@ mod writer;
 mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use meridian_files::{File, Files};
 use meridian_protocol::events;
@@ -156,6 +156,8 @@ pub(crate) struct Checkpoints {
     requested: Notify,
     /// Set by [`Self::request`] until the next attempt begins.
     is_wanted: AtomicBool,
+    /// Set by [`Self::request_merge`] until that merge is published, otherwise 0.
+    freed_through: AtomicU64,
     /// Limits the copies that are sent to peers.
     sending: Sending,
 }
@@ -183,6 +185,7 @@ impl Checkpoints {
             gc_lock: Mutex::default(),
             requested: Notify::new(),
             is_wanted: AtomicBool::new(false),
+            freed_through: AtomicU64::new(0),
             sending: Sending::default(),
         };
         if exists {
@@ -205,6 +208,18 @@ impl Checkpoints {
     pub fn request(&self) {
         self.is_wanted.store(true, Ordering::Relaxed);
         self.requested.notify_one();
+    }
+
+    /// Has the checkpoint drop what was deleted up to `horizon`, as the store has. Only the store
+    /// knows how large the deleted versions are.
+    pub fn request_merge(&self, horizon: Timestamp) {
+        self.freed_through.store(horizon.0, Ordering::Relaxed);
+        self.request();
+    }
+
+    /// The horizon of a merge that was requested, and is not done. Otherwise zero.
+    pub fn requested_merge(&self) -> Timestamp {
+        Timestamp(self.freed_through.load(Ordering::Relaxed))
     }
 
     /// The header of the checkpoint, verified or not.

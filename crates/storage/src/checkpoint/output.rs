@@ -100,6 +100,7 @@ impl<'a> Output<'a> {
         if self.frame.count < self.max_versions && self.frame.bytes() < PART_BYTES {
             return Ok(false);
         }
+        self.checkpoints.check_space()?;
         let next = Versions::with_capacity(self.frame.bytes() + self.frame.bytes() / 8);
         self.out
             .frame(std::mem::replace(&mut self.frame, next).into_body())?;

@@ -138,6 +138,11 @@ impl CheckpointScheduler {
         shared.checkpoints.changes.stop();
         match error {
             WriteError::Store(error) => shared.fail(error.to_string()),
+            // A full disk can fail a rename too. The next opening finds out what the directory has.
+            error if shared.config.spare_bytes() == 0 => {
+                shared.lacks_space.store(true, Ordering::Relaxed);
+                shared.fail(error.to_string());
+            }
             // Write no more until the node restarts.
             _ => std::future::pending().await,
         }
@@ -209,6 +214,7 @@ impl CheckpointScheduler {
             false => self.write_whole(cause, extent).await?,
         };
         let Some(pause) = pause else { return Ok(()) };
+        shared.checkpoints.changes.note_saved(applied.bytes);
         (self.is_well, self.unreadable) = (true, 0);
         if cause != Cause::Filled {
             self.due = began + pause;

@@ -40,6 +40,8 @@ pub(super) const INCOMPLETE_KEY: &[u8] = &[META, b'i'];
 pub(super) const HORIZON_KEY: &[u8] = &[META, b'h'];
 pub(super) const CLEARED_KEY: &[u8] = &[META, b'r'];
 pub(super) const BATCH_MARK_KEY: &[u8] = &[META, b'l'];
+/// The bytes that garbage collection has removed since the last full compaction. Only a hint.
+pub(super) const GARBAGE_KEY: &[u8] = &[META, b'g'];
 pub(super) const PROGRESS_PREFIX: &[u8] = &[META, b'p'];
 const DELETION_PREFIX: &[u8] = &[META, b'd'];
 

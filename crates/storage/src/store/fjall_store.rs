@@ -8,12 +8,14 @@
 //! Caveat: batches wait in a [`Buffered`] table, and are then passed to the operating system but
 //! not synced. What a crash loses is read from the journal again.
 
+mod reclaim;
+
 use std::fs::{self, File};
 use std::io;
 use std::ops::Bound;
 use std::panic::resume_unwind;
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -26,14 +28,17 @@ use fjall::{
     AbstractTree, Database, Guard, Keyspace, KeyspaceCreateOptions, LsmError, OwnedWriteBatch, PersistMode,
     Readable, Slice,
 };
+use tokio_util::sync::CancellationToken;
 
-use super::Direction;
 use super::budget::{Budget, Sharers};
 use super::buffered::{BufferLimits, Buffered};
 use super::filters::{FilterLimits, KeyFilters, KeyHash};
 use super::superseded::{Mover, Superseded};
 use super::tree::{Fault, Merge, MergeHorizon, Result, Tree, TreeStore, directed, unusable, without_panic};
+use super::{Direction, Reclaim};
 use crate::error::StoreError;
+use crate::shared::lock;
+use reclaim::{FullCompaction, Inflow, interrupted};
 
 /// The directory of fjall, beside the checkpoint's.
 pub(super) const DIRECTORY: &str = "fjall";
@@ -66,6 +71,8 @@ const WAITING_RUNS: usize = 26;
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
 /// Longer than any compaction on a slow disk.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// A full compaction holds up all others. It is given up when commits have waited for so long.
+const FULL_COMPACTION_STALL: Duration = Duration::from_secs(2);
 
 /// A version store in fjall.
 pub type FjallStore = TreeStore<Buffered<FjallTree>>;
@@ -80,14 +87,29 @@ pub struct FjallTree {
     sharers: Sharers,
     /// How long a commit waits without progress.
     stall_timeout: Duration,
-    /// No thread compacts, so a commit does that when it must.
-    is_stepped: bool,
+    mode: Mode,
+    path: PathBuf,
+    /// Locked during a commit.
+    inflow: Mutex<Inflow>,
+    full_compaction: FullCompaction,
+}
+
+/// What flushes memtables and compacts files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// fjall's threads.
+    Threads,
+    /// Only [`Tree::reclaim`]. fjall's threads would fill the disk, and fail after every opening.
+    Paused,
+    /// A simulation, and a commit when it must.
+    Stepped,
 }
 
 /// Changes for fjall, and the keys whose versions they insert or remove.
 pub struct FjallBatch {
     changes: OwnedWriteBatch,
     keys: Vec<KeyHash>,
+    inserted_bytes: u64,
 }
 
 impl FjallStore {
@@ -109,7 +131,15 @@ impl FjallStore {
             if !path.try_exists()? {
                 create(dir, &path, budget)?;
             }
-            FjallTree::open(&path, budget, WORKERS)
+            if reclaim::has_room_for_threads(&path) {
+                return FjallTree::open(&path, budget, WORKERS);
+            }
+            tracing::warn!(dir = %dir.display(), "compaction is paused until the disk has more room");
+            let tree = FjallTree::open(&path, budget, 0)?;
+            Ok(FjallTree {
+                mode: Mode::Paused,
+                ..tree
+            })
         })?;
         match opened {
             Ok(tree) => Self::buffered(dir, tree, limits),
@@ -176,7 +206,7 @@ impl FjallStore {
         };
         let opened = FjallTree::open_with(&path, cache_bytes, 0, superseded, filters);
         let mut tree = opened.map_err(|error| FjallTree::fault(&error).error(dir, &error))?;
-        tree.is_stepped = true;
+        tree.mode = Mode::Stepped;
         Self::buffered(dir, tree, BufferLimits::flushed_every(u32::MAX.into()))
     }
 
@@ -251,7 +281,8 @@ impl FjallTree {
         filters: FilterLimits,
     ) -> fjall::Result<Self> {
         let merges = MergeHorizon::default();
-        let filter = Filter(merges.clone(), superseded.clone());
+        let full_compaction = FullCompaction::default();
+        let filter = Filter(merges.clone(), superseded.clone(), full_compaction.clone());
         let open_files = budget.sharers.part_of(OPEN_FILES).max(MIN_OPEN_FILES);
         let mut config = Database::builder(path)
             .max_cached_files(usize::try_from(open_files).ok())
@@ -275,14 +306,24 @@ impl FjallTree {
             merges,
             superseded,
             stall_timeout: STALL_TIMEOUT,
-            is_stepped: false,
+            mode: Mode::Threads,
+            path: path.to_owned(),
+            inflow: Mutex::new(Inflow::new()),
+            full_compaction,
         })
+    }
+
+    fn table_bytes(&self) -> u64 {
+        self.sharers.part_of(TABLE_BYTES).max(MIN_TABLE_BYTES)
     }
 
     /// Has the memtable flushed early, if it exceeds this store's part of the memory.
     fn keep_to_share(&self) -> fjall::Result<()> {
-        let share = self.sharers.part_of(TABLE_BYTES).max(MIN_TABLE_BYTES);
-        if share < TABLE_BYTES && self.versions.tree.active_memtable().size() > share {
+        let share = self.table_bytes();
+        if self.mode != Mode::Paused
+            && share < TABLE_BYTES
+            && self.versions.tree.active_memtable().size() > share
+        {
             self.versions.rotate_memtable()?;
         }
         Ok(())
@@ -297,13 +338,19 @@ impl FjallTree {
                 self.versions.tree.l0_run_count(),
             )
         };
-        if self.is_stepped && waiting().1 >= WAITING_RUNS {
+        if self.mode == Mode::Stepped && waiting().1 >= WAITING_RUNS {
             self.versions.major_compact()?;
         }
         let (mut before, mut since) = (waiting(), Instant::now());
         while before.0 >= WAITING_TABLES || before.1 >= WAITING_RUNS {
             // Fails if one of fjall's threads has failed.
             self.database.persist(PersistMode::Buffer)?;
+            if self.mode == Mode::Paused {
+                return Err(interrupted("the disk has no room for a compaction"));
+            }
+            if self.full_compaction.is_running() && since.elapsed() >= FULL_COMPACTION_STALL {
+                return Err(interrupted("a full compaction has to give way to writes"));
+            }
             if since.elapsed() >= self.stall_timeout {
                 let what = format!("no memtable was flushed in {:?}", self.stall_timeout);
                 return Err(io::Error::new(io::ErrorKind::TimedOut, what).into());
@@ -349,11 +396,13 @@ impl Tree for FjallTree {
         FjallBatch {
             changes: self.database.batch(),
             keys: Vec::new(),
+            inserted_bytes: 0,
         }
     }
 
     fn insert(&self, batch: &mut FjallBatch, key: &[u8], value: Slice) {
         batch.keys.extend(KeyHash::of(key));
+        batch.inserted_bytes += (key.len() + value.len()) as u64;
         batch.changes.insert(&self.versions, key, value);
     }
 
@@ -364,6 +413,11 @@ impl Tree for FjallTree {
 
     fn commit(&self, batch: FjallBatch) -> fjall::Result<()> {
         self.wait_for_room()?;
+        let mut inflow = lock(&self.inflow);
+        if inflow.is_barred {
+            return Err(interrupted("its log could not be replaced"));
+        }
+        inflow.bytes += batch.inserted_bytes;
         let commit = || batch.changes.commit();
         self.filters.committing(&batch.keys, &self.database, commit)?;
         self.keep_to_share()
@@ -393,8 +447,15 @@ impl Tree for FjallTree {
     }
 
     fn disk_bytes(&self) -> u64 {
-        // A compaction may delete files during the count.
-        self.database.disk_space().unwrap_or_default()
+        if self.mode == Mode::Stepped {
+            // A simulation must not depend on how the file system allocates blocks.
+            return self.database.disk_space().unwrap_or_default();
+        }
+        reclaim::allocated_bytes(&self.path)
+    }
+
+    fn reclaim(&self, garbage_bytes: u64, conditions: &Reclaim) -> fjall::Result<bool> {
+        self.free_space(garbage_bytes, conditions)
     }
 
     fn fault(error: &fjall::Error) -> Fault {
@@ -404,8 +465,9 @@ impl Tree for FjallTree {
             fjall::Error::Storage(LsmError::InvalidVersion(version)) => {
                 Fault::Format(format!("{version} of fjall's tables"))
             }
-            // fjall refuses everything after a failed write.
-            fjall::Error::Poisoned | fjall::Error::Locked => Fault::Disk,
+            // fjall refuses everything after a failed write, and does not say why that has failed.
+            fjall::Error::Poisoned => Fault::Interruption,
+            fjall::Error::Locked => Fault::Disk,
             _ => Fault::Damage,
         }
     }
@@ -417,7 +479,7 @@ impl Tree for FjallTree {
 
 /// The compaction filter: tells fjall's compactions which versions to drop, and which to move.
 #[derive(Clone)]
-struct Filter(MergeHorizon, Arc<Superseded>);
+struct Filter(MergeHorizon, Arc<Superseded>, FullCompaction);
 
 impl Factory for Filter {
     fn name(&self) -> &'static str {
@@ -425,15 +487,22 @@ impl Factory for Filter {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        Box::new(FilteredCompaction(self.0.begin(), Mover::new(self.1.clone())))
+        Box::new(FilteredCompaction(
+            self.0.begin(),
+            Mover::new(self.1.clone()),
+            self.2.stop_of_this_thread(),
+        ))
     }
 }
 
-struct FilteredCompaction(Merge, Mover);
+struct FilteredCompaction(Merge, Mover, Option<CancellationToken>);
 
 impl CompactionFilter for FilteredCompaction {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> CompactionFilterResult {
-        let Self(merge, mover) = self;
+        let Self(merge, mover, stop) = self;
+        if stop.as_ref().is_some_and(CancellationToken::is_cancelled) {
+            return Err(io::Error::from(io::ErrorKind::Interrupted).into());
+        }
         let goes = merge.drops(item.key()) || mover.takes(item.key(), &item.value()?)?;
         // `Destroy` leaves no tombstone, which is safe because a version is never overwritten with
         // other data.

@@ -34,6 +34,7 @@ use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::visibility::{Version, versions_to_keep};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, Position, StreamId, Timestamp};
+use tokio_util::sync::CancellationToken;
 
 use crate::error::StoreError;
 
@@ -155,6 +156,17 @@ pub struct Swept {
     /// Versions that a later horizon will release. If there are none and nothing is applied, no
     /// further pass is needed.
     pub aging: u64,
+}
+
+/// The conditions under which an engine frees space.
+#[derive(Clone, Debug)]
+pub struct Reclaim {
+    /// How much it may write before it has freed anything.
+    pub spare_bytes: u64,
+    /// Whether the disk is so full that small gains count.
+    pub is_urgent: bool,
+    /// Ends a compaction with an error.
+    pub stop: CancellationToken,
 }
 
 /// Called by a walk for each key with a visible version, including tombstones.
@@ -309,6 +321,17 @@ pub trait VersionStore: Send + Sync + 'static {
 
     /// The approximate size on disk in bytes.
     fn disk_bytes(&self) -> u64;
+
+    /// Gives the space of removed versions back to the file system, if that is worth the work.
+    /// Returns whether it has compacted. Unlike the other methods, it may take long.
+    fn reclaim(&self, _conditions: &Reclaim) -> Result<bool, StoreError> {
+        Ok(false)
+    }
+
+    /// Whether it has failed in a way that opening it again can cure, as on a full disk.
+    fn needs_reopening(&self) -> bool {
+        false
+    }
 }
 
 /// Where the rest of the range begins after a walk stopped at `key`. `None` if nothing remains.

@@ -7,6 +7,7 @@ mod crash;
 mod deletions;
 mod filters;
 mod on_disk;
+mod reclaim;
 mod restarts;
 mod superseded;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use meridian_rpc::Env;
 use meridian_types::mutation::PATHS;
-use meridian_types::{KeyRange, NodeName, ReplicaId};
+use meridian_types::{ClusterVersion, KeyRange, NodeName, ReplicaId};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -80,11 +80,23 @@ impl Keeper {
             tracing::trace!(target: PATHS, path = "replica-restart");
             self.change_slot(id, |slot| slot.failure = Some(why));
             tokio::select! {
-                biased;
-                () = self.node.shutdown.cancelled() => return unchecked,
-                () = removed.cancelled() => return unchecked,
-                () = sleep(pause) => pause = LONGEST_PAUSE.min(pause * 2),
-            }
+                            biased;
+                            () = self.node.shutdown.cancelled() => return unchecked,
+                            () = removed.cancelled() => return unchecked,
+                            () = self.room_appears() => {}
+            () = sleep(pause) => pause = LONGEST_PAUSE.min(pause * 2),
+                        }
+        }
+    }
+
+    /// Returns when a disk that is full has room again.
+    async fn room_appears(&self) {
+        let is_full = || self.node.config.spare_bytes() == 0;
+        if !is_full() {
+            return std::future::pending().await;
+        }
+        while is_full() {
+            sleep(FIRST_PAUSE).await;
         }
     }
 
@@ -101,9 +113,12 @@ impl Keeper {
     async fn open(&self, id: ReplicaId, keys: &KeyRange) -> Result<Running, OpenError> {
         let config = self.config_of(id, keys);
         let wanted = config.clone();
+        // The supervisor claims the configured replica once the cluster may remove it.
+        let claims =
+            id != ReplicaId::CONFIGURED || self.node.owners.map().cluster_version >= ClusterVersion::ELASTIC;
         let opened = self.on_disks(move |disks| {
             let dir = wanted.data_dir.display();
-            let claimed = disks.claim(id);
+            let claimed = if claims { disks.claim(id) } else { Ok(()) };
             claimed.map_err(|error| OpenError::Files(format!("cannot create {dir}: {error}")))?;
             disks.open(&wanted)
         });
@@ -136,7 +151,9 @@ impl Keeper {
         // An open feed has compared the store with the journal already.
         let was_following = running.shared.figures.feed_connected.load(Ordering::Relaxed);
         let is_placed = running.shared.is_node_placed();
-        let goes_on = |running: &Running| removed.is_cancelled() || (is_placed && running.may_restart());
+        let goes_on = |running: &Running| {
+            removed.is_cancelled() || running.is_interrupted() || (is_placed && running.may_restart())
+        };
         let escalate = |running: &Running| {
             if let Some(why) = running.shared.failure().filter(|_| !goes_on(running)) {
                 node.fail(why);
@@ -152,9 +169,13 @@ impl Keeper {
         if node.shutdown.is_cancelled() {
             // Do not touch a failed store: it may hang.
             if failure.is_none()
-                && let Err(error) = running.store.flush()
+                && let Err(error) = running.shared.engine.flush()
             {
-                node.fail(error.to_string());
+                if running.is_interrupted() {
+                    tracing::warn!(node = %node.name, %error, "the next start reads the last writes from the journal");
+                } else {
+                    node.fail(error.to_string());
+                }
             }
             return (None, None);
         }
@@ -186,7 +207,7 @@ impl Keeper {
     /// Waits for the last user of the store, and closes it.
     async fn close(&self, running: Running) {
         running.shared.set_disk_bytes(0);
-        let store = running.store.clone();
+        let store = running.shared.engine.clone();
         drop(running);
         while Arc::strong_count(&store) > 1 && !self.node.shutdown.is_cancelled() {
             sleep(CLOSE_CHECK_INTERVAL).await;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_journal::files::{File, Files, MemoryFiles};
+use meridian_journal::files::{File, Files, MemoryFiles, Space};
 
 /// The present faults of a disk.
 pub(super) struct DiskFaults {
@@ -180,6 +180,12 @@ impl Files for FaultyFiles {
 
     fn describe(&self, name: &str) -> String {
         self.files.describe(&self.path(name))
+    }
+
+    fn space(&self) -> Option<Space> {
+        let size = lock(&self.state).capacity?;
+        let free = size.saturating_sub(self.files.used_bytes());
+        Some(Space { size, free })
     }
 
     fn delay(&self) -> Duration {

@@ -22,9 +22,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::Direction;
 use super::superseded::Superseded;
 use super::tree::{Fault, MergeHorizon, Tree};
+use super::{Direction, Reclaim};
 use crate::config::Config;
 use overlay::overlay;
 use table::{Change, Table};
@@ -316,6 +316,12 @@ impl<T: Tree> Tree for Buffered<T> {
 
     fn disk_bytes(&self) -> u64 {
         self.shared.engine.disk_bytes()
+    }
+
+    fn reclaim(&self, garbage_bytes: u64, conditions: &Reclaim) -> Result<bool, Failure> {
+        self.drained()?
+            .reclaim(garbage_bytes, conditions)
+            .map_err(failure::<T>)
     }
 
     fn fault(error: &Failure) -> Fault {

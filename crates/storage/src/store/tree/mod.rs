@@ -19,6 +19,7 @@ use std::io;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -28,8 +29,8 @@ use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 
 use super::superseded::Superseded;
 use super::{
-    AppliedBatch, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit, VisitVersion,
-    aside, encoding,
+    AppliedBatch, Direction, Progress, Reclaim, Swept, VersionRef, VersionStore, VersionWrite, Visit,
+    VisitVersion, aside, encoding,
 };
 use crate::error::StoreError;
 
@@ -47,8 +48,10 @@ type Item<T> = std::result::Result<(<T as Tree>::Slice, <T as Tree>::Slice), <T 
 /// What an error of an engine means for its files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The files may be intact: the disk fails or is full, or the engine did not try.
+    /// The files may be intact: the disk fails, or the engine did not try.
     Disk,
+    /// The engine has given up, as on a full disk, and continues when it is opened again.
+    Interruption,
     /// The files are damaged.
     Damage,
     /// The files have another format.
@@ -64,6 +67,8 @@ impl Fault {
             | io::ErrorKind::AlreadyExists
             | io::ErrorKind::UnexpectedEof
             | io::ErrorKind::InvalidData => Self::Damage,
+            io::ErrorKind::Interrupted => Self::Interruption,
+            _ if meridian_files::is_full(error) => Self::Interruption,
             _ => Self::Disk,
         }
     }
@@ -72,6 +77,7 @@ impl Fault {
         let (dir, what) = (dir.to_owned(), what.to_string());
         match self {
             Self::Disk => StoreError::Unusable { dir, what },
+            Self::Interruption => StoreError::Interrupted { dir, what },
             Self::Damage => StoreError::Damaged { dir, what },
             Self::Format(found) => {
                 let ours = encoding::FORMAT;
@@ -141,6 +147,12 @@ pub trait Tree: Sized + Send + Sync + 'static {
     /// The approximate size on disk in bytes.
     fn disk_bytes(&self) -> u64;
 
+    /// See [`VersionStore::reclaim`]. Records of `garbage_bytes` were removed since it last
+    /// compacted.
+    fn reclaim(&self, _garbage_bytes: u64, _conditions: &Reclaim) -> std::result::Result<bool, Self::Error> {
+        Ok(false)
+    }
+
     /// Classifies an error.
     fn fault(error: &Self::Error) -> Fault;
 
@@ -168,6 +180,9 @@ pub struct TreeStore<T: Tree> {
     cleared: Mutex<Option<Vec<u8>>>,
     /// Held while the horizon is raised.
     moves_horizon: Mutex<()>,
+    /// Held while the count of garbage changes.
+    counts_garbage: Mutex<()>,
+    is_interrupted: AtomicBool,
 }
 
 impl<T: Tree> TreeStore<T> {
@@ -178,6 +193,8 @@ impl<T: Tree> TreeStore<T> {
             tree,
             cleared: Mutex::new(None),
             moves_horizon: Mutex::new(()),
+            counts_garbage: Mutex::new(()),
+            is_interrupted: AtomicBool::new(false),
         };
         match store.check_format() {
             Ok(()) => Ok(store),
@@ -211,6 +228,8 @@ impl<T: Tree> TreeStore<T> {
         if fault == Fault::Damage {
             aside::note_damage(&self.dir, &what.to_string());
         }
+        self.is_interrupted
+            .fetch_or(fault == Fault::Interruption, Ordering::Relaxed);
         fault.error(&self.dir, what)
     }
 
@@ -516,6 +535,21 @@ impl<T: Tree> VersionStore for TreeStore<T> {
 
     fn disk_bytes(&self) -> u64 {
         self.tree.disk_bytes() + self.tree.superseded().map_or(0, Superseded::disk_bytes)
+    }
+
+    fn reclaim(&self, conditions: &Reclaim) -> Result<bool> {
+        let garbage = self.garbage_bytes()?;
+        let has_compacted = self.ok(self.tree.reclaim(garbage, conditions))?;
+        if has_compacted {
+            self.commit_with_garbage(self.tree.batch(), Timestamp::ZERO, |now| {
+                now.saturating_sub(garbage)
+            })?;
+        }
+        Ok(has_compacted)
+    }
+
+    fn needs_reopening(&self) -> bool {
+        self.is_interrupted.load(Ordering::Relaxed)
     }
 }
 

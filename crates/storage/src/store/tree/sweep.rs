@@ -1,6 +1,7 @@
 //! One pass of garbage collection: removes versions that no read can see any more.
 
 use std::ops::Bound;
+use std::sync::PoisonError;
 
 use meridian_types::{Key, KeyRange, Timestamp};
 
@@ -47,11 +48,11 @@ impl<T: Tree> TreeStore<T> {
                     iter = self.range(from, Bound::Excluded(end.clone()));
                 }
             } else if gc.group.done {
-                gc.drops.push(encoded);
+                gc.drops.push((encoded, value.as_ref().len()));
             } else {
                 gc.group.done = true;
                 if newest_below_may_go(timestamp, is_tombstone, below) {
-                    gc.hiding = Some(encoded);
+                    gc.hiding = Some((encoded, value.as_ref().len()));
                 } else {
                     // The version stays until a newer one is old enough to hide it from all reads.
                     gc.swept.aging += u64::from(gc.group.skipped > 0);
@@ -78,7 +79,7 @@ impl<T: Tree> TreeStore<T> {
         let mut current = KeyVersions::default();
         let mut drops = Vec::new();
         let (mut steps, mut resume) = (0, None);
-        while let Some((encoded, _)) = self.ok(iter.next().transpose())? {
+        while let Some((encoded, value)) = self.ok(iter.next().transpose())? {
             steps += 1;
             let (prefix, timestamp) = self.split(encoded.as_ref())?;
             if prefix != current.prefix {
@@ -89,7 +90,7 @@ impl<T: Tree> TreeStore<T> {
                 current = KeyVersions::new(prefix);
             }
             if timestamp < before {
-                drops.push(encoded);
+                drops.push((encoded, value.as_ref().len()));
                 if drops.len() >= 2 * max_steps.max(SEEK_AFTER) {
                     // The chunk ends within one key; its other versions follow with the next one.
                     resume = Some(self.key(&current.prefix)?);
@@ -108,15 +109,39 @@ impl<T: Tree> TreeStore<T> {
         Ok((purged, resume))
     }
 
-    /// Deletes versions and stores the horizon in one batch.
-    fn drop_versions(&self, versions: Vec<T::Slice>, horizon: Timestamp) -> Result<()> {
+    /// Deletes versions, given with the lengths of their values, and stores the horizon with that.
+    fn drop_versions(&self, versions: Vec<(T::Slice, usize)>, horizon: Timestamp) -> Result<()> {
         if versions.is_empty() {
             return Ok(());
         }
         let mut batch = self.tree.batch();
-        for version in versions {
+        let mut bytes = 0;
+        for (version, value_bytes) in versions {
+            bytes += (version.as_ref().len() + value_bytes) as u64;
             self.tree.remove(&mut batch, version.as_ref());
         }
+        self.commit_with_garbage(batch, horizon, |garbage| garbage.saturating_add(bytes))
+    }
+
+    /// The size of the versions that were removed since the last full compaction.
+    pub(super) fn garbage_bytes(&self) -> Result<u64> {
+        let stored = self.get(encoding::GARBAGE_KEY)?;
+        Ok(stored
+            .and_then(|stored| encoding::number(stored.as_ref()))
+            .unwrap_or_default())
+    }
+
+    /// Commits changes together with a horizon and a change of [`Self::garbage_bytes`].
+    pub(super) fn commit_with_garbage(
+        &self,
+        mut batch: T::Batch,
+        horizon: Timestamp,
+        change: impl FnOnce(u64) -> u64,
+    ) -> Result<()> {
+        let _counts = self.counts_garbage.lock().unwrap_or_else(PoisonError::into_inner);
+        let garbage = change(self.garbage_bytes()?).to_be_bytes().to_vec();
+        self.tree
+            .insert(&mut batch, encoding::GARBAGE_KEY, garbage.into());
         self.commit_with_horizon(batch, horizon)?;
         Ok(())
     }

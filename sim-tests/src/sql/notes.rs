@@ -82,6 +82,7 @@ impl Notes {
             state::CONNECTION_FAILURE,
             state::CANNOT_CONNECT_NOW,
             state::INSUFFICIENT_RESOURCES,
+            state::DISK_FULL,
             state::QUERY_CANCELED,
         ];
         // Clocks may be wrong by more than they say.

@@ -51,6 +51,11 @@ pub(crate) fn plan(statement: &Statement) -> Option<MutexGuard<'_, Option<Cached
     Some(plan.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
+/// Whether it is a `DELETE`.
+pub(crate) fn is_delete(statement: &Statement) -> bool {
+    matches!(tree(statement), Some(ast::Statement::Dml(ast::Dml::Delete(_))))
+}
+
 pub(crate) fn options(statement: &Statement) -> Options {
     statement
         .tree::<Syntax>()

@@ -184,6 +184,15 @@ fn record(status: &NodeStatus) {
     if status.disk_bytes > 0 {
         set(&names::DISK, &[], status.disk_bytes);
         set(&names::DISK_FREE, &[], status.disk_free_bytes);
+        let room = status
+            .services
+            .iter()
+            .find_map(|service| service.figures.get("disk_room_bytes"));
+        set(
+            &names::DISK_ROOM,
+            &[],
+            room.copied().unwrap_or(status.disk_free_bytes),
+        );
     }
     let stalls = status
         .services

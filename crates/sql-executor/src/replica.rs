@@ -21,7 +21,7 @@ use crate::batches::Fetch;
 use crate::chunks::CHUNK_BYTES;
 use crate::rows::{append, row_key_of};
 use crate::triggers::Triggers;
-use crate::{Acting, Run, Writer, pause};
+use crate::{Acting, Run, Writer, pace, pause};
 
 /// A value for each of the publisher's columns. `None`: a large value that has not changed.
 pub type Tuple = Vec<Option<Datum>>;
@@ -256,6 +256,7 @@ impl Replica {
     async fn new_rows(&self, run: &Run, tuples: Vec<Tuple>) -> SqlResult<Vec<Row>> {
         let mut rows = Vec::with_capacity(tuples.len());
         for tuple in tuples {
+            pace(1).await;
             let mut row = vec![Datum::Null; self.table.columns.len()];
             self.assign(&mut row, tuple);
             for (position, default) in &self.defaults {
@@ -366,6 +367,7 @@ impl Replica {
         };
         let mut changes = Vec::with_capacity(found.len());
         for (old, tuple) in found {
+            pace(1).await;
             let mut new = old.clone();
             self.assign(&mut new, tuple);
             if let Some(new) = writer.updated_row(&old, new, None).await? {

@@ -86,6 +86,7 @@ impl Writer<'_> {
         let unchanged = is_published.then(|| self.kept_positions(kept.as_slice()));
         let (mut difference, mut is_referenced) = (Difference::default(), None);
         for (position, (old, new)) in changes.iter().enumerate() {
+            pace(1).await;
             let old_key = self.key(old)?;
             let new_key = if moves { self.key(new)? } else { old_key.clone() };
             let mut loses_key = old_key != new_key;
@@ -399,6 +400,7 @@ impl Writer<'_> {
             .then(|| Acting::restricted_owner(&self.table, &self.env));
         let acting = owner.unwrap_or_else(|| self.env.clone());
         for row in rows {
+            pace(1).await;
             let key = self.key(row)?;
             if is_followed {
                 self.run

@@ -19,7 +19,7 @@ use crate::batches::Fetch;
 use crate::chunks::CHUNK_BYTES;
 use crate::rows::{Entry, missing_row, ordered_entries, row_key, row_key_of};
 use crate::spill::{KeySet, Probe};
-use crate::{BATCH, check_entry};
+use crate::{BATCH, check_entry, pace};
 
 /// What the unique keys of the rows to insert hold, including the writes so far. A row may be
 /// left empty.
@@ -58,6 +58,7 @@ impl Writer<'_> {
         let (mut prepared, mut keys) = (Vec::with_capacity(rows.len()), Vec::new());
         let (mut held, mut invalid) = (self.run.memory.hold(), Ok(()));
         for row in &mut rows {
+            pace(1).await;
             // A duplicate among the earlier rows is reported first.
             invalid = self.complete(row);
             if results.has_policies() {

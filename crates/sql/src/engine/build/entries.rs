@@ -10,7 +10,7 @@ use meridian_sql_executor::{
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
-use meridian_sql_ir::store::{KeyValue, Scan, Transaction};
+use meridian_sql_ir::store::{KeyValue, Scan, Transaction, pace};
 use meridian_sql_types::encoding::row::large;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
@@ -62,6 +62,7 @@ impl Engine {
         let (mut wanted, mut row) = (Vec::with_capacity(rows.len()), Row::new());
         let mut taken = 0;
         for (key, stored) in rows.iter() {
+            pace(1).await;
             loaded.clear();
             let plain = load_row(&*open.txn, table, stored.clone(), &is_used, &mut loaded).await?;
             let found = decoder

@@ -7,7 +7,7 @@ use meridian_sql_executor::{Acting, decode};
 use meridian_sql_ir::catalog::{Catalog, Column, Index, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::statistics::{ColumnStatistics, IndexStatistics, TableStatistics};
-use meridian_sql_ir::store::{Transaction, pause};
+use meridian_sql_ir::store::{Transaction, pace, pause};
 use meridian_sql_types::encoding::row::large;
 use meridian_sql_types::interrupt::spend;
 use meridian_sql_types::memory::{Held, Memory};
@@ -22,8 +22,6 @@ const ROWS_PER_BUCKET: usize = 300;
 const QUICK_TARGET: usize = 20;
 /// The memory of a decoded value in a list that grows, without what it points to.
 const VALUE_BYTES: usize = 2 * size_of::<(Datum, u32)>();
-/// It has an interrupt point after so many decoded rows.
-const BATCH: usize = 1_000;
 
 /// How thorough a sample is.
 #[derive(Clone, Copy)]
@@ -147,22 +145,20 @@ pub(super) async fn analyze(
     let indexes = table.indexes.iter().map(|index| Indexed::new(table, index, &env));
     let mut indexes = indexes.collect::<SqlResult<Vec<_>>>()?;
     let mut columns: Vec<Values> = table.columns.iter().map(|_| Values::default()).collect();
-    for batch in sample.rows.chunks(BATCH) {
-        for drawn in batch {
-            // Large values are not read. The expressions of indexes take them for NULL.
-            let (large, small) = large::split(&drawn.stored)?;
-            let row = decode(table, small, catalog)?;
-            for index in &mut indexes {
-                index.add(&row, drawn.block, &env, &mut held)?;
-            }
-            for ((values, value), column) in columns.iter_mut().zip(row).zip(&table.columns) {
-                match large.iter().find(|large| large.column == column.id) {
-                    Some(large) => values.add_large(large.length),
-                    None => held.add(values.add(value, drawn.block))?,
-                }
+    for drawn in &sample.rows {
+        pace(1).await;
+        // Large values are not read. The expressions of indexes take them for NULL.
+        let (large, small) = large::split(&drawn.stored)?;
+        let row = decode(table, small, catalog)?;
+        for index in &mut indexes {
+            index.add(&row, drawn.block, &env, &mut held)?;
+        }
+        for ((values, value), column) in columns.iter_mut().zip(row).zip(&table.columns) {
+            match large.iter().find(|large| large.column == column.id) {
+                Some(large) => values.add_large(large.length),
+                None => held.add(values.add(value, drawn.block))?,
             }
         }
-        pause().await;
     }
     let bytes: usize = sample.rows.iter().map(|row| row.stored.len()).sum();
     let mut statistics = TableStatistics {

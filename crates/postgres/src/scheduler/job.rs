@@ -52,7 +52,7 @@ struct State {
     began: Instant,
     /// When it has last offered its processor.
     offered: Instant,
-    /// How long this poll has taken to reach a check, on a current-thread runtime.
+    /// How long this poll has taken to reach a check at which it could get no thread.
     first_check: Option<Duration>,
     /// The number of turns in this poll.
     turns: u32,
@@ -242,10 +242,14 @@ impl Job {
                 }
                 interrupt::request_yield();
             }
-            Place::Worker if length < MAX_WITHOUT_THREAD => interrupt::request_yield(),
             Place::Worker => {
-                self.fail(no_thread());
-                return causes.check();
+                // A busy system may have held the thread up, so it gets the chance to yield first.
+                let asked = *state.first_check.get_or_insert(length);
+                if length >= asked + MAX_WITHOUT_THREAD {
+                    self.fail(no_thread());
+                    return causes.check();
+                }
+                interrupt::request_yield();
             }
             Place::Turn | Place::Thread if length < SLICE => self.offer_processor(state, now),
             Place::Turn | Place::Thread => return self.next_turn(state, causes),

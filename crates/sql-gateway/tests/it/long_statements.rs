@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::SinkExt;
 use meridian_client::Builder;
-use meridian_client::fake::FakeCluster;
 use meridian_sql_gateway::Options;
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, NoTls};
@@ -107,20 +106,26 @@ async fn timeouts_need_no_other_thread() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn memory_that_is_not_accounted_for_has_a_limit() {
+    // Other tests fill this process too, so the setup runs without a limit.
+    let unlimited = Server::open().await;
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let shutdown = CancellationToken::new();
-    let server = Server::at(socket.local_addr().unwrap(), FakeCluster::new(), shutdown.clone());
+    let server = Server::at(
+        socket.local_addr().unwrap(),
+        unlimited.cluster.clone(),
+        shutdown.clone(),
+    );
     let store = server.cluster.client_with(Builder::default().changes_tables());
     let options = Options::for_process(Some(128 << 20));
     tokio::spawn(meridian_sql_gateway::serve_with(
         options, socket, store, None, None, shutdown,
     ));
-    let client = server.connect().await;
     // Each level keeps the error that it handles.
     let hog = "CREATE FUNCTION hog(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
         RAISE 'large' USING DETAIL = repeat(repeat('x', 1000), 5000);
         EXCEPTION WHEN OTHERS THEN RETURN CASE n WHEN 0 THEN 0 ELSE hog(n - 1) END; END $$";
-    rows(&client, hog).await;
+    rows(&unlimited.connect().await, hog).await;
+    let client = server.connect().await;
     let error = crate::server::error(&client, "SELECT hog(200)").await;
     assert!(error.message().contains("of its 128 MiB"), "{error}");
     assert_eq!(error.code().code(), "53200");

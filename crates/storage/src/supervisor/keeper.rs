@@ -80,12 +80,12 @@ impl Keeper {
             tracing::trace!(target: PATHS, path = "replica-restart");
             self.change_slot(id, |slot| slot.failure = Some(why));
             tokio::select! {
-                            biased;
-                            () = self.node.shutdown.cancelled() => return unchecked,
-                            () = removed.cancelled() => return unchecked,
-                            () = self.room_appears() => {}
-            () = sleep(pause) => pause = LONGEST_PAUSE.min(pause * 2),
-                        }
+                biased;
+                () = self.node.shutdown.cancelled() => return unchecked,
+                () = removed.cancelled() => return unchecked,
+                () = self.room_appears() => {}
+                () = sleep(pause) => pause = LONGEST_PAUSE.min(pause * 2),
+            }
         }
     }
 

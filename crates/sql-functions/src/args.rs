@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use meridian_sql_types::error::state;
-use meridian_sql_types::interrupt::{Pace, tick};
+use meridian_sql_types::interrupt::{Pace, spend, tick};
 use meridian_sql_types::memory::{Scratch, size};
 use meridian_sql_types::value::{Array, Inet, Numeric};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -134,13 +134,14 @@ pub fn check_bytes(bytes: usize) -> SqlResult<()> {
 pub fn reserve(context: &Context, bytes: usize) -> SqlResult<Scratch<'_>> {
     let mut scratch = context.memory.scratch();
     grow(&mut scratch, bytes)?;
+    spend(bytes)?;
     Ok(scratch)
 }
 
 /// The same for a result that is built piece by piece, and is about to have this size.
 pub fn grow(scratch: &mut Scratch<'_>, bytes: usize) -> SqlResult<()> {
     // Each round of a loop that builds a value passes here.
-    tick(64);
+    tick(64 + (bytes >> 10).min(1 << 10));
     check_bytes(bytes)?;
     scratch.at_least(bytes * size::COPIES)
 }

@@ -223,6 +223,7 @@ fn array_to_string(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
             continue;
         }
         if separator_due {
+            tick(separator.len());
             joined += separator;
         }
         separator_due = true;

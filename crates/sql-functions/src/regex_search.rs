@@ -26,6 +26,8 @@ const CACHE_SIZE: usize = 16;
 const MAX_COMPILED_BYTES: usize = 4 << 20;
 /// The limit on the steps that the crate may need at worst, to read an expression or to search.
 const MAX_UNINTERRUPTED_STEPS: usize = 4 << 20;
+/// The work of compiling one state.
+const STEPS_PER_STATE: usize = 128;
 /// Of the expressions with more states or bytes, only the last one stays in the cache.
 const MANY_STATES: usize = 20_000;
 
@@ -111,7 +113,7 @@ impl Compiled {
         let translated = regex_syntax::parse(pattern, options)?;
         let root = &translated.root;
         let reading_steps = root.reading_steps(translated.folds_case());
-        spend(reading_steps.saturating_add(root.width().saturating_mul(128)))?;
+        spend(reading_steps.saturating_add(root.width().saturating_mul(STEPS_PER_STATE)))?;
         let is_suitable = root.is_regular() && reading_steps <= MAX_UNINTERRUPTED_STEPS;
         let build = || {
             RegexBuilder::new(&root.pattern())
@@ -162,6 +164,9 @@ impl Compiled {
     fn known_start(&self, text: &str, from: usize) -> Result<Option<usize>, Undecided> {
         if let Some(regex) = self.regex_for(text.len() - from) {
             return Ok(regex.find_at(text, from).map(|found| found.start()));
+        }
+        if self.stepper.get().is_none() {
+            tick(self.width.saturating_mul(STEPS_PER_STATE));
         }
         let build = || Stepper::new(self.regex.as_ref()?.as_str(), self.translated.folds_case());
         self.stepper

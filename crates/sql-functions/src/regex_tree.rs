@@ -145,7 +145,7 @@ impl Node {
     /// About the steps in which the crate reads [`Self::pattern`]. It copies the table of each class
     /// of Unicode, and folds the case of each member.
     pub fn reading_steps(&self, folds_case: bool) -> usize {
-        const PER_BYTE: usize = 32;
+        const PER_BYTE: usize = 64;
         let own = match self {
             Self::Translated(class) => {
                 let is_wide = !class.is_ascii() || class.contains(r"\p") || class.rfind("[^") > Some(0);

@@ -32,7 +32,7 @@ pub const JSONPATH: Limit = Limit::new("a jsonpath", 1 << 20, "Pass long values 
 /// The input of `tsquery`, and of the functions that make one.
 pub const TSQUERY: Limit = Limit::new("a text search query", 4 << 20, SPLIT);
 /// The templates of `to_char`, `to_number`, `to_date` and `to_timestamp`.
-pub const TEMPLATE: Limit = Limit::new("a template", 64 << 10, SPLIT);
+pub const TEMPLATE: Limit = Limit::new("a template", 256 << 10, SPLIT);
 /// The first argument of `format`.
 pub const FORMAT: Limit = Limit::new(
     "a format string",
@@ -41,6 +41,12 @@ pub const FORMAT: Limit = Limit::new(
 );
 /// The options of `ts_headline`, and the flags of a regular expression.
 pub const OPTIONS: Limit = Limit::new("a list of options", 256 << 10, "Name each option once.");
+/// The name of an object in a text, as for `regclass`.
+pub const NAME: Limit = Limit::new(
+    "the name of an object",
+    64 << 10,
+    "Only 63 bytes of each part count. Leave out the rest.",
+);
 /// The input of dates, times and intervals.
 pub const DATETIME: Limit = Limit {
     code: state::INVALID_DATETIME_FORMAT,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bigdecimal::BigDecimal;
 
-use crate::interrupt::tick;
+use crate::interrupt::{Pace, tick};
 use crate::value::{Json, Numeric};
 use crate::{Datum, Oid};
 
@@ -165,7 +165,11 @@ pub fn rows_of(name: &str, argument: &Datum) -> usize {
         Datum::Jsonb(_) => written(argument, 0).saturating_mul(2),
         // At most a row for each character, but mostly one for each word.
         Datum::Text(text) if name.ends_with("_to_table") => {
-            let words = text.bytes().filter(|byte| !byte.is_ascii_alphanumeric()).count();
+            let words = text
+                .bytes()
+                .paced()
+                .filter(|byte| !byte.is_ascii_alphanumeric())
+                .count();
             words.saturating_mul(PARSED_ELEMENT).saturating_add(text.len())
         }
         Datum::Text(text) => text.len(),
@@ -184,6 +188,7 @@ fn is_lookup(name: &str) -> bool {
 fn parsed(text: &str) -> usize {
     let elements = text
         .bytes()
+        .paced()
         .filter(|byte| matches!(byte, b',' | b'[' | b'{'))
         .count();
     elements
@@ -244,7 +249,7 @@ impl Walk {
     fn text(&mut self, text: &str, quotings: u32) {
         self.add(text_heap(text));
         if self.is_written && quotings > 0 {
-            let escapes = text.bytes().map(|byte| match byte {
+            let escapes = text.bytes().paced().map(|byte| match byte {
                 b'"' | b'\\' | b'\n' => 1,
                 ..b' ' => 3,
                 _ => 0,

@@ -7,6 +7,7 @@ use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
 use meridian_sql_ir::system::Lookup;
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
+use meridian_sql_types::limits;
 use meridian_sql_types::types::array;
 use meridian_sql_types::types::text_search::configurations;
 use meridian_sql_types::value::Array;
@@ -93,6 +94,7 @@ fn find(env: &Env, args: &[Datum], ty: Oid) -> SqlResult<Datum> {
 }
 
 fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
+    limits::NAME.check(text)?;
     let plain_name = || match names::split(text)?.as_slice() {
         [name] => Ok(name.clone()),
         _ => Err(SqlError::new(state::INVALID_NAME, "invalid name syntax")),

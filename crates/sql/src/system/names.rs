@@ -11,6 +11,7 @@ use meridian_sql_ir::privileges::context_may;
 use meridian_sql_ir::system::{Lookup, unlisted_schema_name};
 use meridian_sql_parser::ast::QualifiedName;
 use meridian_sql_types::error::state;
+use meridian_sql_types::limits;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::system::{builtins, search_path};
@@ -59,6 +60,7 @@ pub(super) fn inspector(env: &Env) -> Binder<'_> {
 
 /// The parts of a dotted name in a string. Unlike in a statement, keywords need no quotes.
 pub(super) fn split(text: &str) -> SqlResult<Vec<String>> {
+    limits::NAME.check(text)?;
     let invalid = || SqlError::new(state::INVALID_NAME, "invalid name syntax");
     let (mut parts, mut rest) = (Vec::new(), text.trim_ascii());
     loop {

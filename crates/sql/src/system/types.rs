@@ -11,6 +11,7 @@ use meridian_sql_ir::privileges::Class;
 use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
 use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::collation::Collation;
+use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::types::{BUILT_IN, Category, TypeKind};
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
@@ -107,7 +108,9 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         let [Datum::Array(types)] = args else {
             return Ok(Datum::Null);
         };
-        let all = (0..types.values.len()).map(|index| names::type_name(env, oid_at(&types.values, index)));
+        let all = (0..types.values.len())
+            .paced()
+            .map(|index| names::type_name(env, oid_at(&types.values, index)));
         Ok(Datum::text(all.collect::<Vec<_>>().join(", ")))
     }),
 ];

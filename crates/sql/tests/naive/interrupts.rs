@@ -45,7 +45,8 @@ fn parse(text: &str) -> SqlResult<Dml> {
 }
 
 fn bind(statement: &Dml) -> SqlResult<logical::Query> {
-    meridian_sql::binder(&Catalog::default(), &Arc::default(), &[PUBLIC], "", Vec::new()).statement(statement)
+    meridian_sql::binder(&Catalog::new(1, []), &Arc::default(), &[PUBLIC], "", Vec::new())
+        .statement(statement)
 }
 
 fn plan(query: logical::Query) -> SqlResult<()> {
@@ -115,6 +116,7 @@ async fn small_languages_have_limits() {
         (limits::FORMAT, "54000", "%%", "format(#)"),
         (limits::OPTIONS, "54000", "i", "regexp_match('a', 'a', #)"),
         (limits::OPTIONS, "54000", ",", "ts_headline('a', 'a'::tsquery, #)"),
+        (limits::NAME, "54000", "a", "to_regclass(#)"),
         (limits::DATETIME, "22007", " ", "(# || 'epoch')::date"),
         (limits::TIME_ZONE, "22023", "UTC", "now() AT TIME ZONE #"),
     ] {
@@ -180,12 +182,9 @@ async fn the_deepest_jsonpath_fits_the_stack() {
 #[tokio::test]
 async fn a_view_is_defined_without_expanding_every_path_below_it() {
     let mut session = session();
-    rows(
-        &mut session,
-        "CREATE VIEW v0 AS SELECT 'a'::varchar(3) COLLATE \"C\" AS a",
-    )
-    .await
-    .unwrap();
+    rows(&mut session, "CREATE VIEW v0 AS SELECT 'a'::varchar(3) AS a")
+        .await
+        .unwrap();
     for below in 0..40 {
         let create = format!(
             "CREATE VIEW v{} AS TABLE v{below} UNION ALL TABLE v{below}",
@@ -193,7 +192,7 @@ async fn a_view_is_defined_without_expanding_every_path_below_it() {
         );
         rows(&mut session, &create).await.unwrap();
     }
-    let kinds = "SELECT DISTINCT atttypmod, attcollation FROM pg_attribute
+    let kinds = "SELECT DISTINCT atttypid, atttypmod FROM pg_attribute
         WHERE attrelid IN ('v0'::regclass, 'v40'::regclass)";
     assert_eq!(rows(&mut session, kinds).await.unwrap().len(), 1);
     assert_eq!(rows(&mut session, "TABLE v3").await.unwrap().len(), 8);

@@ -46,7 +46,9 @@ impl<'a> Reader<'a> {
 
     fn number(&mut self) -> SqlResult<f64> {
         tick(64);
-        let end = self.rest.find(|c| ",()]>}".contains(c) || is_space(c));
+        let end = self
+            .rest
+            .find(|c| matches!(c, ',' | '(' | ')' | ']' | '>' | '}') || is_space(c));
         let (number, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
         self.rest = rest.trim_start_matches(is_space);
         float::parse_f64(number).map_err(|error| match error.code == state::INVALID_TEXT_REPRESENTATION {

@@ -8,11 +8,13 @@ use std::hint::black_box;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use meridian_sql::catalog::Catalog;
 use meridian_sql::expr::{Env, Expr, Kind};
 use meridian_sql::function::{Descriptor, Implementation, interruptibly};
 use meridian_sql::functions::collation::VARIANTS;
+use meridian_sql::memory::Budget;
 use meridian_sql::types::{BUILT_IN, binary, cast, text};
-use meridian_sql::{Datum, Oid, SqlResult, system};
+use meridian_sql::{Context, Datum, Oid, SqlResult, system};
 use meridian_sql_types::interrupt::{self, Handler};
 use nix::time::ClockId;
 
@@ -20,6 +22,8 @@ use super::arguments::Arguments;
 
 /// So many simple passes may lie between two checks.
 const MAX_PASSES: u32 = 10;
+/// Bounds the results, because one copy of a value is not interrupted.
+const MEMORY_BYTES: usize = 16 << 20;
 
 fn processor_time() -> Duration {
     ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap().into()
@@ -76,8 +80,11 @@ impl Walk {
     fn watch<T>(&mut self, name: &str, work: impl Fn(&Env) -> SqlResult<T>) {
         let longest = || {
             let env = Env {
-                context: Arc::default(),
-                catalog: Arc::default(),
+                context: Arc::new(Context {
+                    memory: Arc::new(Budget::new(MEMORY_BYTES)),
+                    ..Context::default()
+                }),
+                catalog: Arc::new(Catalog::new(1, [])),
                 params: Arc::default(),
                 outer: Vec::new(),
             };
@@ -211,7 +218,7 @@ fn everything_has_interrupt_points_throughout() {
 #[test]
 fn a_function_without_interrupt_points_is_found() {
     let forgetful = Descriptor::pure("forgetful", &[Oid::BIT], Oid::VOID, |_, args| {
-        for number in 0..args[0].steps() * 30 {
+        for number in 0..args[0].steps() * 120 {
             black_box(format!("{number:e}"));
         }
         Ok(Datum::Null)

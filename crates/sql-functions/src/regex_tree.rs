@@ -142,7 +142,7 @@ impl Node {
         }
     }
 
-    /// About the steps in which the crate reads [`Self::pattern`]. It copies the table of each class
+    /// The steps in which the crate reads [`Self::pattern`]. It copies the table of each class
     /// of Unicode, and folds the case of each member.
     pub fn reading_steps(&self, folds_case: bool) -> usize {
         const PER_BYTE: usize = 64;

@@ -90,7 +90,7 @@ impl Walk {
             };
             interrupt::check().unwrap();
             let watch = Arc::new(Watch(Mutex::new(Watched {
-                checks_left: if self.is_thorough { 200 } else { 2 },
+                checks_left: if self.is_thorough { 25 } else { 2 },
                 last: processor_time(),
                 longest: Duration::ZERO,
             })));

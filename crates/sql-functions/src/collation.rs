@@ -7,7 +7,7 @@ mod variants;
 use std::cell::RefCell;
 
 use icu_collator::options::CollatorOptions;
-use icu_collator::{Collator, CollatorBorrowed};
+use icu_collator::{CollationKeySink, Collator, CollatorBorrowed};
 use icu_locale_core::Locale;
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::interrupt::spend;
@@ -20,9 +20,6 @@ pub use variants::{VARIANTS, Variants};
 
 /// A sort key: bytes that sort as a text, or an array of texts, does under the named collation.
 pub static SORT_KEY: Function = Function::new("sort_key", &[Oid::ANY, Oid::TEXT], Oid::BYTEA, sort_key);
-
-/// The collator cannot be interrupted. Texts that agree so far are ordered by their bytes.
-const MAX_COLLATED_BYTES: usize = 1 << 20;
 
 thread_local! {
     /// A sort asks for the same collator for each row.
@@ -64,10 +61,7 @@ fn append_key(text: &str, collation: Collation, context: &Context, key: &mut Vec
                 Collator::try_new(locale.into(), CollatorOptions::default()).map_err(|_| unavailable(tag))?
             }
         };
-        let collated = (0..=text.len().min(MAX_COLLATED_BYTES))
-            .rev()
-            .find_map(|end| text.get(..end));
-        let Ok(()) = collator.write_sort_key_to(collated.unwrap_or_default(), key);
+        collator.write_sort_key_to(text, &mut InterruptibleKey(key))?;
         LAST.set(Some((collation, collator)));
     }
     key.push(0);
@@ -75,6 +69,41 @@ fn append_key(text: &str, collation: Collation, context: &Context, key: &mut Vec
     Ok(())
 }
 
+/// The collator writes a key while it reads the text, so each write is an interrupt point.
+struct InterruptibleKey<'a>(&'a mut Vec<u8>);
+
+impl CollationKeySink for InterruptibleKey<'_> {
+    type Error = SqlError;
+    type State = ();
+    type Output = ();
+
+    fn write(&mut self, _: &mut Self::State, bytes: &[u8]) -> SqlResult<()> {
+        self.0.extend_from_slice(bytes);
+        spend(16)
+    }
+
+    fn finish(&mut self, _: Self::State) -> SqlResult<()> {
+        Ok(())
+    }
+}
+
 fn unavailable(name: &str) -> SqlError {
     SqlError::unsupported(format!("the collation \"{name}\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_texts_are_collated_to_their_ends() {
+        let collation = Collation::named("en-x-icu").unwrap();
+        let [first, second] = ["a", "B"].map(|end| {
+            let text = "\u{4e00}".repeat(350_000) + end;
+            let mut key = Vec::new();
+            append_key(&text, collation, &Context::default(), &mut key).unwrap();
+            key
+        });
+        assert!(first < second);
+    }
 }

@@ -53,7 +53,7 @@ async fn started(is_secure: bool) -> Cluster {
         let row = (ACCOUNTS / 3 * part).to_string();
         cluster.kv_cli("local", &["split", "--table", "pgbench_accounts", &row]);
     }
-    // New ranges get their owners on first use, which is no pause of a later phase.
+    // The first use of the new ranges must not count as a pause of a later phase.
     pgbench::psql(
         &cluster.postgres("main"),
         "update pgbench_accounts set abalance = 0 where aid % 500 = 0",

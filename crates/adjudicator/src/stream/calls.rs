@@ -194,7 +194,7 @@ pub(super) fn hand_over(
     }
 }
 
-/// Sends the locks of a sealed stream to the likely owners of the streams that follow it. Returns
+/// Sends the state of a sealed stream to the likely owners of the streams that follow it. Returns
 /// when the likeliest one that can be reached has it.
 pub(super) async fn pass_on(ctx: &Context, sealed: Arc<HandedOver>) {
     ctx.inheritance.keep(sealed.clone());

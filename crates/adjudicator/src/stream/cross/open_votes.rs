@@ -150,9 +150,9 @@ impl OpenVotes {
         Some(OutcomeQuestion { attempt, start })
     }
 
-    /// Begins to wait for all outcomes, for a limited time.
-    pub(in crate::stream) fn begin_drain(&mut self, at: Instant) {
-        self.drain = Some(at..at + 2 * self.outcome_timeout);
+    /// Begins to wait for all outcomes, for at most `limit`.
+    pub(in crate::stream) fn begin_drain(&mut self, at: Instant, limit: Duration) {
+        self.drain = Some(at..at + limit.min(2 * self.outcome_timeout));
     }
 
     /// When to call [`Self::drain`]. `None` if the wait is over.

@@ -17,7 +17,9 @@ impl Owner {
         self.send_outbox();
         self.lifecycle.begin_release(last_record);
         if last_record == LastRecord::Sealed {
-            self.votes.begin_drain(Instant::now());
+            // A seal that still waits at the release timeout is cancelled, and begins again.
+            let limit = self.ctx.config.release_timeout() / 2;
+            self.votes.begin_drain(Instant::now(), limit);
         }
     }
 

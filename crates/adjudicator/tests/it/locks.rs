@@ -13,7 +13,7 @@ use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::{self, ListLocksRequest, LockRequest, LockResponse, Locker};
 use meridian_rpc::write_set;
-use meridian_types::{LOCK_LEASE, LOCK_YIELDS_AFTER};
+use meridian_types::{Key, KeyRange, LOCK_LEASE, LOCK_YIELDS_AFTER};
 use tokio::time::{sleep, timeout};
 
 use super::cluster::{Cluster, Decider, STREAM, Txn};
@@ -166,6 +166,44 @@ async fn the_holders_commit_passes_the_lock_on_with_its_timestamp() {
     range.ask(request(3, Action::Release, "k")).await;
     assert_eq!(range.status(third, SOON).await, Some(Status::Waiting));
     assert_eq!(range.list().await, [(2, vec![])]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_grant_is_answered_while_another_session_publishes_a_layer() {
+    let mut range = Range::start(Config::default()).await;
+    let fence = Bytes::from_static(b"\xffSt\0\0\0\x01\0\0");
+    let on_fence = |action, mode: v1::lock::Mode| LockRequest {
+        locks: vec![v1::Lock {
+            key: fence.clone(),
+            mode: mode.into(),
+        }],
+        ..request(2, action, "")
+    };
+    let on_row = |session, action, key| LockRequest {
+        watched: vec![KeyRange::point(Key(fence.clone())).into()],
+        ..request(session, action, key)
+    };
+    let wait = Action::WaitPatiently;
+    let publishing = v1::lock::Mode::AccessExclusive;
+    let queued = range.ask(on_row(3, wait, "k")).await;
+    let steps = [
+        (on_fence(wait, v1::lock::Mode::Exclusive), Status::Done),
+        (on_row(4, wait, "early"), Status::Done),
+        (on_fence(wait, publishing), Status::Done),
+        (on_row(4, wait, "late"), Status::Waiting),
+        (on_row(4, Action::Try, "tried"), Status::Waiting),
+        (on_row(2, wait, "own"), Status::Done),
+        (request(5, wait, "of another table"), Status::Done),
+        (request(1, Action::Release, "k"), Status::Done),
+        (on_fence(Action::Release, publishing), Status::Done),
+        (on_row(4, wait, "late"), Status::Done),
+    ];
+    for (step, (asked, expected)) in steps.into_iter().enumerate() {
+        let id = range.ask(asked).await;
+        assert_eq!(range.status(id, SOON).await, Some(expected), "step {step}");
+    }
+    // Its turn in the queue came during the publication.
+    assert_eq!(range.status(queued, SOON).await, Some(Status::Waiting));
 }
 
 #[tokio::test(start_paused = true)]

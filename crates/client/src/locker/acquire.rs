@@ -69,6 +69,11 @@ pub(super) async fn acquire(
     loop {
         let seeks_deadlock = searched.elapsed() >= SEARCH_EVERY;
         if seeks_deadlock {
+            // Asking keeps alive the locks whose release has failed, and the awaited session may
+            // wait for those. Only a locker that holds something has a task that tries again.
+            if !holder.holds_any() {
+                Box::pin(holder.release()).await;
+            }
             searched = Instant::now();
         }
         let count = acquisition.pass_promised();

@@ -211,7 +211,7 @@ impl Commit<'_> {
         let watched = contents
             .map(|(start, end)| KeyRange::new(Key(start), Key(end)))
             .collect();
-        self.wait_for_holders(fences, watched).await
+        self.require(fences, watched, LockWait::Patiently).await
     }
 
     /// Waits for the present holders of its rows. Returns whether there may have been any.
@@ -223,7 +223,7 @@ impl Commit<'_> {
             let tables = locks_on(layer, keys::table_version, LockMode::Exclusive);
             // The holders of the tables may be waiting for the rows of earlier rounds.
             self.waits.end().await;
-            self.wait_for_holders(tables, Vec::new()).await?;
+            self.wait_for_holders(tables).await?;
             self.waits.has_tables = true;
             return Ok(true);
         };
@@ -250,16 +250,21 @@ impl Commit<'_> {
         self.waits.row_lock_rounds += 1;
         self.needs_storage |= self.waits.row_lock_rounds >= UNVALIDATED_ROUNDS;
         self.waits.unlock_fences().await;
-        self.wait_for_holders(wanted, Vec::new()).await.map(|()| true)
+        self.wait_for_holders(wanted).await.map(|()| true)
     }
 
-    /// Takes locks without which it must not commit.
-    async fn wait_for_holders(&mut self, locks: Vec<Lock>, watched: Vec<KeyRange>) -> SqlResult<()> {
+    /// Locks rows or tables.
+    async fn wait_for_holders(&mut self, locks: Vec<Lock>) -> SqlResult<()> {
         let wait = if self.settings.is_patient {
             LockWait::Patiently
         } else {
             LockWait::Briefly
         };
+        self.require(locks, Vec::new(), wait).await
+    }
+
+    /// Takes locks without which it must not commit.
+    async fn require(&mut self, locks: Vec<Lock>, watched: Vec<KeyRange>, wait: LockWait) -> SqlResult<()> {
         let request = LockRequest {
             locks,
             watched,

@@ -158,6 +158,12 @@ impl HeldLocks {
             .is_some_and(|hold| hold.serves(tenure))
     }
 
+    /// Whether it holds a lock that the client has asked for.
+    pub fn has_promised(&self) -> bool {
+        let state = lock(&self.state);
+        state.held.values().any(|hold| hold.tenure == Tenure::Promised)
+    }
+
     /// The keys of its advisory locks.
     pub fn advisory_keys(&self) -> Vec<Bytes> {
         let state = lock(&self.state);

@@ -13,6 +13,7 @@ use meridian_sql_types::{Context, SqlResult};
 use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{Lock, LockMode};
 
+use super::contention::deadlock_as_conflict;
 use super::lock;
 use super::lock_table::lock_target;
 use super::transaction::TransactionState;
@@ -116,7 +117,11 @@ impl TransactionState {
         let locks: Vec<Lock> = locks.into_iter().collect();
         let _shown = context.backend.show_wait(wait_event(&locks));
         let waiting = Waiting::for_commit(context, Tenure::Firm);
-        self.scope.held.take(locks, Vec::new(), waiting).await.map(drop)
+        match self.scope.held.take(locks, Vec::new(), waiting).await {
+            Ok(_) => Ok(()),
+            Err(error) if self.scope.held.has_promised() || !self.locks.all().is_empty() => Err(error),
+            Err(error) => Err(deadlock_as_conflict(error, context)),
+        }
     }
 }
 

@@ -153,14 +153,7 @@ impl Contender {
         match held.take(self.locks.clone(), watched(&self.locks), waiting).await {
             Ok(Some(grant)) => Ok(written_at.max(grant.newest.0)),
             Err(error) if error.code == state::LOCK_NOT_AVAILABLE => Err(error),
-            Err(error) if error.code == state::DEADLOCK_DETECTED => Err(match has_firm_locks(context) {
-                true => error,
-                // Programs that have not chosen PostgreSQL's locks know only conflicts.
-                false => SqlError {
-                    code: state::SERIALIZATION_FAILURE,
-                    ..error
-                },
-            }),
+            Err(error) if error.code == state::DEADLOCK_DETECTED => Err(deadlock_as_conflict(error, context)),
             // The commit decides without the locks.
             Ok(None) | Err(_) => {
                 self.back_off(engine).await;
@@ -239,6 +232,14 @@ impl Contender {
             .clone();
         (!locks.is_empty()).then_some(Lost { locks, first })
     }
+}
+
+/// Programs that have not chosen PostgreSQL's locks know only conflicts, and no deadlocks.
+pub(super) fn deadlock_as_conflict(mut error: SqlError, context: &Context) -> SqlError {
+    if error.code == state::DEADLOCK_DETECTED && !has_firm_locks(context) {
+        error.code = state::SERIALIZATION_FAILURE;
+    }
+    error
 }
 
 /// The other keys whose last writes the next run must see, or it would lose against the very

@@ -214,6 +214,21 @@ async fn a_share_lock_of_a_routine_holds_up_the_holder_of_a_row() {
 }
 
 #[tokio::test]
+async fn the_deadlock_of_a_schema_change_that_has_asked_for_no_lock_is_a_conflict() {
+    // With a timeout, the commit takes its locks one after the other.
+    let script = "
+        a: BEGIN; LOCK child
+        c: BEGIN; LOCK t
+        b: SET lock_timeout = '1h'
+        b: BEGIN; COMMENT ON TABLE t IS 'x'; COMMENT ON TABLE child IS 'x'; COMMIT => waits
+        a: LOCK t => waits
+        c: ROLLBACK
+        b resumes => error 40001
+        a resumes";
+    by_default(script).await;
+}
+
+#[tokio::test]
 async fn the_deadlock_of_a_commit_with_a_token_is_found() {
     let mut sessions = Sessions::by_default().await;
     let in_transaction = "SELECT pg_advisory_xact_lock(1)";

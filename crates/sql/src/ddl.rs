@@ -150,6 +150,8 @@ impl<'a> Ddl<'a> {
             may_build,
             ..Self::new(frame, numbers, &statement.text, frame.env.catalog.clone())
         };
+        // After a rename, the name could mean another relation on the search path.
+        let named = ddl.named_locks(tree);
         let tag = Box::pin(ddl.statement(tree)).await?;
         // New databases would lack what is meant for them.
         if ddl.context.is_template && !ddl.changed.is_empty() {
@@ -158,7 +160,7 @@ impl<'a> Ddl<'a> {
         }
         Box::pin(ddl.follow_types()).await?;
         ddl.store().await?;
-        ddl.note_locks(tree, tag)?;
+        ddl.note_locks(tree, tag, named?);
         Ok(Done {
             has_changed: ddl.has_changed_database || ddl.has_stored,
             tag: tag.to_owned(),

@@ -17,13 +17,13 @@ use super::Ddl;
 
 impl Ddl<'_> {
     /// Tells the transaction which locks the statement with this tag needs. It has run already.
-    pub(super) fn note_locks(&self, statement: &ast::Ddl, tag: &str) -> SqlResult<()> {
+    pub(super) fn note_locks(&self, statement: &ast::Ddl, tag: &str, named: Vec<(Oid, LockMode)>) {
         let mut locks = BTreeMap::new();
         let mut need = |(relation, mode): (Oid, LockMode)| {
             let known = locks.entry(relation).or_insert(mode);
             *known = mode.max(*known);
         };
-        self.named_locks(statement)?.into_iter().for_each(&mut need);
+        named.into_iter().for_each(&mut need);
         let mut changed = BTreeSet::new();
         for old in self.before.objects().filter(|old| old.lock_id().is_some()) {
             let new = self.catalog.object(old.oid());
@@ -63,7 +63,6 @@ impl Ddl<'_> {
             }
         }
         self.run.transaction.locks.add_schema_locks(locks);
-        Ok(())
     }
 
     /// The mode for both tables of a foreign key that was dropped, retyped or validated.
@@ -83,7 +82,7 @@ impl Ddl<'_> {
     }
 
     /// The locks on the relations that a statement names, even if it leaves them as they are.
-    fn named_locks(&self, statement: &ast::Ddl) -> SqlResult<Vec<(Oid, LockMode)>> {
+    pub(super) fn named_locks(&self, statement: &ast::Ddl) -> SqlResult<Vec<(Oid, LockMode)>> {
         let for_index = |is_concurrent| {
             if is_concurrent {
                 ShareUpdateExclusive

@@ -161,6 +161,8 @@ async fn a_split_ends_the_old_stream_and_keeps_its_promises() {
     let origin = map.reshaping.origins[&StreamId(3)].clone();
     assert!(origin.floor >= Timestamp(last_closed) && origin.floor >= Timestamp(committed.commit));
     assert!(origin.after[0].1.0 > committed.lsn);
+    // A range is closed as far as the reader asks, and the floor may lie ahead of the clock.
+    sleep(origin.floor.since(cluster.now())).await;
     for stream in [2, 3] {
         assert!(closed(&cluster, "a1", stream).await >= origin.floor.0);
         let ranges = cluster.adjudicators["a1"].started.service.status().ranges;

@@ -191,8 +191,8 @@ pub struct CommitToken {
     pub txn: TxnId,
     /// Its start, or any lower bound of it. The same in every retry of the commit.
     pub start: Timestamp,
-    /// The home: the stream that will hold the commit record. The same in every retry. `None` while
-    /// it is not chosen yet.
+    /// The home: the stream that will hold the commit record. If a split or merge retires it first,
+    /// another stream does, and the token stays valid. `None` while it is not chosen yet.
     pub home: Option<StreamId>,
 }
 

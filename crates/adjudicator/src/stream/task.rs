@@ -176,6 +176,7 @@ impl Task {
     async fn next_event(&mut self, shutdown: &mut Dormant<'_>) -> Event {
         let wake = self.next_wake();
         let takes_commits = self.takes_commits();
+        let is_awaited = self.is_awaited();
         let Self {
             inbox,
             recovery,
@@ -201,7 +202,7 @@ impl Task {
             () = slowness_changed => Event::Slowness,
             () = sleep_until(wake) => Event::Timer,
             Some(question) = inbox.questions.recv() => Event::Question(question),
-            Some(message) = inbox.peer_messages.recv() => Event::Peer(message),
+            Some(message) = inbox.peer_messages.recv(), if !is_awaited => Event::Peer(message),
             result = next_result(calls) => Event::CallResult(result),
             Some(work) = inbox.commits.recv(), if takes_commits => Event::Commit(work),
             // This never ends by itself.
@@ -224,6 +225,9 @@ impl Task {
             self.on_question(question);
         }
         for _ in 0..MAX_TAKEN {
+            if self.is_awaited() {
+                break;
+            }
             let Ok(message) = self.inbox.peer_messages.try_recv() else {
                 break;
             };
@@ -252,12 +256,22 @@ impl Task {
     /// Whether commit requests are read from the queue now.
     fn takes_commits(&self) -> bool {
         match &self.role {
-            Role::Recovering => !self.handover.holds_requests(),
+            _ if self.is_awaited() => false,
             // Requests that arrive now name another epoch than the next one: they are refused.
-            Role::Standby => true,
-            Role::Owner(owner) if owner.phase() == Phase::Opening => !self.handover.holds_requests(),
+            Role::Standby | Role::Recovering => true,
             Role::Owner(owner) => owner.takes_requests(),
         }
+    }
+
+    /// Whether other nodes already address the epoch that this one is opening. Their requests and
+    /// votes wait in the queues.
+    fn is_awaited(&self) -> bool {
+        let is_opening = match &self.role {
+            Role::Standby => false,
+            Role::Recovering => true,
+            Role::Owner(owner) => owner.phase() == Phase::Opening,
+        };
+        is_opening && self.handover.holds_requests()
     }
 
     /// When something is due that no event announces; `None` while the range is idle.

@@ -23,9 +23,14 @@ impl NamedMaps {
         }
     }
 
+    /// Whether no record names this map yet.
+    pub(in crate::stream) fn is_new(&self, map: &RangeMap) -> bool {
+        map.version > self.version
+    }
+
     /// A record that names this map was appended at `lsn`.
     pub(in crate::stream) fn on_appended(&mut self, lsn: Lsn, map: &Arc<RangeMap>) {
-        if map.version > self.version {
+        if self.is_new(map) {
             self.version = map.version;
             self.in_flight.insert(lsn, map.clone());
         }

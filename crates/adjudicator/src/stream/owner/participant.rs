@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 use meridian_clock::Interval;
-use meridian_protocol::adjudication::{AttemptEnd, PrepareTerms, Vote};
+use meridian_protocol::adjudication::{AttemptEnd, PrepareTerms, Refusal, Vote};
 use meridian_protocol::events;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::refused::Reason;
@@ -51,6 +51,12 @@ impl Owner {
             }
             Vote::No(refused) => {
                 tracing::trace!(txn = %attempt.txn, stream = %self.stream, %refused, "voted no");
+                if matches!(refused, Refusal::UnknownHome { .. })
+                    && self.named_maps.is_new(&self.ctx.map.borrow())
+                {
+                    // The next renewal would name the new home only after a third of the lease.
+                    self.append_lease(self.lease.requested_end());
+                }
                 let wire = to_wire(&refused, &self.ctx.env.node);
                 self.vote_no(work, &home_node, wire);
             }

@@ -54,7 +54,7 @@ impl Grays {
 }
 
 impl Faults {
-    /// Makes a node slow. A write that hangs returns only at `until`, even if all faults end sooner.
+    /// Makes a node slow. A write that hangs returns only at `until`, even if faults end sooner.
     pub fn slow_until(&mut self, node: &str, gray: Gray, until: Duration) {
         let Some(index) = self.links.index_of(node) else {
             return;

@@ -34,7 +34,7 @@ impl Plan {
         self.chaos = Duration::from_secs(15);
     }
 
-    /// False if all nodes are overloaded, or have unreliable links or clocks, throughout the faults.
+    /// False if all nodes are overloaded, or have unreliable links or clocks, all the time.
     pub fn may_have_healthy_nodes(&self) -> bool {
         self.tight_limits == 0
             && !self.clocks_beyond_bound

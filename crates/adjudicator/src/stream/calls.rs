@@ -196,7 +196,7 @@ pub(super) fn hand_over(
 
 /// Sends the state of a sealed stream to the likely owners of the streams that follow it. Returns
 /// when the likeliest one that can be reached has it.
-pub(super) async fn pass_on(ctx: &Context, sealed: Arc<HandedOver>) {
+pub(super) async fn pass_on(ctx: &Arc<Context>, sealed: Arc<HandedOver>) {
     ctx.inheritance.keep(sealed.clone());
     let map = ctx.map.borrow().clone();
     let target = map
@@ -206,7 +206,7 @@ pub(super) async fn pass_on(ctx: &Context, sealed: Arc<HandedOver>) {
         return;
     };
     let send = |node: &NodeName| {
-        let call = || tokio::spawn(hand_over(ctx, node.clone(), sealed.clone(), HEIR_TIMEOUT));
+        let call = || tokio::spawn(send_to_heir(ctx.clone(), node.clone(), sealed.clone()));
         (*node != ctx.env.node).then(call)
     };
     let heirs = target.candidates.iter().filter(|node| !map.is_drained(node));
@@ -216,4 +216,24 @@ pub(super) async fn pass_on(ctx: &Context, sealed: Arc<HandedOver>) {
             return;
         }
     }
+}
+
+/// Sends the locks alone and then the whole state, whose recent writes may be too many to arrive in
+/// time. Returns whether the heir has the locks.
+async fn send_to_heir(ctx: Arc<Context>, heir: NodeName, sealed: Arc<HandedOver>) -> bool {
+    let began = Instant::now();
+    let locks = HandedOver {
+        stream: sealed.stream,
+        // Without the writes, the heir cannot check transactions that began before it opened.
+        window_low: Timestamp::MAX,
+        locks: sealed.locks.clone(),
+        grace: sealed.grace,
+        is_sealed: true,
+        ..HandedOver::default()
+    };
+    let has_locks = hand_over(&ctx, heir.clone(), Arc::new(locks), HEIR_TIMEOUT).await;
+    if has_locks {
+        hand_over(&ctx, heir, sealed, HEIR_TIMEOUT.saturating_sub(began.elapsed())).await;
+    }
+    has_locks
 }

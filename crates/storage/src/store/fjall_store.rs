@@ -71,7 +71,8 @@ const WAITING_RUNS: usize = 26;
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
 /// Longer than any compaction on a slow disk.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
-/// A full compaction holds up all others. It is given up when commits have waited for so long.
+/// A full compaction holds up all others. On a nearly full disk, it is given up when commits have
+/// waited for so long. That restarts the replica.
 const FULL_COMPACTION_STALL: Duration = Duration::from_secs(2);
 
 /// A version store in fjall.
@@ -348,10 +349,15 @@ impl FjallTree {
             if self.mode == Mode::Paused {
                 return Err(interrupted("the disk has no room for a compaction"));
             }
-            if self.full_compaction.is_running() && since.elapsed() >= FULL_COMPACTION_STALL {
+            let waited = since.elapsed();
+            let is_stuck = waited >= self.stall_timeout;
+            if self.full_compaction.is_running()
+                && waited >= FULL_COMPACTION_STALL
+                && (is_stuck || !reclaim::has_room_for_threads(&self.path))
+            {
                 return Err(interrupted("a full compaction has to give way to writes"));
             }
-            if since.elapsed() >= self.stall_timeout {
+            if is_stuck {
                 let what = format!("no memtable was flushed in {:?}", self.stall_timeout);
                 return Err(io::Error::new(io::ErrorKind::TimedOut, what).into());
             }

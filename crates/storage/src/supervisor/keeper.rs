@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::disposal::{self, Unchecked};
 use crate::config::{Config, Writer};
 use crate::disks::{self, Disks, OpenError};
+use crate::error::StoreError;
 use crate::node::{Node, Slot};
 use crate::replica::Running;
 use crate::status;
@@ -28,6 +29,10 @@ use crate::status;
 /// The initial backoff before a replica restarts. It doubles while the replica keeps failing.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// So many failures of a store in a row, with room on the disk, stop the node.
+const MAX_STRIKES: u32 = 5;
+/// A replica that has run for so long begins a new count.
+const HEALTHY_RUN: Duration = Duration::from_secs(600);
 /// For this long a removed replica drains its reads. The others are sent elsewhere.
 const DRAIN: Duration = Duration::from_secs(5);
 const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -57,6 +62,7 @@ impl Keeper {
         removed: CancellationToken,
     ) -> Option<Unchecked> {
         let (mut pause, mut unchecked) = (FIRST_PAUSE, None);
+        let mut strikes = 0;
         loop {
             let began = Instant::now();
             let opened = match first.take() {
@@ -65,13 +71,23 @@ impl Keeper {
             };
             let failure = match opened {
                 Ok(running) => {
-                    let (failure, left) = self.attend(id, running, &removed).await;
+                    let (failure, left) = self.attend(id, running, &removed, &mut strikes).await;
                     unchecked = left;
                     failure
                 }
-                Err(error) => Some(error.to_string()),
+                Err(error) => {
+                    if strikes > 0 || matches!(error, OpenError::Store(StoreError::Interrupted { .. })) {
+                        self.count_strike(&mut strikes);
+                    }
+                    Some(error.to_string())
+                }
             };
             let Some(why) = failure else { return unchecked };
+            if strikes >= MAX_STRIKES && !removed.is_cancelled() {
+                self.node
+                    .fail(format!("a store keeps failing although its disk has room: {why}"));
+                return unchecked;
+            }
             pause = if began.elapsed() > LONGEST_PAUSE {
                 FIRST_PAUSE
             } else {
@@ -88,6 +104,16 @@ impl Keeper {
                 () = sleep(pause) => pause = LONGEST_PAUSE.min(pause * 2),
             }
         }
+    }
+
+    /// Counts a failure, unless a lack of space explains it. fjall reports a failing disk and a
+    /// full one alike.
+    fn count_strike(&self, strikes: &mut u32) {
+        let space = self.node.config.space();
+        // The flag can be a second old.
+        let is_short = self.node.common.is_short.load(Ordering::Relaxed)
+            || space.is_some_and(|space| space.for_growth(0, 0) == 0);
+        *strikes = if is_short { 0 } else { *strikes + 1 };
     }
 
     /// Returns when a disk that is full has room again.
@@ -145,10 +171,19 @@ impl Keeper {
         id: ReplicaId,
         mut running: Running,
         removed: &CancellationToken,
+        strikes: &mut u32,
     ) -> (Option<String>, Option<Unchecked>) {
         let node = &self.node;
         self.publish(id, &running);
+        let began = Instant::now();
         removed.run_until_cancelled(running.interrupted()).await;
+        if began.elapsed() >= HEALTHY_RUN {
+            *strikes = 0;
+        }
+        // Before the store is closed, which may free space.
+        if running.is_interrupted() {
+            self.count_strike(strikes);
+        }
         // An open feed has compared the store with the journal already.
         let was_following = running.shared.figures.feed_connected.load(Ordering::Relaxed);
         let is_placed = running.shared.is_node_placed();

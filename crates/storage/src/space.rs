@@ -37,7 +37,12 @@ pub(crate) fn disk_use(node: &Node) -> DiskUse {
     let mut written = node.common.compacted_bytes.load(Relaxed);
     for shared in replicas {
         let saved = shared.figures.checkpoint_bytes.load(Relaxed);
-        let unsaved = shared.checkpoints.changes.unsaved_bytes();
+        let mut unsaved = shared.checkpoints.changes.unsaved_bytes();
+        // Overwritten versions that have left the store need no room. Its recorded size lags behind
+        // a burst, so it is measured again.
+        if unsaved > shared.figures.disk_bytes.load(Relaxed) {
+            unsaved = unsaved.min(shared.engine.disk_bytes());
+        }
         used.stored_bytes += saved;
         used.needed_bytes += unsaved;
         largest = largest.max(saved + unsaved);

@@ -188,7 +188,7 @@ impl Changes {
         self.saved_bytes.store(applied_bytes, Ordering::Relaxed);
     }
 
-    /// About how much the checkpoint grows when it catches up.
+    /// About the most that the checkpoint grows when it catches up: every overwrite counts.
     pub fn unsaved_bytes(&self) -> u64 {
         self.applied_bytes()
             .saturating_sub(self.saved_bytes.load(Ordering::Relaxed))

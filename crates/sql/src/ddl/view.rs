@@ -123,8 +123,8 @@ impl Ddl<'_> {
             if !is_row {
                 self.require_storable(name, ty.oid)?;
             }
-            let collation = binder
-                .column_collation(result.id)
+            let collation = result
+                .collation
                 .and_then(|collation| stored_collation(collation, ty.oid));
             columns.push(Column {
                 collation,

@@ -23,6 +23,9 @@ const FAILED: usize = usize::MAX;
 pub trait Handler: Send + Sync {
     /// Fails if the statement must end, and from then on. May block the thread.
     fn check(&self) -> SqlResult<()>;
+
+    /// See [`settle`].
+    fn settle(&self) {}
 }
 
 thread_local! {
@@ -69,6 +72,13 @@ pub fn check() -> SqlResult<()> {
     }
     STEPS.set(0);
     Ok(())
+}
+
+/// For an endless stream: the work so far is done, so its time and memory no longer count.
+pub fn settle() {
+    if let Some(handler) = HANDLER.with_borrow(Clone::clone) {
+        handler.settle();
+    }
 }
 
 /// Fails again if an interrupt point has failed. A caller may have dropped that error.

@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Replication, Reply, WalSender};
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult, interrupt};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::Connection;
@@ -114,6 +114,7 @@ async fn exchange(
         tokio::select! {
             biased;
             _ = ticks.tick() => {
+                interrupt::settle();
                 let is_late = !sender_timeout.is_zero() && heard.elapsed() >= sender_timeout / 2;
                 if is_late && heard.elapsed() >= sender_timeout {
                     let what = "terminating walsender process due to replication timeout";

@@ -85,6 +85,10 @@ impl Handler for Scheduled {
         self.causes.check()?;
         self.job.schedule(&*self.causes)
     }
+
+    fn settle(&self) {
+        self.job.end_statement();
+    }
 }
 
 impl Drop for Scheduled {

@@ -15,7 +15,7 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::catalog::subscriptions::{Copied, Position, encode};
 use meridian_sql_ir::store::{Transaction, yield_now};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlError, SqlResult, interrupt};
 
 use super::batch::{Batch, Pending};
 use super::pgoutput::{Message, Received, Relation, decode, standby_status, violation};
@@ -111,6 +111,9 @@ impl Stream<'_> {
                 if arrived.is_none() {
                     self.commit().await?;
                 }
+            }
+            if !self.has_complete && self.current.is_none() {
+                interrupt::settle();
             }
             let data = message_of(match arrived {
                 Some(arrived) => arrived,

@@ -249,7 +249,7 @@ impl Binder<'_> {
     }
 
     /// The collation of a column, if it has another than the default.
-    pub(crate) fn column_collation(&self, id: ColumnId) -> Option<Collation> {
+    pub fn column_collation(&self, id: ColumnId) -> Option<Collation> {
         self.column_info(id).collation
     }
 

@@ -3,6 +3,11 @@
 //! They are part of the [`Context`], so a rollback, a replay or a nested statement that keeps a
 //! context keeps its settings too. A value is stored in canonical form and in its base unit.
 
+#![expect(
+    clippy::mutable_key_type,
+    reason = "the order of a `Text` ignores its memory account"
+)]
+
 mod definition;
 mod server;
 mod special;

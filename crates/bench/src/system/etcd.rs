@@ -72,7 +72,8 @@ impl Etcd {
             command.args(["--heartbeat-interval", &millis(HEARTBEAT.max(round_trip))]);
             command.args(["--election-timeout", &millis(ELECTION.max(round_trip * 10))]);
             command.args(["--quota-backend-bytes", &QUOTA_BYTES.to_string()]);
-            // The default since etcd 3.5. Without it, a member that is cut off deposes a healthy leader.
+            // The default since etcd 3.5. Without it, a member that is cut off deposes a healthy
+            // leader.
             command.arg("--pre-vote");
             nodes.start(region.node(), command, Signal::KILL)?;
         }

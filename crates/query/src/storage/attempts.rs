@@ -72,7 +72,8 @@ impl<'a> Order<'a> {
         };
         let is_slow = |node: &Arc<Node>| fitness(node) >= Fitness::Slow;
         let has_failed = |node: &Arc<Node>| fitness(node) == Fitness::Failed;
-        // A far node may answer probes promptly and still fail reads, for example while it catches up.
+        // A far node may answer probes promptly and still fail reads, for example while it catches
+        // up.
         let can_stand_in =
             |node: &Arc<Node>| !is_slow(node) && (!node.is_avoided() || near.iter().all(has_failed));
         let needs_stand_in = !far.is_empty() && near.iter().all(is_slow);

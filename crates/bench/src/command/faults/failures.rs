@@ -15,7 +15,8 @@ use crate::system::{Block, Nodes, Process};
 const THINK_TIME: Duration = Duration::from_millis(200);
 /// The clients run so long before the fault, and after the cluster has healed.
 const MARGIN: Duration = Duration::from_secs(2);
-/// Longer than `HOLD_DOWN`, so that a range or a call that returns during the fault shows as a pause.
+/// Longer than `HOLD_DOWN`, so that a range or a call that returns during the fault shows as a
+/// pause.
 const LASTING: Duration = Duration::from_secs(28);
 /// A flapping network is down and up in turns, each for this long.
 const FLAP: Duration = Duration::from_secs(4);

@@ -67,8 +67,8 @@ impl History {
         means.fold(0.0, f64::max)
     }
 
-    /// The smallest share of its rate that a client keeps if only the time within rounds counts. The
-    /// think time hides delays that are much shorter than itself.
+    /// The smallest share of its rate that a client keeps if only the time within rounds counts.
+    /// The think time hides delays that are much shorter than itself.
     pub(super) fn unpaced_share(&self, before: &Range<Instant>, during: &Range<Instant>) -> f64 {
         let shares = self.clients.iter().map(|rounds| {
             let means = mean_s(rounds, before).zip(mean_s(rounds, during));

@@ -193,7 +193,8 @@ impl Ddl<'_> {
                     "cannot change data type of view column \"{name}\" from {from} to {to}"
                 ));
             }
-            if is_exact && new.collation != old.collation {
+            // Earlier releases have stored no collation for set operations and aggregates.
+            if is_exact && old.collation.is_some() && new.collation != old.collation {
                 let [from, to] =
                     [&old.collation, &new.collation].map(|name| name.as_deref().unwrap_or("default"));
                 return refused(format!(

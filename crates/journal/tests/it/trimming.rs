@@ -813,6 +813,22 @@ async fn without_a_known_sql_node_the_holds_come_from_an_established_peer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn stored_holds_of_the_first_format_limit_the_trimming() {
+    let world = with_slots(&["q1"]);
+    let files = registered("j1", 1);
+    let _peer = world.start("j2", &registered("j2", 2)).await;
+    let (node, _) = filled(&world, &files).await;
+    node.stop().await;
+    let stored = include_bytes!("../../fixtures/1.holds").as_slice();
+    let file = files.open("HOLDS").or_else(|_| files.create("HOLDS")).unwrap();
+    file.write_all_at(0, &[stored.into()]).unwrap();
+
+    let _node = start(&world, &files).await;
+    report_all(&world).await;
+    assert!(trimmed(&world).await.last_commit <= NOW - AGE + 25);
+}
+
+#[tokio::test(start_paused = true)]
 async fn while_sql_is_down_a_restarted_node_trims_to_the_last_report_and_a_full_one_beyond() {
     let world = with_slots(&["q1"]);
     let files = registered("j1", 1);

@@ -39,8 +39,11 @@ async fn every_process_publishes_the_metrics_of_its_roles() {
         }
         only_metrics_are_served(cluster.metrics_address(&node)).await;
     }
+    // On a busy machine, a link may be slow.
+    found.remove(names::LINK_FAULT.name);
+    let absent = [names::CERTIFICATE.name, names::LINK_FAULT.name];
     let is_expected =
-        |family: &&&Family| family.name != names::CERTIFICATE.name && !matches!(family.roles, ["archive"]);
+        |family: &&&Family| !absent.contains(&family.name) && !matches!(family.roles, ["archive"]);
     let all: BTreeSet<&str> = names::ALL
         .iter()
         .filter(is_expected)

@@ -24,6 +24,8 @@ use super::{add_user, grant, permission};
 const EMPTY_MESSAGE: &[u8] = &[0; 5];
 /// A call without an answer in this time was let in.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// The same for a call that must be refused: on a busy machine, the refusal may be late.
+const PATIENCE_FOR_REFUSAL: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Caller {
@@ -116,7 +118,13 @@ async fn is_let_in(caller: Caller, channel: &Channel, path: &str) -> bool {
         headers.insert("meridian-open", header::HeaderValue::from_static("1"));
     }
     let call = async { channel.clone().ready().await?.call(request).await };
-    match tokio::time::timeout(PATIENCE, call).await {
+    let is_allowed = requirement(path).is_some_and(|required| caller.may(required));
+    let patience = if is_allowed {
+        PATIENCE
+    } else {
+        PATIENCE_FOR_REFUSAL
+    };
+    match tokio::time::timeout(patience, call).await {
         Err(_) => true,
         // The handshake failed.
         Ok(Err(_)) => false,

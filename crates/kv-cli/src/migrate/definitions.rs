@@ -134,6 +134,12 @@ impl Difference<'_> {
         self.name == "setting default_transaction_read_only of the database" && self.target.is_none()
     }
 
+    /// Whether both databases have the object, and its definitions differ in more than layout.
+    pub fn has_other_words(&self) -> bool {
+        let both = self.source.zip(self.target);
+        both.is_some_and(|(source, target)| source.split_whitespace().ne(target.split_whitespace()))
+    }
+
     /// Changes with either definition.
     pub fn fingerprint(&self) -> String {
         let parts = [Some(self.name), self.source, self.target].map(Option::unwrap_or_default);

@@ -119,7 +119,7 @@ pub(in crate::migrate) fn differences(all: &[Difference<'_>], is_dumped: bool) -
             _ if object.is_some_and(lacks) => {}
             _ if !is_dumped || concerns_roles(found.name) => notes.push(found),
             _ if found.target.is_none() && found.name.starts_with("setting ") => notes.push(found),
-            (_, Some(_)) if found.target.is_some() => notes.push(found),
+            _ if found.has_other_words() => notes.push(found),
             _ => {}
         }
     }

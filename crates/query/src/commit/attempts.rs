@@ -250,7 +250,7 @@ impl Processor {
         map: &RangeMap,
         deadlines: Deadlines,
     ) -> KvResult<Option<Timestamp>> {
-        if !prepared.guard.txn.options.may_have_copies || map.reshaping.retired.is_empty() {
+        if map.reshaping.retired.is_empty() {
             return Ok(None);
         }
         let token = prepared.token();

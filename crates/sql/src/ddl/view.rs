@@ -19,6 +19,9 @@ pub(super) struct Resolved {
     pub(super) text: String,
     pub(super) bound: Query,
     columns: Vec<Column>,
+    /// For each column, whether releases before 0.1.17 stored no collation for it. They missed that
+    /// of set operations and aggregates.
+    was_uncollated: Vec<bool>,
     pub(super) uses: Vec<Oid>,
 }
 
@@ -36,6 +39,7 @@ impl Ddl<'_> {
             text,
             bound,
             mut columns,
+            was_uncollated,
             uses,
         } = self.resolve_view(query, columns)?;
         let wants_temporary = match persistence {
@@ -60,7 +64,7 @@ impl Ddl<'_> {
         let mut triggers = Vec::new();
         let (oid, owner, acl, comment) = match self.replaced_view(schema, &name, *or_replace)? {
             Some(old) => {
-                self.keep_columns(&old, &mut columns)?;
+                self.keep_columns(&old, &mut columns, &was_uncollated)?;
                 triggers = old.triggers;
                 (old.oid, old.owner, old.acl, old.comment)
             }
@@ -132,6 +136,8 @@ impl Ddl<'_> {
                 ..Column::new(id, name.clone(), ty)
             });
         }
+        let ids = bound.columns.iter().map(|result| result.id);
+        let was_uncollated = ids.map(|id| binder.column_collation(id).is_none()).collect();
         let mut uses = binder.uses;
         uses.sort_unstable();
         uses.dedup();
@@ -139,6 +145,7 @@ impl Ddl<'_> {
             text: definition.stored(),
             bound,
             columns,
+            was_uncollated,
             uses,
         })
     }
@@ -165,7 +172,7 @@ impl Ddl<'_> {
     }
 
     /// A new query can only add columns at the end. The others keep their defaults and comments.
-    fn keep_columns(&self, view: &View, new: &mut [Column]) -> SqlResult<()> {
+    fn keep_columns(&self, view: &View, new: &mut [Column], was_uncollated: &[bool]) -> SqlResult<()> {
         // Version 1 has no collations, and derived typmods by other rules.
         let (old, is_exact) = (&view.columns, !is_legacy_definition(&view.query));
         let refused = |what: String| {
@@ -175,7 +182,7 @@ impl Ddl<'_> {
         if new.len() < old.len() {
             return refused("cannot drop columns from view".to_owned());
         }
-        for (old, new) in old.iter().zip(new) {
+        for ((old, new), was_uncollated) in old.iter().zip(new).zip(was_uncollated) {
             let name = &old.name;
             if new.name != *name && new.name != truncate_name(name) {
                 return refused(format!(
@@ -193,8 +200,8 @@ impl Ddl<'_> {
                     "cannot change data type of view column \"{name}\" from {from} to {to}"
                 ));
             }
-            // Earlier releases have stored no collation for set operations and aggregates.
-            if is_exact && old.collation.is_some() && new.collation != old.collation {
+            let may_be_missed = *was_uncollated && old.collation.is_none();
+            if is_exact && !may_be_missed && new.collation != old.collation {
                 let [from, to] =
                     [&old.collation, &new.collation].map(|name| name.as_deref().unwrap_or("default"));
                 return refused(format!(

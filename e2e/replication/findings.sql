@@ -13,6 +13,8 @@ INSERT INTO tagged VALUES (1, '{}'), (2, ARRAY[repeat('t', 5000)]);
 CREATE INDEX ON tagged (tags);
 CREATE TABLE curve (id int PRIMARY KEY, points float8[] UNIQUE);
 INSERT INTO curve VALUES (1, '{}'), (2, array_fill(1, '{490}'));
+-- These have longer texts, but shorter keys.
+INSERT INTO curve SELECT g, array_fill(g * pi(), '{100}') FROM generate_series(3, 42) g;
 CREATE TABLE short (id int PRIMARY KEY, body text, tags text[]);
 INSERT INTO short VALUES (1, repeat('s', 3900), '{}'), (2, repeat('s', 9000), array_fill('t'::text, '{3000}'));
 CREATE INDEX ON short (body) WHERE id = 1;

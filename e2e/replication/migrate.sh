@@ -62,7 +62,7 @@ part_report() {
     migrate 1
     says 'problem: .*role "office" does not exist' 'problem: .*\(id\)=\(7\) of public.visit.*visit_url_idx' \
         'problem: .*public.pair.*pair_a_b_idx' 'problem: .*public.tagged.*tagged_tags_idx' \
-        'problem: .*curve_points_key' 'problem: .*public.deep' 'problem: .*public.film.*268435457 bytes' \
+        'problem: .*\(id\)=\(2\) .*curve_points_key' 'problem: .*public.deep' 'problem: .*public.film.*268435457 bytes' \
         'unsupported: the column words of public.post .*stems' 'unsupported: table modern' \
         'unsupported: .*public.parted.*partitioned' 'note: .*collation de-DE' \
         'unsupported: routine public.in_'{trigger,loop,sql,dynamic,temporary,catalog,syntax,overload}

@@ -1,5 +1,7 @@
 //! Finds rows beyond Meridian's limits. The source measures all rows in one scan of each table.
-//! The most extreme ones are then inserted on trial, so nothing here knows how keys are encoded.
+//! All that may exceed a limit are inserted on trial, so nothing here knows how keys are encoded.
+
+use meridian_sql_types::SqlResult;
 
 use super::Finding;
 use crate::failure::Failure;
@@ -11,7 +13,7 @@ use crate::migrate::server::{Row, Server, literal};
 const SAFE_KEY_BYTES: u64 = 400;
 /// A row for a trial must fit into a statement, also with escapes.
 const TRIAL_BYTES: u64 = 7 << 20;
-const TRIAL_ROWS: usize = 3;
+const ROWS_PER_TRIAL: usize = 32;
 /// A query has at most 1,664 columns.
 const MEASURES_PER_SCAN: usize = 1_000;
 
@@ -90,7 +92,7 @@ impl Rows<'_> {
                     format!("shorten or delete the rows WHERE {size} > {safe}"),
                 ));
             } else if most > safe {
-                let clauses = format!("WHERE {size} > {safe} ORDER BY {size} DESC LIMIT {TRIAL_ROWS}");
+                let clauses = format!("WHERE {size} > {safe} ORDER BY {size} DESC");
                 // The length of a hashed value matters only in a cluster that has an older version.
                 let suspect = (kind != "hash").then_some(what);
                 findings.extend(self.try_out(&clauses, suspect).await?);
@@ -103,11 +105,7 @@ impl Rows<'_> {
     /// `suspect`: what may exceed a limit.
     async fn try_out(&self, clauses: &str, suspect: Option<&str>) -> Result<Option<Finding>, Failure> {
         let Relation {
-            name,
-            shown,
-            columns,
-            key,
-            ..
+            name, columns, key, ..
         } = self.table;
         if columns.is_empty() {
             return Ok(None);
@@ -124,35 +122,66 @@ impl Rows<'_> {
                 .collect::<Vec<_>>()
                 .join(", ")
         );
+        let declare = format!("BEGIN; DECLARE trial NO SCROLL CURSOR FOR {query}");
+        self.source.run(&declare).await?;
+        let finding = self.try_cursor(key, suspect).await;
+        let ended = self.source.run("ROLLBACK").await;
+        finding.and_then(|finding| ended.map(|()| finding))
+    }
+
+    /// Tries the rows of the cursor, up to the first that is refused. `key`: the columns that name it.
+    async fn try_cursor(&self, key: &str, suspect: Option<&str>) -> Result<Option<Finding>, Failure> {
+        let shown = &self.table.shown;
+        let which = |row: &Row| format!("the row ({})={} of {shown}", key.replace('"', ""), row.text(0));
+        let fetch = format!("FETCH {ROWS_PER_TRIAL} FROM trial");
         let mut untried = None;
-        for row in self.source.query(&query).await? {
-            let which = format!("the row ({})={} of {shown}", key.replace('"', ""), row.text(0));
-            if !row.is_true(1) {
-                untried = suspect.map(|suspect| {
-                    let what =
-                        format!("{which} is too large for a trial, and its {suspect} may exceed a limit");
-                    Finding::unsupported(what, "if it does, the copy stops with that error")
-                });
+        loop {
+            let mut rows = self.source.query(&fetch).await?;
+            if rows.is_empty() {
+                return Ok(untried);
+            }
+            if let Some((row, suspect)) = rows.iter().find(|row| !row.is_true(1)).zip(suspect) {
+                let what = format!(
+                    "{} is too large for a trial, and its {suspect} may exceed a limit",
+                    which(row)
+                );
+                untried = Some(Finding::unsupported(
+                    what,
+                    "if it does, the copy stops with that error",
+                ));
+            }
+            rows.retain(|row| row.is_true(1));
+            let tuples: Vec<String> = rows.iter().map(|row| self.tuple(row)).collect();
+            let bytes: u64 = tuples.iter().map(|tuple| tuple.len() as u64).sum();
+            if tuples.len() > 1 && bytes < TRIAL_BYTES && self.insert(&tuples.join(", ")).await?.is_ok() {
                 continue;
             }
-            let values =
-                (0..self.table.column_count).map(|at| row.value(2 + at).map_or("NULL".to_owned(), literal));
-            let insert = format!(
-                "SET LOCAL session_replication_role = replica;
-                INSERT INTO {name} ({columns}) OVERRIDING SYSTEM VALUE VALUES ({})",
-                values.collect::<Vec<_>>().join(", ")
-            );
-            if let Err(error) = self.target.rehearse(&insert).await? {
-                let advice = format!(
-                    "change such rows, or the definition that refuses them. {}",
-                    error.hint.as_deref().unwrap_or_default()
-                );
-                return Ok(Some(Finding::problem(
-                    format!("Meridian refuses {which}: {}", error.message),
-                    advice.trim_end(),
-                )));
+            for (row, tuple) in rows.iter().zip(&tuples) {
+                if let Err(error) = self.insert(tuple).await? {
+                    let what = format!("Meridian refuses {}: {}", which(row), error.message);
+                    let advice = format!(
+                        "change such rows, or the definition that refuses them. {}",
+                        error.hint.as_deref().unwrap_or_default()
+                    );
+                    return Ok(Some(Finding::problem(what, advice.trim_end())));
+                }
             }
         }
-        Ok(untried)
+    }
+
+    /// A row of the cursor as an item of VALUES.
+    fn tuple(&self, row: &Row) -> String {
+        let values =
+            (0..self.table.column_count).map(|at| row.value(2 + at).map_or("NULL".to_owned(), literal));
+        format!("({})", values.collect::<Vec<_>>().join(", "))
+    }
+
+    async fn insert(&self, tuples: &str) -> Result<SqlResult<Vec<Row>>, Failure> {
+        let Relation { name, columns, .. } = self.table;
+        let insert = format!(
+            "SET LOCAL session_replication_role = replica;
+            INSERT INTO {name} ({columns}) OVERRIDING SYSTEM VALUE VALUES {tuples}"
+        );
+        self.target.rehearse(&insert).await
     }
 }

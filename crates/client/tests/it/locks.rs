@@ -71,6 +71,27 @@ async fn a_cancelled_request_releases_only_what_it_has_taken() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_waiter_that_holds_nothing_repeats_a_failed_release() {
+    let cluster = FakeCluster::new();
+    let client = cluster.client();
+    let holder = locker(&client, 1);
+    let waiter = locker(&client, 2);
+    take(&waiter, &["a"]).await;
+    cluster.set_down(Some(meridian_rpc::KvError::unavailable("down")));
+    cluster.kill_sessions();
+    sleep(LOCK_YIELDS_AFTER / 10).await;
+    waiter.unlock_all().await;
+    cluster.set_down(None);
+    take(&holder, &["b"]).await;
+    assert_eq!(listed(&client).await, ["a2", "b1"]);
+
+    // The request stays open, because its cancellation would release the lock too.
+    let mut waiting = Box::pin(take(&waiter, &["b"]));
+    assert!(timeout(2 * LOCK_LEASE, &mut waiting).await.is_err());
+    assert!(!listed(&client).await.contains(&"a2".to_owned()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn more_locks_than_fit_into_a_request_keep_their_positions() {
     let client = FakeCluster::new().client();
     let (holder, other) = (locker(&client, 1), locker(&client, 2));

@@ -143,3 +143,20 @@ pub(in crate::migrate) fn differences(all: &[Difference<'_>], is_dumped: bool) -
     }
     findings
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Difference, differences};
+
+    #[test]
+    fn a_dumped_definition_is_reported_if_it_differs_in_more_than_layout() {
+        for (target, count) in [(Some("SELECT 2"), 1), (Some(" SELECT\n  1"), 0), (None, 0)] {
+            let found = Difference {
+                name: "query of view public.v",
+                source: Some("SELECT 1"),
+                target,
+            };
+            assert_eq!(differences(&[found], true).len(), count, "{target:?}");
+        }
+    }
+}

@@ -15,13 +15,29 @@ pub(crate) static CTID: Descriptor = Descriptor::pure("ctid", &[Oid::ANY], Oid::
 
 /// Returns its argument, a text or an array of texts, unless that names a page.
 static AS_CTID: Descriptor = Descriptor::pure("as_ctid", &[Oid::ANY], Oid::ANY, |_, args| {
+    // `(0,0)` precedes all rows here, too, so a loop over batches may begin with it.
+    refuse_locations(args, |text| is_location(text) && text.replace(' ', "") != "(0,0)")
+});
+
+/// The same for patterns of LIKE.
+static AS_PATTERN: Descriptor = Descriptor::pure("as_ctid_pattern", &[Oid::ANY], Oid::ANY, |_, args| {
+    refuse_locations(args, |pattern| is_for_locations(pattern, "%_"))
+});
+
+/// The same for regular expressions, in which only an escaped parenthesis stands for itself.
+static AS_REGEX: Descriptor = Descriptor::pure("as_ctid_regex", &[Oid::ANY], Oid::ANY, |_, args| {
+    refuse_locations(args, |pattern| {
+        (pattern.contains(r"\(") || pattern.contains(r"\)")) && is_for_locations(pattern, r"\^$.*+?:|[-]{}d")
+    })
+});
+
+fn refuse_locations(args: &[Datum], names_page: fn(&str) -> bool) -> SqlResult<Datum> {
     let values = match args {
         [Datum::Array(array)] => array.values.as_slice(),
         single => single,
     };
     let mut texts = values.iter().filter_map(Datum::as_text).map(str::trim);
-    // `(0,0)` precedes all rows here, too, so a loop over batches may begin with it.
-    match texts.find(|text| is_location(text) && text.replace(' ', "") != "(0,0)") {
+    match texts.find(|text| names_page(text)) {
         Some(location) => Err(SqlError::unsupported(format!(
             "comparing ctid with the physical location {location}"
         ))
@@ -29,7 +45,13 @@ static AS_CTID: Descriptor = Descriptor::pure("as_ctid", &[Oid::ANY], Oid::ANY, 
         .hint("Use ranges of the primary key, or values of ctid that a query has returned.")),
         None => Ok(args.first().cloned().unwrap_or_default()),
     }
-});
+}
+
+/// Whether a pattern has a parenthesis, and besides its wildcards only what `(page,item)` has.
+fn is_for_locations(pattern: &str, wildcards: &str) -> bool {
+    let fits = |c: char| c.is_ascii_digit() || "(,)".contains(c) || wildcards.contains(c);
+    pattern.contains(['(', ')']) && pattern.chars().all(fits)
+}
 
 /// Whether a text has the form `(page,item)`.
 fn is_location(text: &str) -> bool {
@@ -47,17 +69,23 @@ impl Binder<'_> {
 
     /// Makes a comparison of a `ctid` fail if the other operand is a physical location, with which
     /// it would silently select the wrong rows.
-    pub(crate) fn guard_ctid(&self, [left, right]: &mut [Expr; 2]) {
+    pub(crate) fn guard_ctid(&self, operator: &Descriptor, [left, right]: &mut [Expr; 2]) {
         if !self.exprs.has_ctid {
             return;
         }
+        let guard = match operator.name {
+            _ if operator.comparison.is_some() => &AS_CTID,
+            "~~" | "!~~" | "~~*" | "!~~*" | "^@" => &AS_PATTERN,
+            "~" | "!~" | "~*" | "!~*" => &AS_REGEX,
+            _ => return,
+        };
         let other = match (self.properties(left).is_ctid, self.properties(right).is_ctid) {
             (true, false) => right,
             (false, true) => left,
             _ => return,
         };
         let ty = other.ty;
-        *other = Expr::call(&AS_CTID, vec![other.take()], ty);
+        *other = Expr::call(guard, vec![other.take()], ty);
     }
 }
 

@@ -151,6 +151,7 @@ impl Binder<'_> {
             self.refuse_shapes(operator.left)?;
             operands = operands.map(unpadded);
         }
+        self.guard_ctid(operator.function, &mut operands);
         if let Some(comparison) = operator.function.comparison {
             for operand in operands.iter().filter(|operand| operand.ty.oid.is_composite()) {
                 self.require_equality(operand.ty)?;
@@ -164,7 +165,6 @@ impl Binder<'_> {
             if operator.function.args.contains(&Oid::ANYARRAY) {
                 self.require_element_operator(operator.left, comparison)?;
             }
-            self.guard_ctid(&mut operands);
             // Strings need a determinate collation even for equality.
             if (comparison.is_ordering() || operator.left.is_collatable())
                 && let Some(collation) = self.sort_collation(&operands)?

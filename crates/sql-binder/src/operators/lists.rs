@@ -152,9 +152,7 @@ impl Binder<'_> {
             self.operand_as(operator.function, left, operator.left)?,
             self.implicitly(array, array_type)?,
         ];
-        if operator.function.comparison.is_some() {
-            self.guard_ctid(&mut operands);
-        }
+        self.guard_ctid(operator.function, &mut operands);
         if operator.function.comparison.is_some_and(Comparison::is_ordering)
             && let Some(collation) = self.sort_collation(&operands)?
         {

@@ -14,6 +14,10 @@ async fn ctid_is_not_compared_with_physical_locations() {
         a: SELECT id FROM t WHERE ctid = ANY ('{"(0,1)"}') => error 0A000
         a: SELECT id FROM t WHERE ctid IN (SELECT format('(0,%s)', id) FROM t) => error 0A000
         a: SELECT id FROM t WHERE (ctid, id) > ('(0,1)', 0) => error 0A000
+        a: SELECT id FROM t WHERE ctid::text LIKE '(0,%' => error 0A000
+        a: SELECT id FROM t WHERE ctid::text NOT LIKE ALL (ARRAY['%,1)']) => error 0A000
+        a: SELECT id FROM t WHERE ctid::text ~ '^\(0,' => error 0A000
+        a: SELECT count(*) FROM t WHERE ctid::text LIKE '_%' AND ctid::text ~ '(.+)' => 3
         a: SELECT max(ctid) < '(1,0)' FROM t => error 0A000
         a: SELECT * FROM v WHERE place < '(1,0)' => error 0A000
         a: WITH w AS (SELECT ctid FROM t) SELECT * FROM w WHERE ctid < '(1,0)' => error 0A000

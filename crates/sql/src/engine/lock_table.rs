@@ -10,6 +10,7 @@ use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_parser::ast::{Lock, Statement};
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::{Oid, SqlResult};
+use meridian_types::LockWait;
 
 use super::client::EngineSession;
 use super::frame::Frame;
@@ -116,18 +117,32 @@ pub(super) async fn lock_requested(
 }
 
 /// Waits until a table can be locked in this mode, for a command that changes nothing and so need
-/// not keep the lock.
-pub(super) async fn wait_until_free(frame: &Frame, table: Oid, mode: LockMode) -> SqlResult<()> {
+/// not keep the lock. With `may_skip` it does not wait. Returns whether the table was free.
+pub(super) async fn wait_until_free(
+    frame: &Frame,
+    table: Oid,
+    mode: LockMode,
+    may_skip: bool,
+) -> SqlResult<bool> {
     let target = lock_target(&frame.env.catalog, table).filter(|_| frame.run.locking.snapshot.is_some());
-    let Some((storage, _)) = target else { return Ok(()) };
+    let Some((storage, _)) = target else {
+        return Ok(true);
+    };
     let context = &frame.env.context;
     let held = &frame.run.transaction.held;
     let mark = held.mark();
     let locks = vec![table_lock(storage, mode)];
     let _shown = context.backend.show_wait(wait_event(&locks));
-    held.take(locks.clone(), Vec::new(), Waiting::of(context)).await?;
+    let mut waiting = Waiting::of(context);
+    if may_skip {
+        waiting.wait = LockWait::Never {
+            wanted: 1,
+            unchanged_since: None,
+        };
+    }
+    let grant = held.take(locks.clone(), Vec::new(), waiting).await?;
     held.release(&locks, mark).await;
-    Ok(())
+    Ok(!may_skip || grant.is_none_or(|grant| !grant.taken.is_empty()))
 }
 
 /// The id under which other sessions lock a table or view, and its name. `None`: they cannot.

@@ -62,7 +62,7 @@ impl EngineSession {
             .catalog
             .object(table.oid)
             .map_or(Ok(()), |object| require_owner(&self.context, object))?;
-        wait_until_free(&frame, table.oid, LockMode::AccessExclusive).await?;
+        wait_until_free(&frame, table.oid, LockMode::AccessExclusive, false).await?;
         match index {
             Some(_) if self.begin.read_only => return Err(super::modes::read_only(TAG)),
             Some(index) => {
@@ -127,8 +127,12 @@ pub(super) async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<V
         if let Some(table) =
             table.filter(|table| !catalog.is_of_other_session(table.schema, &frame.env.context))
         {
-            if !enabled.contains("skip_locked") {
-                wait_until_free(frame, oid, mode).await?;
+            if !wait_until_free(frame, oid, mode, enabled.contains("skip_locked")).await? {
+                if !tables.is_empty() {
+                    let what = format!("{tag} skips \"{}\": another session has locked it", table.name);
+                    warnings.push(SqlError::new(state::LOCK_NOT_AVAILABLE, what));
+                }
+                continue;
             }
             let statistics = &frame.statistics;
             if *is_vacuum && !enabled.contains("full") {

@@ -278,3 +278,14 @@ async fn lock_timeout_ends_the_wait_of_a_commit_with_a_token() {
         a: UPDATE t SET n = 0 WHERE id = 1; COMMIT => error 55P03";
     sessions.run(script).await;
 }
+
+#[tokio::test]
+async fn maintenance_can_skip_locked_tables() {
+    let script = "
+        a: BEGIN; LOCK t IN SHARE MODE
+        b: VACUUM (SKIP_LOCKED) t, child
+        b: ANALYZE (SKIP_LOCKED) t, child
+        a: ROLLBACK
+        b: SELECT vacuum_count, analyze_count FROM pg_stat_user_tables ORDER BY relname => 1|1 0|0";
+    by_default(script).await;
+}

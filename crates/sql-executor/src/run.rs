@@ -45,6 +45,8 @@ pub struct SessionScope {
     pub store: Arc<dyn Store>,
     /// The sequence values that this process has reserved.
     pub sequences: Arc<Sequences>,
+    /// The keys that this process has found missing in outdated unique indexes.
+    pub index_gaps: Arc<crate::IndexGaps>,
     /// What `currval` and `lastval` return.
     pub sequence_state: Arc<Mutex<SequenceState>>,
     /// The advisory locks of the session.

@@ -2,6 +2,7 @@
 
 mod change;
 mod events;
+mod index_gaps;
 mod insert;
 mod results;
 mod triggered;
@@ -14,6 +15,7 @@ use meridian_types::LockMode;
 use meridian_types::mutation::{Rule, is_broken};
 
 use self::events::Recorder;
+pub use self::index_gaps::IndexGaps;
 pub(crate) use self::results::Results;
 use super::access::{failing_row, may_read_columns};
 use super::duplicates::key_text;
@@ -105,7 +107,7 @@ impl<'r> Writer<'r> {
         lock(&run.targets).add(table.oid);
         run.want_lock(&keys::table_version(table.storage), LockMode::RowExclusive);
         run.keep_definition(&table).await?;
-        Ok(Self {
+        let writer = Self {
             has_waiting_checks: rules.checks.iter().any(|(_, condition)| condition.can_wait()),
             run,
             env,
@@ -120,7 +122,11 @@ impl<'r> Writer<'r> {
             waiting: None,
             mover: None,
             recorder: None,
-        })
+        };
+        if writer.rules.outdated_indexes.is_empty() {
+            return Ok(writer);
+        }
+        Box::pin(writer.with_gaps_found()).await
     }
 
     pub(crate) fn suspend(self) -> Unfinished {
@@ -136,6 +142,9 @@ impl<'r> Writer<'r> {
     /// Writes an entry. `is_new`: its row did not have this key.
     pub(crate) async fn put(&self, entry: Entry, is_new: bool) -> SqlResult<()> {
         check_entry(&self.table, &entry)?;
+        if entry.is_unique && is_new {
+            self.refuse_gap(&entry)?;
+        }
         // A row that keeps its key is locked together with its other changes.
         if entry.is_unique && (entry.index > 0 || is_new) {
             self.run.want_lock(&entry.key, LockMode::ForUpdate);

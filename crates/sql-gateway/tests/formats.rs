@@ -467,14 +467,7 @@ async fn old_indexes_that_may_have_lost_a_collation_serve_no_query_until_a_reind
         CREATE OR REPLACE FUNCTION early(s text) RETURNS bool IMMUTABLE LANGUAGE sql
             AS $$SELECT (ROW(s)::label).s < 'B'$$"#;
     rows(&raised, schema).await;
-    let client = raised.client_with(Builder::default().changes_tables());
-    let all = client.scan(KeyRange::prefix(PREFIX.to_vec().into()), ScanOptions::default());
-    for row in all.await.unwrap() {
-        if let Ok(text) = std::str::from_utf8(&row.value) {
-            let old = text.replace(r#","passes_collations":true"#, "");
-            client.put(row.key, old).await.unwrap();
-        }
-    }
+    mark_indexes_as_old(&raised).await;
     for is_rebuilt in [false, true] {
         if is_rebuilt {
             rows(&raised, "REINDEX TABLE word").await;
@@ -492,4 +485,41 @@ async fn old_indexes_that_may_have_lost_a_collation_serve_no_query_until_a_reind
             assert_eq!(plan.contains(index), is_rebuilt || index == "by_plain", "{plan}");
         }
     }
+}
+
+async fn mark_indexes_as_old(cluster: &FakeCluster) {
+    let client = cluster.client_with(Builder::default().changes_tables());
+    let all = client.scan(KeyRange::prefix(PREFIX.to_vec().into()), ScanOptions::default());
+    for row in all.await.unwrap() {
+        if let Ok(text) = std::str::from_utf8(&row.value) {
+            let old = text.replace(r#","passes_collations":true"#, "");
+            client.put(row.key, old).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_old_unique_index_refuses_only_the_keys_that_it_lacks() {
+    let raised = FakeCluster::new();
+    // Replacing the body leaves the entries that a release without the collation has computed.
+    let schema = r#"
+        CREATE FUNCTION folded(s text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT s';
+        CREATE TABLE word (id int PRIMARY KEY, s text); CREATE UNIQUE INDEX ON word (folded(s));
+        INSERT INTO word VALUES (1, 'a'), (2, 'B');
+        CREATE OR REPLACE FUNCTION folded(s text) RETURNS text IMMUTABLE LANGUAGE sql
+            AS 'SELECT lower(s COLLATE "C")'"#;
+    rows(&raised, schema).await;
+    mark_indexes_as_old(&raised).await;
+    rows(&raised, "INSERT INTO word VALUES (3, 'c')").await;
+    let duplicate = "INSERT INTO word VALUES (4, 'b')";
+    for statement in [
+        duplicate,
+        "INSERT INTO word VALUES (4, 'b') ON CONFLICT DO NOTHING",
+        "UPDATE word SET s = 'b' WHERE id = 3",
+        "BEGIN; DELETE FROM word; ROLLBACK; INSERT INTO word VALUES (4, 'b')",
+    ] {
+        assert_eq!(error_code(&raised, statement).await, "55000", "{statement}");
+    }
+    rows(&raised, "REINDEX TABLE word").await;
+    assert_eq!(error_code(&raised, duplicate).await, "23505");
 }

@@ -189,6 +189,7 @@ pub struct Engine {
     statistics: Arc<statistics::Statistics>,
     numbers: Arc<crate::ddl::Numbers>,
     sequences: Arc<Sequences>,
+    index_gaps: Arc<meridian_sql_executor::IndexGaps>,
     /// The schemas of temporary tables whose sessions have ended.
     ended: Mutex<Vec<Oid>>,
     sessions: AtomicUsize,
@@ -281,6 +282,7 @@ impl Engine {
             catalog,
             numbers: Arc::default(),
             sequences: Arc::new(Sequences::default()),
+            index_gaps: Arc::default(),
             ended: Mutex::default(),
             sessions: AtomicUsize::new(0),
             admission: admission::Admission::default(),

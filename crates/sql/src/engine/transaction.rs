@@ -208,6 +208,7 @@ impl Engine {
         let session = SessionScope {
             store: self.store.clone(),
             sequences: self.sequences.clone(),
+            index_gaps: self.index_gaps.clone(),
             sequence_state: state.clone(),
             locks: open.locks.clone(),
             clock: self.clock.clone(),

@@ -287,6 +287,8 @@ impl Ddl<'_> {
             .for_each(|column| column.not_null = false);
         let mut rules = loader.rules.clone();
         rules.checks.clear();
+        // The indexes have yet to be filled.
+        rules.outdated_indexes.clear();
         rules.generated.retain(|(position, _)| {
             table
                 .columns

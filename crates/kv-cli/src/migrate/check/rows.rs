@@ -129,7 +129,7 @@ impl Rows<'_> {
         finding.and_then(|finding| ended.map(|()| finding))
     }
 
-    /// Tries the rows of the cursor, up to the first that is refused. `key`: the columns that name it.
+    /// Tries the rows of the cursor until one is refused. `key`: the columns that name it.
     async fn try_cursor(&self, key: &str, suspect: Option<&str>) -> Result<Option<Finding>, Failure> {
         let shown = &self.table.shown;
         let which = |row: &Row| format!("the row ({})={} of {shown}", key.replace('"', ""), row.text(0));

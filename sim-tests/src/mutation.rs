@@ -1,9 +1,9 @@
 //! Breaks one rule on purpose, to prove that the checkers notice.
 //!
 //! Some mutations break the environment of the services (the disk, the clock); every build has
-//! them. The others break the services' own code ([`Rule`]) and need a build with the feature
-//! `mutation`. A mutation may have a [`Bias`], which changes the plan so that the faults occur that
-//! the rule guards against. The checkers are always the same.
+//! them. The others break the services' own code ([`Rule`]) and need debug assertions or the
+//! feature `mutation`. A mutation may have a [`Bias`], which changes the plan so that the faults
+//! occur that the rule guards against. The checkers are always the same.
 //!
 //! Some rules are caught only outside the simulation:
 //!
@@ -24,7 +24,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use meridian_types::mutation::Rule;
+use meridian_types::mutation::{CAN_BREAK, Rule, break_rule};
 
 mod bias;
 
@@ -85,19 +85,17 @@ impl Mutation {
 
     /// Whether this build has it.
     pub fn is_available(self) -> bool {
-        cfg!(feature = "mutation") || matches!(self, Self::Environment(_))
+        CAN_BREAK || matches!(self, Self::Environment(_))
     }
 
     /// Breaks the rule in this process.
     pub fn arm(self) -> Result<(), String> {
         match self {
             Self::Environment(_) => Ok(()),
-            #[cfg(feature = "mutation")]
-            Self::Rule(rule) => {
-                meridian_types::mutation::break_rule(rule);
+            Self::Rule(rule) if CAN_BREAK => {
+                break_rule(rule);
                 Ok(())
             }
-            #[cfg(not(feature = "mutation"))]
             Self::Rule(rule) => Err(format!(
                 "{} breaks the services' code, which this build cannot: \
                  cargo run --release -p sim-tests --features mutation -- --mutation {0}",

@@ -1,8 +1,11 @@
 //! Mutation testing: rules of the protocol that tests can break on purpose, one at a time, to see
 //! that a check notices.
 //!
-//! Every place that implements such a rule asks [`is_broken`]. Without the feature `mutation` that
-//! is a constant `false` and leaves nothing in the program. No release is built with it.
+//! Every place that implements such a rule asks [`is_broken`]. Without debug assertions and the
+//! feature `mutation`, as in every release, that is a constant `false` and leaves nothing in the
+//! program.
+
+use std::sync::atomic::{AtomicU8, Ordering};
 
 /// The target of trace events with which code says, in the field `path`, that it has taken an
 /// optional path. A mutation proves nothing about a path that no run takes, so simulations count
@@ -579,35 +582,21 @@ impl Rule {
     }
 }
 
-/// Whether this process breaks the rule.
-#[cfg(not(feature = "mutation"))]
-#[inline]
-pub const fn is_broken(_rule: Rule) -> bool {
-    false
+/// Whether this build can break rules.
+pub const CAN_BREAK: bool = cfg!(any(debug_assertions, feature = "mutation"));
+
+const NONE: u8 = u8::MAX;
+static BROKEN: AtomicU8 = AtomicU8::new(NONE);
+
+/// Breaks this rule in this process from now on, and no other one, if the build [can](CAN_BREAK).
+pub fn break_rule(rule: Rule) {
+    BROKEN.store(rule as u8, Ordering::Relaxed);
 }
 
-#[cfg(feature = "mutation")]
-pub use armed::{break_rule, is_broken};
-
-#[cfg(feature = "mutation")]
-mod armed {
-    use std::sync::atomic::{AtomicU8, Ordering};
-
-    use super::Rule;
-
-    const NONE: u8 = u8::MAX;
-    static BROKEN: AtomicU8 = AtomicU8::new(NONE);
-
-    /// Breaks this rule in this process from now on, and no other one.
-    pub fn break_rule(rule: Rule) {
-        BROKEN.store(rule as u8, Ordering::Relaxed);
-    }
-
-    /// Whether this process breaks the rule.
-    #[inline]
-    pub fn is_broken(rule: Rule) -> bool {
-        BROKEN.load(Ordering::Relaxed) == rule as u8
-    }
+/// Whether this process breaks the rule.
+#[inline]
+pub fn is_broken(rule: Rule) -> bool {
+    CAN_BREAK && BROKEN.load(Ordering::Relaxed) == rule as u8
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod drop;
 mod enums;
 mod expressions;
 mod extension;
+mod frame;
 mod grant;
 mod locks;
 mod numbers;
@@ -30,6 +31,7 @@ mod role;
 mod routine;
 mod schema;
 mod sequence;
+mod setting_values;
 mod table;
 mod trigger;
 mod truncate;
@@ -48,19 +50,21 @@ use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt;
 use meridian_sql_types::roles::Roles;
+use meridian_sql_types::session::{Notice, Statement};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 pub(crate) use self::database::{check_template, new_database, require_createdb};
+pub use self::frame::{Frame, NestedQuery};
 pub(crate) use self::numbers::Numbers;
-use crate::engine::Frame;
-use crate::session::{Notice, Statement};
+pub use self::role::applied_removals;
+pub use self::setting_values::{setting_text, zone_of_interval};
 
 /// The length of the longest name, in bytes.
 const MAX_NAME: usize = 63;
 
 /// Runs one statement that changes the catalog.
 pub(crate) struct Ddl<'a> {
-    frame: &'a Frame,
+    frame: &'a dyn Frame,
     pub(crate) run: &'a Run,
     /// The catalog with the changes so far.
     pub(crate) catalog: Catalog,
@@ -109,14 +113,14 @@ pub(crate) struct Done {
 }
 
 impl<'a> Ddl<'a> {
-    fn new(frame: &'a Frame, numbers: &'a Numbers, text: &'a str, before: Arc<Catalog>) -> Self {
+    fn new(frame: &'a dyn Frame, numbers: &'a Numbers, text: &'a str, before: Arc<Catalog>) -> Self {
         Self {
             frame,
-            run: &frame.run,
+            run: frame.run(),
             catalog: (*before).clone(),
             before,
-            context: &frame.env.context,
-            search_path: &frame.search_path,
+            context: &frame.env().context,
+            search_path: frame.search_path(),
             text,
             notices: Vec::new(),
             temporary: Vec::new(),
@@ -141,7 +145,7 @@ impl<'a> Ddl<'a> {
 
     /// Runs a statement. `may_build`: whether it may leave the backfill of an index to a job.
     pub(crate) async fn run(
-        frame: &'a Frame,
+        frame: &'a dyn Frame,
         numbers: &'a Numbers,
         statement: &'a Statement,
         tree: &ast::Ddl,
@@ -149,7 +153,7 @@ impl<'a> Ddl<'a> {
     ) -> SqlResult<Done> {
         let mut ddl = Self {
             may_build,
-            ..Self::new(frame, numbers, &statement.text, frame.env.catalog.clone())
+            ..Self::new(frame, numbers, &statement.text, frame.env().catalog.clone())
         };
         // After a rename, the name could mean another relation on the search path.
         let named = ddl.named_locks(tree);
@@ -340,7 +344,7 @@ impl<'a> Ddl<'a> {
         Arc::new(Env {
             context: self.context.clone(),
             catalog: Arc::new(self.catalog.clone()),
-            ..(*self.frame.env).clone()
+            ..(**self.frame.env()).clone()
         })
     }
 }

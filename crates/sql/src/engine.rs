@@ -115,14 +115,12 @@ use meridian_sql_types::{Oid, SqlResult};
 
 pub use client::EngineSession;
 pub use databases::Engines;
-pub(crate) use frame::{Frame, Nested};
+use frame::Frame;
 use monitor::Monitor;
 pub(crate) use plans::CachedPlan;
 use removals::Removals;
-pub(crate) use removals::stored_time as applied_removals;
 pub use replication::SlotHold;
 pub(crate) use replication::slot_functions;
-pub(crate) use set::{setting_text, zone_of_interval};
 pub use subscriptions::DueSubscription;
 
 /// What the engine is told about itself.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast::{self, RoleStatement};
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::{READ_ALL_SETTINGS, Record, Roles, SIGNAL_BACKEND};
@@ -23,7 +24,6 @@ use meridian_sql_types::{SqlError, SqlResult};
 
 use self::edit::Edit;
 use super::Ddl;
-use crate::engine::applied_removals;
 
 impl<'a> Ddl<'a> {
     pub(super) async fn change_roles(&mut self, statement: &RoleStatement) -> SqlResult<&'static str> {
@@ -114,5 +114,26 @@ fn dropped_name(role: &ast::Role) -> SqlResult<&str> {
             state::INVALID_PARAMETER_VALUE,
             "cannot use special role specifier in DROP ROLE",
         )),
+    }
+}
+
+/// The time of the last removal that the snapshot has applied. The commit fails if it changes.
+pub async fn applied_removals(txn: &dyn Transaction) -> SqlResult<u64> {
+    match txn
+        .get(vec![keys::applied_removal()], true)
+        .await?
+        .pop()
+        .flatten()
+    {
+        None => Ok(0),
+        Some(bytes) => bytes
+            .as_ref()
+            .try_into()
+            .map(u64::from_be_bytes)
+            .map_err(|error| {
+                SqlError::internal(format!(
+                    "the privileges of removed users cannot be taken away: {error}"
+                ))
+            }),
     }
 }

@@ -17,7 +17,6 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use self::options::language_and_body;
 use super::Ddl;
 use super::drop::Target;
-use crate::engine::routines;
 use crate::system::routines::signature_text;
 use crate::system::views::inspector;
 
@@ -169,9 +168,10 @@ impl Ddl<'_> {
             return Ok(());
         }
         match language {
-            Language::Sql => {
-                routines::sql::check(&routine, &self.catalog, self.context).map_err(without_position)
-            }
+            Language::Sql => self
+                .frame
+                .check_sql_body(&routine, &self.catalog)
+                .map_err(without_position),
             Language::PlPgSql => {
                 let warnings = crate::plpgsql::check(&routine, &self.binder())?;
                 warnings.into_iter().for_each(|warning| self.warn(warning));

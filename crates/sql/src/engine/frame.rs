@@ -7,9 +7,10 @@
 use std::sync::Arc;
 
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use meridian_sql_binder::{Binder, Clause, Variables};
 use meridian_sql_executor::{Measures, Rows, Run, produce};
-use meridian_sql_ir::catalog::View;
+use meridian_sql_ir::catalog::{Catalog, Routine, View};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::{Plan, QueryColumn};
 use meridian_sql_optimizer::optimize_expr;
@@ -21,9 +22,10 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::modes::read_only;
 use super::plans::{Destination, Plannable, Properties, StatementPlan};
-use super::routines::Captured;
+use super::routines::{Captured, sql};
 use super::statement::{Command, Outcome};
 use super::statistics::{Shown, TransactionStatistics};
+use crate::ddl::{self, NestedQuery};
 
 /// How deep statements may be nested.
 const MAX_DEPTH: usize = 64;
@@ -106,12 +108,6 @@ impl Frame {
     /// Plans a query as a part of this statement.
     pub(crate) async fn nest_query(&self, text: &str, query: &ast::Query) -> SqlResult<Nested> {
         self.nest_for(text, Plannable::Query(query), Destination::Engine)
-            .await
-    }
-
-    /// The same for the query of a view.
-    pub(crate) async fn nest_view(&self, view: &View) -> SqlResult<Nested> {
-        self.nest_for("", Plannable::View(view), Destination::Engine)
             .await
     }
 
@@ -274,7 +270,63 @@ impl Frame {
     }
 }
 
+impl ddl::Frame for Frame {
+    fn run(&self) -> &Run {
+        &self.run
+    }
+
+    fn env(&self) -> &Arc<Env> {
+        &self.env
+    }
+
+    fn search_path(&self) -> &[Oid] {
+        &self.search_path
+    }
+
+    fn binder<'a>(&'a self, text: &'a str) -> Binder<'a> {
+        self.binder(text)
+    }
+
+    fn plan_source<'a>(
+        &'a self,
+        text: &'a str,
+        source: &'a ast::TableSource,
+    ) -> BoxFuture<'a, SqlResult<NestedQuery>> {
+        Box::pin(async move {
+            let nested = match source {
+                ast::TableSource::Query(query) => self.nest_query(text, query).await?,
+                ast::TableSource::Execute(execute) => {
+                    let execute = ast::Statement::Execute(Box::new(execute.clone()));
+                    self.nest(text, &execute).await?
+                }
+            };
+            Ok(nested.into_query())
+        })
+    }
+
+    fn plan_view<'a>(&'a self, view: &'a View, env: Arc<Env>) -> BoxFuture<'a, SqlResult<NestedQuery>> {
+        Box::pin(async move {
+            let frame = Self { env, ..self.clone() };
+            let nested = frame.nest_for("", Plannable::View(view), Destination::Engine);
+            Ok(nested.await?.into_query())
+        })
+    }
+
+    fn check_sql_body(&self, routine: &Arc<Routine>, catalog: &Catalog) -> SqlResult<()> {
+        sql::check(routine, catalog, &self.env.context)
+    }
+}
+
 impl Nested {
+    fn into_query(self) -> NestedQuery {
+        NestedQuery {
+            run: self.frame.run,
+            env: self.frame.env,
+            plan: self.plan,
+            columns: self.columns,
+        }
+    }
+
     /// Runs the statement while its rows are read.
     pub(crate) fn rows(&self) -> SqlResult<Rows<'static>> {
         self.rows_for(Destination::Engine)

@@ -27,6 +27,8 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
+use crate::ddl::applied_removals;
+
 /// How many descriptors one transaction changes.
 const BATCH: usize = 2_000;
 /// How many conflicts with changes of the schema an attempt tolerates.
@@ -104,7 +106,7 @@ impl Removals {
     /// One transaction. The last one stores the time.
     async fn apply_some(&self, roles: &Roles) -> SqlResult<()> {
         let txn = self.store.begin(Begin::default()).await?;
-        let applied = stored_time(&*txn).await?;
+        let applied = applied_removals(&*txn).await?;
         self.applied.fetch_max(applied, Ordering::AcqRel);
         let names = roles.removed_after(applied);
         if names.is_empty() {
@@ -148,7 +150,7 @@ impl Removals {
         // The transaction's own removals are applied by itself.
         let known = context.roles.committed().unwrap_or(&context.roles);
         let (has_none, known) = (known.is_unrestricted(), known.last_removal());
-        if has_none || stored_time(txn).await? <= known {
+        if has_none || applied_removals(txn).await? <= known {
             return Ok(());
         }
         // The snapshot is ahead of the roles with which the statements ran, as when they run again.
@@ -173,19 +175,6 @@ impl Removals {
                 Err(SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run the transaction again."))
             }
         }
-    }
-}
-
-/// The time of the last removal that the snapshot has applied. The commit fails if it changes.
-pub(crate) async fn stored_time(txn: &dyn Transaction) -> SqlResult<u64> {
-    match txn
-        .get(vec![keys::applied_removal()], true)
-        .await?
-        .pop()
-        .flatten()
-    {
-        None => Ok(0),
-        Some(bytes) => bytes.as_ref().try_into().map(u64::from_be_bytes).map_err(damaged),
     }
 }
 

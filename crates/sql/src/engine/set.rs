@@ -14,6 +14,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::frame::bind_argument;
 use super::modes::{mode_of_setting, setting_of_mode};
+use crate::ddl::{setting_text, zone_of_interval};
 use crate::syntax::quoted;
 
 /// The reason, if a session accepts this value of a setting and will not do what it asks for.
@@ -205,45 +206,4 @@ impl EngineSession {
             )
         });
     }
-}
-
-/// The value of TimeZone for an offset east of UTC. It is a constant, so any catalog will do.
-pub(crate) fn zone_of_interval(offset: &ast::Expr, text: &str) -> SqlResult<String> {
-    let env = Env {
-        context: Arc::default(),
-        catalog: Arc::new(Catalog::new(0, [])),
-        params: Arc::new([]),
-        outer: Vec::new(),
-    };
-    let mut binder = crate::binder(&env.catalog, &env.context, &[], text, Vec::new());
-    match bind_argument(
-        &mut binder,
-        offset,
-        Oid::TEXT,
-        Clause::Standalone("EXECUTE parameters"),
-    )?
-    .eval(&[], &env)?
-    {
-        Datum::Text(interval) => Ok(format!("interval '{interval}'")),
-        _ => Err(SqlError::internal("a cast to text gave another type")),
-    }
-}
-
-/// The arguments of SET as one text. `None`: DEFAULT.
-pub(crate) fn setting_text(name: &str, values: &[ast::Value]) -> SqlResult<Option<String>> {
-    let list = match settings::find(&name.to_ascii_lowercase()).map(|setting| setting.ty) {
-        Some(ValueType::Text(list)) => list,
-        _ => None,
-    };
-    if values.len() > 1 && list.is_none() {
-        return Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("SET {name} takes only one argument"),
-        ));
-    }
-    let texts = values.iter().map(|value| match value {
-        ast::Value::String(name) if list == Some(List::Identifiers) => quoted(name),
-        value => value.text(),
-    });
-    Ok((!values.is_empty()).then(|| texts.collect::<Vec<_>>().join(", ")))
 }

@@ -9,8 +9,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::roles::is_predefined;
 use meridian_sql_types::{SqlError, SqlResult, settings};
 
-use crate::ddl::Ddl;
-use crate::engine::{setting_text, zone_of_interval};
+use crate::ddl::{Ddl, setting_text, zone_of_interval};
 
 impl Ddl<'_> {
     pub(in crate::ddl) async fn alter_role(&mut self, alter: &ast::AlterRole) -> SqlResult<&'static str> {

@@ -12,8 +12,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::columns::stored_collation;
-use crate::ddl::Ddl;
-use crate::engine::Nested;
+use crate::ddl::{Ddl, NestedQuery};
 
 impl Ddl<'_> {
     pub(in crate::ddl) async fn create_table_as(
@@ -40,13 +39,8 @@ impl Ddl<'_> {
         };
         let (columns, query, tag) = match source {
             TableSource::Query(query) if !with_data => (self.result_columns(query)?, None, "CREATE TABLE AS"),
-            TableSource::Query(query) => {
-                let query = self.frame.nest_query(self.text, query).await?;
-                (query.columns.clone(), Some(query), "SELECT")
-            }
-            TableSource::Execute(execute) => {
-                let execute = ast::Statement::Execute(Box::new(execute.clone()));
-                let query = self.frame.nest(self.text, &execute).await?;
+            TableSource::Query(_) | TableSource::Execute(_) => {
+                let query = self.frame.plan_source(self.text, source).await?;
                 (query.columns.clone(), with_data.then_some(query), "SELECT")
             }
         };
@@ -98,7 +92,7 @@ impl Ddl<'_> {
     pub(super) async fn load_result(
         &mut self,
         mut table: Table,
-        query: &Nested,
+        query: &NestedQuery,
         acting: Acting,
     ) -> SqlResult<()> {
         if let Some(number) = self.run.txn.begin_bulk_load().await? {
@@ -110,8 +104,8 @@ impl Ddl<'_> {
         // The only checks are those of domains, and the query's values have their types already.
         rules.checks.clear();
         let mut writer = Writer::new(self.run, acting, Arc::new(table), Arc::new(rules)).await?;
-        let rows = query.frame.run.rows(&query.plan, query.frame.env.clone());
-        let mut chunks = self.run.chunks(rows, &query.frame.env);
+        let rows = query.run.rows(&query.plan, query.env.clone());
+        let mut chunks = self.run.chunks(rows, &query.env);
         let (mut count, mut is_last) = (0, false);
         while !is_last {
             let mut chunk;

@@ -138,9 +138,8 @@ impl Ddl<'_> {
     async fn populate(&mut self, table: Table) -> SqlResult<()> {
         let view = table.source_view();
         let view = view.ok_or_else(|| SqlError::internal("a materialized view has no query"))?;
-        let mut frame = self.frame.clone();
-        frame.env = Arc::clone(&Acting::restricted_owner(&table, &frame.env));
-        let query = frame.nest_view(&view).await?;
+        let env = Arc::clone(&Acting::restricted_owner(&table, self.frame.env()));
+        let query = self.frame.plan_view(&view, env).await?;
         let owner = Acting::restricted_owner(&table, &self.env());
         self.load_result(table, &query, owner).await
     }

@@ -3,6 +3,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `spi` | what the interpreter needs of the session |
 //! | `body` | compiles a routine for the types of one call, and caches it |
 //! | `machine` | the loop over instructions; blocks and their handlers |
 //! | `locals`, `conversions`, `assignments` | the variables of a call, and how they get values |
@@ -25,6 +26,7 @@ mod loops;
 mod machine;
 mod messages;
 mod results;
+mod spi;
 mod statements;
 mod trace;
 mod triggers;
@@ -36,17 +38,17 @@ use meridian_sql_types::variables::Shape;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use self::body::Body;
-pub(crate) use self::body::{anonymous, check};
-pub(crate) use self::inspection::inspect;
+pub use self::body::{anonymous, check};
+pub use self::inspection::{Defect, Describe, inspect, unchecked};
 use self::locals::Locals;
 use self::machine::Machine;
 use self::results::Results;
-pub(crate) use self::trace::CallStack;
-pub(crate) use self::triggers::call_trigger;
-use crate::engine::routines::Spi;
+pub use self::spi::{Collected, Fetched, Frame, Spi, Statement};
+pub use self::trace::CallStack;
+pub use self::triggers::call_trigger;
 
 /// Runs a function or a procedure. Each result is a row of one value. `args`: those of its inputs.
-pub(crate) async fn call(spi: &Spi, callee: &Callee, args: Vec<Datum>, out: &mut Output) -> SqlResult<()> {
+pub async fn call(spi: &impl Spi, callee: &Callee, args: Vec<Datum>, out: &mut Output) -> SqlResult<()> {
     let routine = &callee.routine;
     if routine.result == Oid::TRIGGER {
         let what = "trigger functions can only be called as triggers";

@@ -13,6 +13,7 @@
 //! | `utility` | those that have no plan |
 //! | `subtransaction`, `cursors` | blocks that handle errors; OPEN |
 //! | `sql`, `formulas` | bodies in SQL; those of one expression |
+//! | `interpreter` | what bodies in PL/pgSQL may call |
 //! | `transactions` | COMMIT and ROLLBACK in procedures |
 //! | `detached` | calls for indexes and generated columns, without a store |
 //!
@@ -24,6 +25,7 @@ mod detached;
 mod embedded;
 mod formulas;
 pub(crate) mod inspection;
+mod interpreter;
 mod spi;
 pub(crate) mod sql;
 mod statements;
@@ -67,7 +69,7 @@ pub(crate) struct Host {
     numbers: Arc<Numbers>,
     pub(super) pending: Mutex<Pending>,
     pub(super) cursors: Mutex<Cursors>,
-    calls: OnceLock<Arc<CallStack>>,
+    calls: OnceLock<Arc<CallStack<Spi>>>,
     formulas: Mutex<Vec<formulas::Formula>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
     changing: AtomicUsize,

@@ -11,6 +11,7 @@ use meridian_sql_types::variables::{Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::locals::{Locals, Typed};
+use super::spi::{Frame, Spi};
 
 /// How a part of a value is replaced.
 enum Part {
@@ -21,7 +22,7 @@ enum Part {
     Other(Call, Vec<Datum>),
 }
 
-impl Locals<'_> {
+impl<S: Spi> Locals<'_, S> {
     pub(super) async fn initialize(&mut self, slot: Slot, default: Option<Sql>) -> SqlResult<()> {
         let value = match default {
             Some(default) => self.evaluate(default).await?,

@@ -14,25 +14,25 @@ use meridian_sql_types::variables::Shape;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::conversions::shape_of;
-use crate::engine::routines::{Embedded, Spi};
+use super::spi::{Frame, Spi, Statement};
 
 /// The variables that the caller fills, each with its names.
 pub(super) type Parameters = Vec<(Vec<String>, Shape)>;
 
 /// A routine that is ready to run.
-pub(super) struct Body {
+pub(super) struct Body<S: Spi> {
     pub(super) program: Program,
     /// What the context of an error calls it.
     pub(super) title: String,
-    statements: Vec<Embedded>,
+    statements: Vec<S::Statement>,
     /// The one in which the types of its variables were looked up.
     catalog: Weak<Catalog>,
 }
 
-impl Body {
+impl<S: Spi> Body<S> {
     /// The body that the session caches. `key`: all that the parameters depend on.
     pub(super) fn of(
-        spi: &Spi,
+        spi: &S,
         routine: &Arc<Routine>,
         key: &[Oid],
         parameters: impl FnOnce(&Catalog) -> Parameters,
@@ -49,7 +49,9 @@ impl Body {
             .map_err(|(error, line)| compilation_error(routine, error, line))?;
         let statements = std::mem::take(&mut program.sql).into_iter();
         let body = Self {
-            statements: statements.map(|(text, tree)| Embedded::new(text, tree)).collect(),
+            statements: statements
+                .map(|(text, tree)| S::Statement::new(text, tree))
+                .collect(),
             title: title(routine, &binder),
             catalog: Arc::downgrade(&env.catalog),
             program,
@@ -57,7 +59,7 @@ impl Body {
         Ok(kept.insert(Arc::new(body)).clone())
     }
 
-    pub(super) fn statement(&self, sql: Sql) -> SqlResult<&Embedded> {
+    pub(super) fn statement(&self, sql: Sql) -> SqlResult<&S::Statement> {
         let found = self.statements.get(sql.id);
         found.ok_or_else(|| SqlError::internal("a body lacks one of its statements"))
     }
@@ -166,7 +168,7 @@ fn compilation_error(routine: &Routine, error: SqlError, line: u32) -> SqlError 
 
 /// Compiles the body of a new routine, to find errors early. Their positions are in the binder's
 /// text, if the body stands there as it is. Returns the warnings.
-pub(crate) fn check(routine: &Routine, binder: &Binder<'_>) -> SqlResult<Vec<SqlError>> {
+pub fn check(routine: &Routine, binder: &Binder<'_>) -> SqlResult<Vec<SqlError>> {
     let parameters = match routine.result {
         Oid::TRIGGER if routine.inputs().next().is_some() => {
             let what = "trigger functions cannot have declared arguments";
@@ -204,7 +206,7 @@ pub(crate) fn check(routine: &Routine, binder: &Binder<'_>) -> SqlResult<Vec<Sql
 }
 
 /// The procedure that DO runs.
-pub(crate) fn anonymous(block: &ast::Do, binder: &Binder<'_>) -> SqlResult<Routine> {
+pub fn anonymous(block: &ast::Do, binder: &Binder<'_>) -> SqlResult<Routine> {
     let ast::Do { language, body } = block;
     match language.as_deref() {
         None | Some("plpgsql") => {}

@@ -13,6 +13,7 @@ use meridian_sql_types::variables::{Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::locals::{Locals, Typed};
+use super::spi::{Frame, Spi};
 
 /// A type, with its fields if it is composite.
 pub(super) fn shape_of(catalog: &Catalog, ty: Type) -> Shape {
@@ -44,7 +45,7 @@ fn fields_in(record: &Record) -> Fields {
     record.iter().enumerate().map(field).collect()
 }
 
-impl Locals<'_> {
+impl<S: Spi> Locals<'_, S> {
     /// The type of a value, with the fields if it is a row.
     pub(super) fn with_fields(&self, value: &Datum, shape: &Shape) -> SqlResult<Shape> {
         Ok(match value {
@@ -60,7 +61,7 @@ impl Locals<'_> {
 
     pub(super) fn type_with_modifier(&self, ty: Type) -> SqlResult<String> {
         let frame = self.spi.frame()?;
-        Ok(deparse::format_type(&frame.env.catalog, &frame.search_path, ty))
+        Ok(deparse::format_type(frame.catalog(), frame.search_path(), ty))
     }
 
     /// A record of values that have the types of these fields.

@@ -6,9 +6,10 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::locals::Locals;
+use super::spi::{Spi, Statement};
 use super::trace::in_statement;
 
-impl Locals<'_> {
+impl<S: Spi> Locals<'_, S> {
     /// The name in a variable of type `refcursor`, unless it is NULL.
     fn named_cursor(&self, slot: Slot) -> SqlResult<Option<String>> {
         Ok(self.local(slot)?.value.as_text().map(str::to_owned))

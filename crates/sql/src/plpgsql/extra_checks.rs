@@ -4,6 +4,7 @@ use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::locals::Locals;
+use super::spi::Spi;
 
 fn asks_for(context: &Context, setting: &str, check: &str) -> bool {
     let list = context.settings.text(setting);
@@ -22,7 +23,7 @@ pub(super) fn judged(context: &Context, check: &str, finding: SqlError) -> SqlRe
     }
 }
 
-impl Locals<'_> {
+impl<S: Spi> Locals<'_, S> {
     /// Whether a check is on.
     pub(super) fn checks(&self, check: &str) -> bool {
         let settings = ["plpgsql.extra_errors", "plpgsql.extra_warnings"];

@@ -6,24 +6,37 @@ use std::collections::BTreeMap;
 use meridian_sql_binder::{Binder, Checks, Variables};
 use meridian_sql_ir::catalog::{Routine, TriggerFunction};
 use meridian_sql_ir::logical::TransitionTables;
+use meridian_sql_parser::ast::Statement;
 use meridian_sql_parser::plpgsql::{
     Iteration, Op, Program, Scope, Slot, Source, Sql, Step, Subscript, Target,
 };
 use meridian_sql_types::error::state;
 use meridian_sql_types::variables::{Conflict, Fields, Shape};
-use meridian_sql_types::{Datum, Oid, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::body::{Parameters, compile, parameters, trigger_parameters};
 use super::conversions::shape_of;
-use crate::engine::routines::inspection::{Defect, describe, unchecked};
+
+/// An error, with the line of its statement if that is known.
+pub type Defect = (Option<u32>, SqlError);
+
+/// Binds a statement of SQL, and returns its columns.
+pub type Describe = fn(&Statement, &mut Binder<'_>) -> SqlResult<Fields>;
+
+/// The warning for what only a call can check.
+pub fn unchecked(what: &str) -> SqlError {
+    SqlError::new(state::WARNING, format!("{what} is checked only when it runs"))
+}
 
 /// The statements that cannot be bound. A trigger function is tried with each of its triggers.
-pub(crate) fn inspect(routine: &Routine, binder: &Binder<'_>) -> SqlResult<Vec<Defect>> {
+pub fn inspect(routine: &Routine, binder: &Binder<'_>, describe: Describe) -> SqlResult<Vec<Defect>> {
     let catalog = binder.catalog;
     if routine.result != Oid::TRIGGER {
         let types: Vec<Oid> = routine.parameters.iter().map(|parameter| parameter.ty).collect();
         let parameters = parameters(routine, &types, routine.result, catalog);
-        return Ok(walk(routine, parameters, binder, None)?.into_values().collect());
+        return Ok(walk(routine, parameters, binder, describe, None)?
+            .into_values()
+            .collect());
     }
     let mut walks = Vec::new();
     for relation in catalog.objects() {
@@ -34,7 +47,13 @@ pub(crate) fn inspect(routine: &Routine, binder: &Binder<'_>) -> SqlResult<Vec<D
                 names: [trigger.old_table.clone(), trigger.new_table.clone()],
             };
             let row = shape_of(catalog, relation.oid().row_type().into());
-            walks.push(walk(routine, trigger_parameters(row), binder, Some(&tables))?);
+            walks.push(walk(
+                routine,
+                trigger_parameters(row),
+                binder,
+                describe,
+                Some(&tables),
+            )?);
         }
     }
     if walks.is_empty() {
@@ -42,6 +61,7 @@ pub(crate) fn inspect(routine: &Routine, binder: &Binder<'_>) -> SqlResult<Vec<D
             routine,
             trigger_parameters(Oid::RECORD.into()),
             binder,
+            describe,
             None,
         )?);
     }
@@ -59,11 +79,13 @@ fn walk(
     routine: &Routine,
     parameters: Parameters,
     binder: &Binder<'_>,
+    describe: Describe,
     tables: Option<&TransitionTables>,
 ) -> SqlResult<BTreeMap<usize, Defect>> {
     let program = compile(routine, parameters, binder).map_err(|(error, _)| error)?;
     let mut walk = Walk {
         binder,
+        describe,
         tables,
         visible: Visible {
             program: &program,
@@ -88,6 +110,7 @@ fn walk(
 
 struct Walk<'a> {
     binder: &'a Binder<'a>,
+    describe: Describe,
     tables: Option<&'a TransitionTables>,
     visible: Visible<'a>,
     line: u32,
@@ -201,11 +224,18 @@ impl Walk<'_> {
         self.visible.scope = sql.scope;
         let (text, tree) = self.visible.program.sql.get(sql.id)?;
         let outer = self.binder;
-        let mut binder = crate::binder(outer.catalog, outer.context, &outer.search_path, text, Vec::new())
-            .checking(Checks::Names);
+        let mut binder = Binder::new(
+            outer.builtins,
+            outer.catalog,
+            outer.context,
+            &outer.search_path,
+            text,
+            Vec::new(),
+        )
+        .checking(Checks::Names);
         binder.variables = Some(&self.visible);
         binder.transition_tables = self.tables;
-        let error = match describe(tree, &mut binder) {
+        let error = match (self.describe)(tree, &mut binder) {
             Ok(columns) => return Some(columns),
             Err(error) if error.code == state::FEATURE_NOT_SUPPORTED => error,
             Err(_) if binder.used_variables.iter().any(|(_, shape)| shape.is_dynamic()) => {

@@ -14,14 +14,14 @@ use meridian_sql_types::variables::{Conflict, Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::body::Body;
-use crate::engine::routines::Spi;
+use super::spi::{Spi, Statement};
 
 /// A value with its type.
 pub(super) type Typed = (Datum, Shape);
 
-pub(super) struct Locals<'a> {
-    pub(super) spi: &'a Spi,
-    pub(super) body: &'a Arc<Body>,
+pub(super) struct Locals<'a, S: Spi> {
+    pub(super) spi: &'a S,
+    pub(super) body: &'a Arc<Body<S>>,
     /// The catalog and the settings with which the call began.
     pub(super) env: Arc<Env>,
     slots: Vec<Local>,
@@ -40,10 +40,10 @@ pub(super) struct Local {
 }
 
 /// The variables as one statement sees them.
-pub(super) struct Visible<'a>(pub(super) &'a Locals<'a>, pub(super) Scope);
+pub(super) struct Visible<'a, S: Spi>(pub(super) &'a Locals<'a, S>, pub(super) Scope);
 
-impl<'a> Locals<'a> {
-    pub(super) fn new(spi: &'a Spi, body: &'a Arc<Body>) -> SqlResult<Self> {
+impl<'a, S: Spi> Locals<'a, S> {
+    pub(super) fn new(spi: &'a S, body: &'a Arc<Body<S>>) -> SqlResult<Self> {
         let env = spi.env()?;
         let local = |variable: &Variable| Local {
             value: Datum::Null,
@@ -166,7 +166,7 @@ impl<'a> Locals<'a> {
     }
 }
 
-impl Variables for Visible<'_> {
+impl<S: Spi> Variables for Visible<'_, S> {
     fn find(&self, parts: &[String]) -> Option<(usize, usize)> {
         let (slot, fields) = self.0.body.program.lookup(self.1, parts)?;
         Some((slot, parts.len() - fields.len()))

@@ -13,6 +13,7 @@ use meridian_sql_types::variables::Fields;
 use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
 
 use super::locals::Locals;
+use super::spi::Spi;
 
 /// A loop that is running.
 pub(super) struct Loop {
@@ -50,7 +51,7 @@ enum Items {
 }
 
 impl Loop {
-    pub(super) async fn begin(locals: &mut Locals<'_>, iteration: &Iteration) -> SqlResult<Self> {
+    pub(super) async fn begin(locals: &mut Locals<'_, impl Spi>, iteration: &Iteration) -> SqlResult<Self> {
         let items = match iteration {
             Iteration::Integers {
                 first,
@@ -98,7 +99,11 @@ impl Loop {
     }
 
     /// Assigns the next item, and returns whether there is one.
-    pub(super) async fn advance(&mut self, locals: &mut Locals<'_>, targets: &[Target]) -> SqlResult<bool> {
+    pub(super) async fn advance(
+        &mut self,
+        locals: &mut Locals<'_, impl Spi>,
+        targets: &[Target],
+    ) -> SqlResult<bool> {
         let has_item = match (&mut self.items, targets) {
             (Items::Integers { next, last, step }, [target]) => {
                 let value = i32::try_from(*next).ok();
@@ -115,7 +120,11 @@ impl Loop {
         Ok(has_item)
     }
 
-    async fn advance_slowly(&mut self, locals: &mut Locals<'_>, targets: &[Target]) -> SqlResult<bool> {
+    async fn advance_slowly(
+        &mut self,
+        locals: &mut Locals<'_, impl Spi>,
+        targets: &[Target],
+    ) -> SqlResult<bool> {
         let (row, columns) = match &mut self.items {
             Items::Integers { .. } => return Err(SqlError::internal("a loop has several counters")),
             Items::Rows { batch, rest, columns } => {
@@ -161,7 +170,7 @@ impl Loop {
         Ok(has_row)
     }
 
-    pub(super) fn end(self, locals: &mut Locals<'_>) -> SqlResult<()> {
+    pub(super) fn end(self, locals: &mut Locals<'_, impl Spi>) -> SqlResult<()> {
         if let Items::Cursor {
             variable,
             name,
@@ -177,7 +186,12 @@ impl Loop {
     }
 }
 
-async fn elements(locals: &Locals<'_>, array: Sql, slice: usize, target: &Target) -> SqlResult<Items> {
+async fn elements(
+    locals: &Locals<'_, impl Spi>,
+    array: Sql,
+    slice: usize,
+    target: &Target,
+) -> SqlResult<Items> {
     let (value, shape) = locals.evaluate(array).await?;
     if value.is_null() {
         return Err(SqlError::new(

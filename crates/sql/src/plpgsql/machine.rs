@@ -13,32 +13,32 @@ use super::locals::{Locals, Typed};
 use super::loops::Loop;
 use super::messages::is_raised;
 use super::results::Results;
+use super::spi::Spi;
 use super::trace::Activation;
-use crate::engine::routines::Subtransaction;
 
 /// What lasts while a part of the code runs.
-pub(super) enum Control<'a> {
+pub(super) enum Control<'a, S: Spi> {
     Block,
     /// A block with handlers.
-    Guarded(Box<Subtransaction>, &'a Handlers),
+    Guarded(Box<S::Subtransaction>, &'a Handlers),
     /// A handler, with its error.
     Handling(SqlError),
     Loop(Loop),
 }
 
-pub(super) struct Machine<'a> {
-    pub(super) locals: Locals<'a>,
+pub(super) struct Machine<'a, S: Spi> {
+    pub(super) locals: Locals<'a, S>,
     /// The innermost is last.
-    pub(super) controls: Vec<Control<'a>>,
-    pub(super) activation: Activation<'a>,
+    pub(super) controls: Vec<Control<'a, S>>,
+    pub(super) activation: Activation<'a, S>,
     /// `ROW_COUNT`
     pub(super) row_count: u64,
     /// The address of the next instruction.
     next: usize,
 }
 
-impl<'a> Machine<'a> {
-    pub(super) fn new(locals: Locals<'a>) -> Self {
+impl<'a, S: Spi> Machine<'a, S> {
+    pub(super) fn new(locals: Locals<'a, S>) -> Self {
         Self {
             activation: Activation::begin(locals.spi.call_stack(), locals.body),
             locals,

@@ -10,6 +10,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::locals::Locals;
 use super::machine::Machine;
+use super::spi::Spi;
 
 /// The function of PostgreSQL that reports what RAISE says.
 const RAISING_ROUTINE: &str = "exec_stmt_raise";
@@ -43,7 +44,7 @@ fn code_of(condition: &str) -> SqlResult<&'static str> {
     Ok(code)
 }
 
-impl Locals<'_> {
+impl<S: Spi> Locals<'_, S> {
     pub(super) async fn raise(&self, raise: &Raise) -> SqlResult<()> {
         let Raise {
             severity,
@@ -125,7 +126,7 @@ impl Locals<'_> {
     }
 }
 
-impl Machine<'_> {
+impl<S: Spi> Machine<'_, S> {
     pub(super) async fn diagnostics(
         &mut self,
         is_stacked: bool,

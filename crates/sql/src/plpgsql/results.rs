@@ -11,6 +11,7 @@ use meridian_sql_types::variables::{Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::locals::{Locals, Typed};
+use super::spi::Spi;
 
 /// What a call must return, and where that goes.
 pub(super) struct Results<'a> {
@@ -65,7 +66,11 @@ impl<'a> Results<'a> {
     }
 
     /// The result of a body that has ended, with the value of RETURN or without one.
-    pub(super) async fn last(&mut self, locals: &Locals<'_>, value: Option<Typed>) -> SqlResult<Datum> {
+    pub(super) async fn last(
+        &mut self,
+        locals: &Locals<'_, impl Spi>,
+        value: Option<Typed>,
+    ) -> SqlResult<Datum> {
         if value.is_some() || !self.routine.returns_set && !self.outputs.is_empty() {
             locals.spi.check_result(&self.shape)?;
         }
@@ -97,7 +102,7 @@ impl<'a> Results<'a> {
     }
 
     /// RETURN NEXT
-    pub(super) async fn next(&mut self, locals: &Locals<'_>, value: Option<Sql>) -> SqlResult<()> {
+    pub(super) async fn next(&mut self, locals: &Locals<'_, impl Spi>, value: Option<Sql>) -> SqlResult<()> {
         let value = match value {
             Some(value) => self.converted(locals, locals.evaluate(value).await?).await?,
             None => self.of_outputs(locals)?,
@@ -112,7 +117,7 @@ impl<'a> Results<'a> {
     }
 
     /// RETURN QUERY. Returns the number of rows.
-    pub(super) async fn query(&mut self, locals: &Locals<'_>, source: &Source) -> SqlResult<u64> {
+    pub(super) async fn query(&mut self, locals: &Locals<'_, impl Spi>, source: &Source) -> SqlResult<u64> {
         const MISMATCH: &str = "structure of query does not match function result type";
         let (columns, mut rows) = locals.open(source).await?;
         locals.spi.check_result(&self.shape)?;
@@ -146,7 +151,7 @@ impl<'a> Results<'a> {
         Ok(count)
     }
 
-    fn of_outputs(&self, locals: &Locals<'_>) -> SqlResult<Datum> {
+    fn of_outputs(&self, locals: &Locals<'_, impl Spi>) -> SqlResult<Datum> {
         let values = self
             .outputs
             .iter()
@@ -166,7 +171,7 @@ impl<'a> Results<'a> {
     }
 
     /// Unlike an assignment, RETURN needs a row to fit.
-    async fn converted(&mut self, locals: &Locals<'_>, (value, shape): Typed) -> SqlResult<Datum> {
+    async fn converted(&mut self, locals: &Locals<'_, impl Spi>, (value, shape): Typed) -> SqlResult<Datum> {
         let is_trigger = self.routine.result == Oid::TRIGGER;
         match (&value, &self.shape.fields) {
             (Datum::Null, _) if is_trigger => return Ok(value),
@@ -192,7 +197,7 @@ impl<'a> Results<'a> {
 
 /// Refuses columns that differ from the expected ones. `has_types`: their types are exact.
 fn compare(
-    locals: &Locals<'_>,
+    locals: &Locals<'_, impl Spi>,
     given: &[(String, Type)],
     expected: &[(String, Type)],
     what: &str,

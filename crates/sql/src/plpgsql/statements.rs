@@ -9,8 +9,8 @@ use meridian_sql_types::variables::{Conflict, Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::locals::{Locals, Typed, Visible};
+use super::spi::{Collected, Frame, Spi, Statement};
 use super::trace::in_statement;
-use crate::engine::routines::{Embedded, Results};
 
 /// The values after USING.
 pub(super) struct Using(Vec<Typed>);
@@ -43,13 +43,13 @@ impl Variables for Using {
 }
 
 /// The statements of a [`Source`], with their variables.
-pub(super) enum Ready<'a> {
-    Static(&'a Embedded, Visible<'a>),
-    Dynamic(Vec<Embedded>, Using),
+pub(super) enum Ready<'a, S: Spi> {
+    Static(&'a S::Statement, Visible<'a, S>),
+    Dynamic(Vec<S::Statement>, Using),
 }
 
-impl Ready<'_> {
-    fn parts(&self) -> (&[Embedded], &dyn Variables) {
+impl<S: Spi> Ready<'_, S> {
+    fn parts(&self) -> (&[S::Statement], &dyn Variables) {
         match self {
             Self::Static(statement, visible) => (std::slice::from_ref(*statement), visible),
             Self::Dynamic(statements, using) => (statements, using),
@@ -57,7 +57,7 @@ impl Ready<'_> {
     }
 
     /// The only statement, which must be of a kind that returns rows.
-    pub(super) fn query(&self) -> SqlResult<(&Embedded, &dyn Variables)> {
+    pub(super) fn query(&self) -> SqlResult<(&S::Statement, &dyn Variables)> {
         let ([query], variables) = self.parts() else {
             return Err(no_cursor("multi-query plan"));
         };
@@ -86,8 +86,8 @@ fn no_cursor(what: &str) -> SqlError {
     )
 }
 
-impl Locals<'_> {
-    pub(super) async fn ready(&self, source: &Source) -> SqlResult<Ready<'_>> {
+impl<S: Spi> Locals<'_, S> {
+    pub(super) async fn ready(&self, source: &Source) -> SqlResult<Ready<'_, S>> {
         let (text, parameters) = match source {
             Source::Static(sql) => {
                 return Ok(Ready::Static(
@@ -109,7 +109,7 @@ impl Locals<'_> {
             let shape = self.with_fields(&value, &shape)?;
             values.push((value, shape));
         }
-        let statements = Embedded::parse(&text).map_err(|error| error.in_query(&text))?;
+        let statements = S::Statement::parse(&text).map_err(|error| error.in_query(&text))?;
         Ok(Ready::Dynamic(statements, Using(values)))
     }
 
@@ -118,8 +118,7 @@ impl Locals<'_> {
         let ready = self.ready(source).await?;
         let (query, variables) = ready.query()?;
         let opened = self.spi.open(query, variables).await;
-        let opened = opened.map_err(|error| in_statement(error, query.text()))?;
-        Ok((opened.columns.unwrap_or_default(), opened.rows))
+        opened.map_err(|error| in_statement(error, query.text()))
     }
 
     /// Returns the number of rows.
@@ -174,7 +173,7 @@ impl Locals<'_> {
             };
         };
         let Some((
-            Results {
+            Collected {
                 columns: Some(columns),
                 rows,
                 ..
@@ -202,7 +201,11 @@ impl Locals<'_> {
     }
 
     /// The values that a statement has used, if `print_strict_params` asks for them.
-    async fn strict_parameters(&self, statement: &Embedded, ready: &Ready<'_>) -> SqlResult<Option<String>> {
+    async fn strict_parameters(
+        &self,
+        statement: &S::Statement,
+        ready: &Ready<'_, S>,
+    ) -> SqlResult<Option<String>> {
         let is_on = self
             .spi
             .env()?
@@ -294,12 +297,12 @@ impl Locals<'_> {
     }
 }
 
-fn is_change(statement: &Embedded) -> bool {
+fn is_change(statement: &impl Statement) -> bool {
     matches!(statement.tree(), Some(Tree::Dml(dml)) if !matches!(dml, ast::Dml::Query(_)))
 }
 
 /// Refuses what a body cannot do.
-fn refuse(statement: &Embedded, is_static: bool) -> SqlResult<()> {
+fn refuse(statement: &impl Statement, is_static: bool) -> SqlResult<()> {
     let what = match statement.tree() {
         Some(Tree::Transaction(_)) if is_static => "unsupported transaction command in PL/pgSQL",
         Some(Tree::Transaction(_)) => "EXECUTE of transaction commands is not implemented",

@@ -7,21 +7,21 @@ use meridian_sql_parser::plpgsql::{Op, Source};
 use meridian_sql_types::SqlError;
 
 use super::body::Body;
+use super::spi::{Spi, Statement};
 
 /// The calls that are running in a transaction, the innermost last.
-#[derive(Default)]
-pub(crate) struct CallStack(Mutex<Vec<Arc<StackFrame>>>);
+pub struct CallStack<S: Spi>(Mutex<Vec<Arc<StackFrame<S>>>>);
 
-struct StackFrame {
-    body: Arc<Body>,
+struct StackFrame<S: Spi> {
+    body: Arc<Body<S>>,
     /// That of the running instruction.
     address: AtomicUsize,
 }
 
 /// Keeps a call on the stack until it is dropped.
-pub(super) struct Activation<'a> {
-    stack: &'a CallStack,
-    frame: Arc<StackFrame>,
+pub(super) struct Activation<'a, S: Spi> {
+    stack: &'a CallStack<S>,
+    frame: Arc<StackFrame<S>>,
 }
 
 /// Adds the statement of a body to an error that it has raised.
@@ -38,13 +38,19 @@ fn statement_line(text: &str) -> String {
     format!("SQL statement \"{text:.MAX_CHARACTERS$}\"")
 }
 
-impl CallStack {
-    fn frames(&self) -> MutexGuard<'_, Vec<Arc<StackFrame>>> {
+impl<S: Spi> Default for CallStack<S> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<S: Spi> CallStack<S> {
+    fn frames(&self) -> MutexGuard<'_, Vec<Arc<StackFrame<S>>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl StackFrame {
+impl<S: Spi> StackFrame<S> {
     fn line(&self) -> String {
         let title = &self.body.title;
         let Some(instruction) = self.body.program.code.get(self.address.load(Ordering::Relaxed)) else {
@@ -84,8 +90,8 @@ impl StackFrame {
     }
 }
 
-impl<'a> Activation<'a> {
-    pub(super) fn begin(stack: &'a CallStack, body: &Arc<Body>) -> Self {
+impl<'a, S: Spi> Activation<'a, S> {
+    pub(super) fn begin(stack: &'a CallStack<S>, body: &Arc<Body<S>>) -> Self {
         let frame = Arc::new(StackFrame {
             body: body.clone(),
             address: AtomicUsize::new(0),
@@ -113,7 +119,7 @@ impl<'a> Activation<'a> {
     }
 }
 
-impl Drop for Activation<'_> {
+impl<S: Spi> Drop for Activation<'_, S> {
     fn drop(&mut self) {
         let mut frames = self.stack.frames();
         if let Some(index) = frames.iter().rposition(|frame| Arc::ptr_eq(frame, &self.frame)) {

@@ -13,12 +13,12 @@ use super::conversions::shape_of;
 use super::locals::Locals;
 use super::machine::Machine;
 use super::results::Results;
-use crate::engine::routines::Spi;
+use super::spi::Spi;
 
 /// Runs the function of a trigger. Returns its row, with the columns of the table, or `None` for
 /// NULL.
-pub(crate) async fn call_trigger(
-    spi: &Spi,
+pub async fn call_trigger(
+    spi: &impl Spi,
     routine: &Arc<Routine>,
     call: TriggerCall<'_>,
 ) -> SqlResult<Option<Row>> {

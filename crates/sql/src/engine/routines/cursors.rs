@@ -27,6 +27,7 @@ use crate::engine::lock;
 use crate::engine::plans::check_result_type;
 use crate::engine::portal::OpenPortal;
 use crate::engine::statement::Command;
+use crate::plpgsql::Fetched;
 
 /// The open cursors of a transaction.
 #[derive(Default)]
@@ -109,13 +110,6 @@ struct Cursor {
     is_scrollable: bool,
     /// The mark of the moves when it was opened.
     moves: usize,
-}
-
-/// What a cursor has passed.
-pub(crate) struct Fetched {
-    pub(crate) count: u64,
-    pub(crate) last: Option<Row>,
-    pub(crate) columns: Fields,
 }
 
 impl Cursors {

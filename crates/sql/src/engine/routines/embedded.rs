@@ -19,6 +19,7 @@ use crate::engine::frame::Frame;
 use crate::engine::lock;
 use crate::engine::plans::{Destination, Plannable, StatementPlan};
 use crate::engine::statistics::Shown;
+use crate::plpgsql::{self, Statement as _};
 use crate::syntax;
 
 /// A statement of a body. It must always be run with the same names of variables.
@@ -49,14 +50,12 @@ pub(super) struct Bound {
     pub(super) shapes: Vec<Shape>,
 }
 
-impl Embedded {
-    /// The statements of a text.
-    pub(crate) fn parse(text: &str) -> SqlResult<Vec<Self>> {
+impl plpgsql::Statement for Embedded {
+    fn parse(text: &str) -> SqlResult<Vec<Self>> {
         Ok(syntax::parse(text)?.into_iter().map(Self::of).collect())
     }
 
-    /// A statement whose locations are offsets in this text.
-    pub(crate) fn new(text: Arc<str>, tree: ast::Statement) -> Self {
+    fn new(text: Arc<str>, tree: ast::Statement) -> Self {
         let source = 0..text.len();
         Self::of(Arc::new(syntax::statement(
             text,
@@ -66,6 +65,27 @@ impl Embedded {
         )))
     }
 
+    fn tree(&self) -> Option<&ast::Statement> {
+        syntax::tree(&self.prepared.statement)
+    }
+
+    fn text(&self) -> &str {
+        &self.prepared.statement.text
+    }
+
+    fn begins_with(&self, word: &str) -> bool {
+        let first = syntax::source(&self.prepared.statement).get(..word.len());
+        first.is_some_and(|first| first.eq_ignore_ascii_case(word))
+    }
+
+    fn used_variables(&self) -> Vec<usize> {
+        let planned = lock(&self.planned);
+        let used = planned.iter().flat_map(|planned| &planned.bound.variables);
+        used.map(|(slot, _)| *slot).collect()
+    }
+}
+
+impl Embedded {
     fn of(statement: Arc<Statement>) -> Self {
         Self {
             prepared: Arc::new(Prepared {
@@ -76,29 +96,6 @@ impl Embedded {
             is_for_cursor: AtomicBool::new(false),
             planned: Mutex::default(),
         }
-    }
-
-    /// Its syntax tree.
-    pub(crate) fn tree(&self) -> Option<&ast::Statement> {
-        syntax::tree(&self.prepared.statement)
-    }
-
-    /// The text that its locations refer to.
-    pub(crate) fn text(&self) -> &str {
-        &self.prepared.statement.text
-    }
-
-    /// Whether this is its first word.
-    pub(crate) fn begins_with(&self, word: &str) -> bool {
-        let first = syntax::source(&self.prepared.statement).get(..word.len());
-        first.is_some_and(|first| first.eq_ignore_ascii_case(word))
-    }
-
-    /// The variables that its last plan reads.
-    pub(crate) fn used_variables(&self) -> Vec<usize> {
-        let planned = lock(&self.planned);
-        let used = planned.iter().flat_map(|planned| &planned.bound.variables);
-        used.map(|(slot, _)| *slot).collect()
     }
 
     /// Its last plan, if the statement still means the same.

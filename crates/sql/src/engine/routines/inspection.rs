@@ -16,7 +16,8 @@ use super::spi::apply_settings;
 use super::{Embedded, sql};
 use crate::engine::client::search_path_of;
 use crate::engine::plans::Plannable;
-use crate::plpgsql;
+use crate::plpgsql::Statement as _;
+use crate::plpgsql::{self, Defect, unchecked};
 
 const COLUMNS: &[(&str, Oid)] = &[
     ("line", Oid::INT4),
@@ -30,16 +31,8 @@ pub(crate) static FUNCTIONS: &[Descriptor] =
             .in_schema("meridian"),
     ];
 
-/// An error, with the line of its statement if that is known.
-pub(crate) type Defect = (Option<u32>, SqlError);
-
-/// The warning for what only a call can check.
-pub(crate) fn unchecked(what: &str) -> SqlError {
-    SqlError::new(state::WARNING, format!("{what} is checked only when it runs"))
-}
-
 /// Binds a statement, and returns its columns.
-pub(crate) fn describe(statement: &Statement, binder: &mut Binder<'_>) -> SqlResult<Fields> {
+fn describe(statement: &Statement, binder: &mut Binder<'_>) -> SqlResult<Fields> {
     let Some(body) = Plannable::of(statement) else {
         return check_utility(statement).map(|()| Fields::default());
     };
@@ -88,7 +81,7 @@ fn defects(routine: &Arc<Routine>, env: &Env) -> SqlResult<Vec<Defect>> {
         return Err(unchecked("a polymorphic routine"));
     }
     if routine.language == Language::PlPgSql {
-        return plpgsql::inspect(routine, &binder);
+        return plpgsql::inspect(routine, &binder, describe);
     }
     let statements = sql::statements(routine)?;
     let utilities = statements

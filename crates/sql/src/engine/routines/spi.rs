@@ -44,7 +44,7 @@ const MAX_BODY_BYTES: usize = 2 << 20;
 /// The environment of the body of a routine.
 pub(crate) struct Spi {
     level: Mutex<Arc<Level>>,
-    calls: Arc<CallStack>,
+    calls: Arc<CallStack<Self>>,
     /// If it may end transactions.
     pub(super) control: Option<Arc<Control>>,
     /// How many of its blocks with handlers are running.
@@ -263,7 +263,7 @@ impl Spi {
     }
 
     /// The bodies that are running.
-    pub(crate) fn call_stack(&self) -> &CallStack {
+    pub(crate) fn call_stack(&self) -> &CallStack<Self> {
         &self.calls
     }
 

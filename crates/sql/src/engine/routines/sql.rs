@@ -18,6 +18,7 @@ use super::spi::apply_settings;
 use super::{Embedded, Spi};
 use crate::engine::client::search_path_of;
 use crate::engine::plans::Plannable;
+use crate::plpgsql::Statement as _;
 
 /// How a row of the last statement becomes a result.
 #[derive(Clone, Copy)]

@@ -23,6 +23,7 @@ use crate::engine::lock;
 use crate::engine::plans::Plannable;
 use crate::engine::statement::Command;
 use crate::engine::tracking::NestedCall;
+use crate::plpgsql::{Collected, Statement as _};
 
 /// A statement that has begun. If it writes, it has written everything.
 pub(crate) struct Opened {
@@ -42,7 +43,18 @@ pub(crate) struct Results {
     pub(crate) count: u64,
     /// For a cursor, the hidden columns at the end of each row.
     pub(super) keys: Option<Arc<RowKeys>>,
-    _held: Held,
+    held: Held,
+}
+
+impl Results {
+    pub(super) fn into_collected(self) -> Collected {
+        Collected {
+            columns: self.columns,
+            rows: self.rows,
+            count: self.count,
+            held: self.held,
+        }
+    }
 }
 
 /// How a body reads the rows of a statement.
@@ -96,7 +108,7 @@ impl Opened {
             count: self.changed.unwrap_or(rows.len() as u64),
             rows,
             keys: planned.and_then(|planned| planned.statement.properties.keys.clone()),
-            _held: held,
+            held,
         })
     }
 
@@ -179,7 +191,7 @@ impl Spi {
             rows: Vec::new(),
             count: 0,
             keys: planned.statement.properties.keys.clone(),
-            _held: self.hold(),
+            held: self.hold(),
         };
         Ok(Some((results, Unread(planned, frame))))
     }

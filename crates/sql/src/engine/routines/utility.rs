@@ -22,6 +22,7 @@ use crate::engine::modes::read_only;
 use crate::engine::schema_change::{command_name, nontransactional};
 use crate::engine::utility::constraints_named;
 use crate::engine::{explain, lock, maintenance, setting_text, zone_of_interval};
+use crate::plpgsql::Statement as _;
 use crate::syntax;
 
 impl Spi {

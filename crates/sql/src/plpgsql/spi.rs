@@ -1,0 +1,180 @@
+//! What the interpreter needs of the session. PostgreSQL calls it the server programming interface.
+//!
+//! The interpreter is generic over these traits, so that an expression needs no boxed future.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use meridian_sql_binder::{Binder, Shape, Variables};
+use meridian_sql_executor::Rows;
+use meridian_sql_ir::catalog::{Catalog, Routine};
+use meridian_sql_ir::expr::{Env, Fields, Row};
+use meridian_sql_parser::ast::{self, Direction};
+use meridian_sql_types::memory::Held;
+use meridian_sql_types::session::Notice;
+use meridian_sql_types::{Datum, Oid, SqlResult, Type};
+
+use super::CallStack;
+
+/// The environment of one call of a routine.
+pub trait Spi: Sized + Sync + 'static {
+    /// A statement of a body, with its cached plan.
+    type Statement: Statement;
+    /// The names that a statement can use.
+    type Frame: Frame;
+    /// The state before a block that handles errors.
+    type Subtransaction: Send + Sync;
+    /// The result of the query of a cursor.
+    type CursorRows: Send;
+
+    /// The catalog and the settings as the statements of the call have left them.
+    fn env(&self) -> SqlResult<Arc<Env>>;
+
+    /// A frame for binding names.
+    fn frame(&self) -> SqlResult<Self::Frame>;
+
+    /// Starts to account for memory of the body.
+    fn hold(&self) -> Held;
+
+    /// The bodies that are running in the transaction.
+    fn call_stack(&self) -> &CallStack<Self>;
+
+    /// Tells the client something, unless this is a replay or `client_min_messages` is higher.
+    fn notice(&self, notice: Notice);
+
+    /// Refuses a result whose type has got other fields than the caller knows.
+    fn check_result(&self, shape: &Shape) -> SqlResult<()>;
+
+    /// The compiled body of a routine, which the session caches. `key`: what else it depends on.
+    fn compiled<T: Any + Send + Sync>(
+        &self,
+        routine: &Arc<Routine>,
+        key: &[Oid],
+        compile: impl FnOnce() -> SqlResult<T>,
+    ) -> SqlResult<Arc<T>>;
+
+    /// Converts a value by an assignment cast, or else through its text.
+    fn cast(&self, value: Datum, from: Type, to: Type) -> impl Future<Output = SqlResult<Datum>> + Send;
+
+    /// The value of a query with one column and at most one row.
+    fn value(
+        &self,
+        statement: &Self::Statement,
+        variables: &dyn Variables,
+    ) -> impl Future<Output = SqlResult<(Datum, Shape)>> + Send;
+
+    /// Runs a statement. A query stops after `limit` rows.
+    fn run(
+        &self,
+        statement: &Self::Statement,
+        variables: &dyn Variables,
+        limit: Option<usize>,
+    ) -> impl Future<Output = SqlResult<Collected>> + Send;
+
+    /// Runs a statement to its end without keeping its rows. Returns [`Collected::count`].
+    fn drain(
+        &self,
+        statement: &Self::Statement,
+        variables: &dyn Variables,
+    ) -> impl Future<Output = SqlResult<u64>> + Send;
+
+    /// Begins a statement whose rows show no later writes, whenever they are read.
+    fn open(
+        &self,
+        statement: &Self::Statement,
+        variables: &dyn Variables,
+    ) -> impl Future<Output = SqlResult<(Fields, Rows<'static>)>> + Send;
+
+    /// Begins the query of a cursor.
+    fn cursor_rows(
+        &self,
+        statement: &Self::Statement,
+        variables: &dyn Variables,
+    ) -> impl Future<Output = SqlResult<Self::CursorRows>> + Send;
+
+    /// Opens a cursor over these rows, and returns its name. Without a name, it gets a new one.
+    fn add_cursor(
+        &self,
+        name: Option<String>,
+        query: &Self::Statement,
+        rows: Self::CursorRows,
+        is_scrollable: bool,
+    ) -> SqlResult<String>;
+
+    /// Moves a cursor.
+    fn fetch(&self, name: &str, direction: Direction) -> impl Future<Output = SqlResult<Fetched>> + Send;
+
+    /// Closes a cursor.
+    fn close_cursor(&self, name: &str) -> SqlResult<()>;
+
+    /// Begins the subtransaction of a block that handles errors.
+    fn begin_subtransaction(&self) -> impl Future<Output = SqlResult<Self::Subtransaction>> + Send;
+
+    /// Releases a subtransaction, which keeps its effects.
+    fn release(&self, subtransaction: &Self::Subtransaction) -> SqlResult<()>;
+
+    /// Rolls a subtransaction back.
+    fn roll_back(&self, subtransaction: Self::Subtransaction) -> impl Future<Output = SqlResult<()>> + Send;
+
+    /// COMMIT or ROLLBACK in a procedure, which goes on in a new transaction.
+    fn end_transaction(
+        &self,
+        is_commit: bool,
+        is_chained: bool,
+    ) -> impl Future<Output = SqlResult<()>> + Send;
+}
+
+/// A statement of a body. It must always be run with the same names of variables.
+pub trait Statement: Sized + Send + Sync {
+    /// The statements of a text.
+    fn parse(text: &str) -> SqlResult<Vec<Self>>;
+
+    /// A statement whose locations are offsets in this text.
+    fn new(text: Arc<str>, tree: ast::Statement) -> Self;
+
+    /// Its syntax tree.
+    fn tree(&self) -> Option<&ast::Statement>;
+
+    /// The text that its locations refer to.
+    fn text(&self) -> &str;
+
+    /// Whether this is its first word.
+    fn begins_with(&self, word: &str) -> bool;
+
+    /// The variables that its last plan reads.
+    fn used_variables(&self) -> Vec<usize>;
+}
+
+/// The names that the next statement of a body can use, apart from its variables.
+pub trait Frame {
+    /// A binder for a statement with this text.
+    fn binder<'a>(&'a self, text: &'a str) -> Binder<'a>;
+
+    /// The catalog, with the changes of the body so far.
+    fn catalog(&self) -> &Catalog;
+
+    /// The schemas for unqualified names.
+    fn search_path(&self) -> &[Oid];
+}
+
+/// The result of a statement that has ended.
+pub struct Collected {
+    /// `None`: the statement is of a kind that returns no rows.
+    pub columns: Option<Fields>,
+    /// The rows, up to the limit.
+    pub rows: Vec<Row>,
+    /// How many rows the statement has changed, or else returned.
+    pub count: u64,
+    /// Accounts for the memory of the rows.
+    pub held: Held,
+}
+
+/// The result of FETCH or MOVE.
+pub struct Fetched {
+    /// How many rows the cursor has passed.
+    pub count: u64,
+    /// The last row that the cursor has passed.
+    pub last: Option<Row>,
+    /// The columns of the cursor.
+    pub columns: Fields,
+}

@@ -30,12 +30,11 @@
 //! | `build` | online index builds and their backfill |
 //! | `garbage` | garbage collection of dropped tables |
 //! | `presence` | shows progress to other processes; finds temporary tables of dead ones |
-//! | `monitor` | the sessions and statistics of all SQL nodes |
+//! | `monitoring` | passes the questions of other nodes and of the server to the monitor |
 //! | `tracking` | counts and logs statements |
 //! | `retained` | counts the memory that a session keeps between statements |
 //! | `databases`, `admission` | an engine for each database; who may connect to it |
 //! | `role_sessions` | the connection limits of roles |
-//! | `metrics` | the counters of the node |
 //! | `users`, `removals` | follows the roles of the cluster; takes privileges from removed ones |
 //! | `newest_privileges` | gives open transactions the privileges of the newest catalog |
 //! | `audit` | records committed changes of the schema and of privileges |
@@ -67,9 +66,9 @@ mod loaded;
 mod lock_table;
 mod locks;
 mod maintenance;
-mod metrics;
 mod modes;
 pub(crate) mod monitor;
+mod monitoring;
 mod newest_privileges;
 mod notifications;
 mod outbox;
@@ -121,6 +120,7 @@ pub(crate) use plans::CachedPlan;
 use removals::Removals;
 pub use replication::SlotHold;
 pub(crate) use replication::slot_functions;
+use role_sessions::RoleSessions;
 pub use subscriptions::DueSubscription;
 
 /// What the engine is told about itself.
@@ -181,6 +181,7 @@ pub struct Engine {
     directory: SharedDirectory,
     removals: Arc<Removals>,
     monitor: Arc<Monitor>,
+    role_sessions: Arc<RoleSessions>,
     catalog: Arc<Mutex<Arc<Catalog>>>,
     /// The version of that catalog, or a newer one that another node has announced.
     newest_version: Arc<AtomicU64>,
@@ -230,7 +231,14 @@ impl Engine {
         Self::sharing(
             (
                 Removals::new(store.clone()),
-                Monitor::new(&options, &clock, &budget),
+                Monitor::new(
+                    options.peers.clone(),
+                    &options.version,
+                    &options.settings,
+                    &clock,
+                    &budget,
+                ),
+                Arc::default(),
             ),
             0,
             store,
@@ -242,7 +250,7 @@ impl Engine {
     }
 
     fn sharing(
-        (removals, monitor): (Arc<Removals>, Arc<Monitor>),
+        (removals, monitor, role_sessions): (Arc<Removals>, Arc<Monitor>, Arc<RoleSessions>),
         database: u32,
         store: Arc<dyn Store>,
         clock: Clock,
@@ -250,13 +258,16 @@ impl Engine {
         directory: SharedDirectory,
         budget: Arc<Budget>,
     ) -> Arc<Self> {
+        // The lower crates rely on this call, which registers the built-in objects.
+        crate::builtins();
         let catalog = Arc::<Mutex<_>>::default();
         let statistics = Arc::new(statistics::Statistics::new(
             store.clone(),
             clock.clone(),
             catalog.clone(),
         ));
-        monitor.databases.add(Database::oid_of(database), &statistics);
+        let monitored = Arc::downgrade(&statistics);
+        monitor.databases.add(Database::oid_of(database), monitored);
         Arc::new(Self {
             statistics,
             transactions: Transactions::new(Resources {
@@ -272,6 +283,7 @@ impl Engine {
             newest_version: monitor.announcements.catalog_version(database),
             removals,
             monitor,
+            role_sessions,
             store,
             clock,
             options,

@@ -22,13 +22,12 @@
 // The future of an apply worker contains that of every statement.
 #![recursion_limit = "256"]
 
+mod builtins;
 mod ddl;
 pub mod engine;
 mod plpgsql;
 pub mod syntax;
 pub mod system;
-
-use std::sync::Arc;
 
 pub use meridian_sql_binder as bind;
 pub use meridian_sql_executor as execute;
@@ -41,14 +40,4 @@ pub use meridian_sql_types::{
     publisher, roles, session, settings, types, value,
 };
 
-/// A binder for a statement with this text, which knows all functions and system relations.
-/// `params`: the types of its parameters, as far as they are known.
-pub fn binder<'a>(
-    catalog: &'a catalog::Catalog,
-    context: &'a Arc<Context>,
-    search_path: &'a [Oid],
-    text: &'a str,
-    params: Vec<Oid>,
-) -> bind::Binder<'a> {
-    bind::Binder::new(system::builtins(), catalog, context, search_path, text, params)
-}
+pub use self::builtins::builtins;

@@ -5,64 +5,66 @@
 mod absent;
 mod access_methods;
 mod acl;
-mod arguments;
+pub mod arguments;
 mod attributes;
 mod built_in_acl;
 mod casts;
-mod classes;
+pub mod classes;
 mod collations;
 mod comments;
 mod constraints;
-pub(crate) mod counts;
-mod databases;
-pub(crate) mod declare;
-pub(crate) mod dependencies;
+pub mod databases;
+pub mod declare;
+pub mod dependencies;
 mod distributions;
 mod domains;
-pub(crate) mod encodings;
+pub mod encodings;
 mod environment;
-pub(crate) mod expressions;
-pub(crate) mod extensions;
+pub mod expressions;
+pub mod extensions;
 mod identifiers;
-mod indexes;
+pub mod indexes;
 mod information_schema;
 mod inquiries;
 mod jobs;
-mod keys;
-pub(crate) mod names;
+pub mod keys;
+pub mod names;
 mod operators;
-pub(crate) mod policies;
+pub mod policies;
 mod procedures;
 mod progress;
 mod publications;
 mod roles;
-pub(crate) mod routines;
+pub mod routines;
 mod sequences;
 mod server;
 mod session;
 mod statistics;
 mod subscriptions;
 mod text_search;
-pub(crate) mod triggers;
+pub mod triggers;
 mod types;
-pub(crate) mod views;
+pub mod views;
 
-use std::sync::LazyLock;
+use std::sync::{Arc, OnceLock};
 
-use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Index, PG_CATALOG, Table};
+use meridian_sql_binder::Binder;
+use meridian_sql_ir::catalog::{Catalog, Index, Table};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::function::{Descriptor, Registry};
-pub use meridian_sql_ir::system::{Builtins, Relation};
-use meridian_sql_types::Oid;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::system::{Builtins, Relation};
+use meridian_sql_types::{Context, Oid};
 
-pub(crate) use self::access_methods::family_name;
-pub(crate) use self::built_in_acl::listed_functions;
-pub(crate) use self::expressions::bound_text;
-pub(crate) use self::sequences::{is_identity_of, named_relations};
-use crate::engine::monitor;
+pub use self::access_methods::family_name;
+pub use self::built_in_acl::listed_functions;
+pub use self::expressions::bound_text;
+pub use self::identifiers::read as read_identifier;
+pub use self::sequences::{is_identity_of, named_relations};
 
-/// All system relations.
-pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
+static BUILTINS: OnceLock<Builtins> = OnceLock::new();
+
+/// The relations that are computed from the catalog.
+pub fn relations() -> impl Iterator<Item = &'static Relation> {
     let topics = [
         absent::RELATIONS,
         access_methods::RELATIONS,
@@ -74,9 +76,6 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         collations::RELATIONS,
         comments::RELATIONS,
         constraints::RELATIONS,
-        counts::databases::RELATIONS,
-        counts::relations::RELATIONS,
-        counts::server::RELATIONS,
         databases::RELATIONS,
         dependencies::RELATIONS,
         distributions::RELATIONS,
@@ -84,11 +83,6 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         extensions::RELATIONS,
         indexes::RELATIONS,
         jobs::RELATIONS,
-        monitor::contention::RELATIONS,
-        monitor::nodes::RELATIONS,
-        monitor::sessions::RELATIONS,
-        monitor::replication::RELATIONS,
-        monitor::statements::RELATIONS,
         operators::RELATIONS,
         policies::RELATIONS,
         procedures::RELATIONS,
@@ -110,8 +104,8 @@ pub static RELATIONS: LazyLock<Vec<&Relation>> = LazyLock::new(|| {
         information_schema::routines::RELATIONS,
         information_schema::user_types::RELATIONS,
     ];
-    topics.into_iter().flatten().collect()
-});
+    topics.into_iter().flatten()
+}
 
 /// All functions that read the catalog or the session.
 pub fn functions() -> impl Iterator<Item = Descriptor> {
@@ -123,7 +117,6 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         classes::FUNCTIONS,
         comments::FUNCTIONS,
         constraints::FUNCTIONS,
-        counts::server::FUNCTIONS,
         dependencies::FUNCTIONS,
         encodings::FUNCTIONS,
         environment::FUNCTIONS,
@@ -142,39 +135,43 @@ pub fn functions() -> impl Iterator<Item = Descriptor> {
         triggers::FUNCTIONS,
         types::FUNCTIONS,
         information_schema::columns::FUNCTIONS,
-        crate::engine::routines::inspection::FUNCTIONS,
     ];
     topics
         .into_iter()
         .flatten()
         .copied()
         .chain(inquiries::functions())
-        .chain(crate::engine::slot_functions())
-        .chain(monitor::statements::set_functions())
         .chain(types::send_functions())
 }
 
-/// The system relations, and the functions of all layers.
-pub fn builtins() -> &'static Builtins {
-    static BUILTINS: LazyLock<Builtins> = LazyLock::new(|| {
-        let functions = functions().chain(meridian_sql_executor::waiting_functions(monitor::FUNCTIONS));
-        let mut builtins = Builtins::new(Registry::new(functions.collect()), &RELATIONS, identifiers::read);
-        builtins.call_detached = crate::engine::routines::call_detached;
-        builtins
-    });
-    &BUILTINS
+/// Registers the relations and functions of all layers. Only the first call runs `assemble`.
+///
+/// `pg_class` and `pg_proc` also list those of the crates above this one, and views may use them.
+pub fn register(assemble: fn() -> Builtins) -> &'static Builtins {
+    BUILTINS.get_or_init(assemble)
 }
 
-/// The relation with this name in `information_schema` or `pg_catalog`.
-pub fn named(is_information: bool, name: &str) -> Option<&'static Relation> {
-    builtins().relation(
-        if is_information {
-            INFORMATION_SCHEMA
-        } else {
-            PG_CATALOG
-        },
-        name,
-    )
+/// The system relations, and the functions of all layers.
+///
+/// # Panics
+///
+/// Before [`register`], which every engine calls when it is created.
+pub fn builtins() -> &'static Builtins {
+    BUILTINS
+        .get()
+        .expect("an engine has registered the built-in objects")
+}
+
+/// A binder for a statement with this text, which knows all functions and system relations.
+/// `params`: the types of its parameters, as far as they are known.
+pub fn binder<'a>(
+    catalog: &'a Catalog,
+    context: &'a Arc<Context>,
+    search_path: &'a [Oid],
+    text: &'a str,
+    params: Vec<Oid>,
+) -> Binder<'a> {
+    Binder::new(builtins(), catalog, context, search_path, text, params)
 }
 
 /// The schemas in which the session finds names. Those that the user may not use are left out.
@@ -187,30 +184,7 @@ fn search_path(env: &Env) -> Vec<Oid> {
 }
 
 /// The indexes that users know of: not that of a hidden primary key.
-pub(crate) fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
+pub fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
     let is_hidden = table.columns.iter().any(|column| column.is_hidden);
     table.indexes.iter().skip(usize::from(is_hidden))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn no_relation_or_function_is_declared_twice() {
-        let oids: BTreeSet<u32> = builtins().relations().map(|relation| relation.oid).collect();
-        assert_eq!(oids.len(), RELATIONS.len());
-        let mut signatures = BTreeSet::new();
-        for function in builtins().functions.all() {
-            let signature = (
-                function.schema,
-                function.name,
-                function.args,
-                function.is_variadic,
-            );
-            assert!(signatures.insert(signature), "{signature:?}");
-        }
-    }
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use meridian_sql::Oid;
+use meridian_sql::builtins;
 use meridian_sql::catalog::{INFORMATION_SCHEMA, PG_CATALOG};
 use meridian_sql::function::{Descriptor, Implementation};
 use meridian_sql::settings::{Access, Effect, SETTINGS, Setting, ValueType};
-use meridian_sql::system::builtins;
 use meridian_sql::types::{BUILT_IN, Category};
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/sql-reference.md");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_sql::system::RELATIONS;
+use meridian_sql::builtins;
 use tokio_postgres::Client;
 
 use super::server::{Server, rows};
@@ -33,7 +33,7 @@ async fn connect() -> (Server, Client) {
 #[tokio::test]
 async fn each_key_finds_all_rows_with_its_value() {
     let (_server, client) = connect().await;
-    for relation in RELATIONS.iter() {
+    for relation in builtins().relations() {
         let schema = if relation.oid > 13_000 {
             "information_schema"
         } else {
@@ -80,7 +80,11 @@ async fn questions_about_one_table_compute_no_rows_of_others() {
             JOIN information_schema.key_column_usage k USING (constraint_name)
             JOIN information_schema.constraint_column_usage u USING (constraint_name) WHERE c.table_name = 't_3'",
     ];
-    let is_keyed = |name: &str| RELATIONS.iter().any(|it| it.name == name && !it.keys.is_empty());
+    let is_keyed = |name: &str| {
+        builtins()
+            .relations()
+            .any(|it| it.name == name && !it.keys.is_empty())
+    };
     for query in queries {
         let plan = rows(&client, &format!("EXPLAIN (ANALYZE, COSTS OFF) {query}")).await;
         for line in &plan {

@@ -4,14 +4,14 @@
 
 use std::sync::Arc;
 
-use meridian_sql_executor::{add_labels, has_firm_locks, may_read, shown};
+use meridian_sql_executor::{has_firm_locks, may_read};
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_types::encoding::key::take;
 use meridian_sql_types::error::ErrorNames;
 use meridian_sql_types::{Context, SqlError};
 
 use super::transaction::TransactionState;
+use crate::engine::monitor::contended::key_values;
 
 /// The error of a conflict, with the table and the row that another transaction has changed.
 pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &Arc<Context>) -> SqlError {
@@ -110,22 +110,4 @@ pub(super) fn row(table: &Table, key: &[u8], env: &Env) -> Option<String> {
         return None;
     }
     key_values(table, key, env)
-}
-
-/// The same without regard to privileges.
-pub(super) fn key_values(table: &Table, key: &[u8], env: &Env) -> Option<String> {
-    let index = table.indexes.iter().find(|index| {
-        let prefix = keys::index(table.storage, index.id);
-        key.starts_with(&prefix) && !index.is_inverted() && !index.is_hash
-    })?;
-    let mut rest = key.get(keys::index(table.storage, index.id).len()..)?;
-    let (mut names, mut values) = (Vec::new(), Vec::new());
-    for part in &index.columns {
-        let column = table.column(part.column).filter(|column| !column.is_hidden)?;
-        let mut value = take(&mut rest, column.ty.oid, part.is_descending).ok()?;
-        add_labels(&mut value, &env.catalog);
-        names.push(column.name.as_str());
-        values.push(shown(&value, column.ty, env));
-    }
-    Some(format!("({})=({})", names.join(", "), values.join(", ")))
 }

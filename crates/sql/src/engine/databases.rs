@@ -119,7 +119,11 @@ impl Engines {
             };
             let (clock, directory) = (self.first.clock.clone(), self.first.directory.clone());
             let engine = Engine::sharing(
-                (self.first.removals.clone(), self.first.monitor.clone()),
+                (
+                    self.first.removals.clone(),
+                    self.first.monitor.clone(),
+                    self.first.role_sessions.clone(),
+                ),
                 database.number,
                 Arc::new(store),
                 clock,

@@ -71,7 +71,7 @@ impl EngineSession {
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);
         // Each execution checks the privileges that it needs.
-        let mut binder = crate::binder(
+        let mut binder = crate::system::binder(
             &catalog,
             &self.context,
             &search_path,

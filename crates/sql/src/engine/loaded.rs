@@ -97,7 +97,9 @@ impl TransactionState {
         search_path: &[Oid],
     ) -> SqlResult<bool> {
         // It may be a view.
-        let Ok(table) = crate::binder(&self.catalog, context, search_path, "", Vec::new()).table(name) else {
+        let Ok(table) =
+            crate::system::binder(&self.catalog, context, search_path, "", Vec::new()).table(name)
+        else {
             return Ok(false);
         };
         Ok(self.begin_bulk_load(&table, true).await?.is_some())

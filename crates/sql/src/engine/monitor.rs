@@ -11,31 +11,45 @@
 //! | module | purpose |
 //! |---|---|
 //! | `announcements` | tells all nodes that privileges have changed |
-//! | `contention` | the contended rows and statements; `meridian.last_commit` |
+//! | `counts`, `sizes` | `pg_stat_database`, `pg_stat_all_tables`, `pg_relation_size`, … |
+//! | `database` | what the monitor needs of the engine of a database |
+//! | `metrics` | the counters of the node |
+//! | `contended`, `contention` | the contended rows and statements; `meridian.last_commit` |
 //! | `gather` | asks all nodes in parallel, and warns of those that do not answer |
 //! | `nodes` | `meridian.sql_nodes` |
 //! | `replication` | `pg_stat_replication` |
 //! | `sessions` | `pg_stat_activity`, `meridian.sessions`, `pg_stat_ssl` |
 //! | `pids`, `signals` | finds a session by its pid; cancels and terminates it |
+//! | `statement_table`, `call_counters` | counts the calls of statements |
 //! | `statements` | `pg_stat_statements`, `meridian.statement_plans` |
 //! | `tables` | the counts of databases, tables and indexes |
 
-pub(super) mod announcements;
-pub(crate) mod contention;
+pub mod announcements;
+mod call_counters;
+pub mod contended;
+mod contention;
+mod counts;
+pub mod database;
 mod gather;
-pub(crate) mod nodes;
+mod metrics;
+mod nodes;
 mod pids;
-pub(crate) mod replication;
-pub(crate) mod sessions;
+mod replication;
+mod sessions;
 mod signals;
-pub(crate) mod statements;
-pub(crate) mod tables;
+mod sizes;
+pub mod statement_table;
+mod statements;
+mod tables;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 use bytes::Bytes;
 use meridian_sql_executor::{Run, WaitingFunction};
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::system::Relation;
+use meridian_sql_transaction::Clock;
 use meridian_sql_types::backends::Backends;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::peers::{MAX_ANSWER_BYTES, Peer, Peers};
@@ -44,24 +58,42 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use self::announcements::{Announcement, Announcements};
+use self::contended::Contention;
 pub(crate) use self::gather::{Answers, ask, tell};
-use super::contended::Contention;
-use super::metrics::Metrics;
-use super::role_sessions::RoleSessions;
-use super::tracking::StatementTable;
-use super::{Clock, Engines, Options};
+use self::metrics::Metrics;
+use self::statement_table::StatementTable;
 
 /// The name and the region of a node that is not told them.
 const LOCAL: &str = "local";
 
-/// The functions of all topics.
-pub(crate) static FUNCTIONS: &[&[WaitingFunction]] = &[
+/// The statistics views.
+pub static RELATIONS: &[&[Relation]] = &[
+    contention::RELATIONS,
+    counts::databases::RELATIONS,
+    counts::relations::RELATIONS,
+    counts::server::RELATIONS,
+    nodes::RELATIONS,
+    replication::RELATIONS,
+    sessions::RELATIONS,
+    statements::RELATIONS,
+];
+
+/// The functions apart from [`WAITING_FUNCTIONS`].
+pub fn functions() -> impl Iterator<Item = Descriptor> {
+    counts::server::FUNCTIONS
+        .iter()
+        .copied()
+        .chain(statements::set_functions())
+}
+
+/// The scalar functions that wait for other nodes or for the store.
+pub static WAITING_FUNCTIONS: &[&[WaitingFunction]] = &[
     contention::FUNCTIONS,
     gather::FUNCTIONS,
     signals::FUNCTIONS,
     statements::FUNCTIONS,
-    super::statistics::sizes::FUNCTIONS,
-    crate::system::counts::functions::FUNCTIONS,
+    sizes::FUNCTIONS,
+    counts::functions::FUNCTIONS,
 ];
 
 /// What a node can be asked, or told to do.
@@ -83,39 +115,51 @@ struct Envelope {
 }
 
 /// What the engines of all databases of a node share.
-pub(crate) struct Monitor {
+pub struct Monitor {
     peers: Option<Arc<dyn Peers>>,
-    pub(crate) clock: Clock,
+    /// The time of the node.
+    pub clock: Clock,
     started_at: i64,
     budget: Arc<Budget>,
-    pub(super) metrics: Metrics,
-    pub(super) contention: Contention,
-    pub(super) role_sessions: RoleSessions,
-    pub(super) announcements: Announcements,
+    /// The counters of the node.
+    pub metrics: Metrics,
+    /// The most contended rows and statements.
+    pub contention: Contention,
+    /// What other nodes have announced.
+    pub announcements: Announcements,
     version: String,
-    pub(crate) backends: Arc<Backends>,
+    /// The open sessions.
+    pub backends: Arc<Backends>,
     next_pid: AtomicU32,
-    pub(super) databases: tables::Databases,
-    pub(crate) statements: Arc<StatementTable>,
+    /// The statistics of the open databases.
+    pub databases: tables::Databases,
+    /// The entries of `pg_stat_statements`.
+    pub statements: Arc<StatementTable>,
 }
 
 impl Monitor {
-    pub(super) fn new(options: &Options, clock: &Clock, budget: &Arc<Budget>) -> Arc<Self> {
+    /// `version`: the release of the node. `settings`: those of its configuration.
+    pub fn new(
+        peers: Option<Arc<dyn Peers>>,
+        version: &str,
+        settings: &[(String, String)],
+        clock: &Clock,
+        budget: &Arc<Budget>,
+    ) -> Arc<Self> {
         Arc::new(Self {
-            peers: options.peers.clone(),
+            peers,
             clock: clock.clone(),
             started_at: clock(),
             budget: budget.clone(),
             metrics: Metrics::default(),
             contention: Contention::default(),
-            role_sessions: RoleSessions::default(),
             announcements: Announcements::default(),
-            version: options.version.clone(),
+            version: version.to_owned(),
             backends: Arc::default(),
             // So that a restart does not give out the same pids again.
             next_pid: AtomicU32::new(clock() as u32),
             databases: tables::Databases::default(),
-            statements: Arc::new(StatementTable::new(&options.settings, clock())),
+            statements: Arc::new(StatementTable::new(settings, clock())),
         })
     }
 
@@ -126,7 +170,7 @@ impl Monitor {
     }
 
     /// This node.
-    pub(crate) fn own(&self) -> Peer {
+    pub fn own(&self) -> Peer {
         let local = || Peer {
             name: LOCAL.to_owned(),
             region: LOCAL.to_owned(),
@@ -176,8 +220,16 @@ impl Monitor {
         serde_json::to_vec(&answer).map_err(|error| format!("it cannot write its answer: {error}"))
     }
 
-    /// The answer to an [`Envelope`], as a `Result` whose error is a clause about this node.
-    fn answer(&self, question: &[u8]) -> Bytes {
+    /// Whether a question should not wait behind others. An operator must be able to terminate the
+    /// sessions that flood this node with them, and to revoke their privileges.
+    pub fn is_urgent(question: &[u8]) -> bool {
+        let topics = [signals::Find::TOPIC, signals::Signal::TOPIC, Announcement::TOPIC];
+        let envelope = serde_json::from_slice::<Envelope>(question);
+        envelope.is_ok_and(|envelope| topics.contains(&envelope.topic.as_str()))
+    }
+
+    /// The answer to the question of another node, as a `Result` whose error is a clause about this node.
+    pub fn answer(&self, question: &[u8]) -> Bytes {
         let envelope = serde_json::from_slice(question).map_err(unreadable);
         let why = match envelope.and_then(|envelope| self.dispatch(envelope)) {
             Ok(answer) if answer.len() <= MAX_ANSWER_BYTES => return answer.into(),
@@ -192,29 +244,13 @@ fn unreadable(error: serde_json::Error) -> String {
     format!("it cannot read the question: {error}")
 }
 
-impl Engines {
-    /// Whether a question should not wait behind others. An operator must be able to terminate the
-    /// sessions that flood this node with them, and to revoke their privileges.
-    pub fn is_urgent(question: &[u8]) -> bool {
-        let topics = [signals::Find::TOPIC, signals::Signal::TOPIC, Announcement::TOPIC];
-        let envelope = serde_json::from_slice::<Envelope>(question);
-        envelope.is_ok_and(|envelope| topics.contains(&envelope.topic.as_str()))
-    }
-
-    /// Answers what another SQL node has sent with [`Peers::ask`]. Only nodes of the cluster may
-    /// get here: no privileges are checked.
-    pub fn answer(&self, question: &[u8]) -> Bytes {
-        self.first.monitor.answer(question)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn answer(question: &str) -> serde_json::Value {
         let clock: Clock = Arc::new(|| 7);
-        let answer = Monitor::new(&Options::default(), &clock, &Arc::default()).answer(question.as_bytes());
+        let answer = Monitor::new(None, "0.1.0", &[], &clock, &Arc::default()).answer(question.as_bytes());
         serde_json::from_slice(&answer).unwrap()
     }
 
@@ -232,7 +268,7 @@ mod tests {
             r#"{"topic": "sessions", "question": {}}"#,
             "[",
         ];
-        let found = questions.map(|question| Engines::is_urgent(question.as_bytes()));
+        let found = questions.map(|question| Monitor::is_urgent(question.as_bytes()));
         assert_eq!(found, [true, true, false, false]);
     }
 

@@ -21,9 +21,9 @@ use meridian_sql_types::SqlResult;
 
 use super::catalog_merge::mentioned;
 use super::client::EngineSession;
-use super::monitor::announcements::Announcement;
 use super::transaction::TransactionState;
 use super::{Engine, Engines};
+use crate::engine::monitor::announcements::Announcement;
 
 /// How far a transaction has followed the privileges of its database.
 pub(super) struct Followed {

@@ -52,7 +52,7 @@ impl Engine {
             let what = format!("role \"{user}\" is not permitted to log in");
             return Err(SqlError::new(state::INVALID_AUTHORIZATION_SPECIFICATION, what));
         }
-        let sessions = self.monitor.role_sessions.of(user);
+        let sessions = self.role_sessions.of(user);
         let Some(limit) = limit_of(&roles, user) else {
             return Ok(sessions.open.clone());
         };
@@ -70,7 +70,7 @@ impl Engine {
     /// Stores the numbers that have changed, or whose lease needs that.
     pub(super) async fn publish_role_sessions(&self) -> SqlResult<()> {
         let roles = self.directory.0.roles();
-        let all = lock(&self.monitor.role_sessions.0).clone();
+        let all = lock(&self.role_sessions.0).clone();
         for (user, sessions) in all {
             let mut published = sessions.published.lock().await;
             let (own, now) = (sessions.count(), (self.clock)());

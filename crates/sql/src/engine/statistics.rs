@@ -16,7 +16,8 @@
 //! | `refresh` | the background task |
 //! | `shown` | loads them for `pg_class` and `pg_stats` |
 //! | `live` | how many rows each table has now, for `pg_stat_all_tables` |
-//! | `sizes`, `size_cache` | `pg_relation_size` and its relatives; bounds what they cost |
+//! | `sizes`, `size_cache` | measures ranges of keys; bounds what that costs |
+//! | `monitored` | shows all this to the monitor |
 //!
 //! Statistics belong to the storage id of a table, so TRUNCATE and rewrites leave them behind. They
 //! are read and written in transactions of their own, which no other one conflicts with.
@@ -27,13 +28,14 @@ mod analyze;
 mod cache;
 mod distribution;
 mod live;
+mod monitored;
 mod planning;
 mod policy;
 mod record;
 mod refresh;
 mod shown;
 mod size_cache;
-pub(super) mod sizes;
+mod sizes;
 mod stored;
 mod transaction;
 
@@ -45,7 +47,6 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::tally::DatabaseTally;
 
 use self::cache::Cache;
-pub(super) use self::cache::Commit;
 pub(super) use self::planning::{Assumptions, StatementMetadata, has_choice, scanned_tables};
 pub(super) use self::shown::Shown;
 use self::size_cache::SizeCache;
@@ -89,11 +90,6 @@ impl Statistics {
         let catalog = self.catalog();
         self.tally
             .retain(|oid| catalog.table(oid).is_some() || catalog.index(oid).is_some());
-    }
-
-    /// What this process has committed and the store does not account for, by storage ids.
-    pub(super) fn unreported(&self) -> Vec<(u32, Vec<Commit>)> {
-        self.cache().unreported()
     }
 
     /// The latest snapshot. Dropping it ends it.

@@ -4,7 +4,7 @@
 //! ```text
 //! begin_call ─> running ─────────────> statement_ended ─> log
 //!                │   ^                   ^       │
-//!    a row limit │   │ fetch       close │       └─> Recorder ─> the entry in the node's Table
+//!    a row limit │   │ fetch       close │       └─> Recorder ─> the entry in the node's table
 //!                v   │                   │
 //!              suspended ────────────────┘
 //! ```
@@ -12,8 +12,6 @@
 //! | module | purpose |
 //! |---|---|
 //! | `options` | the settings, parsed once |
-//! | `counters` | calls, rows and times, which add up over nodes |
-//! | `table` | the entries of a node, and their eviction |
 //! | `recorder` | the handles of a session to its entries |
 //! | `nested` | the statements of routines |
 //! | `log` | `log_statement`, `log_min_duration_statement` and their like |
@@ -21,12 +19,10 @@
 //! Restarts and replays happen below these calls, so a statement counts once. Once its entry is
 //! known to the session, that takes no memory and no lock but the entry's.
 
-mod counters;
 mod log;
 mod nested;
 mod options;
 mod recorder;
-mod table;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,14 +33,13 @@ use meridian_sql_types::session::{Batch, Execution, Portal, Prepared, Statement}
 use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{Context, Oid};
 
-pub(crate) use self::counters::Counters as CallCounters;
 pub(super) use self::nested::NestedCall;
 use self::options::{CONSOLE_MARK, Options};
-use self::recorder::{Recorder, Sample};
-pub(crate) use self::table::{Key as StatementKey, Table as StatementTable};
+use self::recorder::Recorder;
 use super::client::EngineSession;
 use super::explain::plain_text;
 use super::plans::last_plan;
+use crate::engine::monitor::statement_table::{Sample, StatementTable};
 use crate::syntax;
 
 /// A statement of a client that has ended.
@@ -302,7 +297,11 @@ impl EngineSession {
             .settle(Some(&*ended.prepared.statement), &self.context, failure);
         if !ended.is_hidden {
             let metrics = &self.engine.monitor.metrics;
-            metrics.statement(self.context.session_id, &ended.prepared.statement, ended.micros);
+            metrics.statement(
+                self.context.session_id,
+                syntax::tree(&ended.prepared.statement),
+                ended.micros,
+            );
         }
         if ended.outcome != Outcome::Done {
             return;

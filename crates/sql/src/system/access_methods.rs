@@ -84,7 +84,8 @@ fn families(env: &Env) -> impl Iterator<Item = &'static OperatorClass> {
     installed(env).filter(move |class| seen.insert(class.family))
 }
 
-pub(crate) fn family_name(class: &OperatorClass) -> &'static str {
+/// The name of the operator family of a class.
+pub fn family_name(class: &OperatorClass) -> &'static str {
     match class.family.0 {
         434 => "datetime_ops",
         1970 | 1971 => "float_ops",

@@ -6,7 +6,8 @@ use meridian_sql_functions::Rows;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_types::{Datum, Oid};
 
-pub(super) fn oid_at(args: &[Datum], index: usize) -> Oid {
+/// The argument at this position, as an OID.
+pub fn oid_at(args: &[Datum], index: usize) -> Oid {
     match args.get(index) {
         Some(Datum::Oid(oid)) => *oid,
         _ => Oid(0),
@@ -29,6 +30,7 @@ pub(super) fn text_or_null(text: Option<impl Into<Arc<str>>>) -> Datum {
     text.map_or(Datum::Null, Datum::text)
 }
 
-pub(super) fn rows_of(rows: Vec<Row>) -> Rows {
+/// The result of a set-returning function.
+pub fn rows_of(rows: Vec<Row>) -> Rows {
     Box::new(rows.into_iter().map(Ok))
 }

@@ -46,7 +46,7 @@ fn require_execute(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 /// The built-in functions that `pg_proc` has in `pg_catalog`.
-pub(crate) fn listed_functions() -> impl Iterator<Item = &'static Descriptor> {
+pub fn listed_functions() -> impl Iterator<Item = &'static Descriptor> {
     procedures::all()
 }
 

@@ -213,10 +213,13 @@ fn possible_commands(env: &Env, args: &[Datum], flag: usize) -> [bool; 3] {
 
 /// A row of `pg_class`.
 #[derive(Clone, Copy)]
-pub(super) struct Entry<'a> {
-    pub(super) oid: Oid,
-    pub(super) schema: Oid,
-    pub(super) name: &'a str,
+pub struct Entry<'a> {
+    /// The OID of the relation.
+    pub oid: Oid,
+    /// The OID of its schema.
+    pub schema: Oid,
+    /// The name of the relation.
+    pub name: &'a str,
     pub(super) source: Source<'a>,
 }
 
@@ -230,7 +233,8 @@ pub(super) enum Source<'a> {
     System(&'static Relation),
 }
 
-pub(super) fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = Entry<'a>> {
+/// The relations in a scope, including indexes and system relations.
+pub fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = Entry<'a>> {
     let stored = scope.objects(&env.catalog).flat_map(|object| {
         let indexes = object.as_table().into_iter().flat_map(|table| {
             shown_indexes(table).map(move |index| Entry {
@@ -280,7 +284,8 @@ impl<'a> Entry<'a> {
         })
     }
 
-    pub(super) fn table(&self) -> Option<&'a Table> {
+    /// The descriptor, if the relation is a table.
+    pub fn table(&self) -> Option<&'a Table> {
         match self.source {
             Source::Table(table) => Some(table),
             _ => None,
@@ -307,7 +312,7 @@ impl<'a> Entry<'a> {
     }
 
     /// Whether it is a table or a materialized view.
-    pub(super) fn is_stored(&self) -> bool {
+    pub fn is_stored(&self) -> bool {
         matches!(self.kind(), "r" | "m")
     }
 

@@ -60,7 +60,8 @@ pub(super) static RELATIONS: &[Relation] = &[
 
 pub(super) const PG_DATABASE: Oid = Oid(1262);
 const DEFAULT_TABLESPACE: Oid = Oid(1663);
-pub(super) const TABLESPACES: &[(Oid, &str)] = &[(DEFAULT_TABLESPACE, "pg_default")];
+/// The OIDs and names of all tablespaces.
+pub const TABLESPACES: &[(Oid, &str)] = &[(DEFAULT_TABLESPACE, "pg_default")];
 
 pub(super) fn owner<'a>(env: &'a Env, database: &'a Database) -> &'a str {
     match database.owner.as_str() {

@@ -11,7 +11,7 @@ use meridian_sql_ir::system::Scope;
 use meridian_sql_types::value::{Array, Interval};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-/// A [`Relation`](meridian_sql_ir::system::Relation). The types are those of [`column`].
+/// A [`Relation`](meridian_sql_ir::system::Relation). The types are those of [`mod@column`].
 ///
 /// ```text
 /// relation! {
@@ -30,6 +30,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 ///
 /// A relation whose rows take waiting has `async |run, env| let answers = …; for … in …;`. Only the
 /// `let` may await. With keys, it has `|run, env, scope|`.
+#[macro_export]
 macro_rules! relation {
     (
         $schema:ident . $name:ident = $oid:expr $(, $field:ident = $option:expr)*;
@@ -117,28 +118,34 @@ macro_rules! relation {
         }
     };
 }
-pub(crate) use relation;
+pub use relation;
 
 // The signature of `WaitingRows`, under names that no user of the macro imports.
-pub(crate) type AnyRun = dyn Any + Send + Sync;
-pub(crate) type RowsEnv = Env;
-pub(crate) type RowsScope = Scope;
-pub(crate) type FutureRows<'a> = BoxFuture<'a, SqlResult<Vec<Row>>>;
+/// The executor's [`Run`], whose type `sql-ir` does not know.
+pub type AnyRun = dyn Any + Send + Sync;
+/// The environment of the statement that reads a relation.
+pub type RowsEnv = Env;
+/// The objects whose rows are wanted.
+pub type RowsScope = Scope;
+/// Rows that take waiting.
+pub type FutureRows<'a> = BoxFuture<'a, SqlResult<Vec<Row>>>;
 
-pub(crate) fn run_of(run: &AnyRun) -> SqlResult<&Run> {
+/// The run of the statement that reads a relation.
+pub fn run_of(run: &AnyRun) -> SqlResult<&Run> {
     run.downcast_ref()
         .ok_or_else(|| SqlError::internal("a system relation was read without a run"))
 }
 
 /// NULL, in a column of any type.
-pub(crate) const NULL: Datum = Datum::Null;
+pub const NULL: Datum = Datum::Null;
 /// The OID that refers to no object.
-pub(crate) const NO_OID: Oid = Oid(0);
+pub const NO_OID: Oid = Oid(0);
 /// The invalid transaction ID, which PostgreSQL shows where there is nothing to freeze.
-pub(crate) const NO_XID: Oid = Oid(0);
+pub const NO_XID: Oid = Oid(0);
 
 /// A Rust value that fits columns of a kind.
-pub(crate) trait Value<Kind>: Sized {
+pub trait Value<Kind>: Sized {
+    /// The value of the column.
     fn datum(self) -> Datum;
 
     /// There are about a thousand columns, so each should cost no more code than a call.
@@ -161,15 +168,17 @@ impl<Kind, T: Value<Kind>> Value<Kind> for Option<T> {
 }
 
 /// The types of columns. Where PostgreSQL has a type that the engine lacks, the column is `text`.
-pub(crate) mod column {
+pub mod column {
     macro_rules! types {
         ($($name:ident $oid:literal $kind:ty,)+) => {$(
-            pub(crate) mod $name {
+            #[doc = concat!("The type `", stringify!($name), "`.")]
+            pub mod $name {
                 #[allow(unused_imports)] // Only some kinds are declared there.
                 use super::super::*;
-                pub(crate) const TYPE: meridian_sql_types::Oid = meridian_sql_types::Oid($oid);
-                #[allow(dead_code)] // Some types occur only in empty relations.
-                pub(crate) type Kind = $kind;
+                /// The OID of the type.
+                pub const TYPE: meridian_sql_types::Oid = meridian_sql_types::Oid($oid);
+                /// Decides which Rust values fit the column.
+                pub type Kind = $kind;
             }
         )+};
     }
@@ -189,10 +198,10 @@ pub(crate) mod column {
 }
 
 /// How `information_schema` writes a boolean.
-pub(crate) struct YesOrNo;
+pub struct YesOrNo;
 
 /// An array with this element type and lower bound.
-pub(crate) struct List<Kind, const ELEMENT: u32, const LOWER: i32>(std::marker::PhantomData<Kind>);
+pub struct List<Kind, const ELEMENT: u32, const LOWER: i32>(std::marker::PhantomData<Kind>);
 
 impl<Kind, T: Value<Kind>, const ELEMENT: u32, const LOWER: i32> Value<List<Kind, ELEMENT, LOWER>>
     for Vec<T>

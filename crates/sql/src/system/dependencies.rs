@@ -13,8 +13,8 @@ use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::types::BUILT_IN;
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
-pub(crate) use self::graph::{Graph, may_depend, may_name_type};
-pub(crate) use self::target::Target;
+pub use self::graph::{Graph, may_depend, may_name_type};
+pub use self::target::Target;
 pub(super) use self::target::{PG_CLASS, part_oid, part_owners};
 use crate::system::arguments::{int_at, oid_at, text_or_null};
 use crate::system::declare::relation;
@@ -41,8 +41,9 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[Descriptor::catalog(
     describe_object,
 )];
 
+/// What becomes of a dependent when the referenced object is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// Only CASCADE drops the dependent with the referenced object.
     Normal,
     /// It is always dropped with it.
@@ -51,11 +52,15 @@ pub(crate) enum Kind {
     Internal,
 }
 
+/// A row of `pg_depend`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Dependency {
-    pub(crate) dependent: Target,
-    pub(crate) referenced: Target,
-    pub(crate) kind: Kind,
+pub struct Dependency {
+    /// What needs the referenced object.
+    pub dependent: Target,
+    /// What the dependent needs.
+    pub referenced: Target,
+    /// How DROP treats the dependent.
+    pub kind: Kind,
 }
 
 pub(super) type Address = (Oid, Oid, u32);
@@ -128,7 +133,7 @@ fn describe_object(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 /// The objects whose descriptors hold what an object and its parts depend on.
-pub(crate) fn needed_objects(env: &Env, object: &Object) -> Vec<Oid> {
+pub fn needed_objects(env: &Env, object: &Object) -> Vec<Oid> {
     let holder = |found: Dependency| match found.referenced {
         Target::Extension(oid) => super::extensions::installed(&env.catalog)
             .into_iter()

@@ -26,12 +26,14 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
 ];
 
 /// The encoding of every database.
-pub(crate) const UTF8: i32 = Charset::UTF8.number();
+pub const UTF8: i32 = Charset::UTF8.number();
 
-pub(crate) fn name(number: i32) -> Option<&'static str> {
+/// The name of the encoding with this number.
+pub fn name(number: i32) -> Option<&'static str> {
     Charset::numbered(number).map(Charset::name)
 }
 
-pub(crate) fn named(name: &str) -> Option<i32> {
+/// The number of the encoding with this name.
+pub fn named(name: &str) -> Option<i32> {
     Charset::named(name).map(Charset::number)
 }

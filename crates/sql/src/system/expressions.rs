@@ -28,7 +28,7 @@ pub(crate) fn shown(
 
 /// The objects that a stored expression needs, with the id of a column or 0. One that no longer
 /// binds keeps nothing from being dropped.
-pub(crate) fn dependencies(
+pub fn dependencies(
     catalog: &Catalog,
     context: &Arc<Context>,
     table: Option<&Table>,
@@ -40,6 +40,6 @@ pub(crate) fn dependencies(
 }
 
 /// An expression of a plan, over columns with these names.
-pub(crate) fn bound_text(env: &Env, columns: &[String], expr: &Expr) -> Option<String> {
+pub fn bound_text(env: &Env, columns: &[String], expr: &Expr) -> Option<String> {
     deparse::bound_text(builtins(), env, &search_path(env), columns, expr)
 }

@@ -69,16 +69,17 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[Descriptor::catalog_set(
 )];
 
 /// The extension that a new database has. Schema files of ORMs and old dumps ask for it.
-pub(crate) const PREINSTALLED: &str = "plpgsql";
+pub const PREINSTALLED: &str = "plpgsql";
 
 /// An extension that CREATE EXTENSION accepts.
-pub(crate) struct Available {
+pub struct Available {
     name: &'static str,
-    pub(crate) version: &'static str,
+    /// The version that CREATE EXTENSION installs.
+    pub version: &'static str,
     comment: &'static str,
     /// False for those that dumps often create without using them. What does use one fails by the
     /// name of the type or function.
-    pub(crate) is_implemented: bool,
+    pub is_implemented: bool,
 }
 
 const fn implemented(name: &'static str, version: &'static str, comment: &'static str) -> Available {
@@ -134,7 +135,8 @@ static AVAILABLE: &[Available] = &[
 ];
 
 impl Available {
-    pub(crate) fn install(&self, oid: Oid, owner: &str) -> Extension {
+    /// The descriptor of the extension in a database.
+    pub fn install(&self, oid: Oid, owner: &str) -> Extension {
         Extension {
             oid,
             name: self.name.to_owned(),
@@ -151,7 +153,8 @@ impl Available {
     }
 }
 
-pub(crate) fn available(name: &str) -> Option<&'static Available> {
+/// The extension with this name, if CREATE EXTENSION accepts it.
+pub fn available(name: &str) -> Option<&'static Available> {
     AVAILABLE.iter().find(|found| found.name == name)
 }
 
@@ -160,7 +163,7 @@ fn offered() -> impl Iterator<Item = &'static Available> {
 }
 
 /// The extensions of a database, with their schemas.
-pub(crate) fn installed(catalog: &Catalog) -> Vec<(Oid, Extension)> {
+pub fn installed(catalog: &Catalog) -> Vec<(Oid, Extension)> {
     let schemas = catalog.objects().filter_map(|object| object.as_schema());
     let mut all: Vec<_> = schemas
         .flat_map(|schema| schema.extensions.iter().map(|found| (schema.oid, found.clone())))

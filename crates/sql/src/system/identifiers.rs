@@ -57,7 +57,7 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
 ];
 
 /// Reads a value of an object identifier type, or an array of them.
-pub(super) fn read(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Datum> {
+pub fn read(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Datum> {
     if let Some(element) = ty.element() {
         return Ok(Datum::Array(
             array::parse(text, element, |text| read(lookup, text, element))?.into(),

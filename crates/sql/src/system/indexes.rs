@@ -71,7 +71,8 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     ),
 ];
 
-pub(super) fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (&'a Table, &'a Index)> {
+/// The indexes in a scope, with their tables.
+pub fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (&'a Table, &'a Index)> {
     scope
         .tables(&env.catalog)
         .flat_map(|table| shown_indexes(table).map(move |index| (table, index)))

@@ -24,7 +24,7 @@ const fn costly(column: &'static str, scope: fn(&Catalog, &Wanted) -> Scope) -> 
 }
 
 /// The OID of the object from which the row is computed, or of one of its parts.
-pub(super) const fn oid(column: &'static str) -> Key {
+pub const fn oid(column: &'static str) -> Key {
     cheap(column, |catalog, wanted| {
         wanted.oids().flat_map(|oid| owners(catalog, oid)).collect()
     })
@@ -39,7 +39,7 @@ pub(super) const fn oid_or_default(column: &'static str) -> Key {
 }
 
 /// The name of that relation, or of one of its indexes.
-pub(super) const fn name(column: &'static str) -> Key {
+pub const fn name(column: &'static str) -> Key {
     cheap(column, |catalog, wanted| {
         named(catalog, wanted).into_iter().collect()
     })

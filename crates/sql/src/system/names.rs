@@ -47,7 +47,7 @@ pub(super) fn binder<'a>(lookup: &Lookup<'a>) -> Binder<'a> {
     } else {
         Checks::None
     };
-    crate::binder(lookup.catalog, lookup.context, lookup.search_path, "", Vec::new()).checking(checks)
+    crate::system::binder(lookup.catalog, lookup.context, lookup.search_path, "", Vec::new()).checking(checks)
 }
 
 /// A binder for stored definitions, which are only inspected.
@@ -112,7 +112,8 @@ pub(super) fn parse(text: &str) -> SqlResult<QualifiedName> {
     })
 }
 
-pub(crate) fn require_current_database(name: &QualifiedName, context: &Context) -> SqlResult<()> {
+/// Refuses a name that is qualified with another database.
+pub fn require_current_database(name: &QualifiedName, context: &Context) -> SqlResult<()> {
     if name
         .database
         .as_ref()
@@ -162,7 +163,7 @@ pub(super) fn type_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid>
 }
 
 /// The table, view, sequence, index or system relation with this name.
-pub(crate) fn relation(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
+pub fn relation(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
     // To DDL and `to_regclass`, a user's schema `meridian` has only what the user has created.
     if let Some(schema) = name.schema.as_deref()
         && !(schema == "meridian" && lookup.catalog.schema(schema).is_ok())
@@ -193,7 +194,7 @@ pub(super) fn relation_of(env: &Env, argument: Option<&Datum>) -> SqlResult<Oid>
 }
 
 /// The type with this name.
-pub(crate) fn named_type(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
+pub fn named_type(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
     let found = schemas(lookup, name)?
         .into_iter()
         .find_map(|schema| type_in(lookup.catalog, schema, &name.name));
@@ -206,7 +207,7 @@ pub(crate) fn named_type(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult
 }
 
 /// The column of a table or view with this name.
-pub(crate) fn column<'a>(object: &'a Object, name: &str) -> SqlResult<&'a Column> {
+pub fn column<'a>(object: &'a Object, name: &str) -> SqlResult<&'a Column> {
     let name = stored_name(name, object.columns().map(|column| column.name.as_str()));
     object
         .columns()

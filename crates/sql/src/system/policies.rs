@@ -93,7 +93,7 @@ pub(super) fn shown(env: &Env, table: &Table, text: &str, is_pretty: bool) -> St
 }
 
 /// The objects that a policy needs, with the id of a column or 0.
-pub(crate) fn dependencies(
+pub fn dependencies(
     catalog: &Catalog,
     context: &Arc<Context>,
     table: &Table,

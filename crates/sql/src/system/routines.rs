@@ -23,7 +23,7 @@ pub(super) fn is_visible(env: &Env, routine: &Routine) -> bool {
 }
 
 /// Its name and the types of its inputs, as a value of `regprocedure` has them.
-pub(crate) fn signature_text(env: &Env, routine: &Routine) -> String {
+pub fn signature_text(env: &Env, routine: &Routine) -> String {
     let name = match is_visible(env, routine) {
         true => quoted(env, &routine.name),
         false => names::qualified(env, routine.schema, &routine.name),

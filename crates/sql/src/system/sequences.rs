@@ -71,7 +71,7 @@ pub(super) fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = &'a S
 }
 
 /// The relations that a stored default names by their OIDs, found without binding it.
-pub(crate) fn named_relations(text: &str) -> impl Iterator<Item = Oid> {
+pub fn named_relations(text: &str) -> impl Iterator<Item = Oid> {
     let pieces = text.split('\'');
     pieces.clone().zip(pieces.skip(1)).filter_map(|(literal, after)| {
         let oid = Oid(literal.parse().ok()?);
@@ -80,7 +80,7 @@ pub(crate) fn named_relations(text: &str) -> impl Iterator<Item = Oid> {
 }
 
 /// Whether an identity column takes its values from this sequence.
-pub(crate) fn is_identity_of(sequence: &Sequence, column: &Column) -> bool {
+pub fn is_identity_of(sequence: &Sequence, column: &Column) -> bool {
     column.identity.is_some()
         && column
             .default

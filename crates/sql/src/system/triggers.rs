@@ -177,7 +177,7 @@ fn condition(env: &Env, relation: &Object, trigger: &Trigger, is_pretty: bool) -
 }
 
 /// What UPDATE OF and WHEN need, by object and the id of a column or 0.
-pub(crate) fn dependencies(
+pub fn dependencies(
     catalog: &Catalog,
     context: &Arc<Context>,
     relation: &Object,

@@ -10,12 +10,8 @@ use meridian_sql_types::{Context, Oid};
 use super::search_path;
 
 /// A binder for definitions that will not run, and so need no privileges.
-pub(crate) fn inspector<'a>(
-    catalog: &'a Catalog,
-    context: &'a Arc<Context>,
-    search_path: &'a [Oid],
-) -> Binder<'a> {
-    crate::binder(catalog, context, search_path, "", Vec::new()).checking(Checks::None)
+pub fn inspector<'a>(catalog: &'a Catalog, context: &'a Arc<Context>, search_path: &'a [Oid]) -> Binder<'a> {
+    crate::system::binder(catalog, context, search_path, "", Vec::new()).checking(Checks::None)
 }
 
 /// The query of a view. Objects that the session would not find by their names are qualified.
@@ -68,7 +64,7 @@ fn node_token(name: &str) -> String {
 }
 
 /// The relations, types and primary keys that a view needs, with the id of a column or 0.
-pub(crate) fn dependencies(catalog: &Catalog, context: &Arc<Context>, view: &View) -> Vec<(Oid, u32)> {
+pub fn dependencies(catalog: &Catalog, context: &Arc<Context>, view: &View) -> Vec<(Oid, u32)> {
     match inspector(catalog, context, &[]).view_definition(view) {
         Ok((definition, _)) => definition.dependencies(),
         Err(_) => view

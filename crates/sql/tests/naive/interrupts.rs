@@ -6,11 +6,12 @@ mod registry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use meridian_sql::bind::Binder;
 use meridian_sql::catalog::{Catalog, PUBLIC};
 use meridian_sql::engine::{Engine, EngineSession};
 use meridian_sql::error::state;
 use meridian_sql::types::binary;
-use meridian_sql::{Oid, SqlError, SqlResult, logical, planner};
+use meridian_sql::{Oid, SqlError, SqlResult, builtins, logical, planner};
 use meridian_sql_parser::ast::{Dml, Statement};
 use meridian_sql_types::interrupt::{self, Handler};
 use meridian_sql_types::limits;
@@ -45,8 +46,15 @@ fn parse(text: &str) -> SqlResult<Dml> {
 }
 
 fn bind(statement: &Dml) -> SqlResult<logical::Query> {
-    meridian_sql::binder(&Catalog::new(1, []), &Arc::default(), &[PUBLIC], "", Vec::new())
-        .statement(statement)
+    Binder::new(
+        builtins(),
+        &Catalog::new(1, []),
+        &Arc::default(),
+        &[PUBLIC],
+        "",
+        Vec::new(),
+    )
+    .statement(statement)
 }
 
 fn plan(query: logical::Query) -> SqlResult<()> {

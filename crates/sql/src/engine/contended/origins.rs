@@ -10,8 +10,8 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::session::Statement;
 
-use super::objects::row_beside;
 use crate::engine::lock;
+use crate::engine::monitor::contended::row_beside;
 use crate::engine::transaction::TransactionState;
 
 /// Later statements of a transaction are not told apart.

@@ -11,12 +11,11 @@ use meridian_sql_types::session::Statement;
 use meridian_sql_types::tally::Tally;
 use meridian_sql_types::{Context, SqlError};
 
-use super::objects::{Kind, object_key};
 use super::origins::Culprit;
 use super::timeline::{Phase, Timeline};
-use super::{ContendedRow, ContendedStatement, Counts};
 use crate::engine::contention::Conflict;
 use crate::engine::monitor::Monitor;
+use crate::engine::monitor::contended::{ContendedStatement, Counts};
 use crate::engine::transaction::TransactionState;
 use crate::engine::{Engine, lock};
 use crate::syntax;
@@ -95,18 +94,9 @@ impl Recorder {
         self.met().counts.add(&counts);
         let Some(key) = key else { return };
         let catalog = lock(&self.catalog).clone();
-        let (database, key) = (catalog.database.number, object_key(key, &catalog));
-        let label = || {
-            let (kind, table) = Kind::of(&key, &catalog);
-            ContendedRow {
-                database,
-                database_name: self.database_name.clone(),
-                key: key.to_vec(),
-                kind: kind.name().to_owned(),
-                table: table.map_or(0, |table| table.oid.0),
-            }
-        };
-        lock(&self.monitor.contention.rows).add((database, key.clone()), &counts, label);
+        self.monitor
+            .contention
+            .charge_key(key, &catalog, &self.database_name, &counts);
     }
 
     fn charge(&self, statement: &Statement, user: &str, counts: &Counts, context: &Context) {
@@ -125,7 +115,7 @@ impl Recorder {
             text: syntax::normalized(statement),
         };
         let key = (database, query_id, user.to_owned(), last_removal);
-        lock(&self.monitor.contention.statements).add(key, counts, label);
+        self.monitor.contention.charge_statement(key, counts, label);
     }
 
     /// What follows is due to this statement, or without one to the running one.

@@ -252,7 +252,7 @@ impl CopyIn {
             search_path: &self.frame.search_path,
             checks_usage: true,
         };
-        (crate::system::builtins().read_identifier)(&lookup, text, ty.oid)
+        (crate::builtins().read_identifier)(&lookup, text, ty.oid)
     }
 
     /// Returns how many bytes it has used.

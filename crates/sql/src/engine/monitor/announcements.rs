@@ -18,26 +18,29 @@ const PAUSE_MICROS: i64 = 10_000_000;
 
 /// The versions that a commit has left.
 #[derive(Serialize, Deserialize)]
-pub(in crate::engine) struct Announcement {
-    pub(in crate::engine) database: u32,
-    pub(in crate::engine) catalog_version: u64,
-    pub(in crate::engine) roles_version: u64,
+pub struct Announcement {
+    /// The number of the database.
+    pub database: u32,
+    /// The version of its catalog after the change.
+    pub catalog_version: u64,
+    /// The version of the roles after the change.
+    pub roles_version: u64,
 }
 
 /// What a node has heard, and whom it cannot tell.
 #[derive(Default)]
-pub(in crate::engine) struct Announcements {
+pub struct Announcements {
     /// The newest version of the catalog, for each database that has an engine.
     catalogs: Mutex<BTreeMap<u32, Weak<AtomicU64>>>,
     /// An announced version of the roles that no session has looked for yet; 0: none.
-    pub(in crate::engine) roles_version: AtomicU64,
+    pub roles_version: AtomicU64,
     /// The silent nodes, and until when they are left out.
     silent: Mutex<BTreeMap<String, i64>>,
 }
 
 impl Announcements {
     /// The version that announcements for this database will raise.
-    pub(in crate::engine) fn catalog_version(&self, database: u32) -> Arc<AtomicU64> {
+    pub fn catalog_version(&self, database: u32) -> Arc<AtomicU64> {
         let mut all = lock(&self.catalogs);
         all.retain(|_, version| version.strong_count() > 0);
         let version = all.get(&database).and_then(Weak::upgrade).unwrap_or_default();
@@ -63,7 +66,7 @@ impl Question for Announcement {
 
 impl Monitor {
     /// Waits until the other nodes have heard an announcement. Those that miss it poll.
-    pub(in crate::engine) async fn announce(&self, announcement: &Announcement) {
+    pub async fn announce(&self, announcement: &Announcement) {
         let (Some(peers), Ok(question)) = (&self.peers, encode(announcement)) else {
             return;
         };

@@ -16,9 +16,8 @@ use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 use serde::{Deserialize, Serialize};
 
+use super::contended::{ContendedRow, ContendedStatement, Counts, Kind, key_values};
 use super::{Answers, Monitor, Question, ask, tell};
-use crate::engine::conflict::key_values;
-use crate::engine::contended::{ContendedRow, ContendedStatement, Counts, Kind};
 use crate::system::declare::relation;
 use crate::system::shown_indexes;
 

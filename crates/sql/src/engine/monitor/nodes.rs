@@ -5,8 +5,8 @@ use meridian_sql_types::Datum;
 use meridian_sql_types::peers::Peer;
 use serde::{Deserialize, Serialize};
 
+use super::metrics::Totals;
 use super::{Answers, Monitor, Question, ask};
-use crate::engine::metrics::Totals;
 use crate::system::declare::relation;
 
 /// Asks a node about itself.

@@ -36,7 +36,7 @@ fn can_have(node: &str, pid: i32) -> bool {
 
 impl Monitor {
     /// The id of a new session.
-    pub(in crate::engine) fn new_session_id(&self) -> u64 {
+    pub fn new_session_id(&self) -> u64 {
         loop {
             let random = random::identifier();
             let id = match &self.peers {

@@ -251,7 +251,7 @@ async fn wait_for_end(
 impl Monitor {
     /// DROP DATABASE … FORCE. If `drop` has dropped it, terminates those of its sessions that the
     /// user may signal.
-    pub(in crate::engine) fn drop_by_force<'a>(
+    pub fn drop_by_force<'a>(
         &'a self,
         context: &'a Context,
         database: &'a str,

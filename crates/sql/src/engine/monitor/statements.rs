@@ -15,8 +15,9 @@ use meridian_sql_types::types::numeric;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use serde::{Deserialize, Serialize};
 
+use super::call_counters::CallCounters;
+use super::statement_table::StatementKey;
 use super::{Answers, Monitor, Question, ask, tell};
-use crate::engine::tracking::{CallCounters, StatementKey};
 use crate::system::declare::{AnyRun, FutureRows, relation};
 
 /// Asks a node for its entries.

@@ -12,23 +12,24 @@ use meridian_sql_types::tally::{DatabaseCounts, RelationTotals};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use serde::{Deserialize, Serialize};
 
+use super::database::{Commit, DatabaseStatistics};
 use super::{Monitor, Question, ask, tell};
 use crate::engine::lock;
-use crate::engine::statistics::{Commit, Statistics};
 
 /// The statistics of the databases that a node has opened. They end with their engines.
 #[derive(Default)]
-pub(in crate::engine) struct Databases(Mutex<Vec<(Oid, Weak<Statistics>)>>);
+pub struct Databases(Mutex<Vec<(Oid, Weak<dyn DatabaseStatistics>)>>);
 
 impl Databases {
-    pub(in crate::engine) fn add(&self, database: Oid, statistics: &Arc<Statistics>) {
+    /// Shows the statistics of a database for as long as they exist.
+    pub fn add(&self, database: Oid, statistics: Weak<dyn DatabaseStatistics>) {
         let mut all = lock(&self.0);
         all.retain(|(_, known)| known.strong_count() > 0);
-        all.push((database, Arc::downgrade(statistics)));
+        all.push((database, statistics));
     }
 
     /// Those of one database, or of all. A database that was opened again can be there twice.
-    fn find(&self, only: Option<Oid>) -> Vec<(Oid, Arc<Statistics>)> {
+    fn find(&self, only: Option<Oid>) -> Vec<(Oid, Arc<dyn DatabaseStatistics>)> {
         let all = lock(&self.0);
         let wanted = all.iter().filter(|(oid, _)| only.is_none_or(|only| only == *oid));
         wanted
@@ -38,7 +39,7 @@ impl Databases {
 }
 
 /// Those of the database in which a statement runs.
-pub(in crate::engine) fn statistics_of(run: &Run, env: &Env) -> SqlResult<Arc<Statistics>> {
+pub(in crate::engine) fn statistics_of(run: &Run, env: &Env) -> SqlResult<Arc<dyn DatabaseStatistics>> {
     let found = Monitor::of(run)?
         .databases
         .find(Some(env.catalog.database.oid()))
@@ -71,7 +72,7 @@ impl Question for OfDatabases {
         let (all, now) = (node.databases.find(None).into_iter(), (node.clock)());
         NodeDatabases {
             started_at: node.started_at,
-            databases: all.map(|(oid, it)| (oid, it.tally.database(now))).collect(),
+            databases: all.map(|(oid, it)| (oid, it.tally().database(now))).collect(),
         }
     }
 }
@@ -99,7 +100,7 @@ impl Question for OfRelations {
     fn answer(self, node: &Monitor) -> NodeRelations {
         let mut answer = NodeRelations::default();
         for (_, statistics) in node.databases.find(Some(self.database)) {
-            let (relations, reset) = statistics.tally.relations((node.clock)());
+            let (relations, reset) = statistics.tally().relations((node.clock)());
             answer.relations.extend(relations);
             answer.reset = answer.reset.max(reset);
             answer.unreported.extend(statistics.unreported());
@@ -121,7 +122,7 @@ impl Question for ResetCounts {
 
     fn answer(self, node: &Monitor) {
         for (_, statistics) in node.databases.find(Some(self.database)) {
-            statistics.tally.reset(self.relation, (node.clock)());
+            statistics.tally().reset(self.relation, (node.clock)());
         }
     }
 }
@@ -234,7 +235,7 @@ impl RelationFigures {
             return Ok(Self(all));
         }
         let statistics = statistics_of(run, env)?;
-        for (oid, rows) in statistics.estimate_rows(run, catalog, &unreported).await? {
+        for (oid, rows) in statistics.row_estimates(run, catalog, &unreported).await? {
             let figures = all.entry(oid).or_default();
             (figures.live, figures.modified) = (rows.live, rows.modified);
             // If no node knows of the sample, its node has stopped, and its kind is unknown.

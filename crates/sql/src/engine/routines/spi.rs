@@ -302,7 +302,8 @@ impl Spi {
         let cast = match known {
             Some((_, _, cast)) => cast,
             None => {
-                let mut binder = crate::binder(&env.catalog, &env.context, &search_path, "", Vec::new());
+                let mut binder =
+                    crate::system::binder(&env.catalog, &env.context, &search_path, "", Vec::new());
                 let given = Expr::new(Kind::Param(0), env.catalog.base_type(from));
                 let bound = binder
                     .coerce(given.clone(), to, CastContext::Assignment)

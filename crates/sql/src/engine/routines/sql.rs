@@ -49,8 +49,9 @@ pub(crate) fn check(routine: &Arc<Routine>, catalog: &Catalog, context: &Context
     apply_settings(&mut context, routine)?;
     let (search_path, context) = (search_path_of(&context, catalog), Arc::new(context));
     let inputs = Inputs::declared(routine);
-    let binder =
-        |text| crate::binder(catalog, &context, &search_path, text, Vec::new()).checking(Checks::Names);
+    let binder = |text| {
+        crate::system::binder(catalog, &context, &search_path, text, Vec::new()).checking(Checks::Names)
+    };
     let all = statements(routine)?;
     if routine.types().any(is_polymorphic) {
         return Ok(());
@@ -159,7 +160,7 @@ pub(super) async fn call(
     let form_of = |columns: Option<&Fields>| {
         let env = spi.env()?;
         form(
-            &crate::binder(&env.catalog, &env.context, &[], "", Vec::new()),
+            &crate::system::binder(&env.catalog, &env.context, &[], "", Vec::new()),
             callee,
             columns,
         )

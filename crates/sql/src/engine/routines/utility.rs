@@ -13,7 +13,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::embedded::capture;
 use super::{Embedded, Opened, Spi};
-use crate::ddl::Ddl;
+use crate::ddl::{Ddl, setting_text, zone_of_interval};
 use crate::engine::describe::analyzed_part;
 use crate::engine::frame::Frame;
 use crate::engine::lock_table::lock_requested;
@@ -21,7 +21,7 @@ use crate::engine::locks::new_parents;
 use crate::engine::modes::read_only;
 use crate::engine::schema_change::{command_name, nontransactional};
 use crate::engine::utility::constraints_named;
-use crate::engine::{explain, lock, maintenance, setting_text, zone_of_interval};
+use crate::engine::{explain, lock, maintenance};
 use crate::plpgsql::Statement as _;
 use crate::syntax;
 

@@ -9,6 +9,7 @@ use meridian_sql_types::memory::size;
 use meridian_sql_types::{Datum, Oid};
 
 use super::record::{Summary, columns_mut};
+use crate::engine::monitor::database::Commit;
 
 /// The memory limit for the samples of a database. The longest idle are evicted first.
 const MAX_BYTES: usize = 64 << 20;
@@ -19,9 +20,6 @@ const TOLERANCE: f64 = 0.05;
 
 /// How many unreported commits of a table are told apart.
 const MAX_COMMITS: usize = 16;
-
-/// The time of a commit, and how many rows of a table it has added and changed.
-pub(in crate::engine) type Commit = (i64, i64, i64);
 
 /// By the storage ids of the tables.
 #[derive(Default)]

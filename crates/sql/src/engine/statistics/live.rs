@@ -12,11 +12,11 @@ use meridian_sql_ir::statistics::Changes;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::{Oid, SqlResult};
 
+use super::Statistics;
 use super::record::Summary;
-use super::size_cache::Range;
 use super::sizes::range_size;
 use super::stored::summaries;
-use super::{Commit, Statistics};
+use crate::engine::monitor::database::{Commit, Range, RowEstimate};
 
 /// How many summaries or tables are read in one batch.
 const CHUNK: usize = 1_000;
@@ -25,31 +25,19 @@ const FEW_ROWS: i64 = 1_000;
 /// How much one estimate reads at most in order to count.
 const MAX_COUNTED_BYTES: usize = 8 << 20;
 
-/// The rows of a table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::engine) struct RowEstimate {
-    pub(in crate::engine) live: i64,
-    /// How many were inserted, updated or deleted since its last sample.
-    pub(in crate::engine) modified: i64,
-    /// When that was begun.
-    pub(in crate::engine) sampled: Option<i64>,
-}
-
-impl RowEstimate {
-    /// A process may not know yet that the sample has seen some of its commits.
-    fn new(summary: Option<Summary>, unreported: &[Commit]) -> Self {
-        let sampled = summary.map(|summary| summary.time);
-        let later = unreported.iter().filter(|(time, ..)| Some(*time) >= sampled);
-        let reported = summary.map_or_else(Changes::default, |summary| summary.since);
-        let since = later.fold(reported, |sum, &(_, added, changed)| {
-            sum + Changes { added, changed }
-        });
-        let rows = summary.map_or(0, |summary| summary.rows as i64);
-        Self {
-            live: rows.saturating_add(since.added).max(0),
-            modified: since.changed,
-            sampled,
-        }
+/// A process may not know yet that the sample has seen some of its commits.
+fn row_estimate(summary: Option<Summary>, unreported: &[Commit]) -> RowEstimate {
+    let sampled = summary.map(|summary| summary.time);
+    let later = unreported.iter().filter(|(time, ..)| Some(*time) >= sampled);
+    let reported = summary.map_or_else(Changes::default, |summary| summary.since);
+    let since = later.fold(reported, |sum, &(_, added, changed)| {
+        sum + Changes { added, changed }
+    });
+    let rows = summary.map_or(0, |summary| summary.rows as i64);
+    RowEstimate {
+        live: rows.saturating_add(since.added).max(0),
+        modified: since.changed,
+        sampled,
     }
 }
 
@@ -73,7 +61,7 @@ impl Statistics {
             let found = summaries(&*txn, tables).await?;
             for (table, summary) in tables.iter().zip(found) {
                 let commits = unreported.get(&table.storage).map(Vec::as_slice);
-                let estimate = RowEstimate::new(summary, commits.unwrap_or_default());
+                let estimate = row_estimate(summary, commits.unwrap_or_default());
                 if summary.is_none() && estimate.live <= FEW_ROWS {
                     unsampled.push(*table);
                 }
@@ -142,11 +130,8 @@ mod tests {
         };
         let commits = [(10, 100, 100), (25, 5, 7)];
         let figures = |estimate: RowEstimate| (estimate.live, estimate.modified, estimate.sampled);
-        assert_eq!(
-            figures(RowEstimate::new(Some(summary), &commits)),
-            (95, 37, Some(20))
-        );
-        assert_eq!(figures(RowEstimate::new(None, &commits)), (105, 107, None));
-        assert_eq!(figures(RowEstimate::new(None, &[(10, -3, 3)])), (0, 3, None));
+        assert_eq!(figures(row_estimate(Some(summary), &commits)), (95, 37, Some(20)));
+        assert_eq!(figures(row_estimate(None, &commits)), (105, 107, None));
+        assert_eq!(figures(row_estimate(None, &[(10, -3, 3)])), (0, 3, None));
     }
 }

@@ -163,6 +163,6 @@ impl Metadata for StatementMetadata<'_> {
     }
 
     fn operator(&self, symbol: &str, args: &[Oid]) -> Option<&'static Descriptor> {
-        crate::system::builtins().functions.exact(symbol, args)
+        crate::builtins().functions.exact(symbol, args)
     }
 }

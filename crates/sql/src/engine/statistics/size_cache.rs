@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::engine::monitor::database::Range;
+
 /// The time that must pass for each unit of [cost](meridian_sql_executor::sample::Sample::cost).
 const MICROS_PER_COST: i64 = 20;
 /// The burst allowance: so much unused time is saved up.
@@ -18,8 +20,6 @@ const FREE_COST: u64 = 100_000;
 const UNUSED_MICROS: i64 = 3_600_000_000;
 const EVICTION_MICROS: i64 = 60_000_000;
 const MAX_ENTRIES: usize = 50_000;
-
-pub(super) type Range = (Bytes, Bytes);
 
 /// The size of a range of keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

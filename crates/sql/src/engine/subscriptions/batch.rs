@@ -263,7 +263,7 @@ impl Target {
             Value::Unchanged => Ok(None),
             Value::Null => Ok(Some(Datum::Null)),
             Value::Text(text) if names_objects(ty.oid) => {
-                (crate::system::builtins().read_identifier)(&lookup, &text, ty.oid).map(Some)
+                (crate::builtins().read_identifier)(&lookup, &text, ty.oid).map(Some)
             }
             Value::Text(text) => env.catalog.read_text(&text, *ty, &env.context).map(Some),
         };

@@ -8,9 +8,10 @@ use meridian_sql_types::Context;
 use meridian_sql_types::session::Statement;
 
 use super::options::Options;
-use super::recorder::{Recorder, Sample};
+use super::recorder::Recorder;
 use crate::engine::frame::Frame;
 use crate::engine::lock;
+use crate::engine::monitor::statement_table::Sample;
 
 /// Routines have the context of their session, but not the session.
 pub(super) fn enable(context: &Context, recorder: Recorder) {

@@ -7,30 +7,14 @@ use meridian_sql_parser::ast::Statement as Tree;
 use meridian_sql_types::session::Statement;
 use meridian_sql_types::{Context, Oid};
 
-use super::counters::Counters;
-use super::table::{Handle, Key, Table};
-use crate::engine::lock;
+use crate::engine::monitor::statement_table::{Handle, Sample, StatementKey, StatementTable, count};
 use crate::syntax;
 
 /// The limit of entries that a session finds without the lock of the table.
 const MAX_HANDLES: usize = 256;
-/// The plan of an entry is taken again after this time, or when the catalog has changed.
-const PLAN_AGE_MICROS: i64 = 60_000_000;
-
-/// A call that has succeeded.
-pub(super) struct Sample {
-    pub(super) micros: i64,
-    pub(super) rows: u64,
-    /// When it ended.
-    pub(super) at: i64,
-    /// The version of the catalog, if it has made a new plan.
-    pub(super) planned_for: Option<u64>,
-    /// The part of its time that the plan took, if that is tracked.
-    pub(super) planning_micros: Option<u64>,
-}
 
 pub(super) struct Recorder {
-    table: Arc<Table>,
+    table: Arc<StatementTable>,
     database: Oid,
     is_top_level: bool,
     /// By query id, because a simple query is parsed again each time. With the user who ran it
@@ -39,7 +23,7 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    pub(super) fn new(table: Arc<Table>, database: Oid, is_top_level: bool) -> Self {
+    pub(super) fn new(table: Arc<StatementTable>, database: Oid, is_top_level: bool) -> Self {
         Self {
             table,
             database,
@@ -48,8 +32,8 @@ impl Recorder {
         }
     }
 
-    fn key(&self, context: &Context, statement: &Statement) -> Key {
-        Key {
+    fn key(&self, context: &Context, statement: &Statement) -> StatementKey {
+        StatementKey {
             query_id: syntax::query_id(statement),
             database: self.database.0,
             is_top_level: self.is_top_level,
@@ -89,35 +73,13 @@ impl Recorder {
     }
 }
 
-/// Counts a call, and returns whether the plan is due. `None`: the entry was removed.
-fn count(handle: &Handle, sample: &Sample) -> Option<bool> {
-    let mut live = lock(handle);
-    if live.is_removed {
-        return None;
-    }
-    let mut micros = sample.micros.unsigned_abs();
-    if let Some(planning) = sample.planning_micros {
-        live.planning.add(&Counters::of_call(planning, 0));
-        micros = micros.saturating_sub(planning);
-    }
-    live.counters.add(&Counters::of_call(micros, sample.rows));
-    live.usage += 1.0;
-    let (at, known) = live.explained.unwrap_or_default();
-    let version = sample.planned_for.unwrap_or(known);
-    let is_due = live.explained.is_none() || version != known || sample.at - at >= PLAN_AGE_MICROS;
-    if is_due {
-        live.explained = Some((sample.at, version));
-    }
-    Some(is_due)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_plan_is_taken_at_first_after_ddl_and_once_a_minute() {
-        let (context, table) = (Context::default(), Arc::new(Table::new(&[], 0)));
+        let (context, table) = (Context::default(), Arc::new(StatementTable::new(&[], 0)));
         let mut recorder = Recorder::new(table.clone(), Oid(5), true);
         let mut is_due = |text: &str, seconds: i64, planned_for: Option<u64>| {
             let sample = Sample {

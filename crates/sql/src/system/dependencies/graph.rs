@@ -10,7 +10,8 @@ use meridian_sql_types::Oid;
 
 use super::{Dependency, Kind, Target, index_expressions, of_object};
 
-pub(crate) struct Graph<'a> {
+/// Finds the dependencies between the objects of a catalog.
+pub struct Graph<'a> {
     env: &'a Env,
     /// The objects whose own dependencies are known.
     loaded: BTreeSet<Oid>,
@@ -21,7 +22,8 @@ pub(crate) struct Graph<'a> {
 }
 
 impl<'a> Graph<'a> {
-    pub(crate) fn new(env: &'a Env) -> Self {
+    /// The graph of the catalog of `env`.
+    pub fn new(env: &'a Env) -> Self {
         Self {
             env,
             loaded: BTreeSet::new(),
@@ -32,7 +34,7 @@ impl<'a> Graph<'a> {
     }
 
     /// What depends on a target, or for a relation on one of its columns.
-    pub(crate) fn dependents(&mut self, target: Target) -> Vec<Dependency> {
+    pub fn dependents(&mut self, target: Target) -> Vec<Dependency> {
         if let Some(object) = self.object_of(target)
             && self.searched.insert(object.oid())
         {
@@ -51,7 +53,7 @@ impl<'a> Graph<'a> {
     }
 
     /// That of which a target is an internal part.
-    pub(crate) fn whole_of(&mut self, part: Target) -> Option<Target> {
+    pub fn whole_of(&mut self, part: Target) -> Option<Target> {
         self.load(self.object_of(part)?);
         self.wholes.get(&part).copied()
     }
@@ -83,7 +85,7 @@ impl<'a> Graph<'a> {
 }
 
 /// False only if no definition in `object` has a cast to the row type of `on`.
-pub(crate) fn may_name_type(object: &Object, on: &Object) -> bool {
+pub fn may_name_type(object: &Object, on: &Object) -> bool {
     let cast = format!(".{}", meridian_sql_types::keywords::quote_identifier(on.name()));
     let defaults = object
         .columns()
@@ -102,7 +104,7 @@ pub(crate) fn may_name_type(object: &Object, on: &Object) -> bool {
 }
 
 /// False only if no part of `object` depends on a part of `on`, unless that is used as a type.
-pub(crate) fn may_depend(object: &Object, on: &Object) -> bool {
+pub fn may_depend(object: &Object, on: &Object) -> bool {
     let oid = on.oid();
     // An expression reaches another relation only through a literal with its OID or name.
     let mentions = |text: &String| {

@@ -26,13 +26,14 @@ const MAX_CARRY: u32 = i16::MAX as u32 / PARTS;
 
 /// Something that can be dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Target {
+pub enum Target {
     /// A schema, table, view, sequence, type or routine.
     Object(Oid),
     /// A relation, and the id of its column.
     Column(Oid, u32),
     /// The default or the generation expression of such a column.
     Default(Oid, u32),
+    /// An index.
     Index(Oid),
     /// A table or a domain, and its constraint.
     Constraint(Oid, Oid),
@@ -42,6 +43,7 @@ pub(crate) enum Target {
     Policy(Oid, Oid),
     /// The query of a view.
     Query(Oid),
+    /// An extension.
     Extension(Oid),
 }
 
@@ -79,7 +81,7 @@ fn constraint_name(holder: &Object, oid: Oid) -> Option<&str> {
 
 impl Target {
     /// The object whose descriptor holds it.
-    pub(crate) fn object(self, catalog: &Catalog) -> Option<Oid> {
+    pub fn object(self, catalog: &Catalog) -> Option<Oid> {
         match self {
             Self::Object(oid)
             | Self::Column(oid, _)
@@ -94,7 +96,7 @@ impl Target {
     }
 
     /// Orders targets by their creation, and the columns of a relation from the last.
-    pub(crate) fn age(self) -> (Oid, i64) {
+    pub fn age(self) -> (Oid, i64) {
         match self {
             Self::Column(oid, id) => (oid, -i64::from(id)),
             Self::Default(oid, id) => (oid, id.into()),
@@ -174,7 +176,7 @@ impl Target {
     }
 
     /// What messages call it.
-    pub(crate) fn describe(self, env: &Env) -> String {
+    pub fn describe(self, env: &Env) -> String {
         let relation = |oid| names::relation_name(env, oid).unwrap_or_default();
         let whole = |oid| Self::Object(oid).describe(env);
         match self {

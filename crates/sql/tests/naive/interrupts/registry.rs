@@ -14,7 +14,7 @@ use meridian_sql::function::{Descriptor, Implementation, interruptibly};
 use meridian_sql::functions::collation::VARIANTS;
 use meridian_sql::memory::Budget;
 use meridian_sql::types::{BUILT_IN, binary, cast, text};
-use meridian_sql::{Context, Datum, Oid, SqlResult, system};
+use meridian_sql::{Context, Datum, Oid, SqlResult, builtins};
 use meridian_sql_types::interrupt::{self, Handler};
 use nix::time::ClockId;
 
@@ -135,7 +135,7 @@ impl Walk {
     }
 
     fn functions(&mut self, are_operators: bool) {
-        let registry = &system::builtins().functions;
+        let registry = &builtins().functions;
         let variants = VARIANTS
             .iter()
             .flat_map(|variants| variants.functions)

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, Weak};
 use meridian_sql_executor::TempSpace;
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{Refusal, Statement, TransactionStatus};
+use meridian_sql_types::session::{Refusal, TransactionStatus};
 use serde::{Deserialize, Serialize};
 
-use super::{Engines, lock};
-use crate::syntax;
+use super::Monitor;
+use crate::engine::lock;
 
 /// The upper bounds of the buckets of the statement latency histogram.
 const BOUNDS_MICROS: [u64; 19] = [
@@ -50,8 +50,8 @@ enum Kind {
 }
 
 impl Kind {
-    fn of(statement: &Statement) -> Self {
-        match syntax::tree(statement) {
+    fn of(statement: Option<&Tree>) -> Self {
+        match statement {
             Some(Tree::Dml(Dml::Query(_))) => Self::Select,
             Some(Tree::Dml(Dml::Insert(_))) => Self::Insert,
             Some(Tree::Dml(Dml::Update(_))) => Self::Update,
@@ -69,10 +69,11 @@ impl Kind {
 
 /// A monotonic counter.
 #[derive(Default)]
-pub(crate) struct Counter(AtomicU64);
+pub struct Counter(AtomicU64);
 
 impl Counter {
-    pub(crate) fn add(&self, count: u64) {
+    /// Raises the counter.
+    pub fn add(&self, count: u64) {
         if count > 0 {
             self.0.fetch_add(count, Relaxed);
         }
@@ -97,18 +98,24 @@ struct Stripe {
 
 /// The counters of one node.
 #[derive(Default)]
-pub(crate) struct Metrics {
+pub struct Metrics {
     stripes: Box<[Stripe; STRIPES]>,
     errors: [Counter; CLASSES.len()],
     out_of_memory: Counter,
     refusals: [Counter; Refusal::ALL.len()],
     failed_logins: Counter,
-    pub(crate) conflicts: Counter,
-    pub(crate) replays: Counter,
-    pub(crate) lock_waits: Counter,
-    pub(crate) lock_wait_micros: Counter,
-    pub(crate) deadlocks: Counter,
-    pub(crate) subscription_errors: Counter,
+    /// Refused commits.
+    pub conflicts: Counter,
+    /// Replays, restarts and redone commits.
+    pub replays: Counter,
+    /// Waits for locks.
+    pub lock_waits: Counter,
+    /// The time of all waits for locks.
+    pub lock_wait_micros: Counter,
+    /// Waits that have closed a cycle.
+    pub deadlocks: Counter,
+    /// The errors of apply workers.
+    pub subscription_errors: Counter,
     workers: Mutex<Vec<Weak<AtomicI64>>>,
 }
 
@@ -137,7 +144,7 @@ impl Metrics {
     }
 
     /// Counts a statement of a client, whether it has succeeded or not.
-    pub(crate) fn statement(&self, session: u64, statement: &Statement, micros: i64) {
+    pub fn statement(&self, session: u64, statement: Option<&Tree>, micros: i64) {
         let (stripe, micros) = (self.stripe(session), micros.max(0).unsigned_abs());
         stripe.kinds[Kind::of(statement) as usize].add(1);
         stripe.buckets[BOUNDS_MICROS.partition_point(|bound| *bound < micros)].add(1);
@@ -145,7 +152,7 @@ impl Metrics {
     }
 
     /// Counts the end of a transaction of a client.
-    pub(crate) fn transaction(&self, session: u64, is_committed: bool) {
+    pub fn transaction(&self, session: u64, is_committed: bool) {
         match is_committed {
             true => self.stripe(session).commits.add(1),
             false => self.stripe(session).rollbacks.add(1),
@@ -153,7 +160,7 @@ impl Metrics {
     }
 
     /// Counts an error that a client gets.
-    pub(crate) fn error(&self, code: &str) {
+    pub fn error(&self, code: &str) {
         let class = CLASSES.iter().position(|class| code.get(..2) == Some(*class));
         self.errors[class.unwrap_or(CLASSES.len() - 1)].add(1);
         self.out_of_memory.add((code == state::OUT_OF_MEMORY).into());
@@ -161,7 +168,7 @@ impl Metrics {
 
     /// Counts the worker of a subscription until the result is dropped. There it stores the
     /// publisher's time up to which it has applied everything; 0: it does not know.
-    pub(crate) fn worker(&self) -> Arc<AtomicI64> {
+    pub fn worker(&self) -> Arc<AtomicI64> {
         let (mut workers, applied) = (lock(&self.workers), Arc::default());
         workers.retain(|worker| worker.strong_count() > 0);
         workers.push(Arc::downgrade(&applied));
@@ -236,14 +243,14 @@ fn oldest(times: impl Iterator<Item = i64>, now: i64) -> u64 {
     age.max(0).unsigned_abs()
 }
 
-impl Engines {
+impl Monitor {
     /// The figures from which the node's metrics are made. What follows a dot in a name is the
     /// value of a label. `latency_us` has the upper bound of a bucket there, and counts each
     /// statement in one of them.
-    pub fn figures(&self) -> Vec<(String, u64)> {
-        let (monitor, budget) = (&self.first.monitor, &self.first.budget);
-        let (now, files) = ((monitor.clock)(), self.first.options.temp_space.as_deref());
-        let sessions = Vec::from_iter(monitor.backends.all().iter().map(|backend| backend.state()));
+    pub fn figures(&self, files: Option<&TempSpace>) -> Vec<(String, u64)> {
+        let budget = &self.budget;
+        let now = (self.clock)();
+        let sessions = Vec::from_iter(self.backends.all().iter().map(|backend| backend.state()));
         let with = |status| sessions.iter().filter(|state| state.waits == status).count() as u64;
         let began = sessions.iter().filter_map(|state| state.transaction_began);
         let mut figures = named([
@@ -261,18 +268,18 @@ impl Engines {
             ("temp_limit_bytes", files.map_or(0, TempSpace::quota_bytes)),
             ("spilled_bytes", files.map_or(0, TempSpace::written_bytes)),
         ]);
-        figures.extend(monitor.metrics.figures(now));
+        figures.extend(self.metrics.figures(now));
         figures
     }
 
     /// Counts a client that gets no session.
     pub fn count_refusal(&self, why: Refusal) {
-        self.first.monitor.metrics.refusals[why as usize].add(1);
+        self.metrics.refusals[why as usize].add(1);
     }
 
     /// Counts a wrong password.
     pub fn count_failed_login(&self) {
-        self.first.monitor.metrics.failed_logins.add(1);
+        self.metrics.failed_logins.add(1);
     }
 }
 
@@ -291,7 +298,11 @@ mod tests {
             (3, "DROP TABLE t", -7),
             (u64::MAX, "VACUUM", i64::from(u32::MAX)),
         ] {
-            metrics.statement(session, &syntax::parse(text).unwrap()[0], micros);
+            metrics.statement(
+                session,
+                Some(&meridian_sql_parser::parse(text).unwrap()[0].statement),
+                micros,
+            );
         }
         let figures = BTreeMap::from_iter(metrics.figures(0));
         let kinds = ["select", "ddl", "other"].map(|kind| figures[&format!("statements.{kind}")]);

@@ -11,7 +11,7 @@ use meridian_sql_types::Context;
 use meridian_sql_types::roles::Roles;
 use serde::{Deserialize, Serialize};
 
-use super::counters::Counters;
+use super::call_counters::CallCounters;
 use crate::engine::lock;
 
 /// The limit of `pg_stat_statements.max`, so that all entries fit into an answer to another node.
@@ -20,18 +20,23 @@ const MAX_ENTRIES: usize = 20_000;
 const MAX_BYTES: usize = 8 << 20;
 /// What the usage of an entry is multiplied with when others of its creator are evicted.
 const DECAY: f64 = 0.99;
+/// The plan of an entry is taken again after this time, or when the catalog has changed.
+const PLAN_AGE_MICROS: i64 = 60_000_000;
 
 /// What an entry counts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Key {
-    pub(crate) query_id: i64,
-    pub(crate) database: u32,
+pub struct StatementKey {
+    /// What statements have in common that differ only in their constants.
+    pub query_id: i64,
+    /// The OID of the database.
+    pub database: u32,
     /// Whether a client has sent the statement, rather than a routine.
-    pub(crate) is_top_level: bool,
-    pub(crate) user: String,
+    pub is_top_level: bool,
+    /// The user who has run the statement.
+    pub user: String,
 }
 
-impl Key {
+impl StatementKey {
     /// Whether its user was dropped after this time. Another one may have that name by now.
     pub(crate) fn is_orphan(&self, last_removal: u64, roles: &Roles) -> bool {
         roles.was_removed(&self.user, last_removal)
@@ -40,9 +45,9 @@ impl Key {
 
 /// The part of an entry that each call changes. Sessions keep handles to it.
 #[derive(Debug, Default)]
-pub(super) struct Live {
-    pub(super) counters: Counters,
-    pub(super) planning: Counters,
+pub struct Live {
+    pub(super) counters: CallCounters,
+    pub(super) planning: CallCounters,
     pub(super) usage: f64,
     /// When its plan was last asked for, and the version of the catalog then.
     pub(super) explained: Option<(i64, u64)>,
@@ -50,7 +55,44 @@ pub(super) struct Live {
     pub(super) is_removed: bool,
 }
 
-pub(super) type Handle = Arc<Mutex<Live>>;
+/// Lets a session count calls without the lock of the table.
+pub type Handle = Arc<Mutex<Live>>;
+
+/// A call that has succeeded.
+pub struct Sample {
+    /// The duration of the call.
+    pub micros: i64,
+    /// How many rows the call has returned or changed.
+    pub rows: u64,
+    /// When it ended.
+    pub at: i64,
+    /// The version of the catalog, if it has made a new plan.
+    pub planned_for: Option<u64>,
+    /// The part of its time that the plan took, if that is tracked.
+    pub planning_micros: Option<u64>,
+}
+
+/// Counts a call, and returns whether the plan is due. `None`: the entry was removed.
+pub fn count(handle: &Handle, sample: &Sample) -> Option<bool> {
+    let mut live = lock(handle);
+    if live.is_removed {
+        return None;
+    }
+    let mut micros = sample.micros.unsigned_abs();
+    if let Some(planning) = sample.planning_micros {
+        live.planning.add(&CallCounters::of_call(planning, 0));
+        micros = micros.saturating_sub(planning);
+    }
+    live.counters.add(&CallCounters::of_call(micros, sample.rows));
+    live.usage += 1.0;
+    let (at, known) = live.explained.unwrap_or_default();
+    let version = sample.planned_for.unwrap_or(known);
+    let is_due = live.explained.is_none() || version != known || sample.at - at >= PLAN_AGE_MICROS;
+    if is_due {
+        live.explained = Some((sample.at, version));
+    }
+    Some(is_due)
+}
 
 struct Entry {
     live: Handle,
@@ -90,21 +132,23 @@ impl Text {
 
 /// An entry at one moment.
 #[derive(Clone, Debug)]
-pub(crate) struct Copied {
-    pub(crate) key: Key,
-    pub(crate) counters: Counters,
-    pub(crate) planning: Counters,
+pub struct Copied {
+    pub(crate) key: StatementKey,
+    /// The calls, rows and times of execution.
+    pub counters: CallCounters,
+    pub(crate) planning: CallCounters,
     pub(crate) last_removal: u64,
-    pub(crate) text: Arc<str>,
+    /// The statement, with parameters for its constants.
+    pub text: Arc<str>,
     /// With the time at which it was taken.
     pub(crate) plan: Option<(i64, Arc<str>)>,
 }
 
 /// The entries of one node. Its lock comes before that of an entry.
-pub(crate) struct Table(Mutex<Entries>);
+pub struct StatementTable(Mutex<Entries>);
 
 struct Entries {
-    by_key: BTreeMap<Key, Entry>,
+    by_key: BTreeMap<StatementKey, Entry>,
     bytes: usize,
     max_entries: usize,
     max_bytes: usize,
@@ -112,9 +156,9 @@ struct Entries {
     reset_at: i64,
 }
 
-impl Table {
+impl StatementTable {
     /// `configured`: the settings in the configuration of the node.
-    pub(crate) fn new(configured: &[(String, String)], now: i64) -> Self {
+    pub fn new(configured: &[(String, String)], now: i64) -> Self {
         let name = "pg_stat_statements.max";
         let given = configured
             .iter()
@@ -136,9 +180,9 @@ impl Table {
     }
 
     /// An entry, which is made if there is none. `text` is called without the lock.
-    pub(super) fn entry(
+    pub fn entry(
         &self,
-        key: Key,
+        key: StatementKey,
         creator: &str,
         roles: &Roles,
         text: impl FnOnce() -> String,
@@ -167,7 +211,7 @@ impl Table {
     }
 
     /// Replaces the plan of an entry, if there still is one.
-    pub(super) fn keep_plan(&self, key: &Key, plan: Option<String>) {
+    pub fn keep_plan(&self, key: &StatementKey, plan: Option<String>) {
         let plan = plan.map(Text::new);
         let entries = &mut *lock(&self.0);
         if let Some(entry) = entries.by_key.get_mut(key) {
@@ -178,7 +222,8 @@ impl Table {
         }
     }
 
-    pub(crate) fn entries(&self) -> Vec<Copied> {
+    /// Copies all entries.
+    pub fn entries(&self) -> Vec<Copied> {
         let entries = lock(&self.0);
         let copies = entries.by_key.iter().filter_map(|(key, entry)| {
             let live = lock(&entry.live);
@@ -202,9 +247,9 @@ impl Table {
     }
 
     /// Removes some entries. As in PostgreSQL, the count of evictions is reset if none is left.
-    pub(crate) fn reset(&self, now: i64, is_removed: impl Fn(&Key) -> bool) {
+    pub fn reset(&self, now: i64, is_removed: impl Fn(&StatementKey) -> bool) {
         let mut entries = lock(&self.0);
-        let removed: Vec<Key> = entries
+        let removed: Vec<StatementKey> = entries
             .by_key
             .keys()
             .filter(|key| is_removed(key))
@@ -218,7 +263,7 @@ impl Table {
 }
 
 impl Entries {
-    fn find(&self, key: &Key, roles: &Roles) -> Option<Handle> {
+    fn find(&self, key: &StatementKey, roles: &Roles) -> Option<Handle> {
         let found = self
             .by_key
             .get(key)
@@ -226,7 +271,7 @@ impl Entries {
         found.map(|entry| entry.live.clone())
     }
 
-    fn remove(&mut self, key: &Key) {
+    fn remove(&mut self, key: &StatementKey) {
         if let Some(entry) = self.by_key.remove(key) {
             self.bytes -= entry.bytes();
             lock(&entry.live).is_removed = true;
@@ -280,8 +325,8 @@ impl Entries {
 mod tests {
     use super::*;
 
-    fn key(user: &str, query_id: i64) -> Key {
-        Key {
+    fn key(user: &str, query_id: i64) -> StatementKey {
+        StatementKey {
             query_id,
             database: 5,
             is_top_level: true,
@@ -289,22 +334,22 @@ mod tests {
         }
     }
 
-    fn call(table: &Table, creator: &str, key: Key, roles: &Roles) -> Handle {
+    fn call(table: &StatementTable, creator: &str, key: StatementKey, roles: &Roles) -> Handle {
         let handle = table.entry(key, creator, roles, || "0123456789".to_owned());
         let mut live = lock(&handle);
-        live.counters.add(&Counters::of_call(1, 1));
+        live.counters.add(&CallCounters::of_call(1, 1));
         live.usage += 1.0;
         drop(live);
         handle
     }
 
-    fn keys(table: &Table) -> Vec<Key> {
+    fn keys(table: &StatementTable) -> Vec<StatementKey> {
         table.entries().into_iter().map(|entry| entry.key).collect()
     }
 
     #[test]
     fn a_full_table_evicts_what_is_used_least() {
-        let (table, roles) = (Table::within(100, usize::MAX, 0), Roles::default());
+        let (table, roles) = (StatementTable::within(100, usize::MAX, 0), Roles::default());
         let handles: Vec<_> = (0..100)
             .map(|id| call(&table, "a", key("a", id), &roles))
             .collect();
@@ -328,8 +373,8 @@ mod tests {
     fn a_flood_displaces_only_the_entries_of_its_user() {
         let roles = Roles::default();
         for table in [
-            Table::within(100, usize::MAX, 0),
-            Table::within(usize::MAX, 1_000, 0),
+            StatementTable::within(100, usize::MAX, 0),
+            StatementTable::within(usize::MAX, 1_000, 0),
         ] {
             let quiet: Vec<_> = (0..30)
                 .map(|id| call(&table, "a", key("a", id), &roles))
@@ -354,7 +399,7 @@ mod tests {
 
     #[test]
     fn a_new_user_inherits_nothing_from_a_dropped_one_of_that_name() {
-        let (table, before) = (Table::new(&[], 0), Roles::default());
+        let (table, before) = (StatementTable::new(&[], 0), Roles::default());
         let old = call(&table, "a", key("a", 1), &before);
         call(&table, "b", key("b", 1), &before);
         let after = Roles::default().with_removals([("a".to_owned(), 7)]);

@@ -90,7 +90,7 @@ macro_rules! index_view {
     };
 }
 
-pub(in crate::system) static RELATIONS: &[Relation] = &[
+pub(crate) static RELATIONS: &[Relation] = &[
     table_view!(pg_stat_all_tables = 12142, |_| true),
     table_view!(pg_stat_sys_tables = 12152, |table| table.is_none()),
     table_view!(pg_stat_user_tables = 12161, |table| table.is_some()),

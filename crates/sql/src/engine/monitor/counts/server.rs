@@ -18,7 +18,7 @@ use crate::system::arguments::rows_of;
 use crate::system::databases::TABLESPACES;
 use crate::system::declare::{NULL, relation};
 
-pub(in crate::system) static RELATIONS: &[Relation] = &[
+pub(crate) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_stat_archiver = 12285;
         async |run, _env| let started = started_at(run)?;
@@ -75,7 +75,7 @@ const FILES: &[(&str, Oid)] = &[
     ("modification", Oid::TIMESTAMPTZ),
 ];
 
-pub(in crate::system) static FUNCTIONS: &[Descriptor] = &[
+pub(crate) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog_set("pg_ls_archive_statusdir", &[], FILES, no_files).volatile(),
     // The files to which statements spill have no names.
     Descriptor::catalog_set("pg_ls_tmpdir", &[], FILES, no_files).volatile(),

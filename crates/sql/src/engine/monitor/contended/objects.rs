@@ -1,7 +1,10 @@
 //! Finds what a key stands for. Many keys stand for one row, table or advisory lock.
 
 use bytes::Bytes;
+use meridian_sql_executor::{add_labels, shown};
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::encoding::key::take;
 
 /// Longer keys are truncated, and so have no values to show.
 const MAX_KEY_BYTES: usize = 1_024;
@@ -63,7 +66,7 @@ fn table_of(storage: u32, catalog: &Catalog) -> Option<&Table> {
 }
 
 /// The row beside which a guard key or the marker of a shared lock lies.
-pub(super) fn row_beside(key: &Bytes, catalog: &Catalog) -> Option<Bytes> {
+pub fn row_beside(key: &Bytes, catalog: &Catalog) -> Option<Bytes> {
     let storage = keys::storage(key).filter(|_| keys::index_of(key) == Some(0))?;
     let mut row = keys::row_beside(key, table_of(storage, catalog)?.primary()?.id)?;
     if *key != keys::guard(&row) {
@@ -89,6 +92,24 @@ pub(super) fn object_key(key: &Bytes, catalog: &Catalog) -> Bytes {
         None if is_schema => keys::catalog_version(),
         None => Bytes::new(),
     }
+}
+
+/// The columns and values of a key, as in `(id)=(1)`, without regard to privileges.
+pub fn key_values(table: &Table, key: &[u8], env: &Env) -> Option<String> {
+    let index = table.indexes.iter().find(|index| {
+        let prefix = keys::index(table.storage, index.id);
+        key.starts_with(&prefix) && !index.is_inverted() && !index.is_hash
+    })?;
+    let mut rest = key.get(keys::index(table.storage, index.id).len()..)?;
+    let (mut names, mut values) = (Vec::new(), Vec::new());
+    for part in &index.columns {
+        let column = table.column(part.column).filter(|column| !column.is_hidden)?;
+        let mut value = take(&mut rest, column.ty.oid, part.is_descending).ok()?;
+        add_labels(&mut value, &env.catalog);
+        names.push(column.name.as_str());
+        values.push(shown(&value, column.ty, env));
+    }
+    Some(format!("({})=({})", names.join(", "), values.join(", ")))
 }
 
 #[cfg(test)]

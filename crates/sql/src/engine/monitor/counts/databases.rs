@@ -23,7 +23,7 @@ async fn databases(run: &Run, env: &Env) -> SqlResult<Vec<(Oid, Option<String>, 
     Ok(rows)
 }
 
-pub(in crate::system) static RELATIONS: &[Relation] = &[
+pub(crate) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_stat_database = 12266;
         async |run, env| let all = databases(run, env).await?;

@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 
 /// Times are in microseconds. Those of several nodes add up to what one node would have counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Counters {
-    pub(crate) calls: u64,
+pub struct CallCounters {
+    /// How often the statement has succeeded.
+    pub calls: u64,
     pub(crate) rows: u64,
     pub(crate) total: u64,
     pub(crate) min: u64,
@@ -14,7 +15,7 @@ pub(crate) struct Counters {
     spread: f64,
 }
 
-impl Counters {
+impl CallCounters {
     pub(super) fn of_call(micros: u64, rows: u64) -> Self {
         Self {
             calls: 1,
@@ -55,11 +56,11 @@ impl Counters {
 mod tests {
     use super::*;
 
-    fn of(times: &[u64]) -> Counters {
-        let mut all = Counters::default();
+    fn of(times: &[u64]) -> CallCounters {
+        let mut all = CallCounters::default();
         times
             .iter()
-            .for_each(|micros| all.add(&Counters::of_call(*micros, 2)));
+            .for_each(|micros| all.add(&CallCounters::of_call(*micros, 2)));
         all
     }
 

@@ -1,0 +1,55 @@
+//! Shows the statistics of a database to the monitor.
+
+use std::collections::BTreeMap;
+
+use futures::future::BoxFuture;
+use meridian_sql_executor::Run;
+use meridian_sql_ir::catalog::{Catalog, Database};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::tally::DatabaseTally;
+use meridian_sql_types::{Oid, SqlResult};
+
+use super::Statistics;
+use super::sizes::{committed_size, size};
+use crate::engine::monitor::database::{Commit, DatabaseStatistics, Range, RowEstimate};
+
+impl DatabaseStatistics for Statistics {
+    fn tally(&self) -> &DatabaseTally {
+        &self.tally
+    }
+
+    fn unreported(&self) -> Vec<(u32, Vec<Commit>)> {
+        self.cache().unreported()
+    }
+
+    fn row_estimates<'a>(
+        &'a self,
+        run: &'a Run,
+        catalog: &'a Catalog,
+        unreported: &'a BTreeMap<u32, Vec<Commit>>,
+    ) -> BoxFuture<'a, SqlResult<BTreeMap<Oid, RowEstimate>>> {
+        Box::pin(self.estimate_rows(run, catalog, unreported))
+    }
+
+    fn size_of_ranges<'a>(
+        &'a self,
+        run: &'a Run,
+        ranges: Vec<Range>,
+        is_shared: bool,
+    ) -> BoxFuture<'a, SqlResult<i64>> {
+        Box::pin(async move {
+            Ok(size(is_shared.then_some(self), run, &*run.txn, ranges)
+                .await?
+                .bytes)
+        })
+    }
+
+    fn size_of_database<'a>(
+        &'a self,
+        run: &'a Run,
+        env: &'a Env,
+        database: &'a Database,
+    ) -> BoxFuture<'a, SqlResult<i64>> {
+        Box::pin(committed_size(self, run, env, database))
+    }
+}

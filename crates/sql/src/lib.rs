@@ -12,7 +12,6 @@
 //! |---|---|
 //! | [`engine`] | sessions, transactions, utility statements and background jobs |
 //! | `ddl` | statements that change the catalog |
-//! | `plpgsql` | the interpreter of PL/pgSQL |
 //! | [`system`] | `pg_catalog` and `information_schema` |
 //! | [`syntax`] | statements with their syntax trees |
 //!
@@ -25,7 +24,6 @@
 mod builtins;
 mod ddl;
 pub mod engine;
-mod plpgsql;
 pub mod syntax;
 pub mod system;
 

@@ -173,7 +173,7 @@ impl Ddl<'_> {
                 .check_sql_body(&routine, &self.catalog)
                 .map_err(without_position),
             Language::PlPgSql => {
-                let warnings = crate::plpgsql::check(&routine, &self.binder())?;
+                let warnings = meridian_sql_plpgsql::check(&routine, &self.binder())?;
                 warnings.into_iter().for_each(|warning| self.warn(warning));
                 Ok(())
             }

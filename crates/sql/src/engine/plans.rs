@@ -113,7 +113,7 @@ impl<'a> Plannable<'a> {
             Self::Cursor(declare) => binder.query(&declare.query),
             Self::Call(call) => binder.procedure_call(call),
             Self::Do(block) => {
-                let routine = crate::plpgsql::anonymous(block, binder)?;
+                let routine = meridian_sql_plpgsql::anonymous(block, binder)?;
                 Ok(binder.anonymous_call(routine))
             }
             Self::View(view) => binder.view_query(view),

@@ -42,6 +42,7 @@ use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Catalog, Routine};
 use meridian_sql_ir::expr::{Callee, Env, Row};
 use meridian_sql_ir::privileges::{Privilege, require};
+use meridian_sql_plpgsql::{self as plpgsql, CallStack};
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -60,7 +61,6 @@ use super::lock;
 use super::statistics::TransactionStatistics;
 use super::transaction::TransactionState;
 use crate::ddl::Numbers;
-use crate::plpgsql::{self, CallStack};
 
 /// What the routines of one transaction need of it.
 pub(crate) struct Host {

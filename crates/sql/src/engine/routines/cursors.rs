@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 use meridian_sql_binder::Variables;
 use meridian_sql_ir::expr::{Env, Expr, Fields, Row, eval_all};
 use meridian_sql_parser::ast::Direction;
+use meridian_sql_plpgsql::Fetched;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{CursorDeclaration, CursorName, Execution, Prepared, ResultColumn};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
@@ -27,7 +28,6 @@ use crate::engine::lock;
 use crate::engine::plans::check_result_type;
 use crate::engine::portal::OpenPortal;
 use crate::engine::statement::Command;
-use crate::plpgsql::Fetched;
 
 /// The open cursors of a transaction.
 #[derive(Default)]

@@ -9,6 +9,7 @@ use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::{Expr, Fields};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::{Options, ast};
+use meridian_sql_plpgsql::{self as plpgsql, Statement as _};
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::session::{Prepared, Statement};
 use meridian_sql_types::settings::Settings;
@@ -19,7 +20,6 @@ use crate::engine::frame::Frame;
 use crate::engine::lock;
 use crate::engine::plans::{Destination, Plannable, StatementPlan};
 use crate::engine::statistics::Shown;
-use crate::plpgsql::{self, Statement as _};
 use crate::syntax;
 
 /// A statement of a body. It must always be run with the same names of variables.

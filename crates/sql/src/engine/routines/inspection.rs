@@ -9,6 +9,8 @@ use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::expr::{Env, Fields};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_parser::ast::Statement;
+use meridian_sql_plpgsql::Statement as _;
+use meridian_sql_plpgsql::{self as plpgsql, Defect, unchecked};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -16,8 +18,6 @@ use super::spi::apply_settings;
 use super::{Embedded, sql};
 use crate::engine::client::search_path_of;
 use crate::engine::plans::Plannable;
-use crate::plpgsql::Statement as _;
-use crate::plpgsql::{self, Defect, unchecked};
 
 const COLUMNS: &[(&str, Oid)] = &[
     ("line", Oid::INT4),

@@ -9,6 +9,7 @@ use meridian_sql_executor::Rows;
 use meridian_sql_ir::catalog::{Catalog, Routine};
 use meridian_sql_ir::expr::{Env, Fields};
 use meridian_sql_parser::ast::Direction;
+use meridian_sql_plpgsql::{self as plpgsql, CallStack, Collected, Fetched};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
@@ -16,7 +17,6 @@ use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 use super::statements::Unread;
 use super::{Embedded, Results, Spi, Subtransaction};
 use crate::engine::frame::Frame;
-use crate::plpgsql::{self, CallStack, Collected, Fetched};
 
 impl plpgsql::Spi for Spi {
     type Statement = Embedded;

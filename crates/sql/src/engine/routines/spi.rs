@@ -19,6 +19,7 @@ use meridian_sql_ir::catalog::{Catalog, PG_CATALOG, Routine};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_optimizer::optimize_expr;
+use meridian_sql_plpgsql::CallStack;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::settings::SettingRequest;
@@ -34,7 +35,6 @@ use super::transactions::Control;
 use crate::engine::client::search_path_of;
 use crate::engine::frame::Frame;
 use crate::engine::lock;
-use crate::plpgsql::CallStack;
 
 /// The capacity of a session's cache of compiled bodies.
 const MAX_BODIES: usize = 500;

@@ -8,6 +8,7 @@ use meridian_sql_executor::Output;
 use meridian_sql_ir::catalog::{Catalog, Routine};
 use meridian_sql_ir::expr::{Callee, Fields, Row};
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
+use meridian_sql_plpgsql::Statement as _;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::Category;
 use meridian_sql_types::types::cast::CastContext;
@@ -18,7 +19,6 @@ use super::spi::apply_settings;
 use super::{Embedded, Spi};
 use crate::engine::client::search_path_of;
 use crate::engine::plans::Plannable;
-use crate::plpgsql::Statement as _;
 
 /// How a row of the last statement becomes a result.
 #[derive(Clone, Copy)]

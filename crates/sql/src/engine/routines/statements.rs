@@ -9,6 +9,7 @@ use meridian_sql_executor::{Rows, Run};
 use meridian_sql_ir::expr::{Env, Fields, Row};
 use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::Dml;
+use meridian_sql_plpgsql::{Collected, Statement as _};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Prepared;
@@ -23,7 +24,6 @@ use crate::engine::lock;
 use crate::engine::plans::Plannable;
 use crate::engine::statement::Command;
 use crate::engine::tracking::NestedCall;
-use crate::plpgsql::{Collected, Statement as _};
 
 /// A statement that has begun. If it writes, it has written everything.
 pub(crate) struct Opened {

@@ -7,6 +7,7 @@ use futures::{StreamExt, stream};
 use meridian_sql_binder::Variables;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::{self, Statement as Tree};
+use meridian_sql_plpgsql::Statement as _;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -22,7 +23,6 @@ use crate::engine::modes::read_only;
 use crate::engine::schema_change::{command_name, nontransactional};
 use crate::engine::utility::constraints_named;
 use crate::engine::{explain, lock, maintenance};
-use crate::plpgsql::Statement as _;
 use crate::syntax;
 
 impl Spi {

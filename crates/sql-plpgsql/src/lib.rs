@@ -14,6 +14,9 @@
 //! | `extra_checks` | optional warnings and errors |
 //! | `inspection` | binds all statements without running them |
 //! | `triggers` | the variables and the result of a trigger function |
+//!
+//! This crate is an internal part of Meridian, whose interface may change in any release.
+#![forbid(unsafe_code)]
 
 mod assignments;
 mod body;

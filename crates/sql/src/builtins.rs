@@ -8,16 +8,16 @@ use crate::engine::routines::{call_detached, inspection};
 
 /// The system relations, and the functions of all layers.
 pub fn builtins() -> &'static Builtins {
-    crate::system::register(assemble)
+    meridian_sql_pg_catalog::register(assemble)
 }
 
 fn relations() -> Vec<&'static Relation> {
     let views = crate::engine::monitor::RELATIONS.iter().copied().flatten();
-    crate::system::relations().chain(views).collect()
+    meridian_sql_pg_catalog::relations().chain(views).collect()
 }
 
 fn assemble() -> Builtins {
-    let functions = crate::system::functions()
+    let functions = meridian_sql_pg_catalog::functions()
         .chain(inspection::FUNCTIONS.iter().copied())
         .chain(crate::engine::slot_functions())
         .chain(crate::engine::monitor::functions())
@@ -25,7 +25,7 @@ fn assemble() -> Builtins {
     let mut builtins = Builtins::new(
         Registry::new(functions.collect()),
         &relations(),
-        crate::system::read_identifier,
+        meridian_sql_pg_catalog::read_identifier,
     );
     builtins.call_detached = call_detached;
     builtins

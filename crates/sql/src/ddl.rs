@@ -330,7 +330,7 @@ impl<'a> Ddl<'a> {
     }
 
     pub(crate) fn binder(&self) -> Binder<'_> {
-        crate::system::binder(
+        meridian_sql_pg_catalog::binder(
             &self.catalog,
             self.context,
             self.search_path,

@@ -12,7 +12,6 @@
 //! |---|---|
 //! | [`engine`] | sessions, transactions, utility statements and background jobs |
 //! | `ddl` | statements that change the catalog |
-//! | [`system`] | `pg_catalog` and `information_schema` |
 //! | [`syntax`] | statements with their syntax trees |
 //!
 //! Invariant: nothing here knows the network, the clock or the wire format, so that the simulation
@@ -25,7 +24,6 @@ mod builtins;
 mod ddl;
 pub mod engine;
 pub mod syntax;
-pub mod system;
 
 pub use meridian_sql_binder as bind;
 pub use meridian_sql_executor as execute;

@@ -2,11 +2,11 @@
 
 use meridian_sql_ir::catalog::{Object, PartComment, Table};
 use meridian_sql_parser::ast::{self, CommentTarget, ObjectKind, QualifiedName};
+use meridian_sql_pg_catalog::names;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
-use crate::system::names;
 
 impl Ddl<'_> {
     pub(super) async fn comment(&mut self, comment: &ast::Comment) -> SqlResult<&'static str> {

@@ -2,13 +2,13 @@
 
 use meridian_sql_ir::catalog::{Column, Composite, Object, TypeDefinition, UserType};
 use meridian_sql_parser::ast::{AttributeAction, QualifiedName, TypedColumn};
+use meridian_sql_pg_catalog::names;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
 use super::drop::Target;
 use super::table::MAX_COLUMNS;
-use crate::system::names;
 
 impl Ddl<'_> {
     pub(super) async fn create_composite(
@@ -156,8 +156,8 @@ impl Ddl<'_> {
     /// Definitions that select an attribute have types that were derived from its own.
     fn refuse_dependents(&self, composite: Oid, attribute: &Column) -> SqlResult<()> {
         let env = self.env();
-        let dependents =
-            crate::system::dependencies::Graph::new(&env).dependents(Target::Column(composite, attribute.id));
+        let dependents = meridian_sql_pg_catalog::dependencies::Graph::new(&env)
+            .dependents(Target::Column(composite, attribute.id));
         dependents.first().map_or(Ok(()), |found| {
             let what = format!(
                 "cannot alter type of attribute \"{}\" because {} uses it",

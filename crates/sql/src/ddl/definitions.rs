@@ -5,12 +5,12 @@ use std::borrow::Cow;
 
 use meridian_sql_ir::catalog::{Column, Object, Table, TypeDefinition, View, is_legacy_definition};
 use meridian_sql_ir::logical::Query;
+use meridian_sql_pg_catalog::dependencies::may_name_type;
+use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 use super::Ddl;
-use crate::system::dependencies::may_name_type;
-use crate::system::views::inspector;
 
 fn columns_of(object: &Object) -> &[Column] {
     match object {

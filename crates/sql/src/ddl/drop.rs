@@ -5,12 +5,12 @@ mod cascade;
 use meridian_sql_binder::deparse::format_type;
 use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Object, PG_CATALOG, Table, TypeDefinition, keys};
 use meridian_sql_parser::ast::{self, ObjectKind, QualifiedName};
+pub(super) use meridian_sql_pg_catalog::dependencies::Target;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use self::cascade::Cascade;
 use super::Ddl;
-pub(super) use crate::system::dependencies::Target;
 
 impl Ddl<'_> {
     pub(super) async fn drop(&mut self, statement: &ast::DropObjects) -> SqlResult<&'static str> {

@@ -7,13 +7,13 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Implementation, Volatility};
 use meridian_sql_ir::privileges::{Privilege, require};
 use meridian_sql_parser::ast;
+use meridian_sql_pg_catalog::views::inspector;
+use meridian_sql_pg_catalog::{expressions, triggers, views};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::Ddl;
-use crate::system::views::inspector;
-use crate::system::{expressions, triggers, views};
 
 const MUTABLE_KEY: &str = "functions in index expression must be marked IMMUTABLE";
 const MUTABLE_PREDICATE: &str = "functions in index predicate must be marked IMMUTABLE";
@@ -282,7 +282,12 @@ impl Ddl<'_> {
         }
         for secured in self.before.tables() {
             for policy in &secured.row_security.policies {
-                let used = crate::system::policies::dependencies(&self.before, self.context, secured, policy);
+                let used = meridian_sql_pg_catalog::policies::dependencies(
+                    &self.before,
+                    self.context,
+                    secured,
+                    policy,
+                );
                 if used.contains(&(old.oid, id)) {
                     let what = "cannot alter type of a column used in a policy definition";
                     return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what).detail(format!(

@@ -6,12 +6,12 @@
 use meridian_sql_ir::catalog::{Extension, Object, PG_CATALOG};
 use meridian_sql_ir::privileges::{Privilege, refusal};
 use meridian_sql_parser::ast;
+use meridian_sql_pg_catalog::extensions::{self, Available, PREINSTALLED};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::BUILT_IN;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
-use crate::system::extensions::{self, Available, PREINSTALLED};
 
 impl Ddl<'_> {
     pub(super) async fn create_extension(

@@ -10,12 +10,12 @@ use meridian_sql_ir::privileges::{
     Acl, Class, DATABASE_OWNER, Granted, PUBLIC, Privilege, Privileges, Protected,
 };
 use meridian_sql_parser::ast::{self, GrantTarget, ObjectClass, ObjectKind, QualifiedName, Role};
+use meridian_sql_pg_catalog::builtins;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use self::columns::{ColumnChange, column_changes};
 use super::Ddl;
-use crate::system::builtins;
 
 /// What a statement grants or revokes.
 pub(super) struct Change {

@@ -6,12 +6,12 @@ use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::{Database, Object, Survey};
 use meridian_sql_ir::privileges::{DATABASE_OWNER, refusal};
 use meridian_sql_parser::ast::Role;
+use meridian_sql_pg_catalog::extensions;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Ddl;
 use super::drop::Target;
-use crate::system::extensions;
 
 impl Ddl<'_> {
     pub(super) async fn drop_owned(&mut self, named: &[Role], cascade: bool) -> SqlResult<&'static str> {

@@ -9,11 +9,11 @@ use meridian_sql_ir::catalog::{INFORMATION_SCHEMA, Object, PG_CATALOG, Table};
 use meridian_sql_ir::privileges::{Privilege, Protected, owns, refusal, require, require_owner};
 use meridian_sql_ir::system::Lookup;
 use meridian_sql_parser::ast::{ObjectKind, QualifiedName};
+use meridian_sql_pg_catalog::{builtins, names};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
-use crate::system::{builtins, names};
 
 impl Ddl<'_> {
     /// Refuses users without this privilege.

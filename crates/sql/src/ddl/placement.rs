@@ -3,11 +3,11 @@
 use meridian_sql_ir::catalog::{Object, Schema};
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::QualifiedName;
+use meridian_sql_pg_catalog::names::require_current_database;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
-use crate::system::names::require_current_database;
 
 impl Ddl<'_> {
     /// The schema and the name of a new relation or type, and whether it is temporary. The user

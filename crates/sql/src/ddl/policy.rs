@@ -4,12 +4,12 @@ use meridian_sql_binder::Checks;
 use meridian_sql_ir::catalog::{Object, Policy, PolicyCommand, Table};
 use meridian_sql_ir::privileges::PUBLIC;
 use meridian_sql_parser::ast::{self, PolicyAction, PolicyClauses, Role};
+use meridian_sql_pg_catalog::dependencies::may_depend;
+use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
-use crate::system::dependencies::may_depend;
-use crate::system::views::inspector;
 
 impl Ddl<'_> {
     pub(super) async fn policy(&mut self, statement: &ast::PolicyStatement) -> SqlResult<&'static str> {

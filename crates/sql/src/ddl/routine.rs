@@ -11,14 +11,14 @@ use meridian_sql_binder::{Checks, Inputs, is_polymorphic};
 use meridian_sql_ir::catalog::routine::{Language, StandardBody};
 use meridian_sql_ir::catalog::{Object, Routine};
 use meridian_sql_parser::ast::{self, ObjectAction, RoutineKind, RoutineStatement};
+use meridian_sql_pg_catalog::routines::signature_text;
+use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use self::options::language_and_body;
 use super::Ddl;
 use super::drop::Target;
-use crate::system::routines::signature_text;
-use crate::system::views::inspector;
 
 fn invalid(what: impl Into<String>) -> SqlError {
     SqlError::new(state::INVALID_FUNCTION_DEFINITION, what)

@@ -193,7 +193,7 @@ impl Ddl<'_> {
             && let Some(table) = self.catalog.table(table)
             && table
                 .column(id)
-                .is_some_and(|column| crate::system::is_identity_of(sequence, column))
+                .is_some_and(|column| meridian_sql_pg_catalog::is_identity_of(sequence, column))
         {
             return Err(SqlError::new(
                 state::FEATURE_NOT_SUPPORTED,
@@ -225,7 +225,7 @@ impl Ddl<'_> {
         match object.filter(|found| found.schema() == sequence.schema) {
             Some(object) => Ok(Some((
                 oid,
-                crate::system::names::column(object, &column.value)?.id,
+                meridian_sql_pg_catalog::names::column(object, &column.value)?.id,
             ))),
             None => wrong("sequence must be in same schema as table it is linked to"),
         }

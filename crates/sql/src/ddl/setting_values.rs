@@ -20,7 +20,7 @@ pub fn zone_of_interval(offset: &ast::Expr, text: &str) -> SqlResult<String> {
         params: Arc::new([]),
         outer: Vec::new(),
     };
-    let mut binder = crate::system::binder(&env.catalog, &env.context, &[], text, Vec::new());
+    let mut binder = meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &[], text, Vec::new());
     let clause = Clause::Standalone("EXECUTE parameters");
     let interval = binder.with_table_row(None, clause, |binder| binder.expr(offset))?;
     let printed = binder.coerce(interval, Oid::TEXT.into(), CastContext::Assignment)?;

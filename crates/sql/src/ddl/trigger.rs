@@ -9,13 +9,13 @@ use meridian_sql_ir::catalog::{
 };
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{self, QualifiedName, TriggerName};
+use meridian_sql_pg_catalog::builtins;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
 use super::drop::Target;
 use super::table::require_unused_constraint;
-use crate::system::builtins;
 
 /// The error for a name that no trigger of a relation has.
 pub(super) fn undefined_trigger(name: &str, relation: &str) -> SqlError {

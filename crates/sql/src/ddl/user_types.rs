@@ -8,13 +8,13 @@ use meridian_sql_ir::catalog::{FIRST_OID, Object, RangeType, TypeDefinition, Use
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::privileges::Acl;
 use meridian_sql_parser::ast::{Ident, ObjectKind, QualifiedName, TypeAction, TypeName, TypeStatement};
+use meridian_sql_pg_catalog::builtins;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::text::truncate_name;
 use meridian_sql_types::types::{Category, MAX_RANGE_OBJECTS};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
-use crate::system::builtins;
 
 /// Values are read and written recursively.
 const MAX_NESTING: usize = 100;

@@ -6,13 +6,13 @@ use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::catalog::{Column, FIRST_OID, Object, View, is_legacy_definition};
 use meridian_sql_ir::logical::Query;
 use meridian_sql_parser::ast::{self, ColumnAction, Parameter, Persistence, TableAction};
+use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::text::truncate_name;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
 use super::table::{MAX_COLUMNS, stored_collation};
-use crate::system::views::inspector;
 
 /// The query of a new view.
 pub(super) struct Resolved {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{self, Catalog, Object, keys};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_pg_catalog::dependencies::needed_objects;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
 use super::transaction::TransactionState;
-use crate::system::dependencies::needed_objects;
 
 impl TransactionState {
     /// Moves to `latest`, the committed catalog of a newer snapshot, and keeps the transaction's

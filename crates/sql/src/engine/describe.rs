@@ -71,7 +71,7 @@ impl EngineSession {
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);
         // Each execution checks the privileges that it needs.
-        let mut binder = crate::system::binder(
+        let mut binder = meridian_sql_pg_catalog::binder(
             &catalog,
             &self.context,
             &search_path,

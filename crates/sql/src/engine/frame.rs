@@ -57,7 +57,7 @@ pub(crate) struct Nested {
 impl Frame {
     pub(crate) fn binder<'a>(&'a self, text: &'a str) -> Binder<'a> {
         let types = self.prepared.parameters.clone();
-        let mut binder = crate::system::binder(
+        let mut binder = meridian_sql_pg_catalog::binder(
             &self.env.catalog,
             &self.env.context,
             &self.search_path,

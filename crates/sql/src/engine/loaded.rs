@@ -98,7 +98,7 @@ impl TransactionState {
     ) -> SqlResult<bool> {
         // It may be a view.
         let Ok(table) =
-            crate::system::binder(&self.catalog, context, search_path, "", Vec::new()).table(name)
+            meridian_sql_pg_catalog::binder(&self.catalog, context, search_path, "", Vec::new()).table(name)
         else {
             return Ok(false);
         };

@@ -377,7 +377,8 @@ pub(super) struct StoredDefinitions;
 
 impl Definitions for StoredDefinitions {
     fn rules(&self, table: &Table, env: &Env) -> SqlResult<TableRules> {
-        let mut binder = crate::system::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new());
+        let mut binder =
+            meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new());
         Ok(TableRules {
             trigger_conditions: binder.trigger_conditions(table)?,
             ..binder.rules(table)?
@@ -385,7 +386,7 @@ impl Definitions for StoredDefinitions {
     }
 
     fn default(&self, table: &Table, column: &Column, env: &Env) -> SqlResult<Expr> {
-        let bound = crate::system::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new())
+        let bound = meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new())
             .default(table, column)?;
         optimize_expr(bound, &env.context, &env.catalog)
     }

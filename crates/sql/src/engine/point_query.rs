@@ -15,12 +15,12 @@ use meridian_sql_executor::point::{self, lookups, lookups::Evaluated};
 use meridian_sql_ir::catalog::{Catalog, is_current, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
+use meridian_sql_pg_catalog::named_relations;
 use meridian_sql_transaction::covers_any;
 use meridian_sql_types::{Datum, SqlResult};
 
 use super::client::EngineSession;
 use crate::session::{Execution, Prepared};
-use crate::system::named_relations;
 
 impl EngineSession {
     /// What a statement needs first, if the catalog is still the one that this process knows.
@@ -35,7 +35,8 @@ impl EngineSession {
     pub(super) fn expected_epochs(&self, table: &ast::QualifiedName) -> Vec<Bytes> {
         let catalog = self.engine.known_catalog();
         let path = self.search_path(&catalog);
-        let Ok(table) = crate::system::binder(&catalog, &self.context, &path, "", Vec::new()).table(table)
+        let Ok(table) =
+            meridian_sql_pg_catalog::binder(&catalog, &self.context, &path, "", Vec::new()).table(table)
         else {
             return Vec::new();
         };

@@ -79,7 +79,7 @@ impl Engine {
 /// Computes the entries of all rows again, and describes where the stored ones differ.
 fn compare(catalog: &Arc<Catalog>, table: &Table, stored: &BTreeMap<Bytes, Bytes>) -> SqlResult<Vec<String>> {
     let context = Arc::new(Context::default());
-    let rules = crate::system::binder(catalog, &context, &[], "", Vec::new()).rules(table)?;
+    let rules = meridian_sql_pg_catalog::binder(catalog, &context, &[], "", Vec::new()).rules(table)?;
     let env = Env {
         context,
         catalog: catalog.clone(),

@@ -6,12 +6,12 @@ use meridian_sql_ir::catalog::Database;
 use meridian_sql_ir::catalog::databases::{Properties, exists, unknown};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast::{self, Parameter};
+use meridian_sql_pg_catalog::encodings;
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use crate::ddl::grant::existing_role;
-use crate::system::encodings;
 
 /// The empty databases that new ones are copies of in PostgreSQL.
 const TEMPLATES: [&str; 2] = ["template0", "template1"];

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_sql_ir::expr::Env;
+use meridian_sql_pg_catalog::dependencies::{Graph, Kind, Target};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
-
-use crate::system::dependencies::{Graph, Kind, Target};
 
 /// How many dependents a message lists.
 const LISTED: usize = 100;

@@ -5,13 +5,13 @@ use meridian_sql_ir::catalog::{Object, PG_CATALOG};
 use meridian_sql_ir::privileges::built_in::{BuiltIn, declared_types};
 use meridian_sql_ir::privileges::{Class, PUBLIC, Privileges};
 use meridian_sql_parser::ast::{self, ObjectKind, QualifiedName, RoutineKind};
+use meridian_sql_pg_catalog::{builtins, listed_functions};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use meridian_types::ClusterVersion;
 
 use super::Change;
 use crate::ddl::Ddl;
-use crate::system::{builtins, listed_functions};
 
 impl Change {
     /// Whether it changes nobody's rights while PUBLIC has the privileges.

@@ -6,11 +6,11 @@ use meridian_sql_ir::catalog::{Column, Object};
 use meridian_sql_ir::privileges::columns::{changed, for_columns, grantor, held_on};
 use meridian_sql_ir::privileges::{Privileges, refusal};
 use meridian_sql_parser::ast;
+use meridian_sql_pg_catalog::names;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::{Change, invalid, named_privileges};
 use crate::ddl::Ddl;
-use crate::system::names;
 
 /// What a statement names for one column.
 pub(in crate::ddl) struct ColumnChange {

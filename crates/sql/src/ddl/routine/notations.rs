@@ -10,6 +10,7 @@ use meridian_sql_ir::privileges::{DATABASE_OWNER, Privilege, refusal};
 use meridian_sql_parser::ast::{
     self, NotationName, NotationStatement, ObjectAction, QualifiedName, RoutineKind,
 };
+use meridian_sql_pg_catalog::dependencies::Graph;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::Category;
 use meridian_sql_types::types::cast::{self, CastContext};
@@ -18,7 +19,6 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use super::invalid;
 use crate::ddl::Ddl;
 use crate::ddl::drop::Target;
-use crate::system::dependencies::Graph;
 
 fn descriptor(owner: &str, operands: &[Oid], result: Oid, notation: Notation) -> Routine {
     let parameter = |ty: &Oid| Parameter {
@@ -106,7 +106,7 @@ impl Ddl<'_> {
                 let Some(found) = binder.exact_operator(operator, &types)? else {
                     let mut words: Vec<String> = types.iter().map(|ty| binder.type_name(*ty)).collect();
                     words.insert(types.len() - 1, operator.name.clone());
-                    let (call, functions) = (words.join(" "), &crate::system::builtins().functions);
+                    let (call, functions) = (words.join(" "), &meridian_sql_pg_catalog::builtins().functions);
                     return Err(match functions.exact(&operator.name, &types) {
                         Some(_) => built_in(format!("operator {call}")),
                         None => SqlError::new(
@@ -174,7 +174,7 @@ impl Ddl<'_> {
         };
         let is_plain = |ty: &Oid| !is_polymorphic(*ty) && self.catalog.domain(*ty).is_none();
         // Nothing would keep the cast of a user on which such a call relies.
-        let functions = &crate::system::builtins().functions;
+        let functions = &meridian_sql_pg_catalog::builtins().functions;
         let is_cast = |(from, to): (&Oid, &Oid)| self.catalog.cast(*from, *to).is_some();
         let mut overloads = functions.named(&name.name).iter();
         let needs_cast = functions.exact(&name.name, types).is_none()

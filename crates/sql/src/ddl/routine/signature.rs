@@ -4,6 +4,7 @@ use meridian_sql_binder::{Checks, is_polymorphic};
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::{Language, Mode, Parameter};
 use meridian_sql_parser::ast::{self, ParameterMode, ParameterType};
+use meridian_sql_pg_catalog::routines::signature_text;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::Category;
 use meridian_sql_types::types::cast::CastContext;
@@ -11,7 +12,6 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::invalid;
 use crate::ddl::Ddl;
-use crate::system::routines::signature_text;
 
 const MAX_INPUTS: usize = 100;
 /// How many rows the planner expects of a set-returning function without ROWS.

@@ -1,11 +1,11 @@
 //! Chooses the format of an index's entries: the newest one that all nodes of the cluster read.
 
 use meridian_sql_ir::catalog::{FieldPath, Index, IndexColumn, KeyForm, Table};
+use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_types::{Oid, SqlResult, Type};
 use meridian_types::ClusterVersion;
 
 use crate::ddl::Ddl;
-use crate::system::views::inspector;
 
 impl Ddl<'_> {
     /// Sets the format of an index whose entries have yet to be written.

@@ -6,6 +6,7 @@ use meridian_sql_ir::catalog::{Index, IndexColumn, InvertedMethod, Table};
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::inverted::ItemKind;
 use meridian_sql_parser::ast;
+use meridian_sql_pg_catalog::family_name;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -14,7 +15,6 @@ use super::hints::check_tablespace;
 use super::index::{indexed_column, refuse_for_method, set_method, unattached};
 use super::parameters::{self, Subject};
 use crate::ddl::Ddl;
-use crate::system::family_name;
 
 impl Ddl<'_> {
     /// The index for a new constraint.

@@ -2,6 +2,7 @@
 
 use meridian_sql_ir::catalog::{Column, Identity, Object, Sequence, Table};
 use meridian_sql_parser::ast::{self, SequenceOption};
+use meridian_sql_pg_catalog::expressions::dependencies;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -9,7 +10,6 @@ use super::parameters::invalid;
 use super::{column_error, names, replace_column};
 use crate::ddl::Ddl;
 use crate::ddl::drop::Target;
-use crate::system::expressions::dependencies;
 
 impl Ddl<'_> {
     /// Gives a column a sequence of its own as its default.

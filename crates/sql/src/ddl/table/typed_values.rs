@@ -10,13 +10,13 @@ use meridian_sql_ir::catalog::{Catalog, Column, Index, Object, Table};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::plan::TableScan;
 use meridian_sql_optimizer::optimize_expr;
+use meridian_sql_pg_catalog::dependencies::{Dependency, Graph, Target, may_name_type};
+use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::backfill::NewValues;
 use crate::ddl::Ddl;
-use crate::system::dependencies::{Dependency, Graph, Target, may_name_type};
-use crate::system::views::inspector;
 
 impl Ddl<'_> {
     /// Checks the values in some columns against constraints of domains. The commit fails if others

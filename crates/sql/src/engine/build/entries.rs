@@ -50,7 +50,7 @@ impl Engine {
         let env = Acting::restricted_owner(table, &env);
         let position = table.indexes.iter().position(|known| known.oid == index);
         let position = position.unwrap_or(table.indexes.len());
-        let rules = crate::system::binder(&env.catalog, &binding, &[], "", Vec::new()).rules(table);
+        let rules = meridian_sql_pg_catalog::binder(&env.catalog, &binding, &[], "", Vec::new()).rules(table);
         let rules = match rules {
             Ok(rules) => rules,
             Err(error) => return Ok(Err(error)),

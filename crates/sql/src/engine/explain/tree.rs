@@ -10,11 +10,11 @@ use meridian_sql_ir::plan::{
     TableScan,
 };
 use meridian_sql_optimizer::estimate_operator;
+use meridian_sql_pg_catalog::bound_text;
 use meridian_sql_types::stack::with_stack;
 
 use super::{pushdown, titles};
 use crate::syntax::quoted;
-use crate::system::bound_text;
 
 /// Longer expressions are not shown. Nested subqueries can double their length with each level.
 const MAX_TEXT_BYTES: usize = 4 << 10;

@@ -12,14 +12,14 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::inquiry::role_oid;
 use meridian_sql_ir::privileges::{Privilege, context_may};
 use meridian_sql_ir::system::{MERIDIAN, Relation};
+use meridian_sql_pg_catalog::declare::relation;
+use meridian_sql_pg_catalog::shown_indexes;
 use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 use serde::{Deserialize, Serialize};
 
 use super::contended::{ContendedRow, ContendedStatement, Counts, Kind, key_values};
 use super::{Answers, Monitor, Question, ask, tell};
-use crate::system::declare::relation;
-use crate::system::shown_indexes;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Rows {}

@@ -1,13 +1,13 @@
 //! `meridian.sql_nodes`: a row for each SQL node, whether it answers or not. Everyone may read it.
 
 use meridian_sql_ir::system::{MERIDIAN, Relation};
+use meridian_sql_pg_catalog::declare::relation;
 use meridian_sql_types::Datum;
 use meridian_sql_types::peers::Peer;
 use serde::{Deserialize, Serialize};
 
 use super::metrics::Totals;
 use super::{Answers, Monitor, Question, ask};
-use crate::system::declare::relation;
 
 /// Asks a node about itself.
 #[derive(Serialize, Deserialize)]

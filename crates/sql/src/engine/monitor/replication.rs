@@ -5,6 +5,7 @@ use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::inquiry::role_oid;
 use meridian_sql_ir::system::Relation;
+use meridian_sql_pg_catalog::declare::{NULL, relation};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::session::{StandbyStatus, WalSender};
@@ -14,7 +15,6 @@ use meridian_sql_types::{Datum, Oid};
 use serde::{Deserialize, Serialize};
 
 use super::{Answers, Monitor, Question, ask};
-use crate::system::declare::{NULL, relation};
 
 /// The microseconds from 1970, where timestamps begin, to 2000.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;

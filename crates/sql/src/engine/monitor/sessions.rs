@@ -5,6 +5,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::inquiry::role_oid;
 use meridian_sql_ir::system::{MERIDIAN, Relation};
 use meridian_sql_parser::{Options, without_passwords};
+use meridian_sql_pg_catalog::declare::{NULL, relation};
 use meridian_sql_types::backends::{Backend, QUERY_BYTES, Ssl, WaitEvent};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::peers::Peer;
@@ -15,7 +16,6 @@ use meridian_sql_types::{Datum, Oid};
 use serde::{Deserialize, Serialize};
 
 use super::{Answers, Monitor, Question, ask};
-use crate::system::declare::{NULL, relation};
 
 /// Asks a node for its sessions.
 #[derive(Serialize, Deserialize)]

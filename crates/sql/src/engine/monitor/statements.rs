@@ -10,6 +10,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Descriptor, Implementation, WaitingSetCall};
 use meridian_sql_ir::privileges::inquiry::role_oid;
 use meridian_sql_ir::system::{MERIDIAN, Relation, Scope};
+use meridian_sql_pg_catalog::declare::{AnyRun, FutureRows, relation};
 use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::types::numeric;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -18,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use super::call_counters::CallCounters;
 use super::statement_table::StatementKey;
 use super::{Answers, Monitor, Question, ask, tell};
-use crate::system::declare::{AnyRun, FutureRows, relation};
 
 /// Asks a node for its entries.
 #[derive(Default, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 use meridian_sql_executor::slots::{PLUGIN, require_slot_user};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::function::{Descriptor, Implementation, WaitingSetCall};
+use meridian_sql_pg_catalog::declare::{AnyRun, run_of};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -10,7 +11,6 @@ use super::command::Options;
 use super::options::Output;
 use super::pgoutput::read_begin;
 use super::sender::Sender;
-use crate::system::declare::{AnyRun, run_of};
 
 /// The functions, for the registry.
 pub(crate) fn slot_functions() -> [Descriptor; 2] {

@@ -72,7 +72,7 @@ fn defects(routine: &Arc<Routine>, env: &Env) -> SqlResult<Vec<Defect>> {
     apply_settings(&mut context, routine)?;
     let search_path = search_path_of(&context, &env.catalog);
     let context = Arc::new(context);
-    let binder = crate::system::binder(&env.catalog, &context, &search_path, "", Vec::new());
+    let binder = meridian_sql_pg_catalog::binder(&env.catalog, &context, &search_path, "", Vec::new());
     match routine.language {
         Language::Sql => sql::check(routine, &env.catalog, &env.context)?,
         Language::PlPgSql => plpgsql::check(routine, &binder).map(drop)?,

@@ -303,7 +303,7 @@ impl Spi {
             Some((_, _, cast)) => cast,
             None => {
                 let mut binder =
-                    crate::system::binder(&env.catalog, &env.context, &search_path, "", Vec::new());
+                    meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &search_path, "", Vec::new());
                 let given = Expr::new(Kind::Param(0), env.catalog.base_type(from));
                 let bound = binder
                     .coerce(given.clone(), to, CastContext::Assignment)

@@ -50,7 +50,8 @@ pub(crate) fn check(routine: &Arc<Routine>, catalog: &Catalog, context: &Context
     let (search_path, context) = (search_path_of(&context, catalog), Arc::new(context));
     let inputs = Inputs::declared(routine);
     let binder = |text| {
-        crate::system::binder(catalog, &context, &search_path, text, Vec::new()).checking(Checks::Names)
+        meridian_sql_pg_catalog::binder(catalog, &context, &search_path, text, Vec::new())
+            .checking(Checks::Names)
     };
     let all = statements(routine)?;
     if routine.types().any(is_polymorphic) {
@@ -160,7 +161,7 @@ pub(super) async fn call(
     let form_of = |columns: Option<&Fields>| {
         let env = spi.env()?;
         form(
-            &crate::system::binder(&env.catalog, &env.context, &[], "", Vec::new()),
+            &meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &[], "", Vec::new()),
             callee,
             columns,
         )

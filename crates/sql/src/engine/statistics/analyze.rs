@@ -77,7 +77,7 @@ struct Indexed<'a> {
 
 impl<'a> Indexed<'a> {
     fn new(table: &Table, index: &'a Index, env: &Env) -> SqlResult<Self> {
-        let mut binder = crate::system::binder(&env.catalog, &env.context, &[], "", Vec::new());
+        let mut binder = meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &[], "", Vec::new());
         let (keys, predicate) = binder.index_rule(table, index)?;
         let keys = keys.into_iter().zip(&index.columns).enumerate();
         let keys = keys.filter(|(_, (_, key))| key.expression.is_some());

@@ -53,7 +53,7 @@ pub(super) struct Rules<'a> {
 
 impl<'a> Rules<'a> {
     pub(super) fn new(table: &'a Table, env: &Env, built: BTreeMap<Oid, Bytes>) -> SqlResult<Self> {
-        let mut binder = crate::system::binder(&env.catalog, &env.context, &[], "", Vec::new());
+        let mut binder = meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &[], "", Vec::new());
         let writers = binder.rules(table)?;
         let mut conditions = domain_conditions(&mut binder, table, env)?;
         for check in table.checks.iter().filter(|check| !check.is_unchecked) {

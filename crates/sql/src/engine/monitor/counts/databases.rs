@@ -4,12 +4,12 @@ use meridian_sql_executor::Run;
 use meridian_sql_ir::catalog::{Database, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::system::{Needs, Relation};
+use meridian_sql_pg_catalog::declare::{NO_OID, NULL, relation};
 use meridian_sql_types::tally::DatabaseCounts;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::{milliseconds, time};
 use crate::engine::monitor::tables::DatabaseFigures;
-use crate::system::declare::{NO_OID, NULL, relation};
 
 /// The first row is PostgreSQL's for the objects that all databases share.
 async fn databases(run: &Run, env: &Env) -> SqlResult<Vec<(Oid, Option<String>, DatabaseCounts)>> {

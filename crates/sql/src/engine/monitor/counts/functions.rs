@@ -3,12 +3,12 @@
 use futures::future::{BoxFuture, ready};
 use meridian_sql_executor::{Run, WaitingFunction, declare, void};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_pg_catalog::arguments::oid_at;
 use meridian_sql_types::tally::DatabaseCounts;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::{milliseconds, time};
 use crate::engine::monitor::tables::{self, DatabaseFigures, Detail, Figures, RelationFigures};
-use crate::system::arguments::oid_at;
 
 type Call<'a> = BoxFuture<'a, SqlResult<Datum>>;
 

@@ -3,13 +3,13 @@
 use meridian_sql_ir::catalog::{PG_CATALOG, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::system::{Relation, Scope};
+use meridian_sql_pg_catalog::classes::{self, Entry};
+use meridian_sql_pg_catalog::declare::{NULL, relation};
+use meridian_sql_pg_catalog::{indexes, keys, shown_indexes};
 use meridian_sql_types::tally::RelationCounts;
 
 use super::time;
 use crate::engine::monitor::tables::{Detail, Figures, RelationFigures};
-use crate::system::classes::{self, Entry};
-use crate::system::declare::{NULL, relation};
-use crate::system::{indexes, keys, shown_indexes};
 
 /// The tables in a scope, with their figures, and the sums of their indexes if they have any.
 fn tables<'a>(

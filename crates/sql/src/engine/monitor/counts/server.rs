@@ -7,6 +7,9 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_ir::system::Relation;
+use meridian_sql_pg_catalog::arguments::rows_of;
+use meridian_sql_pg_catalog::databases::TABLESPACES;
+use meridian_sql_pg_catalog::declare::{NULL, relation};
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::MONITOR;
 use meridian_sql_types::types::numeric;
@@ -14,9 +17,6 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::milliseconds;
 use crate::engine::monitor::tables::started_at;
-use crate::system::arguments::rows_of;
-use crate::system::databases::TABLESPACES;
-use crate::system::declare::{NULL, relation};
 
 pub(crate) static RELATIONS: &[Relation] = &[
     relation! {

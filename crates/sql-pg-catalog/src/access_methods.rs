@@ -1,0 +1,123 @@
+//! Access methods, and their operator classes and families.
+
+use std::collections::BTreeSet;
+
+use meridian_sql_ir::catalog::operator_classes::OperatorClass;
+use meridian_sql_ir::catalog::{PG_CATALOG, operator_classes};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
+use meridian_sql_ir::system::Relation;
+use meridian_sql_types::Oid;
+
+use crate::builtins;
+use crate::declare::{NO_OID, relation};
+
+pub(super) static RELATIONS: &[Relation] = &[
+    relation! {
+        PG_CATALOG.pg_am = 2601;
+        |_| for (oid, name, kind) in
+            [(HEAP, "heap", "t")].into_iter().chain(METHODS.map(|(oid, name)| (oid, name, "i")));
+        oid: oid = oid,
+        amname: name = name,
+        amhandler: regproc = NO_OID,
+        amtype: char = kind,
+    },
+    relation! {
+        PG_CATALOG.pg_opclass = 2616;
+        |env| for class in installed(env);
+        oid: oid = class.oid,
+        opcmethod: oid = method_oid(class.method),
+        opcname: name = class.name,
+        opcnamespace: oid = PG_CATALOG,
+        opcowner: oid = BOOTSTRAP,
+        opcfamily: oid = class.family,
+        opcintype: oid = class.input,
+        opcdefault: bool = class.is_default,
+        opckeytype: oid = NO_OID,
+    },
+    relation! {
+        PG_CATALOG.pg_opfamily = 2753;
+        |env| for class in families(env);
+        oid: oid = class.family,
+        opfmethod: oid = method_oid(class.method),
+        opfname: name = family_name(class),
+        opfnamespace: oid = PG_CATALOG,
+        opfowner: oid = BOOTSTRAP,
+    },
+    relation! {
+        PG_CATALOG.pg_amop = 2602;
+        |_| for ((class, strategy, operator), oid) in members().zip(10_000..);
+        oid: oid = Oid(oid),
+        amopfamily: oid = class.family,
+        amoplefttype: oid = class.input,
+        amoprighttype: oid = class.input,
+        amopstrategy: int2 = strategy,
+        amoppurpose: char = "s",
+        amopopr: oid = operator,
+        amopmethod: oid = method_oid(class.method),
+        amopsortfamily: oid = NO_OID,
+    },
+];
+
+pub(super) const HEAP: Oid = Oid(2);
+const METHODS: [(Oid, &str); 6] = [
+    (Oid(403), "btree"),
+    (Oid(405), "hash"),
+    (Oid(783), "gist"),
+    (Oid(2742), "gin"),
+    (Oid(4000), "spgist"),
+    (Oid(3580), "brin"),
+];
+
+pub(super) fn method_oid(name: &str) -> Oid {
+    let found = METHODS.iter().find(|(_, known)| *known == name);
+    found.map_or(NO_OID, |(oid, _)| *oid)
+}
+
+fn installed(env: &Env) -> impl Iterator<Item = &'static OperatorClass> {
+    operator_classes::all().filter(|class| class.home(&env.catalog).is_some())
+}
+
+/// One class of each family.
+fn families(env: &Env) -> impl Iterator<Item = &'static OperatorClass> {
+    let mut seen = BTreeSet::new();
+    installed(env).filter(move |class| seen.insert(class.family))
+}
+
+/// The name of the operator family of a class.
+pub fn family_name(class: &OperatorClass) -> &'static str {
+    match class.family.0 {
+        434 => "datetime_ops",
+        1970 | 1971 => "float_ops",
+        1974 | 1975 => "network_ops",
+        1976 | 1977 => "integer_ops",
+        1994 | 1995 => "text_ops",
+        3550 | 3794 => "network_ops",
+        4054 => "integer_minmax_ops",
+        4059 => "datetime_minmax_ops",
+        4070 => "float_minmax_ops",
+        4102 => "network_inclusion_ops",
+        _ => class.name,
+    }
+}
+
+/// The operators of the default classes, with their strategy numbers.
+fn members() -> impl Iterator<Item = (&'static OperatorClass, i16, Oid)> {
+    operator_classes::ALL
+        .iter()
+        .filter(|class| class.is_default)
+        .flat_map(|class| {
+            let symbols: &[&str] = if class.method == "hash" {
+                &["="]
+            } else {
+                &["<", "<=", "=", ">=", ">"]
+            };
+            symbols.iter().zip(1..).filter_map(move |(symbol, strategy)| {
+                Some((
+                    class,
+                    strategy,
+                    Oid(builtins().functions.exact(symbol, &[class.input; 2])?.id.0),
+                ))
+            })
+        })
+}

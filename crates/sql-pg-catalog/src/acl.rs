@@ -1,0 +1,215 @@
+//! Access control lists, as `aclitem[]`.
+
+use std::collections::BTreeSet;
+
+use meridian_sql_functions::Rows;
+use meridian_sql_ir::catalog::{Column, Database, Object, PG_CATALOG, Schema};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::privileges::inquiry::unrecognized;
+use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
+use meridian_sql_ir::privileges::{Acl, Class, Granted, PUBLIC, Privilege, Protected};
+use meridian_sql_ir::system::Relation;
+use meridian_sql_types::error::state;
+use meridian_sql_types::value::Array;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use crate::arguments::{is_true_at, oid_at, rows_of, text_at};
+use crate::declare::{NO_OID, relation};
+use crate::roles::{owner_oid, shown_owner};
+
+pub(super) const PG_DEFAULT_ACL: Oid = Oid(826);
+
+pub(super) static RELATIONS: &[Relation] = &[relation! {
+    PG_CATALOG.pg_default_acl = 826;
+    |env| for ((schema, owner, class, letter), oid) in defaults(env);
+    oid: oid = oid,
+    defaclrole: oid = owner_oid(env, owner),
+    defaclnamespace: oid = if schema.oid == PG_CATALOG { NO_OID } else { schema.oid },
+    defaclobjtype: char = letter,
+    defaclacl: aclitem_array =
+        items(&renamed(schema.default_acl(class, owner), owner, shown_owner(env, owner))),
+}];
+
+pub(super) static FUNCTIONS: &[Descriptor] = &[
+    Descriptor::catalog("acldefault", &[Oid::CHAR, Oid::OID], Oid(1034), default_list),
+    Descriptor::catalog(
+        "makeaclitem",
+        &[Oid::OID, Oid::OID, Oid::TEXT, Oid::BOOL],
+        Oid::ACLITEM,
+        make_item,
+    ),
+    Descriptor::catalog_set(
+        "aclexplode",
+        &[Oid(1034)],
+        &[
+            ("grantor", Oid::OID),
+            ("grantee", Oid::OID),
+            ("privilege_type", Oid::TEXT),
+            ("is_grantable", Oid::BOOL),
+        ],
+        explode,
+    ),
+];
+
+/// The entries of an ACL, with the name under which its owner is shown.
+pub(super) fn renamed(acl: Acl, owner: &str, shown: &str) -> Vec<Granted> {
+    let mut all = Acl::default();
+    for mut entry in acl.0 {
+        for name in [&mut entry.to, &mut entry.by] {
+            if name == owner {
+                shown.clone_into(name);
+            }
+        }
+        all.grant(entry);
+    }
+    all.0
+}
+
+pub(super) fn items(entries: &[Granted]) -> Vec<String> {
+    entries.iter().map(ToString::to_string).collect()
+}
+
+/// The complete ACL of an object.
+pub(super) fn entries(env: &Env, object: &Object) -> Vec<Granted> {
+    renamed(
+        Protected::object(object).listed(),
+        object.owner(),
+        shown_owner(env, object.owner()),
+    )
+}
+
+/// The ACL of an object, unless it is the default.
+pub(super) fn of_object(env: &Env, object: &Object) -> Option<Vec<String>> {
+    // Dumps take NULL for what this schema has in a new database.
+    let is_public = object.oid() == meridian_sql_ir::catalog::PUBLIC;
+    (is_public || !Protected::object(object).is_default()).then(|| items(&entries(env, object)))
+}
+
+/// The ACL of a column of a relation.
+pub(super) fn column_entries(env: &Env, relation: &Object, column: &Column) -> Vec<Granted> {
+    renamed(
+        column.acl.clone(),
+        relation.owner(),
+        shown_owner(env, relation.owner()),
+    )
+}
+
+/// The same as text, unless it is empty.
+pub(super) fn of_column(env: &Env, relation: Oid, column: &Column) -> Option<Vec<String>> {
+    let relation = env.catalog.object(relation).filter(|_| !column.acl.is_empty())?;
+    Some(items(&column_entries(env, relation, column)))
+}
+
+/// The same for a database.
+pub(super) fn of_database(env: &Env, database: &Database) -> Option<Vec<String>> {
+    let found = Protected::database(database);
+    (!found.is_default()).then(|| {
+        items(&renamed(
+            found.listed(),
+            found.owner,
+            super::databases::owner(env, database),
+        ))
+    })
+}
+
+/// The rows of `pg_default_acl`: a schema, an owner, a class and its letter; and their OIDs.
+pub(super) fn defaults(env: &Env) -> impl Iterator<Item = ((&Schema, &str, Class, &'static str), Oid)> {
+    let letters = [
+        (Class::Table, "r"),
+        (Class::Sequence, "S"),
+        (Class::Function, "f"),
+        (Class::Type, "T"),
+        (Class::Schema, "n"),
+    ];
+    let mut all = Vec::new();
+    for schema in env.catalog.objects().filter_map(|object| object.as_schema()) {
+        for (class, letter) in letters {
+            let known = schema
+                .default_grants
+                .iter()
+                .filter(|known| known.kind == class.name());
+            let owners: BTreeSet<&str> = known.map(|known| known.owner.as_str()).collect();
+            all.extend(owners.into_iter().map(|owner| (schema, owner, class, letter)));
+        }
+    }
+    all.into_iter().zip((1 << 30..).map(Oid))
+}
+
+fn role_text(env: &Env, oid: Oid) -> String {
+    let name = role_name(&env.context, &env.catalog, oid).or((oid == NO_OID).then_some(PUBLIC));
+    name.map_or_else(|| oid.to_string(), str::to_owned)
+}
+
+/// The privileges for a kind of object if nothing was granted. Dumps hold only the difference.
+fn default_list(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    let owner = role_text(env, oid_at(args, 1));
+    let only = |all: &[Privilege]| Acl(vec![Granted::new(&owner, &owner, all.iter().copied().collect())]);
+    let list = match text_at(args, 0) {
+        "c" => Acl::default(),
+        "r" => Class::Table.defaults(&owner),
+        "s" => Class::Sequence.defaults(&owner),
+        "n" => Class::Schema.defaults(&owner),
+        "d" => Class::Database.defaults(&owner),
+        "f" => Class::Function.defaults(&owner),
+        "l" | "T" => Class::Type.defaults(&owner),
+        "L" => only(&[Privilege::Select, Privilege::Update]),
+        "t" => only(&[Privilege::Create]),
+        "F" | "S" => only(&[Privilege::Usage]),
+        other => {
+            return Err(SqlError::new(
+                state::INVALID_PARAMETER_VALUE,
+                format!("unrecognized object type \"{other}\""),
+            ));
+        }
+    };
+    Ok(Datum::Array(
+        Array::new(
+            Oid::ACLITEM,
+            items(&list.0).into_iter().map(Datum::text).collect(),
+        )
+        .into(),
+    ))
+}
+
+fn make_item(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    let name = text_at(args, 2);
+    let privileges = [Privilege::named(name).ok_or_else(|| unrecognized(name))?]
+        .into_iter()
+        .collect();
+    let mut entry = Granted::new(
+        &role_text(env, oid_at(args, 0)),
+        &role_text(env, oid_at(args, 1)),
+        privileges,
+    );
+    if is_true_at(args, 3) {
+        entry.grantable = privileges;
+    }
+    Ok(Datum::text(entry.to_string()))
+}
+
+fn explode(env: &Env, args: &[Datum]) -> SqlResult<Rows> {
+    let [Datum::Array(list)] = args else {
+        return Ok(rows_of(Vec::new()));
+    };
+    let role = |name: &str| Datum::Oid(role_oid(&env.context, name));
+    let mut rows = Vec::new();
+    for item in &list.values {
+        let entry = item.as_text().and_then(Granted::parse);
+        let entry = entry.ok_or_else(|| {
+            SqlError::new(
+                state::INVALID_TEXT_REPRESENTATION,
+                "an aclitem must have the form grantee=privileges/grantor",
+            )
+        })?;
+        for privilege in entry.privileges.iter() {
+            rows.push(vec![
+                role(&entry.by),
+                role(&entry.to),
+                Datum::text(privilege.name()),
+                Datum::Bool(entry.grantable.has(privilege)),
+            ]);
+        }
+    }
+    Ok(rows_of(rows))
+}

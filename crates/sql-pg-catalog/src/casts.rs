@@ -1,0 +1,68 @@
+//! The casts of users, and the built-in ones other than those through the text form.
+
+use meridian_sql_ir::catalog::{Catalog, PG_CATALOG};
+use meridian_sql_ir::system::Relation;
+use meridian_sql_types::Oid;
+use meridian_sql_types::types::BUILT_IN;
+use meridian_sql_types::types::cast::{self, CastContext};
+
+use crate::declare::{NO_OID, relation};
+
+pub(super) static RELATIONS: &[Relation] = &[relation! {
+    PG_CATALOG.pg_cast = 2605;
+    |env| for (oid, (from, to, context), function, method) in all(&env.catalog);
+    oid: oid = oid,
+    castsource: oid = from,
+    casttarget: oid = to,
+    castfunc: oid = function,
+    castcontext: char = match context {
+        CastContext::Implicit => "i",
+        CastContext::Assignment => "a",
+        CastContext::Explicit => "e",
+    },
+    castmethod: char = method,
+}];
+
+type Conversion = (Oid, Oid, CastContext);
+
+fn all(catalog: &Catalog) -> impl Iterator<Item = (Oid, Conversion, Oid, &'static str)> {
+    let built_in = built_in().zip(10_000..).map(|(found, oid)| {
+        let method = if is_binary_coercible(found.0, found.1) {
+            "b"
+        } else {
+            "f"
+        };
+        (Oid(oid), found, NO_OID, method)
+    });
+    built_in.chain(catalog.casts().map(|(from, found, cast)| {
+        let method = if cast.function.is_some() { "f" } else { "i" };
+        let function = super::procedures::implementation(found);
+        (found.oid, (from, found.result, cast.context), function, method)
+    }))
+}
+
+fn built_in() -> impl Iterator<Item = Conversion> {
+    let pairs = BUILT_IN
+        .iter()
+        .flat_map(|from| BUILT_IN.iter().map(|to| (from.oid, to.oid)));
+    pairs.filter_map(|(from, to)| {
+        let context = match from == to {
+            true => super::types::has_modifier(from).then_some(CastContext::Implicit)?,
+            false => cast::listed(from, to)?,
+        };
+        Some((from, to, context))
+    })
+}
+
+fn is_binary_coercible(from: Oid, to: Oid) -> bool {
+    let is_word = |ty: Oid| ty == Oid::INT4 || ty.is_oid();
+    let is_alike = matches!(
+        (from, to),
+        (
+            Oid::TEXT | Oid::VARCHAR | Oid::PG_NODE_TREE,
+            Oid::TEXT | Oid::VARCHAR | Oid::BPCHAR
+        ) | (Oid::CIDR, Oid::INET)
+            | (Oid::BIT | Oid::VARBIT, Oid::BIT | Oid::VARBIT)
+    );
+    from != to && (is_alike || is_word(from) && is_word(to))
+}

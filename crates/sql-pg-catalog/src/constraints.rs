@@ -1,0 +1,333 @@
+//! The constraints of tables and domains.
+
+use std::sync::LazyLock;
+
+use meridian_sql_ir::catalog::{
+    Action, Catalog, Check, DomainCheck, ForeignKey, Index, Object, PG_CATALOG, Table, UserType,
+};
+use meridian_sql_ir::expr::{Env, Kind};
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::system::Relation;
+use meridian_sql_types::{Datum, Oid, SqlResult};
+
+use crate::arguments::{is_true_at, oid_at, text_or_null};
+use crate::declare::{NO_OID, NULL, relation};
+use crate::domains::{node_tree, shown_check};
+use crate::keys;
+use crate::{expressions, names};
+
+pub(super) static RELATIONS: &[Relation] = &[relation! {
+    PG_CATALOG.pg_constraint = 2606,
+        keys = &[
+            keys::oid("oid"),
+            keys::oid_or_none("conrelid"),
+            keys::oid_or_none("contypid"),
+            keys::referenced_oid("confrelid"),
+            keys::constraint_name("conname"),
+        ];
+    |env, scope| for constraint in scope.objects(&env.catalog).flat_map(|object| of_object(object));
+    oid: oid = constraint.oid,
+    conname: name = constraint.name,
+    connamespace: oid = constraint.domain().map_or(constraint.table.schema, |(domain, _)| domain.schema),
+    contype: char = constraint.kind().0,
+    condeferrable: bool = constraint.initially_deferred().is_some(),
+    condeferred: bool = constraint.initially_deferred() == Some(true),
+    convalidated: bool = constraint.is_validated(),
+    conrelid: oid = constraint.table.oid,
+    contypid: oid = constraint.domain().map_or(NO_OID, |(domain, _)| domain.oid),
+    conindid: oid = constraint.index(env).map_or(NO_OID, |index| index.oid),
+    conparentid: oid = NO_OID,
+    confrelid: oid = constraint.foreign_key().map_or(NO_OID, |key| key.to),
+    confupdtype: char = constraint.foreign_key().map_or(" ", |key| action(key.on_update).0),
+    confdeltype: char = constraint.foreign_key().map_or(" ", |key| action(key.on_delete).0),
+    confmatchtype: char =
+        constraint.foreign_key().map_or(" ", |key| if key.is_match_full { "f" } else { "s" }),
+    conislocal: bool = true,
+    coninhcount: int4 = 0,
+    connoinherit: bool = constraint.domain().is_none() && constraint.check().is_none_or(|check| check.is_no_inherit),
+    conkey: int2_array = non_empty(constraint.columns(env)),
+    confkey: int2_array = constraint.foreign_key().map(|key| key.to_columns.clone()),
+    conpfeqop: oid_array = NULL,
+    conppeqop: oid_array = NULL,
+    conffeqop: oid_array = NULL,
+    confdelsetcols: int2_array =
+        constraint.foreign_key().and_then(|key| non_empty(key.on_delete_columns.clone())),
+    conexclop: oid_array = constraint.operators(env),
+    conbin: text = constraint.check().map(|check| check.condition.clone())
+        .or_else(|| constraint.domain().map(|(domain, check)| node_tree(domain, &check.condition))),
+}];
+
+pub(super) static FUNCTIONS: &[Descriptor] = &[
+    Descriptor::catalog("pg_get_constraintdef", &[Oid::OID], Oid::TEXT, definition),
+    Descriptor::catalog(
+        "pg_get_constraintdef",
+        &[Oid::OID, Oid::BOOL],
+        Oid::TEXT,
+        definition,
+    ),
+];
+
+/// A row of `pg_constraint`.
+#[derive(Clone, Copy)]
+pub(super) struct Constraint<'a> {
+    pub(super) table: &'a Table,
+    pub(super) oid: Oid,
+    pub(super) name: &'a str,
+    source: Source<'a>,
+}
+
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Key { index: &'a Index, is_primary: bool },
+    Check(&'a Check),
+    ForeignKey(&'a ForeignKey),
+    Trigger,
+    Domain(&'a UserType, &'a DomainCheck),
+}
+
+/// The table of the constraints of domains. Its OID is 0.
+static NO_TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(NO_OID, NO_OID, String::new(), String::new()));
+
+fn of_object(object: &Object) -> impl Iterator<Item = Constraint<'_>> {
+    let of_domain = object.as_type().into_iter().flat_map(|domain| {
+        domain.checks().iter().map(move |check| Constraint {
+            table: &NO_TABLE,
+            oid: check.oid,
+            name: &check.name,
+            source: Source::Domain(domain, check),
+        })
+    });
+    object.as_table().into_iter().flat_map(of_table).chain(of_domain)
+}
+
+pub(super) fn of_table(table: &Table) -> impl Iterator<Item = Constraint<'_>> {
+    let keys = table
+        .index_constraints()
+        .map(|(index, is_primary)| (index.oid, &index.name, Source::Key { index, is_primary }));
+    let checks = table
+        .checks
+        .iter()
+        .map(|check| (check.oid, &check.name, Source::Check(check)));
+    let foreign = table
+        .foreign_keys
+        .iter()
+        .map(|key| (key.oid, &key.name, Source::ForeignKey(key)));
+    keys.chain(checks)
+        .chain(foreign)
+        .chain(
+            table
+                .trigger_constraints()
+                .map(|(oid, found)| (oid, &found.name, Source::Trigger)),
+        )
+        .map(move |(oid, name, source)| Constraint {
+            table,
+            oid,
+            name,
+            source,
+        })
+}
+
+impl<'a> Constraint<'a> {
+    /// Its letter and its keywords.
+    pub(super) fn kind(&self) -> (&'static str, &'static str) {
+        match self.source {
+            Source::Key { is_primary: true, .. } => ("p", "PRIMARY KEY"),
+            Source::Key { .. } if self.is_exclusion() => ("x", "EXCLUDE"),
+            Source::Key { .. } => ("u", "UNIQUE"),
+            Source::Check(_) | Source::Domain(..) => ("c", "CHECK"),
+            Source::ForeignKey(_) => ("f", "FOREIGN KEY"),
+            Source::Trigger => ("t", "TRIGGER"),
+        }
+    }
+
+    pub(super) fn is_exclusion(&self) -> bool {
+        matches!(self.source, Source::Key { index, .. } if index.is_exclusion())
+    }
+
+    /// The operators of an exclusion constraint.
+    fn operators(&self, env: &'a Env) -> Option<Vec<Oid>> {
+        self.is_exclusion().then_some(())?;
+        let index = self.index(env)?;
+        let classes = super::indexes::operator_classes(env, self.table, index);
+        let operators = classes.into_iter().zip(&index.exclusion).map(|(class, symbol)| {
+            let found = class.and_then(|class| super::builtins().functions.exact(symbol, &[class.input; 2]));
+            found.map_or(NO_OID, |operator| Oid(operator.id.0))
+        });
+        Some(operators.collect())
+    }
+
+    pub(super) fn check(&self) -> Option<&'a Check> {
+        match self.source {
+            Source::Check(check) => Some(check),
+            _ => None,
+        }
+    }
+
+    fn domain(&self) -> Option<(&'a UserType, &'a DomainCheck)> {
+        match self.source {
+            Source::Domain(domain, check) => Some((domain, check)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn foreign_key(&self) -> Option<&'a ForeignKey> {
+        match self.source {
+            Source::ForeignKey(key) => Some(key),
+            _ => None,
+        }
+    }
+
+    /// The index that enforces it, or that a foreign key refers to.
+    pub(super) fn index(&self, env: &'a Env) -> Option<&'a Index> {
+        match self.source {
+            Source::Key { index, .. } => Some(index),
+            Source::ForeignKey(key) => referenced_index(&env.catalog, key),
+            Source::Check(_) | Source::Trigger | Source::Domain(..) => None,
+        }
+    }
+
+    /// `None`: it is not deferrable.
+    pub(super) fn initially_deferred(&self) -> Option<bool> {
+        self.table.initially_deferred(self.oid)
+    }
+
+    fn is_validated(&self) -> bool {
+        self.check().is_none_or(|check| !check.is_unchecked)
+            && self.domain().is_none_or(|(_, check)| !check.is_unchecked)
+            && self.foreign_key().is_none_or(|key| !key.is_unchecked)
+    }
+
+    pub(super) fn columns(&self, env: &Env) -> Vec<u32> {
+        match self.source {
+            Source::Key { index, .. } => index.column_ids(),
+            Source::ForeignKey(key) => key.columns.clone(),
+            Source::Trigger => Vec::new(),
+            Source::Check(check) => columns_read(env, self.table, &check.condition),
+            Source::Domain(..) => Vec::new(),
+        }
+    }
+
+    fn condition(&self, env: &Env, is_pretty: bool) -> Option<String> {
+        self.check()
+            .map(|check| expressions::shown(env, Some(self.table), &check.condition, None, is_pretty))
+    }
+
+    /// Its definition after the keywords.
+    pub(super) fn clauses(&self, env: &Env, is_pretty: bool) -> String {
+        let mut text = match self.source {
+            Source::Key { index, .. } if index.is_exclusion() => {
+                super::indexes::clauses(env, self.table, index, &index.exclusion, is_pretty)
+            }
+            Source::Key { index, .. } => {
+                let nulls = if index.nulls_not_distinct {
+                    "NULLS NOT DISTINCT "
+                } else {
+                    ""
+                };
+                let columns = names::column_list(env, self.table, &index.column_ids());
+                format!(
+                    "{nulls}({columns}){}",
+                    super::indexes::include_clause(env, self.table, index)
+                )
+            }
+            Source::Check(check) => {
+                let inherit = if check.is_no_inherit { " NO INHERIT" } else { "" };
+                format!(
+                    "({}){inherit}",
+                    self.condition(env, is_pretty).unwrap_or_default()
+                )
+            }
+            Source::ForeignKey(key) => references(env, self.table, key),
+            Source::Trigger => String::new(),
+            Source::Domain(domain, check) => {
+                format!("({})", shown_check(env, domain, &check.condition, is_pretty))
+            }
+        };
+        text += match self.initially_deferred() {
+            None => "",
+            Some(false) => " DEFERRABLE",
+            Some(true) => " DEFERRABLE INITIALLY DEFERRED",
+        };
+        text + if self.is_validated() { "" } else { " NOT VALID" }
+    }
+}
+
+/// The ids of the columns that a stored expression reads, in the order of their first use.
+pub(super) fn columns_read(env: &Env, table: &Table, text: &str) -> Vec<u32> {
+    let mut ids = Vec::new();
+    if let Ok(bound) = names::inspector(env).stored_expression(text, table) {
+        bound.walk(&mut |part| {
+            if let Kind::Column(position) = part.kind
+                && let Some(column) = table.columns.get(position)
+                && !ids.contains(&column.id)
+            {
+                ids.push(column.id);
+            }
+        });
+    }
+    ids
+}
+
+/// The unique index on which a foreign key depends: the oldest that fits.
+pub(super) fn referenced_index<'a>(catalog: &'a Catalog, key: &ForeignKey) -> Option<&'a Index> {
+    let indexes = catalog.table(key.to)?.indexes.iter();
+    indexes
+        .filter(|index| index.is_unique && index.is_over(&key.to_columns))
+        .min_by_key(|index| index.oid)
+}
+
+/// The letter and the keywords of a referential action.
+pub(super) fn action(action: Action) -> (&'static str, &'static str) {
+    match action {
+        Action::NoAction => ("a", "NO ACTION"),
+        Action::Restrict => ("r", "RESTRICT"),
+        Action::Cascade => ("c", "CASCADE"),
+        Action::SetNull => ("n", "SET NULL"),
+        Action::SetDefault => ("d", "SET DEFAULT"),
+    }
+}
+
+fn non_empty(ids: Vec<u32>) -> Option<Vec<u32>> {
+    (!ids.is_empty()).then_some(ids)
+}
+
+fn references(env: &Env, table: &Table, key: &ForeignKey) -> String {
+    let referenced = env
+        .catalog
+        .table(key.to)
+        .map(|parent| names::column_list(env, parent, &key.to_columns));
+    let mut text = format!(
+        "({}) REFERENCES {}({})",
+        names::column_list(env, table, &key.columns),
+        names::relation_name(env, key.to).unwrap_or_default(),
+        referenced.unwrap_or_default()
+    );
+    if key.is_match_full {
+        text += " MATCH FULL";
+    }
+    for (event, chosen) in [("UPDATE", key.on_update), ("DELETE", key.on_delete)] {
+        if chosen != Action::NoAction {
+            text += &format!(" ON {event} {}", action(chosen).1);
+        }
+    }
+    if !key.on_delete_columns.is_empty() {
+        text += &format!(" ({})", names::column_list(env, table, &key.on_delete_columns));
+    }
+    text
+}
+
+fn definition(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+    let found = env
+        .catalog
+        .holders(oid_at(args, 0))
+        .flat_map(of_object)
+        .find(|found| found.oid == oid_at(args, 0));
+    Ok(text_or_null(found.map(|found| {
+        let text = format!(
+            "{} {}",
+            found.kind().1,
+            found.clauses(env, is_true_at(args, 1)).trim_start()
+        );
+        text.trim_end().to_owned()
+    })))
+}

@@ -1,0 +1,301 @@
+//! The text forms of `regclass`, `regtype` and the other object identifier types.
+
+use meridian_sql_ir::catalog::{FIRST_OID, PG_CATALOG};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
+use meridian_sql_ir::system::Lookup;
+use meridian_sql_types::collation::Collation;
+use meridian_sql_types::error::state;
+use meridian_sql_types::limits;
+use meridian_sql_types::types::array;
+use meridian_sql_types::types::text_search::configurations;
+use meridian_sql_types::value::Array;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+
+use crate::arguments::{oid_at, text_at};
+use crate::names::quoted;
+use crate::{names, routines, search_path};
+
+pub(super) static FUNCTIONS: &[Descriptor] = &[
+    // The binder calls these for casts. The second argument is the type.
+    Descriptor::catalog("reg_in", &[Oid::TEXT, Oid::OID], Oid::OID, |env, args| {
+        read_in(env, text_at(args, 0), oid_at(args, 1))
+    })
+    .internal(),
+    Descriptor::catalog("reg_out", &[Oid::ANY, Oid::OID], Oid::TEXT, |env, args| {
+        Ok(write(env, args.first().unwrap_or(&Datum::Null), oid_at(args, 1)))
+    })
+    .internal(),
+    Descriptor::catalog("to_regclass", &[Oid::TEXT], Oid::REGCLASS, |env, args| {
+        find(env, args, Oid::REGCLASS)
+    }),
+    Descriptor::catalog("to_regtype", &[Oid::TEXT], Oid::REGTYPE, |env, args| {
+        find(env, args, Oid::REGTYPE)
+    }),
+    Descriptor::catalog("to_regnamespace", &[Oid::TEXT], Oid::REGNAMESPACE, |env, args| {
+        find(env, args, Oid::REGNAMESPACE)
+    }),
+    Descriptor::catalog("to_regcollation", &[Oid::TEXT], Oid::REGCOLLATION, |env, args| {
+        find(env, args, Oid::REGCOLLATION)
+    }),
+    Descriptor::catalog("to_regrole", &[Oid::TEXT], Oid::REGROLE, |env, args| {
+        find(env, args, Oid::REGROLE)
+    }),
+    Descriptor::catalog("to_regproc", &[Oid::TEXT], Oid::REGPROC, |env, args| {
+        find(env, args, Oid::REGPROC)
+    }),
+    Descriptor::catalog("to_regprocedure", &[Oid::TEXT], Oid::REGPROCEDURE, |env, args| {
+        find(env, args, Oid::REGPROCEDURE)
+    }),
+    Descriptor::catalog("to_regoper", &[Oid::TEXT], Oid::REGOPER, |env, args| {
+        find(env, args, Oid::REGOPER)
+    }),
+    Descriptor::catalog("to_regoperator", &[Oid::TEXT], Oid::REGOPERATOR, |env, args| {
+        find(env, args, Oid::REGOPERATOR)
+    }),
+];
+
+/// Reads a value of an object identifier type, or an array of them.
+pub fn read(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Datum> {
+    if let Some(element) = ty.element() {
+        return Ok(Datum::Array(
+            array::parse(text, element, |text| read(lookup, text, element))?.into(),
+        ));
+    }
+    match text {
+        "-" if !matches!(ty, Oid::REGOPER | Oid::REGOPERATOR) => Ok(Datum::Oid(Oid(0))),
+        _ if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) => {
+            lookup.catalog.read_text(text, Oid::OID.into(), lookup.context)
+        }
+        _ => resolve(lookup, text, ty).map(Datum::Oid),
+    }
+}
+
+pub(super) fn read_in(env: &Env, text: &str, ty: Oid) -> SqlResult<Datum> {
+    read(&names::lookup(env, &search_path(env)), text, ty)
+}
+
+/// `to_regclass` and its relatives: NULL if there is no such object.
+fn find(env: &Env, args: &[Datum], ty: Oid) -> SqlResult<Datum> {
+    let missing = [
+        state::UNDEFINED_TABLE,
+        state::UNDEFINED_OBJECT,
+        state::UNDEFINED_FUNCTION,
+        state::AMBIGUOUS_FUNCTION,
+        state::INVALID_SCHEMA_NAME,
+    ];
+    match resolve(&names::lookup(env, &search_path(env)), text_at(args, 0), ty) {
+        Err(error) if missing.contains(&error.code) => Ok(Datum::Null),
+        // Drivers probe for types in this way.
+        Err(error) if ty == Oid::REGTYPE && error.code == state::FEATURE_NOT_SUPPORTED => Ok(Datum::Null),
+        found => found.map(Datum::Oid),
+    }
+}
+
+fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
+    limits::NAME.check(text)?;
+    let plain_name = || match names::split(text)?.as_slice() {
+        [name] => Ok(name.clone()),
+        _ => Err(SqlError::new(state::INVALID_NAME, "invalid name syntax")),
+    };
+    match ty {
+        Oid::REGCLASS => names::relation(lookup, &names::parse(text)?),
+        Oid::REGTYPE => Ok(names::binder(lookup)
+            .data_type(&meridian_sql_parser::parse_type_name(text)?)?
+            .oid),
+        Oid::REGCOLLATION => {
+            let name = names::parse(text)?;
+            let is_searched = names::schemas(lookup, &name)?.contains(&PG_CATALOG);
+            let found = Collation::named(&name.name).filter(|_| is_searched);
+            found.map(Collation::oid).ok_or_else(|| {
+                let what = format!(
+                    "collation \"{}\" for encoding \"UTF8\" does not exist",
+                    name.dotted()
+                );
+                SqlError::new(state::UNDEFINED_OBJECT, what)
+            })
+        }
+        Oid::REGCONFIG | Oid::REGDICTIONARY => configurations::find(text, ty),
+        Oid::REGNAMESPACE => lookup.catalog.schema(&plain_name()?),
+        Oid::REGROLE => {
+            let name = plain_name()?;
+            let oid = role_oid(lookup.context, &name);
+            let found = role_name(lookup.context, lookup.catalog, oid).map(|_| oid);
+            found.ok_or_else(|| {
+                SqlError::new(state::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
+            })
+        }
+        _ => resolve_callable(lookup, text, ty),
+    }
+}
+
+/// The OIDs, names and argument types of what a value of this type can name.
+fn callables(ty: Oid) -> Box<dyn Iterator<Item = (Oid, &'static str, &'static [Oid])>> {
+    match ty {
+        Oid::REGOPER | Oid::REGOPERATOR => {
+            Box::new(super::operators::all().map(|found| (Oid(found.id.0), found.name, found.args)))
+        }
+        _ => Box::new(super::procedures::all().map(|found| (Oid(found.id.0), found.name, found.args))),
+    }
+}
+
+fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
+    let (name, wanted) = match ty {
+        Oid::REGPROC | Oid::REGOPER => (text, None),
+        _ => signature(lookup, text, ty).map(|(name, types)| (name, Some(types)))?,
+    };
+    let name = names::parse(name)?;
+    let is_searched = names::schemas(lookup, &name)?.contains(&PG_CATALOG);
+    let is_wanted = |args: &[Oid]| wanted.as_ref().is_none_or(|wanted| wanted == args);
+    let built_in =
+        callables(ty).filter(|(_, known, args)| is_searched && *known == name.name && is_wanted(args));
+    let mut routines = match ty {
+        Oid::REGPROC | Oid::REGPROCEDURE => names::binder(lookup).visible_routines(&name)?,
+        _ => {
+            let (schemas, all) = (
+                names::schemas(lookup, &name)?,
+                lookup.catalog.operators_named(&name.name),
+            );
+            all.filter(|found| schemas.contains(&found.schema))
+                .cloned()
+                .collect()
+        }
+    };
+    routines.retain(|found| is_wanted(&found.input_types()));
+    let mut found = built_in
+        .map(|(oid, ..)| oid)
+        .chain(routines.iter().map(|found| found.oid));
+    let kind = if matches!(ty, Oid::REGOPER | Oid::REGOPERATOR) {
+        "operator"
+    } else {
+        "function"
+    };
+    match (found.next(), found.next()) {
+        (None, _) => Err(SqlError::new(
+            state::UNDEFINED_FUNCTION,
+            format!("{kind} \"{text}\" does not exist"),
+        )),
+        (Some(_), Some(_)) if wanted.is_none() => Err(SqlError::new(
+            state::AMBIGUOUS_FUNCTION,
+            format!("more than one {kind} named \"{text}\""),
+        )),
+        (Some(oid), _) => Ok(oid),
+    }
+}
+
+/// The name and the argument types in a text like `round(numeric(5, 2), int)`.
+fn signature<'a>(lookup: &Lookup<'_>, text: &'a str, ty: Oid) -> SqlResult<(&'a str, Vec<Oid>)> {
+    let expected = |side| {
+        SqlError::new(
+            state::INVALID_TEXT_REPRESENTATION,
+            format!("expected a {side} parenthesis"),
+        )
+    };
+    let (name, list) = text.split_once('(').ok_or_else(|| expected("left"))?;
+    let list = list
+        .trim_end()
+        .strip_suffix(')')
+        .ok_or_else(|| expected("right"))?
+        .trim();
+    let (mut depth, mut is_quoted) = (0_usize, false);
+    let types = list.split_terminator(|next| {
+        match next {
+            '"' => is_quoted = !is_quoted,
+            '(' if !is_quoted => depth += 1,
+            ')' if !is_quoted => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        next == ',' && depth == 0 && !is_quoted
+    });
+    let types = types.filter(|name| ty != Oid::REGOPERATOR || !name.trim().eq_ignore_ascii_case("none"));
+    Ok((
+        name,
+        types
+            .map(|name| resolve(lookup, name, Oid::REGTYPE))
+            .collect::<SqlResult<_>>()?,
+    ))
+}
+
+/// The name of an object; its OID if there is none.
+fn write(env: &Env, value: &Datum, ty: Oid) -> Datum {
+    match value {
+        Datum::Array(all) => {
+            let values = all
+                .values
+                .iter()
+                .map(|value| write(env, value, ty.element().unwrap_or(ty)))
+                .collect();
+            let mut text = String::new();
+            array::write(
+                &Array {
+                    element: Oid::TEXT,
+                    dimensions: all.dimensions.clone(),
+                    values,
+                },
+                &env.context,
+                &mut text,
+            );
+            Datum::text(text)
+        }
+        Datum::Oid(Oid(0)) if !matches!(ty, Oid::REGOPER | Oid::REGOPERATOR) => Datum::text("-"),
+        Datum::Oid(oid) => Datum::text(name_of(env, *oid, ty).unwrap_or_else(|| oid.to_string())),
+        _ => Datum::Null,
+    }
+}
+
+pub(super) fn name_of(env: &Env, oid: Oid, ty: Oid) -> Option<String> {
+    match ty {
+        Oid::REGCLASS => names::relation_name(env, oid),
+        Oid::REGTYPE => env
+            .catalog
+            .type_descriptor(oid)
+            .map(|_| names::type_name(env, oid)),
+        Oid::REGCOLLATION => Some(quoted(env, Collation::from_oid(oid)?.name())),
+        Oid::REGCONFIG | Oid::REGDICTIONARY => configurations::name_of(oid, ty),
+        Oid::REGNAMESPACE => Some(quoted(env, &env.catalog.object(oid)?.as_schema()?.name)),
+        Oid::REGROLE => role_name(&env.context, &env.catalog, oid).map(|name| quoted(env, name)),
+        Oid::REGPROCEDURE if oid.0 >= FIRST_OID => {
+            Some(routines::signature_text(env, env.catalog.routine(oid)?))
+        }
+        Oid::REGOPER | Oid::REGOPERATOR if oid.0 >= FIRST_OID => {
+            let operator = env
+                .catalog
+                .routine(oid)
+                .filter(|found| found.as_operator().is_some())?;
+            Some(super::operators::text(env, operator, ty == Oid::REGOPERATOR))
+        }
+        Oid::REGPROC if oid.0 >= FIRST_OID => {
+            let routine = env.catalog.routine(oid)?;
+            let name = quoted(env, &routine.name);
+            Some(match read_in(env, &name, ty) {
+                Ok(Datum::Oid(found)) if found == oid => name,
+                _ => names::qualified(env, routine.schema, &routine.name),
+            })
+        }
+        _ => {
+            let (_, name, args) = callables(ty).find(|(known, ..)| *known == oid)?;
+            let is_operator = matches!(ty, Oid::REGOPER | Oid::REGOPERATOR);
+            let shown = if is_operator {
+                name.to_owned()
+            } else {
+                quoted(env, name)
+            };
+            if matches!(ty, Oid::REGPROC | Oid::REGOPER) {
+                let is_overloaded = callables(ty).any(|(other, known, _)| known == name && other != oid);
+                return Some(if is_overloaded {
+                    format!("pg_catalog.{shown}")
+                } else {
+                    shown
+                });
+            }
+            let types: Vec<String> = args.iter().map(|ty| names::type_name(env, *ty)).collect();
+            let left = if is_operator && args.len() == 1 {
+                "NONE,"
+            } else {
+                ""
+            };
+            Some(format!("{shown}({left}{})", types.join(",")))
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! The operators of the registry, and those of users.
+
+use meridian_sql_functions::extensions;
+use meridian_sql_ir::catalog::notation::Operator;
+use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::function::{Comparison, Descriptor};
+use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
+use meridian_sql_ir::system::Relation;
+use meridian_sql_parser::ast;
+use meridian_sql_types::Oid;
+
+use crate::declare::{NO_OID, relation};
+use crate::roles::owner_oid;
+use crate::{builtins, names, procedures, search_path};
+
+pub(super) static RELATIONS: &[Relation] = &[relation! {
+    PG_CATALOG.pg_operator = 2617;
+    |env| for operator in all().filter(|it| exists(env, it)).map(Entry::built_in).chain(of_users(env));
+    oid: oid = operator.oid,
+    oprname: name = operator.name,
+    oprnamespace: oid = operator.schema,
+    oprowner: oid = operator.owner,
+    oprkind: char = if operator.operands.len() == 1 { "l" } else { "b" },
+    oprcanmerge: bool = operator.merges,
+    oprcanhash: bool = operator.hashes,
+    oprleft: oid = operator.operands.iter().copied().nth_back(1).unwrap_or(NO_OID),
+    oprright: oid = operator.operands.last().copied(),
+    oprresult: oid = operator.result,
+    oprcom: oid = operator.commutator,
+    oprnegate: oid = operator.negator,
+    oprcode: regproc = operator.function,
+    oprrest: regproc = NO_OID,
+    oprjoin: regproc = NO_OID,
+}];
+
+struct Entry<'a> {
+    oid: Oid,
+    name: &'a str,
+    schema: Oid,
+    owner: Oid,
+    operands: Vec<Oid>,
+    result: Oid,
+    function: Oid,
+    commutator: Oid,
+    negator: Oid,
+    hashes: bool,
+    merges: bool,
+}
+
+impl Entry<'_> {
+    fn built_in(operator: &'static Descriptor) -> Self {
+        let is_equality = operator.comparison == Some(Comparison::Equal);
+        Self {
+            oid: Oid(operator.id.0),
+            name: operator.name,
+            schema: PG_CATALOG,
+            owner: BOOTSTRAP,
+            operands: operator.args.to_vec(),
+            result: operator.result,
+            function: builtins()
+                .functions
+                .function_of(operator)
+                // `pg_proc` lacks the functions of extensions.
+                .filter(|found| extensions::of_signature(found.name, found.args).is_none())
+                .map_or(NO_OID, |found| Oid(found.id.0)),
+            commutator: partner(operator, COMMUTATORS, &swapped(operator.args)),
+            negator: partner(operator, NEGATORS, operator.args),
+            hashes: is_equality,
+            merges: is_equality,
+        }
+    }
+}
+
+/// False for a built-in operator that needs an extension which the database lacks.
+fn exists(env: &Env, operator: &Descriptor) -> bool {
+    extensions::required_for(operator.name, operator.args)
+        .is_none_or(|name| env.catalog.extension_schema(name).is_some())
+}
+
+fn swapped(operands: &[Oid]) -> Vec<Oid> {
+    operands.iter().copied().rev().collect()
+}
+
+fn commutator(operator: &Operator) -> Option<&str> {
+    operator.commutator.as_deref()
+}
+
+fn negator(operator: &Operator) -> Option<&str> {
+    operator.negator.as_deref()
+}
+
+fn of_users(env: &Env) -> Vec<Entry<'_>> {
+    let routines = env.catalog.objects().filter_map(|object| object.as_routine());
+    let all: Vec<(&Routine, &Operator)> = routines
+        .filter_map(|found| Some((&**found, found.as_operator()?)))
+        .collect();
+    let mut entries = Vec::new();
+    for &(routine, operator) in &all {
+        // It is enough that one of the two names the other.
+        let linked = |link: fn(&Operator) -> Option<&str>, operands: &[Oid]| {
+            let found = all.iter().find(|(other, its)| {
+                (link(operator) == Some(other.name.as_str()) || link(its) == Some(routine.name.as_str()))
+                    && other.schema == routine.schema
+                    && other.input_types() == operands
+            });
+            let built_in = || Some(Oid(builtins().functions.exact(link(operator)?, operands)?.id.0));
+            found
+                .map(|(other, _)| other.oid)
+                .or_else(built_in)
+                .unwrap_or(NO_OID)
+        };
+        let operands = routine.input_types();
+        entries.push(Entry {
+            oid: routine.oid,
+            name: &routine.name,
+            schema: routine.schema,
+            owner: owner_oid(env, &routine.owner),
+            result: routine.result,
+            function: procedures::implementation(routine),
+            commutator: linked(commutator, &swapped(&operands)),
+            negator: linked(negator, &operands),
+            hashes: operator.hashes,
+            merges: operator.merges,
+            operands,
+        });
+    }
+    entries
+}
+
+/// Whether the search path finds the operator of a user by its symbol and its operands.
+pub(super) fn is_visible(env: &Env, operator: &Routine) -> bool {
+    let (path, operands) = (search_path(env), operator.input_types());
+    let binder = names::binder(&names::lookup(env, &path));
+    let found = binder.exact_operator(&ast::Operator::new(operator.name.as_str()), &operands);
+    builtins()
+        .functions
+        .exact(&operator.name, &operands)
+        .is_none_or(|built_in| extensions::required_for(built_in.name, built_in.args).is_some())
+        && found
+            .ok()
+            .flatten()
+            .is_some_and(|found| found.oid == operator.oid)
+}
+
+/// The operator of a user as a value of `regoper`, or `with_operands` of `regoperator`.
+pub(super) fn text(env: &Env, operator: &Routine, with_operands: bool) -> String {
+    let symbol = &operator.name;
+    let is_overloaded = env.catalog.operators_named(symbol).nth(1).is_some()
+        || !builtins().functions.named(symbol).is_empty();
+    let name = match is_visible(env, operator) && (with_operands || !is_overloaded) {
+        true => symbol.clone(),
+        false => format!(
+            "{}.{symbol}",
+            names::quoted(env, env.catalog.schema_name(operator.schema))
+        ),
+    };
+    let types: Vec<String> = operator
+        .inputs()
+        .map(|input| names::type_name(env, input.ty))
+        .collect();
+    match (with_operands, types.len()) {
+        (false, _) => name,
+        (true, 1) => format!("{name}(NONE,{})", types.concat()),
+        (true, _) => format!("{name}({})", types.join(",")),
+    }
+}
+
+const COMMUTATORS: &[(&str, &str)] = &[
+    ("=", "="),
+    ("<>", "<>"),
+    ("<", ">"),
+    ("<=", ">="),
+    ("+", "+"),
+    ("*", "*"),
+    ("@>", "<@"),
+    ("&&", "&&"),
+];
+const NEGATORS: &[(&str, &str)] = &[
+    ("=", "<>"),
+    ("<", ">="),
+    (">", "<="),
+    ("~", "!~"),
+    ("~*", "!~*"),
+    ("~~", "!~~"),
+    ("~~*", "!~~*"),
+];
+
+pub(super) fn all() -> impl Iterator<Item = &'static Descriptor> {
+    builtins()
+        .functions
+        .all()
+        .iter()
+        .filter(|found| found.is_operator && !found.is_internal)
+}
+
+/// The binary operator on these types whose symbol is paired with that of another.
+fn partner(operator: &Descriptor, pairs: &[(&str, &str)], args: &[Oid]) -> Oid {
+    let mut both_ways = pairs
+        .iter()
+        .flat_map(|&(left, right)| [(left, right), (right, left)]);
+    let pair = both_ways.find(|(symbol, _)| *symbol == operator.name && args.len() == 2);
+    pair.and_then(|(_, other)| builtins().functions.exact(other, args))
+        .map_or(NO_OID, |found| Oid(found.id.0))
+}

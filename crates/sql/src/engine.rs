@@ -186,7 +186,7 @@ pub struct Engine {
     /// The version of that catalog, or a newer one that another node has announced.
     newest_version: Arc<AtomicU64>,
     statistics: Arc<statistics::Statistics>,
-    numbers: Arc<crate::ddl::Numbers>,
+    numbers: Arc<meridian_sql_ddl::Numbers>,
     sequences: Arc<Sequences>,
     index_gaps: Arc<meridian_sql_executor::IndexGaps>,
     /// The schemas of temporary tables whose sessions have ended.

@@ -11,7 +11,6 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`engine`] | sessions, transactions, utility statements and background jobs |
-//! | `ddl` | statements that change the catalog |
 //! | [`syntax`] | statements with their syntax trees |
 //!
 //! Invariant: nothing here knows the network, the clock or the wire format, so that the simulation
@@ -21,7 +20,6 @@
 #![recursion_limit = "256"]
 
 mod builtins;
-mod ddl;
 pub mod engine;
 pub mod syntax;
 

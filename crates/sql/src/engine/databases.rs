@@ -8,6 +8,7 @@ mod store;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use meridian_sql_ddl::{check_template, new_database, require_createdb};
 use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::privileges::{Protected, require_member};
@@ -21,7 +22,6 @@ use super::audit::recorded;
 use super::client::EngineSession;
 use super::removals::Removals;
 use super::{Engine, Options};
-use crate::ddl::{check_template, new_database, require_createdb};
 use crate::session::{Notice, Statement, TransactionStatus};
 use crate::syntax::redacted;
 

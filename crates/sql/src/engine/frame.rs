@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use meridian_sql_binder::{Binder, Clause, Variables};
+use meridian_sql_ddl::{self as ddl, NestedQuery};
 use meridian_sql_executor::{Measures, Rows, Run, produce};
 use meridian_sql_ir::catalog::{Catalog, Routine, View};
 use meridian_sql_ir::expr::{Env, Expr};
@@ -25,7 +26,6 @@ use super::plans::{Destination, Plannable, Properties, StatementPlan};
 use super::routines::{Captured, sql};
 use super::statement::{Command, Outcome};
 use super::statistics::{Shown, TransactionStatistics};
-use crate::ddl::{self, NestedQuery};
 
 /// How deep statements may be nested.
 const MAX_DEPTH: usize = 64;

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::lock::Mutex;
+use meridian_sql_ddl::applied_removals;
 use meridian_sql_ir::catalog::databases::FIRST;
 use meridian_sql_ir::catalog::owned::{Owned, REMOVED_SUFFIX};
 use meridian_sql_ir::catalog::{self, Database, Object, keys};
@@ -26,8 +27,6 @@ use meridian_sql_ir::store::{Begin, Store, Transaction, read_range};
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, SqlError, SqlResult};
-
-use crate::ddl::applied_removals;
 
 /// How many descriptors one transaction changes.
 const BATCH: usize = 2_000;

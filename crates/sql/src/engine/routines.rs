@@ -37,6 +37,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use futures::future::BoxFuture;
+use meridian_sql_ddl::Numbers;
 use meridian_sql_executor::{ConstraintModes, Routines, Rows, Run, TriggerCall, produce};
 use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Catalog, Routine};
@@ -60,7 +61,6 @@ use super::client::EngineSession;
 use super::lock;
 use super::statistics::TransactionStatistics;
 use super::transaction::TransactionState;
-use crate::ddl::Numbers;
 
 /// What the routines of one transaction need of it.
 pub(crate) struct Host {

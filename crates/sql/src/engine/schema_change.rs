@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use meridian_sql_ddl::{Ddl, Done};
 use meridian_sql_executor::Effects;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::store::Transaction;
@@ -18,7 +19,6 @@ use super::lock;
 use super::modes::read_only;
 use super::replay::{Step, checksum_of};
 use super::transaction::TransactionState;
-use crate::ddl::{Ddl, Done};
 use crate::syntax::{self, quoted};
 
 impl EngineSession {

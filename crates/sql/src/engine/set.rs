@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_binder::Clause;
+use meridian_sql_ddl::{setting_text, zone_of_interval};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
@@ -14,7 +15,6 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::frame::bind_argument;
 use super::modes::{mode_of_setting, setting_of_mode};
-use crate::ddl::{setting_text, zone_of_interval};
 use crate::syntax::quoted;
 
 /// The reason, if a session accepts this value of a setting and will not do what it asks for.

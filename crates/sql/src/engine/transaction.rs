@@ -39,7 +39,7 @@ pub(super) struct TransactionState {
     pub(super) before: Arc<Catalog>,
     pub(super) followed: Followed,
     /// The OIDs for new objects, which the transactions of the process share.
-    pub(super) numbers: Arc<crate::ddl::Numbers>,
+    pub(super) numbers: Arc<meridian_sql_ddl::Numbers>,
     /// What its statements share: locks, deferred checks, written tables.
     pub(super) scope: Arc<TransactionScope>,
     pub(super) statistics: Arc<TransactionStatistics>,

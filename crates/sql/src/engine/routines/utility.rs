@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, stream};
 use meridian_sql_binder::Variables;
+use meridian_sql_ddl::{Ddl, setting_text, zone_of_interval};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_plpgsql::Statement as _;
@@ -14,7 +15,6 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::embedded::capture;
 use super::{Embedded, Opened, Spi};
-use crate::ddl::{Ddl, setting_text, zone_of_interval};
 use crate::engine::describe::analyzed_part;
 use crate::engine::frame::Frame;
 use crate::engine::lock_table::lock_requested;

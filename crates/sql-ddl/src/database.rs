@@ -1,0 +1,94 @@
+//! Changes of the record of a database, which may be another one than the current.
+
+mod options;
+mod settings;
+
+use meridian_sql_ir::catalog::Database;
+use meridian_sql_ir::catalog::databases::unknown;
+use meridian_sql_ir::privileges::{Protected, refusal, require_member};
+use meridian_sql_parser::ast::{self, DatabaseAction, Role};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, SqlError, SqlResult};
+
+pub use self::options::{check_template, new_database};
+use super::Ddl;
+
+/// Refuses users without CREATEDB to do this.
+pub fn require_createdb(context: &Context, action: &str) -> SqlResult<()> {
+    let (roles, user) = (&context.roles, &context.user);
+    if roles.is_superuser(user) || roles.get(user).is_some_and(|role| role.can_create_databases) {
+        return Ok(());
+    }
+    Err(refusal(context, format!("permission denied to {action}")).hint("That needs the attribute CREATEDB."))
+}
+
+impl Ddl<'_> {
+    /// The database with this name. The commit fails if others change it meanwhile.
+    pub(super) async fn database(&self, name: &str) -> SqlResult<Database> {
+        let txn = &*self.run.txn;
+        let found = Database::named(txn, name, true).await?;
+        let found = found.ok_or_else(|| unknown(name))?;
+        found.completed(txn, self.catalog.database.number).await
+    }
+
+    /// The database with this name, which the user must own.
+    pub(super) async fn owned_database(&self, name: &str) -> SqlResult<Database> {
+        let database = self.database(name).await?;
+        Protected::database(&database).require_owner(self.context)?;
+        Ok(database)
+    }
+
+    pub(super) async fn put_database(&mut self, database: Database) -> SqlResult<()> {
+        self.has_changed_database = true;
+        let current = self.catalog.database.number;
+        let version = database.store(&*self.run.txn, current).await?;
+        if database.number == current {
+            // After a merge, the catalog can be ahead of the transaction's own record.
+            self.catalog.version = version.max(self.catalog.version);
+            self.catalog.set_database(database);
+        }
+        Ok(())
+    }
+
+    /// A database gets another owner from a user with CREATEDB who is a member of that role.
+    pub(super) fn check_database_owner(&self, old: &str, new: &str) -> SqlResult<()> {
+        if old == new {
+            return Ok(());
+        }
+        require_createdb(self.context, "change owner of database")?;
+        require_member(self.context, new)
+    }
+
+    pub(super) async fn give_database(&mut self, name: &str, role: &Role) -> SqlResult<()> {
+        let mut database = self.owned_database(name).await?;
+        let owner = self.role_named(role)?;
+        self.check_database_owner(&database.owner, &owner)?;
+        database.set_owner(owner);
+        self.put_database(database).await
+    }
+
+    pub(super) async fn alter_database(&mut self, alter: &ast::AlterDatabase) -> SqlResult<&'static str> {
+        let ast::AlterDatabase { name, action } = alter;
+        let mut database = self.owned_database(&name.value).await?;
+        match action {
+            DatabaseAction::Options(list) => {
+                let was_open = database.allows_connections;
+                options::alter(&mut database, list)?;
+                if was_open && !database.allows_connections && database.number == self.catalog.database.number
+                {
+                    let what = "cannot disallow connections for current database";
+                    return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+                }
+            }
+            DatabaseAction::Setting(change) => {
+                self.change_settings(&mut database.properties.settings, change, |_| true)?
+            }
+            // Nothing that is stored depends on the version of a collation.
+            DatabaseAction::RefreshCollationVersion => {
+                self.notice(SqlError::new("00000", "version has not changed"))
+            }
+        }
+        self.put_database(database).await?;
+        Ok("ALTER DATABASE")
+    }
+}

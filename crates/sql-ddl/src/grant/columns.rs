@@ -1,0 +1,126 @@
+//! GRANT and REVOKE for the columns of a table or view.
+
+use std::collections::BTreeMap;
+
+use meridian_sql_ir::catalog::{Column, Object};
+use meridian_sql_ir::privileges::columns::{changed, for_columns, grantor, held_on};
+use meridian_sql_ir::privileges::{Privileges, refusal};
+use meridian_sql_parser::ast;
+use meridian_sql_pg_catalog::names;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::{Change, invalid, named_privileges};
+use crate::Ddl;
+
+/// What a statement names for one column.
+pub(crate) struct ColumnChange {
+    name: String,
+    /// `None`: all.
+    privileges: Option<Privileges>,
+}
+
+/// The privileges that have a list of columns.
+pub(super) fn column_changes(written: &[ast::Privilege]) -> SqlResult<Vec<ColumnChange>> {
+    let mut all = Vec::new();
+    for ast::Privilege { name, columns } in written.iter().filter(|found| !found.columns.is_empty()) {
+        let alone = ast::Privilege {
+            name: name.clone(),
+            columns: Vec::new(),
+        };
+        let privileges = named_privileges(&[alone], false)?;
+        if let Some(wrong) = privileges.and_then(|named| named.without(for_columns()).iter().next()) {
+            return Err(invalid(format!(
+                "invalid privilege type {} for column",
+                wrong.name()
+            )));
+        }
+        all.extend(columns.iter().map(|column| ColumnChange {
+            name: column.value.clone(),
+            privileges,
+        }));
+    }
+    Ok(all)
+}
+
+impl Ddl<'_> {
+    /// Changes the ACLs of an object's columns. REVOKE for the whole object includes them.
+    pub(super) fn change_columns(&mut self, oid: Oid, change: &Change) -> SqlResult<()> {
+        let Some(object) = self.catalog.object(oid).cloned() else {
+            return Ok(());
+        };
+        // For each column the privileges, and whether it is named with a list of them.
+        let mut asked: BTreeMap<u32, (Privileges, Option<bool>)> = BTreeMap::new();
+        let whole = change
+            .privileges
+            .unwrap_or_else(for_columns)
+            .common(for_columns());
+        if !change.is_grant && !whole.is_empty() {
+            let listed = object.columns().filter(|column| !column.acl.is_empty());
+            asked.extend(listed.map(|column| (column.id, (whole, None))));
+        }
+        for ColumnChange { name, privileges } in &change.columns {
+            if object.as_sequence().is_some() {
+                return Err(SqlError::unsupported("privileges for the columns of a sequence"));
+            }
+            self.require_extended_sql("privileges for columns")?;
+            let (all, is_listed) = asked.entry(names::column(&object, name)?.id).or_default();
+            (*all, *is_listed) = (
+                all.with(privileges.unwrap_or_else(for_columns)),
+                Some(privileges.is_some()),
+            );
+        }
+        for column in object.columns() {
+            let Some(&(asked, is_listed)) = asked.get(&column.id) else {
+                continue;
+            };
+            let (by, allowed) = grantor(&self.context.roles, &self.context.user, &object, column, asked);
+            if let Some(is_listed) = is_listed {
+                self.report_column(
+                    &object,
+                    column,
+                    change,
+                    (allowed.is_empty(), is_listed && allowed != asked),
+                )?;
+            }
+            let new = changed(&object, column, |acl| {
+                change.apply(acl, object.owner(), &by, allowed)
+            })?;
+            self.change(oid, |object| {
+                if let Some(column) = object.column_mut(column.id) {
+                    column.acl = new;
+                }
+            });
+        }
+        Ok(())
+    }
+
+    /// Refuses a user without any privilege for a column, and warns one who may change nothing of
+    /// it, or not all.
+    fn report_column(
+        &mut self,
+        object: &Object,
+        column: &Column,
+        change: &Change,
+        lacks: (bool, bool),
+    ) -> SqlResult<()> {
+        let (held, grantable) = held_on(&self.context.roles, &self.context.user, object, column);
+        let subject = format!("column \"{}\" of relation \"{}\"", column.name, object.name());
+        if held.with(grantable).common(for_columns()).is_empty() {
+            return Err(refusal(self.context, format!("permission denied for {subject}")));
+        }
+        let which = match lacks {
+            (true, _) => "no",
+            (false, true) => "not all",
+            (false, false) => return Ok(()),
+        };
+        let (code, verb) = match change.is_grant {
+            true => ("01007", "were granted"),
+            false => ("01006", "could be revoked"),
+        };
+        self.warn(SqlError::new(
+            code,
+            format!("{which} privileges {verb} for {subject}"),
+        ));
+        Ok(())
+    }
+}

@@ -1,0 +1,97 @@
+//! Allocates the OIDs of new objects, storage ids and job ids.
+//!
+//! A process reserves them in blocks, each in a transaction of its own. So open transactions never
+//! take the same number, and do not conflict about the counter.
+//!
+//! Invariant: a new number is above all those in the statement's catalog. The generations of a
+//! sequence rely on that, and so does the order in which objects are listed.
+
+use std::ops::Range;
+
+use futures::lock::Mutex;
+use meridian_sql_ir::catalog;
+use meridian_sql_ir::store::{Begin, Store};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlResult, random};
+
+use super::Ddl;
+
+/// How many numbers one reservation takes from the counter.
+const BLOCK: u32 = 64;
+/// How often a reservation is tried while other processes make theirs.
+const ATTEMPTS: u64 = 100;
+
+/// The numbers that a process has reserved in one database, and not handed out yet.
+#[derive(Default)]
+pub struct Numbers(Mutex<Range<u32>>);
+
+impl Numbers {
+    /// One or more numbers for a statement, none of them below `least`.
+    async fn take(&self, store: &dyn Store, least: u32) -> SqlResult<Range<u32>> {
+        let mut block = self.0.lock().await;
+        block.start = block.start.max(least);
+        if block.is_empty() {
+            match reserve(store, least).await? {
+                (reserved, true) => *block = reserved,
+                // Until the catalog exists, other programs may still delete the counter.
+                (reserved, false) => return Ok(reserved),
+            }
+        }
+        block.start += 1;
+        Ok(block.start - 1..block.start)
+    }
+}
+
+/// Commits [`catalog::take_numbers`].
+async fn reserve(store: &dyn Store, least: u32) -> SqlResult<(Range<u32>, bool)> {
+    let (mut begin, mut attempt) = (Begin::default(), 0);
+    loop {
+        attempt += 1;
+        let txn = store.begin(begin).await?;
+        let taken = catalog::take_numbers(&*txn, BLOCK, least).await?;
+        let Err(error) = txn.commit().await else {
+            return Ok(taken);
+        };
+        // If it was committed after all, a block stays unused.
+        let may_repeat = [
+            state::SERIALIZATION_FAILURE,
+            state::TRANSACTION_RESOLUTION_UNKNOWN,
+        ];
+        if attempt >= ATTEMPTS || !may_repeat.contains(&error.code) {
+            return Err(error);
+        }
+        begin.min_start = error.names.and_then(|names| names.written_at);
+        store.sleep(random::identifier() % attempt).await;
+    }
+}
+
+impl Ddl<'_> {
+    /// The OID for a new object.
+    pub(crate) async fn oid(&mut self) -> SqlResult<Oid> {
+        if self.taken.is_empty() {
+            self.taken = Box::pin(self.take_numbers()).await?;
+        }
+        self.taken.start += 1;
+        Ok(Oid(self.taken.start - 1))
+    }
+
+    async fn take_numbers(&mut self) -> SqlResult<Range<u32>> {
+        let least = match self.taken.end {
+            0 => self.catalog.unused_number(),
+            end => end,
+        };
+        if self
+            .run
+            .txn
+            .validation()
+            .and_then(|validation| validation.snapshot())
+            .is_some()
+        {
+            return self.numbers.take(&*self.run.session.store, least).await;
+        }
+        // The cluster may have nodes of an earlier release, which fail on a counter that is stored
+        // without a version.
+        self.touch().await?;
+        Ok(catalog::take_numbers(&*self.run.txn, BLOCK, least).await?.0)
+    }
+}

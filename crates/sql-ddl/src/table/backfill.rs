@@ -1,0 +1,306 @@
+//! Brings the rows and index entries of a table in line with its new descriptor.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use meridian_sql_executor::{
+    Acting, Entry, KeySet, Run, Writer, check_entry, deferrable_prefix, entries, index_entries, not_unique,
+    rest_of_key, row_key,
+};
+use meridian_sql_ir::catalog::{Job, Table, keys};
+use meridian_sql_ir::expr::{Expr, Row, eval_all};
+use meridian_sql_ir::plan::{TableRules, TableScan};
+use meridian_sql_types::types::order;
+use meridian_sql_types::{Datum, SqlResult};
+
+use super::validate::{Retyped, null_violation};
+use crate::Ddl;
+
+/// Entries for more rows might not fit into the transaction.
+const MANY_ROWS: usize = 2_000;
+
+/// The same for the entries of inverted indexes.
+const MANY_ENTRIES: usize = 20_000;
+
+/// The values that a rewrite gives to columns, by id, as expressions over the old row.
+pub(super) type NewValues = BTreeMap<u32, Expr>;
+
+/// Writes the entries of new indexes, and refuses duplicates.
+struct IndexLoader<'t> {
+    table: &'t Table,
+    rules: TableRules,
+    env: Acting,
+    /// The position of the first new index.
+    first: usize,
+    unique_keys: KeySet,
+}
+
+impl IndexLoader<'_> {
+    /// A scan for the values from which the entries are made.
+    fn scan(&self) -> TableScan {
+        let indexes = [0].into_iter().chain(self.first..self.table.indexes.len());
+        let used: Vec<usize> = indexes
+            .flat_map(|index| self.rules.entry_columns(self.table, index))
+            .collect();
+        TableScan::using(Arc::new(self.table.clone()), &used)
+    }
+
+    fn entries(&self, row: &Row) -> SqlResult<Vec<Entry>> {
+        let (table, rules, env) = (self.table, &self.rules, &self.env);
+        let Some((primary, _)) = rules.indexes.first().filter(|_| self.first > 0) else {
+            return entries(table, rules, row, env);
+        };
+        let rest = rest_of_key(&row_key(table, &eval_all(primary, row, env)?));
+        let mut new = Vec::new();
+        for index in self.first..table.indexes.len() {
+            new.extend(index_entries(table, rules, index, &rest, row, env)?);
+        }
+        Ok(new)
+    }
+
+    async fn add(&mut self, run: &Run, row: &Row) -> SqlResult<()> {
+        for mut entry in self.entries(row)? {
+            if entry.index == 0 {
+                entry.value = run.store_row(self.table, entry.value, &self.env).await?;
+            }
+            check_entry(self.table, &entry)?;
+            let unique_key = match entry.is_unique {
+                true => Some(entry.key.clone()),
+                false => deferrable_prefix(self.table, entry.index, row),
+            };
+            if let Some(key) = unique_key
+                && !self.unique_keys.insert(&key).await?
+            {
+                return Err(not_unique(self.table, &self.rules, entry.index, row, &self.env));
+            }
+            run.txn.put(entry.key, entry.value).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Ddl<'_> {
+    /// Shows other sessions what the statement begins to do with the rows of a table.
+    pub(super) fn show_phase(&self, table: &Table, phase: &'static str) {
+        self.context.progress.update(|shown| {
+            shown.table = table.oid;
+            shown.enter(phase, None);
+        });
+    }
+
+    /// The last phase of ALTER TABLE. `retyped`: the columns that were given a type.
+    pub(super) async fn backfill(
+        &mut self,
+        old: &Table,
+        values: &NewValues,
+        retyped: BTreeSet<u32>,
+    ) -> SqlResult<()> {
+        let mut table = self.current_table(old.oid)?;
+        self.catalog
+            .object(old.oid)
+            .map_or(Ok(()), |object| self.check_nesting(object))?;
+        let key = |table: &Table| table.primary().map(|index| index.oid);
+        let mut retyped = Retyped {
+            columns: retyped,
+            with_new_values: BTreeSet::new(),
+        };
+        self.check_retyped_keys(&table, &retyped)?;
+        if !values.is_empty() || key(old) != key(&table) {
+            retyped.with_new_values = self.rewrite(old, &mut table, values).await?;
+        } else {
+            if let Some(first) = table.indexes.iter().position(|index| index.id >= old.next_index) {
+                self.backfill_indexes(&mut table, first).await?;
+            }
+            if table.storage == old.storage {
+                self.validate_not_null(old, &table).await?;
+            }
+        }
+        self.put_table(table.clone());
+        self.validate_exclusions(old, &table, !values.is_empty()).await?;
+        self.validate_constraints(old, &table, &retyped).await
+    }
+
+    /// Backfills the indexes from `first` on. For a large table, a job does that later if it may.
+    /// Otherwise the commit fails if others write the table meanwhile.
+    pub(super) async fn backfill_indexes(&mut self, table: &mut Table, first: usize) -> SqlResult<()> {
+        if !self.may_build && self.run.may_write_large() || !self.is_large(table, first).await? {
+            self.add_entries(table, first).await
+        } else if self.may_build {
+            self.schedule_builds(table, first).await
+        } else {
+            self.rewrite(&table.clone(), table, &NewValues::new())
+                .await
+                .map(drop)
+        }
+    }
+
+    /// Leaves the backfill of the indexes from `first` on to jobs.
+    pub(super) async fn schedule_builds(&mut self, table: &mut Table, first: usize) -> SqlResult<()> {
+        for index in table.indexes.iter_mut().skip(first) {
+            index.is_building = true;
+            self.building.push(index.oid);
+            let mut job = Job::new(
+                index.oid,
+                table.oid,
+                index.name.clone(),
+                self.context.statement_time,
+            );
+            job.is_replacement = index.replaces.is_some();
+            job.store(&*self.run.txn).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the entries of the indexes from `first` on are too many for the transaction.
+    async fn is_large(&self, table: &Table, first: usize) -> SqlResult<bool> {
+        let loader = self.index_loader(table, first)?;
+        let scan = loader.scan();
+        let mut rows = self.run.scan_online(&scan, self.env());
+        let (mut read, mut count, mut bytes) = (0, 0, 0);
+        while let Some(batch) = rows.try_next().await? {
+            read += batch.len();
+            for row in batch {
+                for entry in loader.entries(&row)? {
+                    count += 1;
+                    bytes += entry.key.len() + entry.value.len();
+                }
+            }
+            if read > MANY_ROWS || count > MANY_ENTRIES || self.run.txn.may_overflow(count, bytes) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn index_loader<'t>(&self, table: &'t Table, first: usize) -> SqlResult<IndexLoader<'t>> {
+        // Whoever builds an index has not chosen to trust the functions of the table's owner.
+        let env = Acting::restricted_owner(table, &self.env());
+        Ok(IndexLoader {
+            table,
+            rules: self.binder().rules(table)?,
+            env,
+            first,
+            unique_keys: KeySet::new(self.run, &self.env()),
+        })
+    }
+
+    async fn add_entries(&self, table: &Table, first: usize) -> SqlResult<()> {
+        let mut loader = self.index_loader(table, first)?;
+        let scan = loader.scan();
+        let mut rows = self.run.scan(&scan, self.env(), true);
+        self.show_phase(table, "building index");
+        while let Some(batch) = rows.try_next().await? {
+            self.context.progress.advance(batch.len());
+            for row in batch {
+                loader.add(self.run, &row).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the rows with all indexes to new storage, which nobody else sees and which therefore
+    /// takes any amount. Checks NOT NULL and uniqueness. Returns the columns in which a value has
+    /// changed.
+    pub(super) async fn rewrite(
+        &mut self,
+        old: &Table,
+        new: &mut Table,
+        values: &NewValues,
+    ) -> SqlResult<BTreeSet<u32>> {
+        // Old rows are read with the new columns after their own, to get the missing values.
+        let mut source = old.clone();
+        source.columns.extend(
+            new.columns
+                .iter()
+                .filter(|column| column.id >= old.next_column)
+                .cloned(),
+        );
+        new.storage = match self.run.txn.begin_bulk_load().await? {
+            Some(number) => number,
+            None => self.oid().await?.0,
+        };
+        for column in &mut new.columns {
+            column.missing = None;
+        }
+        self.renew_indexes(new)?;
+        let changed = self.copy_rows(source, new, values).await?;
+        self.discard(old.storage).await?;
+        // Nobody knows the new storage yet, but the key must exist for those who will check it.
+        self.run
+            .txn
+            .put(keys::table_version(new.storage), Bytes::new())
+            .await?;
+        Ok(changed)
+    }
+
+    async fn copy_rows(&self, old: Table, new: &Table, values: &NewValues) -> SqlResult<BTreeSet<u32>> {
+        let mut loader = self.index_loader(new, 0)?;
+        let env = Acting::caller(self.env());
+        let generator = self.generator(&old, &loader).await?;
+        let sources: Vec<_> = new
+            .columns
+            .iter()
+            .map(|column| (column.id, old.position(column.id)))
+            .collect();
+        let (mut changed, mut null_error) = (BTreeSet::new(), None);
+        let scan = TableScan::all(Arc::new(old));
+        let mut rows = self.run.scan(&scan, self.env(), true);
+        self.show_phase(new, "rewriting table");
+        while let Some(batch) = rows.try_next().await? {
+            self.context.progress.advance(batch.len());
+            for row in batch {
+                let mut copy = Row::with_capacity(sources.len());
+                for (id, position) in &sources {
+                    let before = position
+                        .and_then(|position| row.get(position))
+                        .cloned()
+                        .unwrap_or(Datum::Null);
+                    let Some(value) = values.get(id) else {
+                        copy.push(before);
+                        continue;
+                    };
+                    let value = self.run.eval_stored(value, &row, &env).await?;
+                    changed.extend(order::compare(&before, &value).is_ne().then_some(*id));
+                    copy.push(value);
+                }
+                generator.complete(&mut copy)?;
+                match null_violation(new, &copy, &env) {
+                    None => loader.add(self.run, &copy).await?,
+                    // For a new key alone, PostgreSQL reports duplicates before NULLs.
+                    Some(error) if values.is_empty() => null_error = null_error.or(Some(error)),
+                    Some(error) => return Err(error),
+                }
+            }
+        }
+        null_error.map_or(Ok(changed), Err)
+    }
+
+    /// A writer that only computes hidden keys and new generated columns. It checks nothing, since
+    /// old rows may violate NOT VALID constraints.
+    async fn generator(&self, old: &Table, loader: &IndexLoader<'_>) -> SqlResult<Writer<'_>> {
+        let mut table = loader.table.clone();
+        table
+            .columns
+            .iter_mut()
+            .for_each(|column| column.not_null = false);
+        let mut rules = loader.rules.clone();
+        rules.checks.clear();
+        // The indexes have yet to be filled.
+        rules.outdated_indexes.clear();
+        rules.generated.retain(|(position, _)| {
+            table
+                .columns
+                .get(*position)
+                .is_some_and(|column| column.id >= old.next_column)
+        });
+        Writer::new(
+            self.run,
+            Acting::caller(self.env()),
+            Arc::new(table),
+            Arc::new(rules),
+        )
+        .await
+    }
+}

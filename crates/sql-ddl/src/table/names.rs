@@ -1,0 +1,138 @@
+//! The names of indexes, constraints and sequences. Migration tools rely on the generated ones
+//! being those of PostgreSQL.
+
+use meridian_sql_ir::catalog::{Index, Table};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use crate::{Ddl, MAX_NAME};
+
+impl Ddl<'_> {
+    /// Whether the schema of a table has such a relation. The table need not be in the catalog.
+    pub(super) fn has_relation(&self, table: &Table, name: &str) -> bool {
+        self.catalog.relation_in(table.schema, name).is_some()
+            || table.name == name
+            || table.indexes.iter().any(|index| index.name == name)
+    }
+
+    fn has_constraint(&self, table: &Table, name: &str) -> bool {
+        let others = self.catalog.tables().filter(|other| other.schema == table.schema);
+        others
+            .chain([table])
+            .any(|table| table.constraint_named(name).is_some())
+    }
+
+    /// Refuses the name of a relation in the schema of this table.
+    pub(super) fn require_unused_name(&self, table: &Table, name: &str) -> SqlResult<()> {
+        match self.has_relation(table, name) {
+            true => Err(SqlError::new(
+                state::DUPLICATE_TABLE,
+                format!("relation \"{name}\" already exists"),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// The name of a new CHECK constraint or foreign key.
+    pub(super) fn name_constraint(
+        &self,
+        table: &Table,
+        given: Option<&str>,
+        columns: &[u32],
+        label: &str,
+    ) -> SqlResult<String> {
+        if let Some(name) = given {
+            require_unused_constraint(table, name)?;
+            return Ok(name.to_owned());
+        }
+        let columns: Vec<_> = columns.iter().map(|id| column_name(table, *id)).collect();
+        Ok(generate(&table.name, &columns.join("_"), label, &|name| {
+            self.has_constraint(table, name)
+        }))
+    }
+
+    /// The name of a new index that was given none.
+    pub(super) fn name_index(&self, table: &Table, index: &Index) -> String {
+        let columns = self.index_column_names(table, index).join("_");
+        let (columns, label) = match (index.is_primary, index.is_constraint) {
+            (true, _) => ("", "pkey"),
+            (false, true) if index.is_exclusion() => (columns.as_str(), "excl"),
+            (false, true) => (columns.as_str(), "key"),
+            (false, false) => (columns.as_str(), "idx"),
+        };
+        generate(&table.name, columns, label, &|name| {
+            self.has_relation(table, name) || index.is_constraint && self.has_constraint(table, name)
+        })
+    }
+
+    /// Distinct names for the key columns and the included ones.
+    pub(super) fn index_column_names(&self, table: &Table, index: &Index) -> Vec<String> {
+        let keys = index.columns.iter().map(|key| match &key.expression {
+            Some(text) => self.index_key_name(text),
+            None => column_name(table, key.column),
+        });
+        let mut names = Vec::new();
+        for base in keys.chain(index.included.iter().map(|id| column_name(table, *id))) {
+            let (mut name, mut number) = (base.clone(), 0);
+            while names.contains(&name) {
+                number += 1;
+                name = format!("{base}{number}");
+            }
+            names.push(name);
+        }
+        names
+    }
+}
+
+fn column_name(table: &Table, id: u32) -> String {
+    table
+        .column(id)
+        .map(|column| column.name.clone())
+        .unwrap_or_default()
+}
+
+pub(crate) fn require_unused_constraint(table: &Table, name: &str) -> SqlResult<()> {
+    if table.constraint_named(name).is_none() {
+        return Ok(());
+    }
+    let what = format!(
+        "constraint \"{name}\" for relation \"{}\" already exists",
+        table.name
+    );
+    Err(SqlError::new(state::DUPLICATE_OBJECT, what))
+}
+
+/// `relation_columns_label`, with a number after it if that is taken.
+pub(crate) fn generate(
+    relation: &str,
+    columns: &str,
+    label: &str,
+    is_taken: &dyn Fn(&str) -> bool,
+) -> String {
+    let (mut name, mut number) = (joined(relation, columns, label), 0);
+    while is_taken(&name) {
+        number += 1;
+        name = joined(relation, columns, &format!("{label}{number}"));
+    }
+    name
+}
+
+/// If the name is too long, each of the first two parts may keep half of the room.
+fn joined(relation: &str, columns: &str, label: &str) -> String {
+    let room = MAX_NAME - label.len() - 1 - usize::from(!columns.is_empty());
+    let for_columns = columns
+        .len()
+        .min(room.saturating_sub(relation.len()).max(room / 2));
+    let relation = truncated(relation, room - for_columns);
+    match columns {
+        "" => format!("{relation}_{label}"),
+        _ => format!("{relation}_{}_{label}", truncated(columns, for_columns)),
+    }
+}
+
+fn truncated(name: &str, length: usize) -> &str {
+    (0..=length)
+        .rev()
+        .find_map(|end| name.get(..end))
+        .unwrap_or_default()
+}

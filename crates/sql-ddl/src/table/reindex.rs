@@ -1,0 +1,163 @@
+//! REINDEX: rebuilds indexes online.
+//!
+//! A new index is built beside the old one, as for CREATE INDEX. When it is complete, the old one
+//! takes over its entries, and keeps its name, OID and constraint. The index that holds the rows
+//! has nothing to build, unless its keys have an outdated format: then the table is rewritten.
+
+use meridian_sql_binder::Found;
+use meridian_sql_ir::catalog::{Index, Table};
+use meridian_sql_ir::privileges::Protected;
+use meridian_sql_parser::ast::{self, Ident, Parameter, QualifiedName, ReindexTarget};
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::backfill::NewValues;
+use super::hints::check_tablespace;
+use super::names;
+use crate::Ddl;
+
+impl Ddl<'_> {
+    pub(crate) async fn reindex(&mut self, reindex: &ast::Reindex) -> SqlResult<&'static str> {
+        let ast::Reindex {
+            target,
+            name,
+            options,
+        } = reindex;
+        let (is_concurrent, is_verbose) = self.reindex_options(options)?;
+        let standalone = match target {
+            _ if is_concurrent => Some("CONCURRENTLY"),
+            ReindexTarget::Schema => Some("SCHEMA"),
+            ReindexTarget::Database => Some("DATABASE"),
+            ReindexTarget::System => Some("SYSTEM"),
+            ReindexTarget::Index | ReindexTarget::Table => None,
+        };
+        if let Some(form) = standalone.filter(|_| !self.may_build) {
+            let what = format!("REINDEX {form} cannot run inside a transaction block");
+            return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
+        }
+        let is_system_table = *target == ReindexTarget::Table
+            && matches!(self.binder().existing_relation(name), Ok(Found::System(_)));
+        if is_concurrent && (is_system_table || *target == ReindexTarget::System) {
+            return Err(SqlError::new(
+                state::FEATURE_NOT_SUPPORTED,
+                "cannot reindex system catalogs concurrently",
+            ));
+        }
+        // System relations are computed, and have no indexes.
+        if is_system_table && self.context.roles.is_superuser(&self.context.user) {
+            return Ok("REINDEX");
+        }
+        let (tables, only) = self.reindex_targets(*target, name)?;
+        let named = only.and_then(|oid| self.catalog.index(oid));
+        if is_concurrent && named.is_some_and(|(_, index)| !index.exclusion.is_empty()) {
+            return Err(SqlError::unsupported(
+                "concurrent index creation for exclusion constraints",
+            ));
+        }
+        for table in tables {
+            self.rebuild(table, only, is_verbose).await?;
+        }
+        Ok("REINDEX")
+    }
+
+    /// CONCURRENTLY and VERBOSE.
+    pub(crate) fn reindex_options(&self, options: &[Parameter]) -> SqlResult<(bool, bool)> {
+        let (mut is_concurrent, mut is_verbose) = (false, false);
+        for option in options {
+            match option.name.value.as_str() {
+                "concurrently" => is_concurrent = option.boolean()?,
+                "verbose" => is_verbose = option.boolean()?,
+                "tablespace" => check_tablespace(Some(&Ident::new(option.text()?)))?,
+                other => {
+                    let what = format!("unrecognized REINDEX option \"{other}\"");
+                    return Err(self.error_at(state::SYNTAX_ERROR, what, option.name.location));
+                }
+            }
+        }
+        Ok((is_concurrent, is_verbose))
+    }
+
+    /// The tables, and the index if it is only one.
+    pub(crate) fn reindex_targets(
+        &self,
+        target: ReindexTarget,
+        name: &QualifiedName,
+    ) -> SqlResult<(Vec<Table>, Option<Oid>)> {
+        let all = self
+            .catalog
+            .tables()
+            .filter(|table| !self.catalog.is_of_other_session(table.schema, self.context));
+        let tables = match target {
+            ReindexTarget::Index => {
+                let (table, index) = self.owned_index(name)?;
+                return Ok((vec![table], Some(index)));
+            }
+            ReindexTarget::Table => {
+                let Some(table) = self.catalog.table(self.owned_oid(name)?) else {
+                    let what = format!("\"{}\" is not a table or materialized view", name.name);
+                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+                };
+                vec![table.clone()]
+            }
+            ReindexTarget::Schema => {
+                let schema = self.owned_schema(name)?;
+                all.filter(|table| table.schema == schema).cloned().collect()
+            }
+            ReindexTarget::Database | ReindexTarget::System => {
+                if name.name != self.context.database {
+                    return Err(SqlError::new(
+                        state::FEATURE_NOT_SUPPORTED,
+                        "can only reindex the currently open database",
+                    ));
+                }
+                Protected::database(&self.catalog.database).require_owner(self.context)?;
+                all.filter(|_| target == ReindexTarget::Database)
+                    .cloned()
+                    .collect()
+            }
+        };
+        Ok((tables, None))
+    }
+
+    /// Rebuilds one index of a table, or all.
+    async fn rebuild(&mut self, old: Table, only: Option<Oid>, is_verbose: bool) -> SqlResult<()> {
+        let is_replaced = |id: u32| old.indexes.iter().any(|index| index.replaces == Some(id));
+        let is_wanted = |index: &&Index| {
+            only.is_none_or(|only| index.oid == only) && !index.is_building && !is_replaced(index.id)
+        };
+        let wanted: Vec<_> = old.indexes.iter().skip(1).filter(is_wanted).collect();
+        let primary = old.primary().filter(is_wanted);
+        let moves_rows = primary.map_or(Ok(false), |primary| self.is_outdated(&old, primary))?;
+        if wanted.is_empty() && !moves_rows {
+            return Ok(());
+        }
+        for index in wanted.iter().filter(|_| is_verbose) {
+            self.notice(SqlError::new(
+                "00000",
+                format!("rebuilding index \"{}\"", index.name),
+            ));
+        }
+        let mut table = old.clone();
+        if self.may_build && !moves_rows {
+            for index in wanted {
+                let replacement = Index {
+                    name: names::generate(&index.name, "", "ccnew", &|name| self.has_relation(&table, name)),
+                    replaces: Some(index.id),
+                    is_constraint: false,
+                    is_primary: false,
+                    is_deferrable: false,
+                    is_clustered: false,
+                    is_replica_identity: false,
+                    ..index.clone()
+                };
+                self.attach_index(&mut table, replacement).await?;
+            }
+            self.schedule_builds(&mut table, old.indexes.len()).await?;
+        } else {
+            // It belongs to its transaction.
+            self.rewrite(&old, &mut table, &NewValues::new()).await?;
+        }
+        self.put_table(table);
+        Ok(())
+    }
+}

@@ -1,0 +1,290 @@
+//! Validates the existing rows of a table against its constraints.
+//!
+//! A constraint that was added with NOT VALID is known to all writers since its transaction has
+//! committed. So VALIDATE CONSTRAINT reads one snapshot, and does not conflict with them. For any
+//! other constraint, the commit fails if others write the table meanwhile.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use meridian_sql_binder::DomainConstraints;
+use meridian_sql_executor::{Acting, PendingCheck, Rows, constraint_names, encode_value};
+use meridian_sql_ir::catalog::{Check, Column, ForeignKey, Index, Object, Table, keys};
+use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
+use meridian_sql_ir::plan::TableScan;
+use meridian_sql_ir::store::Begin;
+use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::column_error;
+use crate::Ddl;
+
+/// The limit of the cache of values whose referenced rows were found.
+const MAX_SEEN: usize = 16_384;
+
+/// What ALTER COLUMN … TYPE has done to a table.
+pub(super) struct Retyped {
+    pub(super) columns: BTreeSet<u32>,
+    pub(super) with_new_values: BTreeSet<u32>,
+}
+
+impl Ddl<'_> {
+    /// Checks the constraints that are new or newly valid, or whose columns have changed.
+    pub(super) async fn validate_constraints(
+        &self,
+        old: &Table,
+        table: &Table,
+        retyped: &Retyped,
+    ) -> SqlResult<()> {
+        let is_new = |column: &Column| column.id >= old.next_column || retyped.columns.contains(&column.id);
+        self.validate_domains(table, DomainConstraints::All, &is_new)
+            .await?;
+        for check in table.checks.iter().filter(|check| !check.is_unchecked) {
+            let was_valid = old
+                .checks
+                .iter()
+                .any(|known| known.oid == check.oid && !known.is_unchecked);
+            let is_retyped = retyped
+                .columns
+                .iter()
+                .any(|id| self.columns_read(table, &check.condition).contains(id));
+            if is_retyped || !was_valid {
+                let for_update = is_retyped || !self.is_committed(old, check.oid).await?;
+                self.validate_check(table, check, for_update).await?;
+            }
+        }
+        let is_all_null = |id: &u32| {
+            *id >= old.next_column
+                && table.storage == old.storage
+                && table.column(*id).is_some_and(|column| column.missing.is_none())
+        };
+        for (child, key) in self.keys_involving(table.oid) {
+            if key.is_unchecked {
+                continue;
+            }
+            let was_valid = child.oid != table.oid
+                || old
+                    .foreign_keys
+                    .iter()
+                    .any(|known| known.oid == key.oid && !known.is_unchecked);
+            if involves(child, key, table.oid, &retyped.with_new_values) {
+                self.validate_references(child, key, true).await?;
+            } else if !was_valid && !key.columns.iter().all(is_all_null) {
+                let for_update = !self.is_committed(old, key.oid).await?;
+                self.validate_references(child, key, for_update).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses new types with which the two sides of a foreign key cannot be compared.
+    pub(super) fn check_retyped_keys(&self, table: &Table, retyped: &Retyped) -> SqlResult<()> {
+        for (child, key) in self.keys_involving(table.oid) {
+            if involves(child, key, table.oid, &retyped.columns)
+                && let Some(parent) = self.catalog.table(key.to)
+            {
+                self.check_comparable(child, parent, key)?;
+                // Pending checks hold values of the old type.
+                self.refuse_pending_checks(parent, "ALTER TABLE")?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The foreign keys from and to a table.
+    fn keys_involving(&self, table: Oid) -> Vec<(&Table, &ForeignKey)> {
+        let all = self
+            .catalog
+            .tables()
+            .flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
+        all.filter(|(child, key)| child.oid == table || key.to == table)
+            .collect()
+    }
+
+    /// Whether other transactions know a constraint already. This one may have added it.
+    async fn is_committed(&self, old: &Table, constraint: Oid) -> SqlResult<bool> {
+        let has_it = |table: &Table| table.constraints().any(|(_, oid)| oid == constraint);
+        if !has_it(old) {
+            return Ok(false);
+        }
+        let txn = self
+            .run
+            .session
+            .store
+            .begin(Begin {
+                read_only: true,
+                ..Begin::default()
+            })
+            .await?;
+        let found = txn.get(vec![keys::descriptor(old.oid)], false).await?;
+        txn.rollback().await;
+        let object = found
+            .into_iter()
+            .flatten()
+            .find_map(|bytes| serde_json::from_slice::<Object>(&bytes).ok());
+        Ok(object.as_ref().and_then(Object::as_table).is_some_and(has_it))
+    }
+
+    /// Checks the columns that have become NOT NULL, unless the descriptors show that they are.
+    pub(super) async fn validate_not_null(&self, old: &Table, table: &Table) -> SqlResult<()> {
+        let is_known = |column: &Column| match old.column(column.id) {
+            Some(before) => before.not_null || self.checks_exclude_null(old, column.id),
+            None => column.missing.is_some(),
+        };
+        if table
+            .columns
+            .iter()
+            .filter(|column| column.not_null)
+            .all(is_known)
+        {
+            return Ok(());
+        }
+        let env = self.env();
+        let scan = TableScan::using(Arc::new(table.clone()), &[]);
+        let mut rows = self.rows_to_check(&scan, &env, true);
+        while let Some(batch) = rows.try_next().await? {
+            if let Some(error) = batch.iter().find_map(|row| null_violation(table, row, &env)) {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a valid CHECK constraint has the conjunct `column IS NOT NULL`.
+    fn checks_exclude_null(&self, table: &Table, column: u32) -> bool {
+        let valid = table.checks.iter().filter(|check| !check.is_unchecked);
+        let conditions =
+            valid.filter_map(|check| self.binder().stored_expression(&check.condition, table).ok());
+        conditions.flat_map(Expr::conjuncts).any(|conjunct| {
+            if let Kind::Not(test) = &conjunct.kind
+                && let Kind::IsNull(value) = &test.kind
+                && let Kind::Column(position) = value.kind
+            {
+                return table.position(column) == Some(position);
+            }
+            false
+        })
+    }
+
+    pub(super) fn rows_to_check<'s>(
+        &'s self,
+        scan: &'s TableScan,
+        env: &Arc<Env>,
+        for_update: bool,
+    ) -> Rows<'s> {
+        self.show_phase(&scan.table, "checking constraints");
+        let rows = match for_update {
+            true => self.run.scan(scan, env.clone(), true),
+            false => self.run.scan_online(scan, env.clone()),
+        };
+        Box::pin(rows.inspect_ok(|batch| self.context.progress.advance(batch.len())))
+    }
+
+    async fn validate_check(&self, table: &Table, check: &Check, for_update: bool) -> SqlResult<()> {
+        let rules = self.binder().rules(table)?;
+        let Some((name, condition)) = rules.checks.iter().find(|(name, _)| *name == check.name) else {
+            return Ok(());
+        };
+        let env = Acting::caller(self.env());
+        let scan = TableScan::using(Arc::new(table.clone()), &condition.columns());
+        let mut rows = self.rows_to_check(&scan, &env, for_update);
+        while let Some(batch) = rows.try_next().await? {
+            for row in batch {
+                if self.run.eval_stored(condition, &row, &env).await?.as_bool() == Some(false) {
+                    let what = format!(
+                        "check constraint \"{name}\" of relation \"{}\" is violated by some row",
+                        table.name
+                    );
+                    return Err(SqlError::new(state::CHECK_VIOLATION, what)
+                        .names(constraint_names(table, name, &env)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn validate_references(&self, table: &Table, key: &ForeignKey, for_update: bool) -> SqlResult<()> {
+        let Some(parent) = self.catalog.table(key.to) else {
+            return Ok(());
+        };
+        let primary = table.primary().map(Index::column_ids).unwrap_or_default();
+        let env = self.env();
+        let used: Vec<usize> = key
+            .columns
+            .iter()
+            .chain(&primary)
+            .filter_map(|id| table.position(*id))
+            .collect();
+        let scan = TableScan::using(Arc::new(table.clone()), &used);
+        let mut rows = self.rows_to_check(&scan, &env, for_update);
+        let mut seen: HashSet<Vec<Vec<u8>>> = HashSet::new();
+        let mut locks_rows = for_update;
+        while let Some(batch) = rows.try_next().await? {
+            if seen.len() > MAX_SEEN {
+                seen.clear();
+            }
+            let (mut wanted, mut referring) = (Vec::new(), Vec::new());
+            for row in &batch {
+                let values = project(table, row, &key.columns);
+                if !key.is_exempt(&values) && seen.insert(values.iter().map(encode_value).collect()) {
+                    wanted.push(values);
+                    referring.push(row);
+                }
+            }
+            locks_rows = locks_rows && self.run.transaction.locks.admit_parents(wanted.len());
+            let orphan = self
+                .run
+                .first_orphan((table, parent), key, &wanted, locks_rows, self.context)
+                .await?;
+            if let Some(row) = orphan.and_then(|position| referring.get(position)) {
+                let check = PendingCheck::Parent {
+                    table: table.oid,
+                    key: key.oid,
+                    values: project(table, row, &key.columns),
+                    row: project(table, row, &primary),
+                };
+                // Fails, and says why.
+                self.run.check(vec![check], &env).await?;
+            }
+        }
+        if for_update && !locks_rows {
+            self.run.lock_parents(parent, key).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether either side of a foreign key has one of these columns of `table`.
+fn involves(child: &Table, key: &ForeignKey, table: Oid, columns: &BTreeSet<u32>) -> bool {
+    let overlaps = |ids: &[u32]| ids.iter().any(|id| columns.contains(id));
+    child.oid == table && overlaps(&key.columns) || key.to == table && overlaps(&key.to_columns)
+}
+
+fn project(table: &Table, row: &Row, columns: &[u32]) -> Row {
+    columns
+        .iter()
+        .filter_map(|id| row.get(table.position(*id)?).cloned())
+        .collect()
+}
+
+/// The error for an existing row with NULL in a NOT NULL column.
+pub(super) fn null_violation(table: &Table, row: &Row, env: &Env) -> Option<SqlError> {
+    let (column, _) = table
+        .columns
+        .iter()
+        .zip(row)
+        .find(|(column, value)| column.not_null && value.is_null())?;
+    let error = column_error(
+        state::NOT_NULL_VIOLATION,
+        table,
+        &column.name,
+        "contains null values",
+    );
+    Some(error.names(ErrorNames {
+        schema: Some(env.catalog.schema_name(table.schema).to_owned()),
+        table: Some(table.name.clone()),
+        column: Some(column.name.clone()),
+        ..ErrorNames::default()
+    }))
+}

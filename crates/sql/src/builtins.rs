@@ -12,7 +12,7 @@ pub fn builtins() -> &'static Builtins {
 }
 
 fn relations() -> Vec<&'static Relation> {
-    let views = crate::engine::monitor::RELATIONS.iter().copied().flatten();
+    let views = meridian_sql_monitor::RELATIONS.iter().copied().flatten();
     meridian_sql_pg_catalog::relations().chain(views).collect()
 }
 
@@ -20,8 +20,8 @@ fn assemble() -> Builtins {
     let functions = meridian_sql_pg_catalog::functions()
         .chain(inspection::FUNCTIONS.iter().copied())
         .chain(crate::engine::slot_functions())
-        .chain(crate::engine::monitor::functions())
-        .chain(waiting_functions(crate::engine::monitor::WAITING_FUNCTIONS));
+        .chain(meridian_sql_monitor::functions())
+        .chain(waiting_functions(meridian_sql_monitor::WAITING_FUNCTIONS));
     let mut builtins = Builtins::new(
         Registry::new(functions.collect()),
         &relations(),

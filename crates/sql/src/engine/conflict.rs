@@ -7,11 +7,11 @@ use std::sync::Arc;
 use meridian_sql_executor::{has_firm_locks, may_read};
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_monitor::contended::key_values;
 use meridian_sql_types::error::ErrorNames;
 use meridian_sql_types::{Context, SqlError};
 
 use super::transaction::TransactionState;
-use crate::engine::monitor::contended::key_values;
 
 /// The error of a conflict, with the table and the row that another transaction has changed.
 pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &Arc<Context>) -> SqlError {

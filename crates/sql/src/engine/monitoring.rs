@@ -1,10 +1,10 @@
 //! What the server and other nodes ask the monitor of this node.
 
 use bytes::Bytes;
+use meridian_sql_monitor::Monitor;
 use meridian_sql_types::session::Refusal;
 
 use super::Engines;
-use crate::engine::monitor::Monitor;
 
 impl Engines {
     /// Answers what another SQL node has sent with `Peers::ask`. Only nodes of the cluster may

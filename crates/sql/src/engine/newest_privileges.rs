@@ -17,13 +17,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::join_all;
 use meridian_sql_ir::catalog::NewPrivileges;
+use meridian_sql_monitor::announcements::Announcement;
 use meridian_sql_types::SqlResult;
 
 use super::catalog_merge::mentioned;
 use super::client::EngineSession;
 use super::transaction::TransactionState;
 use super::{Engine, Engines};
-use crate::engine::monitor::announcements::Announcement;
 
 /// How far a transaction has followed the privileges of its database.
 pub(super) struct Followed {

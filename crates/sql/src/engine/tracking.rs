@@ -28,6 +28,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_sql_ir::expr::Env;
+use meridian_sql_monitor::statement_table::{Sample, StatementTable};
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
 use meridian_sql_types::session::{Batch, Execution, Portal, Prepared, Statement};
 use meridian_sql_types::settings::Settings;
@@ -39,7 +40,6 @@ use self::recorder::Recorder;
 use super::client::EngineSession;
 use super::explain::plain_text;
 use super::plans::last_plan;
-use crate::engine::monitor::statement_table::{Sample, StatementTable};
 use crate::syntax;
 
 /// A statement of a client that has ended.

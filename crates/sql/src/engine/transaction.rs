@@ -215,7 +215,7 @@ impl Engine {
             temp_space: self.options.temp_space.clone(),
             definitions: &StoredDefinitions,
             routines: open.host.clone(),
-            functions: crate::engine::monitor::WAITING_FUNCTIONS,
+            functions: meridian_sql_monitor::WAITING_FUNCTIONS,
             monitor: self.monitor.clone(),
         };
         let mut run = Run::new(

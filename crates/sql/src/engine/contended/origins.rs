@@ -7,11 +7,11 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_monitor::contended::row_beside;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::session::Statement;
 
 use crate::engine::lock;
-use crate::engine::monitor::contended::row_beside;
 use crate::engine::transaction::TransactionState;
 
 /// Later statements of a transaction are not told apart.

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::statistics::{Changes, ColumnStatistics, TableStatistics};
+use meridian_sql_monitor::database::Commit;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::{Datum, Oid};
 
 use super::record::{Summary, columns_mut};
-use crate::engine::monitor::database::Commit;
 
 /// The memory limit for the samples of a database. The longest idle are evicted first.
 const MAX_BYTES: usize = 64 << 20;

@@ -10,13 +10,13 @@ use meridian_sql_executor::Run;
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
 use meridian_sql_ir::statistics::Changes;
 use meridian_sql_ir::store::Transaction;
+use meridian_sql_monitor::database::{Commit, Range, RowEstimate};
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Statistics;
 use super::record::Summary;
 use super::sizes::range_size;
 use super::stored::summaries;
-use crate::engine::monitor::database::{Commit, Range, RowEstimate};
 
 /// How many summaries or tables are read in one batch.
 const CHUNK: usize = 1_000;

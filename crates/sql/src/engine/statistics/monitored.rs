@@ -6,12 +6,12 @@ use futures::future::BoxFuture;
 use meridian_sql_executor::Run;
 use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_monitor::database::{Commit, DatabaseStatistics, Range, RowEstimate};
 use meridian_sql_types::tally::DatabaseTally;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Statistics;
 use super::sizes::{committed_size, size};
-use crate::engine::monitor::database::{Commit, DatabaseStatistics, Range, RowEstimate};
 
 impl DatabaseStatistics for Statistics {
     fn tally(&self) -> &DatabaseTally {

@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use crate::engine::monitor::database::Range;
+use meridian_sql_monitor::database::Range;
 
 /// The time that must pass for each unit of [cost](meridian_sql_executor::sample::Sample::cost).
 const MICROS_PER_COST: i64 = 20;

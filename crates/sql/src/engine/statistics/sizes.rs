@@ -10,12 +10,12 @@ use meridian_sql_executor::sample::{Limits, REQUEST_COST, draw};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Scan, Transaction};
+use meridian_sql_monitor::database::Range;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Statistics;
 use super::size_cache::Size;
 use crate::engine::lock;
-use crate::engine::monitor::database::Range;
 
 const PAGE_BYTES: i64 = 8_192;
 /// How many ranges are measured concurrently.

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use futures::{StreamExt, stream};
 use meridian_sql_executor::Rows;
+use meridian_sql_monitor::statement_table::Sample;
 use meridian_sql_types::Context;
 use meridian_sql_types::session::Statement;
 
@@ -11,7 +12,6 @@ use super::options::Options;
 use super::recorder::Recorder;
 use crate::engine::frame::Frame;
 use crate::engine::lock;
-use crate::engine::monitor::statement_table::Sample;
 
 /// Routines have the context of their session, but not the session.
 pub(super) fn enable(context: &Context, recorder: Recorder) {

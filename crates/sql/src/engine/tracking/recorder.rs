@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meridian_sql_monitor::statement_table::{Handle, Sample, StatementKey, StatementTable, count};
 use meridian_sql_parser::ast::Statement as Tree;
 use meridian_sql_types::session::Statement;
 use meridian_sql_types::{Context, Oid};
 
-use crate::engine::monitor::statement_table::{Handle, Sample, StatementKey, StatementTable, count};
 use crate::syntax;
 
 /// The limit of entries that a session finds without the lock of the table.

@@ -9,7 +9,7 @@ use meridian_sql_pg_catalog::{indexes, keys, shown_indexes};
 use meridian_sql_types::tally::RelationCounts;
 
 use super::time;
-use crate::engine::monitor::tables::{Detail, Figures, RelationFigures};
+use crate::tables::{Detail, Figures, RelationFigures};
 
 /// The tables in a scope, with their figures, and the sums of their indexes if they have any.
 fn tables<'a>(

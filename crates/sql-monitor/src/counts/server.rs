@@ -16,7 +16,7 @@ use meridian_sql_types::types::numeric;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::milliseconds;
-use crate::engine::monitor::tables::started_at;
+use crate::tables::started_at;
 
 pub(crate) static RELATIONS: &[Relation] = &[
     relation! {

@@ -13,7 +13,7 @@ const MARKER_BYTES: usize = 9;
 
 /// What is contended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::engine) enum Kind {
+pub(crate) enum Kind {
     Row,
     UniqueKey,
     IndexEntry,
@@ -25,7 +25,7 @@ pub(in crate::engine) enum Kind {
 }
 
 impl Kind {
-    pub(in crate::engine) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Row => "row",
             Self::UniqueKey => "unique key",

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::database::{Commit, DatabaseStatistics};
 use super::{Monitor, Question, ask, tell};
-use crate::engine::lock;
+use crate::lock;
 
 /// The statistics of the databases that a node has opened. They end with their engines.
 #[derive(Default)]
@@ -39,7 +39,7 @@ impl Databases {
 }
 
 /// Those of the database in which a statement runs.
-pub(in crate::engine) fn statistics_of(run: &Run, env: &Env) -> SqlResult<Arc<dyn DatabaseStatistics>> {
+pub(crate) fn statistics_of(run: &Run, env: &Env) -> SqlResult<Arc<dyn DatabaseStatistics>> {
     let found = Monitor::of(run)?
         .databases
         .find(Some(env.catalog.database.oid()))

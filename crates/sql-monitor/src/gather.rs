@@ -15,7 +15,7 @@ use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::{Envelope, Monitor, Question};
-use crate::engine::lock;
+use crate::lock;
 
 pub(super) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
     descriptor: declare("pg_stat_clear_snapshot", &[], Oid::VOID),

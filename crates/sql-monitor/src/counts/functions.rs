@@ -8,7 +8,7 @@ use meridian_sql_types::tally::DatabaseCounts;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::{milliseconds, time};
-use crate::engine::monitor::tables::{self, DatabaseFigures, Detail, Figures, RelationFigures};
+use crate::tables::{self, DatabaseFigures, Detail, Figures, RelationFigures};
 
 type Call<'a> = BoxFuture<'a, SqlResult<Datum>>;
 

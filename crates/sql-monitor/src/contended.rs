@@ -13,7 +13,7 @@ pub(super) use self::objects::Kind;
 use self::objects::object_key;
 pub use self::objects::{key_values, row_beside};
 use self::ranking::Ranking;
-use crate::engine::lock;
+use crate::lock;
 
 /// With the longest keys and texts, both still fit into an answer to another node.
 const MAX_ROWS: usize = 1_000;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::gather::encode;
 use super::{Monitor, Question};
-use crate::engine::lock;
+use crate::lock;
 
 /// A node that has kept a commit waiting for so long in vain is silent.
 const SILENCE_MICROS: i64 = 500_000;

@@ -11,7 +11,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::database::Range;
 use super::tables::statistics_of;
-use crate::engine::lock;
+use crate::lock;
 
 /// `pg_default`, the only tablespace.
 const TABLESPACE: Oid = Oid(1_663);
@@ -25,7 +25,7 @@ enum Part {
     All,
 }
 
-pub(in crate::engine) static FUNCTIONS: &[WaitingFunction] = &[
+pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
     WaitingFunction {
         descriptor: declare("pg_relation_size", &[Oid::REGCLASS], Oid::INT8),
         call: |run, env, args| Box::pin(relation_size(run, env, args, Part::Rows)),

@@ -12,7 +12,7 @@ use meridian_sql_types::roles::Roles;
 use serde::{Deserialize, Serialize};
 
 use super::call_counters::CallCounters;
-use crate::engine::lock;
+use crate::lock;
 
 /// The limit of `pg_stat_statements.max`, so that all entries fit into an answer to another node.
 const MAX_ENTRIES: usize = 20_000;

@@ -11,7 +11,7 @@ use meridian_sql_types::session::{Refusal, TransactionStatus};
 use serde::{Deserialize, Serialize};
 
 use super::Monitor;
-use crate::engine::lock;
+use crate::lock;
 
 /// The upper bounds of the buckets of the statement latency histogram.
 const BOUNDS_MICROS: [u64; 19] = [

@@ -9,7 +9,7 @@ use meridian_sql_types::tally::DatabaseCounts;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::{milliseconds, time};
-use crate::engine::monitor::tables::DatabaseFigures;
+use crate::tables::DatabaseFigures;
 
 /// The first row is PostgreSQL's for the objects that all databases share.
 async fn databases(run: &Run, env: &Env) -> SqlResult<Vec<(Oid, Option<String>, DatabaseCounts)>> {

@@ -19,7 +19,7 @@ fn relations() -> Vec<&'static Relation> {
 fn assemble() -> Builtins {
     let functions = meridian_sql_pg_catalog::functions()
         .chain(inspection::FUNCTIONS.iter().copied())
-        .chain(crate::engine::slot_functions())
+        .chain(meridian_sql_replication::walsender::slot_functions())
         .chain(meridian_sql_monitor::functions())
         .chain(waiting_functions(meridian_sql_monitor::WAITING_FUNCTIONS));
     let mut builtins = Builtins::new(

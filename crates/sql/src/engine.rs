@@ -118,7 +118,6 @@ use frame::Frame;
 pub(crate) use plans::CachedPlan;
 use removals::Removals;
 pub use replication::SlotHold;
-pub(crate) use replication::slot_functions;
 use role_sessions::RoleSessions;
 pub use subscriptions::DueSubscription;
 

@@ -2,20 +2,8 @@
 //!
 //! Positions come from [`slots::WalReader`], and mean the same on every node.
 //!
-//! | module | purpose |
-//! |---|---|
-//! | `command` | parses the commands |
-//! | `options` | the options of `pgoutput` |
-//! | `sender` | reads the row events of committed transactions |
-//! | `pgoutput` | encodes them |
-//! | `polling` | the functions of SQL that return the same messages |
-//! | `upkeep` | deletes ended slots, finds lost ones, and says what the others need |
+//! The protocol is in [`meridian_sql_replication::walsender`].
 
-mod command;
-mod options;
-mod pgoutput;
-mod polling;
-mod sender;
 mod upkeep;
 
 use std::sync::Arc;
@@ -23,17 +11,14 @@ use std::sync::Arc;
 use meridian_sql_executor::ExportedSnapshot;
 use meridian_sql_executor::slots::{self, NewSlot, PLUGIN, require_walsender};
 use meridian_sql_ir::store::{Locker, Transaction};
+use meridian_sql_replication::walsender::command::{self, Command, Snapshot};
+use meridian_sql_replication::walsender::{Output, Sender};
 use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Reply, ResultColumn, TransactionStatus};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, random};
 use meridian_types::{LockRequest, LockWait, LockerId};
 
-pub(super) use self::command::is_command;
-use self::command::{Command, Snapshot};
-use self::options::Output;
-pub(crate) use self::polling::slot_functions;
-use self::sender::Sender;
 pub use self::upkeep::SlotHold;
 use super::client::EngineSession;
 
@@ -66,7 +51,7 @@ fn misplaced(snapshot: &str, rule: &str) -> SqlError {
 }
 
 impl EngineSession {
-    /// Runs a text that [`is_command`].
+    /// Runs a text that [`command::is_command`].
     pub(super) async fn run_replication(&mut self, text: &str) -> SqlResult<Reply> {
         if self.status == TransactionStatus::Failed {
             let what = "current transaction is aborted, commands ignored until end of transaction block";

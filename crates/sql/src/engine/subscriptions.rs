@@ -19,17 +19,13 @@
 //! | module | purpose |
 //! |---|---|
 //! | `statements`, `options` | CREATE, ALTER and DROP SUBSCRIPTION |
-//! | `source` | the commands for the publisher |
 //! | `worker` | the lease, the fence, and what follows an error |
 //! | `copy` | the initial copy of tables |
 //! | `stream`, `batch` | receives transactions; writes their changes |
-//! | `pgoutput` | the messages |
 
 mod batch;
 mod copy;
 mod options;
-mod pgoutput;
-mod source;
 mod statements;
 mod stream;
 mod worker;

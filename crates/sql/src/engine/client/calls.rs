@@ -8,6 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_sql_executor::slots::require_walsender;
 use meridian_sql_parser::ast::Ident;
+use meridian_sql_replication::walsender::command::is_command;
 use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Login;
@@ -19,7 +20,6 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, interrupt};
 
 use super::EngineSession;
 use crate::engine::notifications::Listener;
-use crate::engine::replication;
 
 const KEPT_QUERY_BYTES: usize = 16 << 10;
 
@@ -282,7 +282,7 @@ impl Session for EngineSession {
 
     fn replicate<'a>(&'a mut self, text: &'a str) -> Option<BoxFuture<'a, SqlResult<Reply>>> {
         drop(self.export.take());
-        if !self.is_replication || !replication::is_command(text) {
+        if !self.is_replication || !is_command(text) {
             return None;
         }
         Some(self.run_replication(text).boxed())

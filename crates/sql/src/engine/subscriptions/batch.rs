@@ -10,12 +10,12 @@ use meridian_sql_binder::names_objects;
 use meridian_sql_executor::{Replica, RowChange, Tuple};
 use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_ir::system::Lookup;
+use meridian_sql_replication::subscriber::pgoutput::{Change, Relation, Value, violation};
+use meridian_sql_replication::subscriber::source::quoted;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Prepared, Session, Statement};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
-use super::pgoutput::{Change, Relation, Value, violation};
-use super::source::quoted;
 use crate::engine::Frame;
 use crate::engine::client::EngineSession;
 

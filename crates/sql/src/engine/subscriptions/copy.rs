@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::subscriptions::{Copied, encode, load};
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
+use meridian_sql_replication::subscriber::source::{Source, failed, quoted};
 use meridian_sql_types::session::{Prepared, Session};
 use meridian_sql_types::{Oid, SqlResult};
 
-use super::source::{Source, failed, quoted};
 use super::worker::{Worker, overtaken};
 use crate::engine::client::EngineSession;
 use crate::engine::lock;

@@ -1,10 +1,9 @@
 //! The options of the statements, and their lists of publications.
 
 use meridian_sql_parser::ast::{Ident, Parameter, SubscriptionEdit};
+use meridian_sql_replication::subscriber::pgoutput::parse_lsn;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
-
-use super::pgoutput::parse_lsn;
 
 /// The options that each statement takes.
 pub(super) const CREATE: &str = "connect create_slot enabled slot_name copy_data synchronous_commit binary \

@@ -8,6 +8,8 @@ use meridian_sql_ir::store::Validation;
 use meridian_sql_parser::ast::{
     Ident, Parameter, Role, SubscriptionAction, SubscriptionChange, SubscriptionEdit, SubscriptionStatement,
 };
+use meridian_sql_replication::subscriber::pgoutput::lsn_text;
+use meridian_sql_replication::subscriber::source::Source;
 use meridian_sql_types::conninfo::Conninfo;
 use meridian_sql_types::error::state;
 use meridian_sql_types::publisher::Subscriber;
@@ -18,8 +20,6 @@ use meridian_types::ClusterVersion;
 
 use super::batch::target_table;
 use super::options::{self, Options};
-use super::pgoutput::lsn_text;
-use super::source::Source;
 use crate::engine::client::EngineSession;
 use crate::engine::modes::read_only;
 use crate::syntax::redacted;

@@ -14,12 +14,14 @@ use futures::future::select;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::catalog::subscriptions::{Copied, Position, encode};
 use meridian_sql_ir::store::{Transaction, yield_now};
+use meridian_sql_replication::subscriber::pgoutput::{
+    Message, Received, Relation, decode, standby_status, violation,
+};
+use meridian_sql_replication::subscriber::source::{Source, failed};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult, interrupt};
 
 use super::batch::{Batch, Pending};
-use super::pgoutput::{Message, Received, Relation, decode, standby_status, violation};
-use super::source::{Source, failed};
 use super::worker::{Worker, overtaken};
 use crate::engine::client::EngineSession;
 use crate::engine::lock;

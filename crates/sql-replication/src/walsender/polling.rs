@@ -13,7 +13,7 @@ use super::pgoutput::read_begin;
 use super::sender::Sender;
 
 /// The functions, for the registry.
-pub(crate) fn slot_functions() -> [Descriptor; 2] {
+pub fn slot_functions() -> [Descriptor; 2] {
     let declare = |name: &'static str, call: WaitingSetCall| {
         let args = &[Oid::NAME, Oid::PG_LSN, Oid::INT4, Oid::TEXT];
         Descriptor::new(name, args, Oid::RECORD, Implementation::WaitingSet(call))

@@ -7,14 +7,14 @@ use super::command::{Options, is_on, names};
 
 /// What a consumer wants to be sent.
 #[derive(Debug)]
-pub(super) struct Output {
+pub struct Output {
     pub(super) publications: Vec<String>,
     pub(super) is_binary: bool,
 }
 
 impl Output {
     /// Checks the options.
-    pub(super) fn of(options: &Options) -> SqlResult<Self> {
+    pub fn of(options: &Options) -> SqlResult<Self> {
         let invalid = |what: &str| SqlError::new(state::INVALID_PARAMETER_VALUE, what);
         let (mut version, mut publications) = (0, None);
         let mut is_binary = false;

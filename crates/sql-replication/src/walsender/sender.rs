@@ -1,7 +1,7 @@
 //! Reads the row events of committed transactions for a slot. It holds one part of a transaction at
 //! a time, however large that is.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::future::BoxFuture;
 use futures::stream::try_unfold;
@@ -16,7 +16,6 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::options::Output;
 use super::pgoutput::Encoder;
-use crate::engine::lock;
 
 /// A slot, and the anchors to which it may advance.
 pub(super) struct Progress {
@@ -32,7 +31,8 @@ impl Progress {
     }
 }
 
-pub(super) struct Sender {
+/// Reads and encodes the changes that a slot has yet to send.
+pub struct Sender {
     store: Arc<dyn Store>,
     context: Arc<Context>,
     pub(super) progress: Arc<Progress>,
@@ -50,7 +50,8 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    pub(super) fn new(
+    /// A sender for an acquired slot.
+    pub fn new(
         store: Arc<dyn Store>,
         context: Arc<Context>,
         catalog: Arc<Catalog>,
@@ -82,7 +83,8 @@ impl Sender {
         })
     }
 
-    pub(super) fn into_replication(self) -> Replication {
+    /// The stream that the protocol server sends to the client.
+    pub fn into_replication(self) -> Replication {
         let confirming = self.progress.clone();
         let shown = self.progress.clone();
         Replication {
@@ -163,4 +165,9 @@ impl Sender {
         }
         Ok(())
     }
+}
+
+/// Locks a mutex. No code here leaves its data half changed, so poisoning does not matter.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

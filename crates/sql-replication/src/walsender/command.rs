@@ -20,42 +20,60 @@ const COMMANDS: &[&str] = &[
 const MAX_BYTES: usize = 64 << 10;
 
 /// Names, each perhaps with a value.
-pub(super) type Options = Vec<(String, Option<String>)>;
+pub type Options = Vec<(String, Option<String>)>;
 
+/// A command of a replication connection.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Command {
+pub enum Command {
+    /// `IDENTIFY_SYSTEM`
     IdentifySystem,
+    /// `CREATE_REPLICATION_SLOT`
     CreateSlot {
+        /// The name of the slot.
         name: String,
+        /// Whether the slot ends with its session.
         is_temporary: bool,
+        /// The name of the output plugin.
         plugin: String,
+        /// What becomes of the slot's snapshot.
         snapshot: Snapshot,
     },
+    /// `DROP_REPLICATION_SLOT`
     DropSlot {
+        /// The name of the slot.
         name: String,
+        /// Whether to wait until no session uses the slot.
         waits: bool,
     },
+    /// `START_REPLICATION`
     Start {
+        /// The name of the slot.
         name: String,
+        /// The LSN from which the client wants the commits.
         from: u64,
+        /// The options of the output plugin.
         options: Options,
     },
 }
 
 /// What becomes of the snapshot after which a new slot begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Snapshot {
+pub enum Snapshot {
+    /// Other sessions may import the snapshot.
     Export,
+    /// The session's transaction reads the snapshot.
     Use,
+    /// Nobody reads the snapshot.
     Nothing,
 }
 
 /// Whether a text is such a command, and not SQL.
-pub(in crate::engine) fn is_command(text: &str) -> bool {
+pub fn is_command(text: &str) -> bool {
     COMMANDS.contains(&Parser(text).word())
 }
 
-pub(super) fn parse(text: &str) -> SqlResult<Command> {
+/// Parses a text that [`is_command`].
+pub fn parse(text: &str) -> SqlResult<Command> {
     if text.len() > MAX_BYTES {
         let what = format!("a replication command can have at most {MAX_BYTES} bytes");
         return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what));

@@ -6,64 +6,83 @@ use meridian_sql_types::{SqlError, SqlResult};
 
 /// A message of the publisher.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Received {
+pub struct Received {
     /// Its LSN. For a keepalive: all commits below it were sent.
-    pub(super) lsn: u64,
+    pub lsn: u64,
     /// When it was sent.
-    pub(super) time: i64,
-    pub(super) message: Message,
+    pub time: i64,
+    /// What the publisher says.
+    pub message: Message,
 }
 
+/// A keepalive, or a message of `pgoutput`.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Message {
+pub enum Message {
+    /// The publisher reports only its position.
     Keepalive,
     /// With the LSN and the time of its commit.
     Begin(u64, i64),
     /// With the LSN after that.
     Commit(u64),
+    /// Describes a relation for the changes that follow.
     Relation(Relation),
     /// With the publisher's OID of the relation.
     Change(u32, Change),
+    /// The publisher has emptied tables.
     Truncate {
+        /// The publisher's OIDs of the tables.
         relations: Vec<u32>,
+        /// RESTART IDENTITY
         restarts_identity: bool,
     },
     /// An origin, or the name of a type. Values are read by the types of their target columns.
     Ignored,
 }
 
+/// A table of the publisher.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Relation {
-    pub(super) oid: u32,
-    pub(super) schema: String,
-    pub(super) name: String,
+pub struct Relation {
+    /// The publisher's OID of the table.
+    pub oid: u32,
+    /// The name of its schema.
+    pub schema: String,
+    /// The name of the table.
+    pub name: String,
     /// REPLICA IDENTITY FULL
-    pub(super) is_full: bool,
+    pub is_full: bool,
     /// Their names, and whether they belong to the replica identity.
-    pub(super) columns: Vec<(String, bool)>,
+    pub columns: Vec<(String, bool)>,
 }
 
+/// The change of one row.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub enum Change {
+    /// With the new row.
     Insert(Vec<Value>),
+    /// With the old replica identity, if that was sent, and the new row.
     Update(Option<Vec<Value>>, Vec<Value>),
+    /// With the replica identity of the row.
     Delete(Vec<Value>),
 }
 
+/// The value of a column.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Value {
+pub enum Value {
+    /// NULL
     Null,
+    /// A large value that an update has not changed, and that was not sent.
     Unchanged,
+    /// A value in its text form.
     Text(String),
 }
 
 /// The text form of an LSN.
-pub(super) fn lsn_text(lsn: u64) -> String {
+pub fn lsn_text(lsn: u64) -> String {
     format!("{:X}/{:X}", lsn >> 32, lsn & 0xffff_ffff)
 }
 
-/// The reverse.
-pub(super) fn parse_lsn(text: &str) -> SqlResult<u64> {
+/// Reads the text form of an LSN.
+pub fn parse_lsn(text: &str) -> SqlResult<u64> {
     let half = |digits: &str| u32::from_str_radix(digits, 16).ok().map(u64::from);
     let halves = text
         .split_once('/')
@@ -75,7 +94,7 @@ pub(super) fn parse_lsn(text: &str) -> SqlResult<u64> {
 }
 
 /// Confirms a position. `wants_reply`: the publisher is to answer with a keepalive.
-pub(super) fn standby_status(position: u64, now: i64, wants_reply: bool) -> Bytes {
+pub fn standby_status(position: u64, now: i64, wants_reply: bool) -> Bytes {
     let mut out = vec![b'r'];
     // Written, flushed and applied.
     for _ in 0..3 {
@@ -86,11 +105,13 @@ pub(super) fn standby_status(position: u64, now: i64, wants_reply: bool) -> Byte
     out.into()
 }
 
-pub(super) fn decode(mut data: &[u8]) -> SqlResult<Received> {
+/// Decodes the content of one CopyData message.
+pub fn decode(mut data: &[u8]) -> SqlResult<Received> {
     received(&mut data).ok_or_else(|| violation("a message is malformed"))
 }
 
-pub(super) fn violation(what: &str) -> SqlError {
+/// The error for a publisher that has broken the protocol.
+pub fn violation(what: &str) -> SqlError {
     SqlError::new(
         state::PROTOCOL_VIOLATION,
         format!("the publisher has broken the protocol of logical replication: {what}"),

@@ -32,14 +32,15 @@ const PARAMETERS: [(&str, &str); 10] = [
 const SENDS_GENERATED: u32 = 18;
 
 /// A replication connection for one subscription.
-pub(super) struct Source {
-    pub(super) publisher: Box<dyn Publisher>,
+pub struct Source {
+    /// The connection.
+    pub publisher: Box<dyn Publisher>,
     slot: String,
     publications: Vec<String>,
 }
 
 /// A name in quotes: the publisher may reserve other words, and its replication commands do.
-pub(super) fn quoted(name: &str) -> String {
+pub fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
@@ -49,13 +50,14 @@ fn field(row: &[Option<String>], column: usize) -> SqlResult<&str> {
 }
 
 /// Says that an error comes from the publisher.
-pub(super) fn failed(doing: &str, mut error: SqlError) -> SqlError {
+pub fn failed(doing: &str, mut error: SqlError) -> SqlError {
     error.message = format!("could not {doing} the publisher: {}", error.message);
     error
 }
 
 impl Source {
-    pub(super) async fn connect(subscriber: &dyn Subscriber, subscription: &Subscription) -> SqlResult<Self> {
+    /// Connects to the publisher of a subscription.
+    pub async fn connect(subscriber: &dyn Subscriber, subscription: &Subscription) -> SqlResult<Self> {
         let mut to = Conninfo::parse(&subscription.connection)?;
         if let Some(stored) = &subscription.password {
             to.set("password", &subscriber.decrypt(stored)?)?;
@@ -83,7 +85,7 @@ impl Source {
     }
 
     /// Those of its publications that do not exist.
-    pub(super) async fn missing_publications(&self) -> SqlResult<Vec<String>> {
+    pub async fn missing_publications(&self) -> SqlResult<Vec<String>> {
         let text = format!(
             "SELECT t.pubname FROM pg_catalog.pg_publication t WHERE {}",
             self.is_subscribed()
@@ -95,7 +97,7 @@ impl Source {
     }
 
     /// The schemas and names of the published tables.
-    pub(super) async fn tables(&self) -> SqlResult<Vec<(String, String)>> {
+    pub async fn tables(&self) -> SqlResult<Vec<(String, String)>> {
         let mut text = format!(
             "SELECT DISTINCT t.schemaname, t.tablename FROM pg_catalog.pg_publication_tables t WHERE {}",
             self.is_subscribed()
@@ -120,7 +122,7 @@ impl Source {
     }
 
     /// The generated columns whose values the publisher may send, with the OIDs of their tables.
-    pub(super) async fn generated_columns(&self) -> SqlResult<BTreeSet<(u32, String)>> {
+    pub async fn generated_columns(&self) -> SqlResult<BTreeSet<(u32, String)>> {
         let mut columns = BTreeSet::new();
         if self.publisher.version() >= SENDS_GENERATED {
             let text = "SELECT attrelid, attname FROM pg_catalog.pg_attribute WHERE attgenerated = 's'";
@@ -144,13 +146,14 @@ impl Source {
         parse_lsn(field(rows.first().map(Vec::as_slice).unwrap_or_default(), 1)?)
     }
 
-    pub(super) async fn create_slot(&self) -> SqlResult<u64> {
+    /// Creates the subscription's slot, and returns the LSN at which it begins.
+    pub async fn create_slot(&self) -> SqlResult<u64> {
         self.create(&self.slot, "LOGICAL pgoutput NOEXPORT_SNAPSHOT")
             .await
     }
 
     /// Waits until no worker uses the slot. Returns whether there was one to drop.
-    pub(super) async fn drop_slot(&self) -> SqlResult<bool> {
+    pub async fn drop_slot(&self) -> SqlResult<bool> {
         let text = format!("DROP_REPLICATION_SLOT {} WAIT", quoted(&self.slot));
         match self.query("drop the replication slot on", text).await {
             Err(error) if error.code == state::UNDEFINED_OBJECT => Ok(false),
@@ -159,7 +162,7 @@ impl Source {
     }
 
     /// The LSN below which the slot sends no commit any more.
-    pub(super) async fn confirmed(&self) -> SqlResult<u64> {
+    pub async fn confirmed(&self) -> SqlResult<u64> {
         let text = format!(
             "SELECT confirmed_flush_lsn FROM pg_catalog.pg_replication_slots WHERE slot_name = {}",
             literal(&self.slot)
@@ -178,7 +181,7 @@ impl Source {
 
     /// Lets the connection read one snapshot, which has the commits below the returned LSN.
     /// `tables`: the quoted names of those that it will read.
-    pub(super) async fn begin_snapshot(&self, tables: &[String]) -> SqlResult<u64> {
+    pub async fn begin_snapshot(&self, tables: &[String]) -> SqlResult<u64> {
         if self.publisher.version() >= 17 {
             self.query("configure", "SET transaction_timeout = 0".to_owned())
                 .await?;
@@ -195,7 +198,7 @@ impl Source {
     }
 
     /// Begins to receive the published rows of a table. Returns the list of its columns.
-    pub(super) async fn begin_copy(&self, schema: &str, target: &Table) -> SqlResult<String> {
+    pub async fn begin_copy(&self, schema: &str, target: &Table) -> SqlResult<String> {
         let table = &target.name;
         let version = self.publisher.version();
         let published = format!(
@@ -262,7 +265,7 @@ impl Source {
     }
 
     /// Begins to receive the commits from this LSN on.
-    pub(super) async fn start(&self, position: u64) -> SqlResult<()> {
+    pub async fn start(&self, position: u64) -> SqlResult<()> {
         let names: Vec<String> = self.publications.iter().map(|name| quoted(name)).collect();
         let text = format!(
             "START_REPLICATION SLOT {} LOGICAL {} (proto_version '1', publication_names '{}')",

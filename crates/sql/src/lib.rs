@@ -6,10 +6,12 @@
 //!                           catalog                             transaction of the store
 //! ```
 //!
-//! Each stage is a crate of its own. This one connects them, and re-exports them.
+//! Each stage is a crate of its own. This one is the session, which connects them and re-exports
+//! them. It also calls the crates for DDL, `pg_catalog`, PL/pgSQL, monitoring and replication.
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `builtins` | assembles the system relations and the functions of all crates |
 //! | [`engine`] | sessions, transactions, utility statements and background jobs |
 //! | [`syntax`] | statements with their syntax trees |
 //!

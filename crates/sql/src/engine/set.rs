@@ -2,20 +2,15 @@
 
 use std::sync::Arc;
 
-use meridian_sql_binder::Clause;
 use meridian_sql_ddl::{setting_text, zone_of_interval};
-use meridian_sql_ir::catalog::Catalog;
-use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Execution;
-use meridian_sql_types::settings::{self, List, SETTINGS, SettingRequest, ValueType};
+use meridian_sql_types::settings::{SETTINGS, SettingRequest};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
-use super::frame::bind_argument;
 use super::modes::{mode_of_setting, setting_of_mode};
-use crate::syntax::quoted;
 
 /// The reason, if a session accepts this value of a setting and will not do what it asks for.
 fn why_without_effect(name: &str, value: &str) -> Option<&'static str> {

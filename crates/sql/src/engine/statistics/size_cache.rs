@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use meridian_sql_monitor::database::Range;
 
 /// The time that must pass for each unit of [cost](meridian_sql_executor::sample::Sample::cost).

@@ -231,7 +231,7 @@ impl Monitor {
         envelope.is_ok_and(|envelope| topics.contains(&envelope.topic.as_str()))
     }
 
-    /// The answer to the question of another node, as a `Result` whose error is a clause about this node.
+    /// The answer to another node, as a `Result` whose error is a clause about this node.
     pub fn answer(&self, question: &[u8]) -> Bytes {
         let envelope = serde_json::from_slice(question).map_err(unreadable);
         let why = match envelope.and_then(|envelope| self.dispatch(envelope)) {

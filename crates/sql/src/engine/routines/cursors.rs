@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use meridian_sql_binder::Variables;
-use meridian_sql_ir::expr::{Env, Expr, Fields, Row, eval_all};
+use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_parser::ast::Direction;
 use meridian_sql_plpgsql::Fetched;
 use meridian_sql_types::error::state;

@@ -11,7 +11,6 @@ use meridian_sql_ir::function::Descriptor;
 use meridian_sql_parser::ast::Statement;
 use meridian_sql_plpgsql::Statement as _;
 use meridian_sql_plpgsql::{self as plpgsql, Defect, unchecked};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::spi::apply_settings;

@@ -30,12 +30,11 @@
 //! | `build` | online index builds and their backfill |
 //! | `garbage` | garbage collection of dropped tables |
 //! | `presence` | shows progress to other processes; finds temporary tables of dead ones |
-//! | `monitor` | the sessions and statistics of all SQL nodes |
+//! | `monitoring` | passes the questions of other nodes and of the server to the monitor |
 //! | `tracking` | counts and logs statements |
 //! | `retained` | counts the memory that a session keeps between statements |
 //! | `databases`, `admission` | an engine for each database; who may connect to it |
 //! | `role_sessions` | the connection limits of roles |
-//! | `metrics` | the counters of the node |
 //! | `users`, `removals` | follows the roles of the cluster; takes privileges from removed ones |
 //! | `newest_privileges` | gives open transactions the privileges of the newest catalog |
 //! | `audit` | records committed changes of the schema and of privileges |
@@ -67,9 +66,8 @@ mod loaded;
 mod lock_table;
 mod locks;
 mod maintenance;
-mod metrics;
 mod modes;
-pub(crate) mod monitor;
+mod monitoring;
 mod newest_privileges;
 mod notifications;
 mod outbox;
@@ -104,6 +102,7 @@ use futures::future::BoxFuture;
 use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, TempSpace, release_left};
 use meridian_sql_ir::catalog::{Catalog, Database, Job};
 use meridian_sql_ir::store::Store;
+use meridian_sql_monitor::Monitor;
 pub use meridian_sql_transaction::Clock;
 use meridian_sql_transaction::{Resources, Thresholds, Transactions};
 use meridian_sql_types::memory::Budget;
@@ -115,14 +114,11 @@ use meridian_sql_types::{Oid, SqlResult};
 
 pub use client::EngineSession;
 pub use databases::Engines;
-pub(crate) use frame::{Frame, Nested};
-use monitor::Monitor;
+use frame::Frame;
 pub(crate) use plans::CachedPlan;
 use removals::Removals;
-pub(crate) use removals::stored_time as applied_removals;
 pub use replication::SlotHold;
-pub(crate) use replication::slot_functions;
-pub(crate) use set::{setting_text, zone_of_interval};
+use role_sessions::RoleSessions;
 pub use subscriptions::DueSubscription;
 
 /// What the engine is told about itself.
@@ -183,11 +179,12 @@ pub struct Engine {
     directory: SharedDirectory,
     removals: Arc<Removals>,
     monitor: Arc<Monitor>,
+    role_sessions: Arc<RoleSessions>,
     catalog: Arc<Mutex<Arc<Catalog>>>,
     /// The version of that catalog, or a newer one that another node has announced.
     newest_version: Arc<AtomicU64>,
     statistics: Arc<statistics::Statistics>,
-    numbers: Arc<crate::ddl::Numbers>,
+    numbers: Arc<meridian_sql_ddl::Numbers>,
     sequences: Arc<Sequences>,
     index_gaps: Arc<meridian_sql_executor::IndexGaps>,
     /// The schemas of temporary tables whose sessions have ended.
@@ -232,7 +229,14 @@ impl Engine {
         Self::sharing(
             (
                 Removals::new(store.clone()),
-                Monitor::new(&options, &clock, &budget),
+                Monitor::new(
+                    options.peers.clone(),
+                    &options.version,
+                    &options.settings,
+                    &clock,
+                    &budget,
+                ),
+                Arc::default(),
             ),
             0,
             store,
@@ -244,7 +248,7 @@ impl Engine {
     }
 
     fn sharing(
-        (removals, monitor): (Arc<Removals>, Arc<Monitor>),
+        (removals, monitor, role_sessions): (Arc<Removals>, Arc<Monitor>, Arc<RoleSessions>),
         database: u32,
         store: Arc<dyn Store>,
         clock: Clock,
@@ -252,13 +256,16 @@ impl Engine {
         directory: SharedDirectory,
         budget: Arc<Budget>,
     ) -> Arc<Self> {
+        // The lower crates rely on this call, which registers the built-in objects.
+        crate::builtins();
         let catalog = Arc::<Mutex<_>>::default();
         let statistics = Arc::new(statistics::Statistics::new(
             store.clone(),
             clock.clone(),
             catalog.clone(),
         ));
-        monitor.databases.add(Database::oid_of(database), &statistics);
+        let monitored = Arc::downgrade(&statistics);
+        monitor.databases.add(Database::oid_of(database), monitored);
         Arc::new(Self {
             statistics,
             transactions: Transactions::new(Resources {
@@ -274,6 +281,7 @@ impl Engine {
             newest_version: monitor.announcements.catalog_version(database),
             removals,
             monitor,
+            role_sessions,
             store,
             clock,
             options,

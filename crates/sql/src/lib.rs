@@ -6,14 +6,13 @@
 //!                           catalog                             transaction of the store
 //! ```
 //!
-//! Each stage is a crate of its own. This one connects them, and re-exports them.
+//! Each stage is a crate of its own. This one is the session, which connects them and re-exports
+//! them. It also calls the crates for DDL, `pg_catalog`, PL/pgSQL, monitoring and replication.
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `builtins` | assembles the system relations and the functions of all crates |
 //! | [`engine`] | sessions, transactions, utility statements and background jobs |
-//! | `ddl` | statements that change the catalog |
-//! | `plpgsql` | the interpreter of PL/pgSQL |
-//! | [`system`] | `pg_catalog` and `information_schema` |
 //! | [`syntax`] | statements with their syntax trees |
 //!
 //! Invariant: nothing here knows the network, the clock or the wire format, so that the simulation
@@ -22,13 +21,9 @@
 // The future of an apply worker contains that of every statement.
 #![recursion_limit = "256"]
 
-mod ddl;
+mod builtins;
 pub mod engine;
-mod plpgsql;
 pub mod syntax;
-pub mod system;
-
-use std::sync::Arc;
 
 pub use meridian_sql_binder as bind;
 pub use meridian_sql_executor as execute;
@@ -41,14 +36,4 @@ pub use meridian_sql_types::{
     publisher, roles, session, settings, types, value,
 };
 
-/// A binder for a statement with this text, which knows all functions and system relations.
-/// `params`: the types of its parameters, as far as they are known.
-pub fn binder<'a>(
-    catalog: &'a catalog::Catalog,
-    context: &'a Arc<Context>,
-    search_path: &'a [Oid],
-    text: &'a str,
-    params: Vec<Oid>,
-) -> bind::Binder<'a> {
-    bind::Binder::new(system::builtins(), catalog, context, search_path, text, params)
-}
+pub use self::builtins::builtins;

@@ -17,11 +17,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::join_all;
 use meridian_sql_ir::catalog::NewPrivileges;
+use meridian_sql_monitor::announcements::Announcement;
 use meridian_sql_types::SqlResult;
 
 use super::catalog_merge::mentioned;
 use super::client::EngineSession;
-use super::monitor::announcements::Announcement;
 use super::transaction::TransactionState;
 use super::{Engine, Engines};
 

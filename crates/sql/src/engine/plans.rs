@@ -113,7 +113,7 @@ impl<'a> Plannable<'a> {
             Self::Cursor(declare) => binder.query(&declare.query),
             Self::Call(call) => binder.procedure_call(call),
             Self::Do(block) => {
-                let routine = crate::plpgsql::anonymous(block, binder)?;
+                let routine = meridian_sql_plpgsql::anonymous(block, binder)?;
                 Ok(binder.anonymous_call(routine))
             }
             Self::View(view) => binder.view_query(view),
@@ -377,7 +377,8 @@ pub(super) struct StoredDefinitions;
 
 impl Definitions for StoredDefinitions {
     fn rules(&self, table: &Table, env: &Env) -> SqlResult<TableRules> {
-        let mut binder = crate::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new());
+        let mut binder =
+            meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new());
         Ok(TableRules {
             trigger_conditions: binder.trigger_conditions(table)?,
             ..binder.rules(table)?
@@ -385,8 +386,8 @@ impl Definitions for StoredDefinitions {
     }
 
     fn default(&self, table: &Table, column: &Column, env: &Env) -> SqlResult<Expr> {
-        let bound =
-            crate::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new()).default(table, column)?;
+        let bound = meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &[PUBLIC], "", Vec::new())
+            .default(table, column)?;
         optimize_expr(bound, &env.context, &env.catalog)
     }
 }

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::lock::Mutex;
+use meridian_sql_ddl::applied_removals;
 use meridian_sql_ir::catalog::databases::FIRST;
 use meridian_sql_ir::catalog::owned::{Owned, REMOVED_SUFFIX};
 use meridian_sql_ir::catalog::{self, Database, Object, keys};
@@ -104,7 +105,7 @@ impl Removals {
     /// One transaction. The last one stores the time.
     async fn apply_some(&self, roles: &Roles) -> SqlResult<()> {
         let txn = self.store.begin(Begin::default()).await?;
-        let applied = stored_time(&*txn).await?;
+        let applied = applied_removals(&*txn).await?;
         self.applied.fetch_max(applied, Ordering::AcqRel);
         let names = roles.removed_after(applied);
         if names.is_empty() {
@@ -148,7 +149,7 @@ impl Removals {
         // The transaction's own removals are applied by itself.
         let known = context.roles.committed().unwrap_or(&context.roles);
         let (has_none, known) = (known.is_unrestricted(), known.last_removal());
-        if has_none || stored_time(txn).await? <= known {
+        if has_none || applied_removals(txn).await? <= known {
             return Ok(());
         }
         // The snapshot is ahead of the roles with which the statements ran, as when they run again.
@@ -173,19 +174,6 @@ impl Removals {
                 Err(SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run the transaction again."))
             }
         }
-    }
-}
-
-/// The time of the last removal that the snapshot has applied. The commit fails if it changes.
-pub(crate) async fn stored_time(txn: &dyn Transaction) -> SqlResult<u64> {
-    match txn
-        .get(vec![keys::applied_removal()], true)
-        .await?
-        .pop()
-        .flatten()
-    {
-        None => Ok(0),
-        Some(bytes) => bytes.as_ref().try_into().map(u64::from_be_bytes).map_err(damaged),
     }
 }
 

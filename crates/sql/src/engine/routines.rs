@@ -13,6 +13,7 @@
 //! | `utility` | those that have no plan |
 //! | `subtransaction`, `cursors` | blocks that handle errors; OPEN |
 //! | `sql`, `formulas` | bodies in SQL; those of one expression |
+//! | `interpreter` | what bodies in PL/pgSQL may call |
 //! | `transactions` | COMMIT and ROLLBACK in procedures |
 //! | `detached` | calls for indexes and generated columns, without a store |
 //!
@@ -24,6 +25,7 @@ mod detached;
 mod embedded;
 mod formulas;
 pub(crate) mod inspection;
+mod interpreter;
 mod spi;
 pub(crate) mod sql;
 mod statements;
@@ -35,11 +37,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use futures::future::BoxFuture;
+use meridian_sql_ddl::Numbers;
 use meridian_sql_executor::{ConstraintModes, Routines, Rows, Run, TriggerCall, produce};
 use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Catalog, Routine};
 use meridian_sql_ir::expr::{Callee, Env, Row};
 use meridian_sql_ir::privileges::{Privilege, require};
+use meridian_sql_plpgsql::{self as plpgsql, CallStack};
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -57,8 +61,6 @@ use super::client::EngineSession;
 use super::lock;
 use super::statistics::TransactionStatistics;
 use super::transaction::TransactionState;
-use crate::ddl::Numbers;
-use crate::plpgsql::{self, CallStack};
 
 /// What the routines of one transaction need of it.
 pub(crate) struct Host {
@@ -67,7 +69,7 @@ pub(crate) struct Host {
     numbers: Arc<Numbers>,
     pub(super) pending: Mutex<Pending>,
     pub(super) cursors: Mutex<Cursors>,
-    calls: OnceLock<Arc<CallStack>>,
+    calls: OnceLock<Arc<CallStack<Spi>>>,
     formulas: Mutex<Vec<formulas::Formula>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
     changing: AtomicUsize,

@@ -7,10 +7,10 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_monitor::contended::row_beside;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::session::Statement;
 
-use super::objects::row_beside;
 use crate::engine::lock;
 use crate::engine::transaction::TransactionState;
 

@@ -9,14 +9,14 @@ use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::expr::{Env, Fields};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_parser::ast::Statement;
-use meridian_sql_types::error::state;
+use meridian_sql_plpgsql::Statement as _;
+use meridian_sql_plpgsql::{self as plpgsql, Defect, unchecked};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::spi::apply_settings;
 use super::{Embedded, sql};
 use crate::engine::client::search_path_of;
 use crate::engine::plans::Plannable;
-use crate::plpgsql;
 
 const COLUMNS: &[(&str, Oid)] = &[
     ("line", Oid::INT4),
@@ -30,16 +30,8 @@ pub(crate) static FUNCTIONS: &[Descriptor] =
             .in_schema("meridian"),
     ];
 
-/// An error, with the line of its statement if that is known.
-pub(crate) type Defect = (Option<u32>, SqlError);
-
-/// The warning for what only a call can check.
-pub(crate) fn unchecked(what: &str) -> SqlError {
-    SqlError::new(state::WARNING, format!("{what} is checked only when it runs"))
-}
-
 /// Binds a statement, and returns its columns.
-pub(crate) fn describe(statement: &Statement, binder: &mut Binder<'_>) -> SqlResult<Fields> {
+fn describe(statement: &Statement, binder: &mut Binder<'_>) -> SqlResult<Fields> {
     let Some(body) = Plannable::of(statement) else {
         return check_utility(statement).map(|()| Fields::default());
     };
@@ -79,7 +71,7 @@ fn defects(routine: &Arc<Routine>, env: &Env) -> SqlResult<Vec<Defect>> {
     apply_settings(&mut context, routine)?;
     let search_path = search_path_of(&context, &env.catalog);
     let context = Arc::new(context);
-    let binder = crate::binder(&env.catalog, &context, &search_path, "", Vec::new());
+    let binder = meridian_sql_pg_catalog::binder(&env.catalog, &context, &search_path, "", Vec::new());
     match routine.language {
         Language::Sql => sql::check(routine, &env.catalog, &env.context)?,
         Language::PlPgSql => plpgsql::check(routine, &binder).map(drop)?,
@@ -88,7 +80,7 @@ fn defects(routine: &Arc<Routine>, env: &Env) -> SqlResult<Vec<Defect>> {
         return Err(unchecked("a polymorphic routine"));
     }
     if routine.language == Language::PlPgSql {
-        return plpgsql::inspect(routine, &binder);
+        return plpgsql::inspect(routine, &binder, describe);
     }
     let statements = sql::statements(routine)?;
     let utilities = statements

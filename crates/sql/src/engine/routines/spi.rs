@@ -19,6 +19,7 @@ use meridian_sql_ir::catalog::{Catalog, PG_CATALOG, Routine};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_optimizer::optimize_expr;
+use meridian_sql_plpgsql::CallStack;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::settings::SettingRequest;
@@ -34,7 +35,6 @@ use super::transactions::Control;
 use crate::engine::client::search_path_of;
 use crate::engine::frame::Frame;
 use crate::engine::lock;
-use crate::plpgsql::CallStack;
 
 /// The capacity of a session's cache of compiled bodies.
 const MAX_BODIES: usize = 500;
@@ -44,7 +44,7 @@ const MAX_BODY_BYTES: usize = 2 << 20;
 /// The environment of the body of a routine.
 pub(crate) struct Spi {
     level: Mutex<Arc<Level>>,
-    calls: Arc<CallStack>,
+    calls: Arc<CallStack<Self>>,
     /// If it may end transactions.
     pub(super) control: Option<Arc<Control>>,
     /// How many of its blocks with handlers are running.
@@ -263,7 +263,7 @@ impl Spi {
     }
 
     /// The bodies that are running.
-    pub(crate) fn call_stack(&self) -> &CallStack {
+    pub(crate) fn call_stack(&self) -> &CallStack<Self> {
         &self.calls
     }
 
@@ -302,7 +302,8 @@ impl Spi {
         let cast = match known {
             Some((_, _, cast)) => cast,
             None => {
-                let mut binder = crate::binder(&env.catalog, &env.context, &search_path, "", Vec::new());
+                let mut binder =
+                    meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &search_path, "", Vec::new());
                 let given = Expr::new(Kind::Param(0), env.catalog.base_type(from));
                 let bound = binder
                     .coerce(given.clone(), to, CastContext::Assignment)

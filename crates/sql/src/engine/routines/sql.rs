@@ -8,6 +8,7 @@ use meridian_sql_executor::Output;
 use meridian_sql_ir::catalog::{Catalog, Routine};
 use meridian_sql_ir::expr::{Callee, Fields, Row};
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
+use meridian_sql_plpgsql::Statement as _;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::Category;
 use meridian_sql_types::types::cast::CastContext;
@@ -48,8 +49,10 @@ pub(crate) fn check(routine: &Arc<Routine>, catalog: &Catalog, context: &Context
     apply_settings(&mut context, routine)?;
     let (search_path, context) = (search_path_of(&context, catalog), Arc::new(context));
     let inputs = Inputs::declared(routine);
-    let binder =
-        |text| crate::binder(catalog, &context, &search_path, text, Vec::new()).checking(Checks::Names);
+    let binder = |text| {
+        meridian_sql_pg_catalog::binder(catalog, &context, &search_path, text, Vec::new())
+            .checking(Checks::Names)
+    };
     let all = statements(routine)?;
     if routine.types().any(is_polymorphic) {
         return Ok(());
@@ -158,7 +161,7 @@ pub(super) async fn call(
     let form_of = |columns: Option<&Fields>| {
         let env = spi.env()?;
         form(
-            &crate::binder(&env.catalog, &env.context, &[], "", Vec::new()),
+            &meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &[], "", Vec::new()),
             callee,
             columns,
         )

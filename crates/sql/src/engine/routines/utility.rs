@@ -5,15 +5,16 @@ use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, stream};
 use meridian_sql_binder::Variables;
+use meridian_sql_ddl::{Ddl, setting_text, zone_of_interval};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::{self, Statement as Tree};
+use meridian_sql_plpgsql::Statement as _;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::embedded::capture;
 use super::{Embedded, Opened, Spi};
-use crate::ddl::Ddl;
 use crate::engine::describe::analyzed_part;
 use crate::engine::frame::Frame;
 use crate::engine::lock_table::lock_requested;
@@ -21,7 +22,7 @@ use crate::engine::locks::new_parents;
 use crate::engine::modes::read_only;
 use crate::engine::schema_change::{command_name, nontransactional};
 use crate::engine::utility::constraints_named;
-use crate::engine::{explain, lock, maintenance, setting_text, zone_of_interval};
+use crate::engine::{explain, lock, maintenance};
 use crate::syntax;
 
 impl Spi {

@@ -10,12 +10,12 @@ use meridian_sql_binder::names_objects;
 use meridian_sql_executor::{Replica, RowChange, Tuple};
 use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_ir::system::Lookup;
+use meridian_sql_replication::subscriber::pgoutput::{Change, Relation, Value, violation};
+use meridian_sql_replication::subscriber::source::quoted;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Prepared, Session, Statement};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
-use super::pgoutput::{Change, Relation, Value, violation};
-use super::source::quoted;
 use crate::engine::Frame;
 use crate::engine::client::EngineSession;
 
@@ -263,7 +263,7 @@ impl Target {
             Value::Unchanged => Ok(None),
             Value::Null => Ok(Some(Datum::Null)),
             Value::Text(text) if names_objects(ty.oid) => {
-                (crate::system::builtins().read_identifier)(&lookup, &text, ty.oid).map(Some)
+                (crate::builtins().read_identifier)(&lookup, &text, ty.oid).map(Some)
             }
             Value::Text(text) => env.catalog.read_text(&text, *ty, &env.context).map(Some),
         };

@@ -4,11 +4,12 @@ use std::sync::{Arc, Mutex};
 
 use futures::{StreamExt, stream};
 use meridian_sql_executor::Rows;
+use meridian_sql_monitor::statement_table::Sample;
 use meridian_sql_types::Context;
 use meridian_sql_types::session::Statement;
 
 use super::options::Options;
-use super::recorder::{Recorder, Sample};
+use super::recorder::Recorder;
 use crate::engine::frame::Frame;
 use crate::engine::lock;
 

@@ -72,6 +72,11 @@ fn expired<'a>(contents: &'a Contents, settings: &Settings) -> Vec<&'a FileName>
     let mut expired: Vec<_> = files
         .filter(|file| !retained.iter().any(|kept| is_needed(file, kept)))
         .collect();
+    let usable = contents.usable_checkpoints();
+    assert!(
+        usable.iter().rev().any(|(file, _)| !expired.contains(file)),
+        "pruning leaves no checkpoint to restore from"
+    );
     expired.sort_by_key(|file| std::cmp::Reverse(file.kind));
     expired
 }

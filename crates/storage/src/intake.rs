@@ -247,6 +247,14 @@ impl Intake {
     }
 
     fn advance(&mut self, stream: StreamId, before: Progress, after: Progress) {
+        assert!(
+            after.position.lsn > before.position.lsn,
+            "an entry is applied twice"
+        );
+        assert!(
+            after.last_commit >= before.last_commit,
+            "the commits of a stream are applied out of order"
+        );
         self.progress.insert(stream, after);
         self.gathered.batch.progress.insert(stream, after);
         self.gathered.entries += after.position.lsn.0 - before.position.lsn.0;

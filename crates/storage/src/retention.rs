@@ -135,6 +135,10 @@ impl Retention {
             return Ok(());
         }
         let (horizon, removable) = (self.shared.horizon(), self.removable);
+        assert!(
+            removable <= horizon,
+            "garbage collection removes versions that reads can see"
+        );
         let map = self.shared.owners.map();
         let mut collected_below = horizon;
         // The configured replica may still have keys of an earlier configuration.

@@ -506,9 +506,17 @@ impl BatchDecision {
     ) {
         if let Some(lsn) = cut_to {
             tracing::trace!(target: PATHS, path = "log-cut");
+            assert!(
+                lsn >= stream.log.committed(),
+                "an append truncates committed entries"
+            );
             stream.cut_after(lsn, &mut decision.undo);
         }
         for entry in entries {
+            assert!(
+                entry.lsn <= stream.log.last().lsn.0,
+                "an entry is written that the log has not accepted"
+            );
             stream.push(&entry);
             self.records.push(Body::Entry(decision.stream, entry));
         }

@@ -59,9 +59,18 @@ impl Journal {
         if matches!(state.phase, Phase::Failed(_)) {
             return;
         }
+        assert_eq!(
+            records.len(),
+            locations.len(),
+            "a record is acknowledged without having been written"
+        );
+        assert!(
+            messages <= state.pending.len(),
+            "a written message has no pending reply"
+        );
         state.figures.groups += 1;
         state.figures.records += records.len() as u64;
-        let done: Vec<PendingMessage> = state.pending.drain(..messages.min(state.pending.len())).collect();
+        let done: Vec<PendingMessage> = state.pending.drain(..messages).collect();
         // Cuts are rare. Without one, the queued decisions need not be searched for each record.
         let has_cuts = queued(state).any(|decision| decision.undo.has_removed());
         if let Some(last) = locations.last() {

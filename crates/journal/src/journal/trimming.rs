@@ -52,7 +52,9 @@ impl Journal {
         if !self.knows_members(&state) {
             known.checkpointed = None;
         }
-        let limit = trim_policy::trim_limit(&known).max(stream.index.base().position.lsn);
+        let allowed = trim_policy::trim_limit(&known);
+        assert!(allowed <= known.committed, "uncommitted entries are trimmed");
+        let limit = allowed.max(stream.index.base().position.lsn);
         segments.spans.extend(stream.replaced.spans(&stream.index));
         segments.add_needed(stream.index.from(limit.next()).map(|(_, slot)| slot.location));
         state.checkpoints.release(id, limit);

@@ -114,6 +114,7 @@ impl Checkpoints {
 
     /// Frees the space of a file that is not needed. If this fails, the next start deletes it.
     pub fn discard(&self, name: &str) {
+        assert_ne!(name, CHECKPOINT, "the published checkpoint is discarded");
         let _ = self.files.remove(name);
     }
 

@@ -35,6 +35,10 @@ impl Owner {
     fn send_answer(&mut self, answer: Answer) {
         match answer {
             Answer::Committed(mut reply, mut committed) => {
+                assert!(
+                    committed.lsn <= self.log.committed().0,
+                    "a commit is acknowledged before its record is committed"
+                );
                 self.log_answered(committed.epoch, committed.lsn, committed.commit);
                 if let Some(trace) = reply.trace.take() {
                     let journals = self.log.journals_that_have(Lsn(committed.lsn));
@@ -46,6 +50,10 @@ impl Owner {
             Answer::Refused(reply, refused) => reply.refused(refused),
             Answer::Outcome(reply, answer) => {
                 if answer.outcome() == Outcome::Committed {
+                    assert!(
+                        answer.lsn <= self.log.committed().0,
+                        "an outcome is reported before its record is committed"
+                    );
                     self.log_answered(answer.epoch, answer.lsn, answer.commit);
                 }
                 drop(reply.send(answer));

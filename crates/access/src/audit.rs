@@ -136,7 +136,9 @@ impl Writer {
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             if let Some(path) = self.path.as_deref().filter(|path| !self.is_at(path)) {
-                self.file = open(path).ok();
+                self.file = open(path)
+                    .inspect_err(|error| tracing::debug!(?path, %error, "the audit log cannot be reopened"))
+                    .ok();
             }
         }
     }

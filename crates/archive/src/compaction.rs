@@ -167,7 +167,9 @@ impl Archive {
         };
         if let Err(error) = parts.await {
             // Repeated failures must not fill the store. What stays, retention removes later.
-            let _ = self.delete_parts(&tag).await;
+            if let Err(error) = self.delete_parts(&tag).await {
+                tracing::debug!(%tag, %error, "the parts of an unfinished layer cannot be removed");
+            }
             return Err(error);
         }
         writer.finish(Kind::Delta(level), span).await

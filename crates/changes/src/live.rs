@@ -355,11 +355,12 @@ impl Following {
             let (owners, owner_streams) = (reader.owners.clone(), self.owner_streams.clone());
             let answer = async move {
                 let call = move |owner: NodeName| async move { owner_streams.ask(&owner, request).await };
-                let closed_ts = cut::ask_owner(&owners, stream, call).await.ok();
-                if closed_ts.is_none() {
+                let closed_ts = cut::ask_owner(&owners, stream, call).await;
+                if let Err(error) = &closed_ts {
+                    tracing::debug!(%stream, %error, "the owner gave no closed timestamp");
                     sleep(PAUSE).await;
                 }
-                Answer::Closed(stream, closed_ts)
+                Answer::Closed(stream, closed_ts.ok())
             };
             self.answers.push(answer.boxed());
         }

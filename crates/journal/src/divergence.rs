@@ -98,7 +98,9 @@ impl Divergence {
     pub async fn answer(self: &Arc<Self>, told: Comparison) -> Comparison {
         self.receive(told);
         // After a failure, the next round tries again.
-        let _ = self.store_alarms().await;
+        if let Err(error) = self.store_alarms().await {
+            tracing::debug!(%error, "the divergence alarms cannot be stored");
+        }
         self.comparison()
     }
 
@@ -281,7 +283,9 @@ impl Divergence {
         loop {
             self.journal.record_due.notified().await;
             // On a full disk, the leases in the log still tell most of it.
-            let _ = self.write(|this| this.journal.record_committed()).await;
+            if let Err(error) = self.write(|this| this.journal.record_committed()).await {
+                tracing::debug!(%error, "the committed positions cannot be recorded");
+            }
             sleep(SHORTEST_PAUSE).await;
         }
     }

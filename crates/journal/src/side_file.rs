@@ -51,7 +51,11 @@ pub fn write<M: Message>(
     if let Err(error) = written() {
         if is_full(&error) || error.kind() == io::ErrorKind::Interrupted {
             // The log needs the room.
-            let _ = files.remove(&new);
+            if let Err(error) = files.remove(&new)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                tracing::debug!(file = %new, %error, "an unfinished file cannot be removed");
+            }
         }
         return Err(error);
     }

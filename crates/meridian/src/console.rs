@@ -98,7 +98,9 @@ impl Console {
             let ended = stopped.await;
             stop.cancel();
             // The node can do without its console.
-            let _ = console.await;
+            if let Err(error) = console.await {
+                tracing::warn!(%error, "the console's task has failed");
+            }
             ended.unwrap_or_else(|error| {
                 Err(ServiceFailure {
                     role: Role::Sql.name(),

@@ -87,7 +87,10 @@ impl Processor {
                     Ok((OutcomeReply::Aborted | OutcomeReply::Retry, version)) => {
                         newest = newest.max(version)
                     }
-                    Err(_) => is_complete = false,
+                    Err(error) => {
+                        tracing::debug!(%error, "a stream did not report the outcome of a commit");
+                        is_complete = false;
+                    }
                 }
             }
             // A stream that has ended does not answer for its successors. Wait until the map shows

@@ -290,7 +290,7 @@ async fn compare_by_reading(
     let mut parts = match timeout(ANSWER_TIMEOUT, client.read(request)).await {
         Ok(Ok(parts)) => parts.into_inner(),
         Ok(Err(status)) => return refused(&status),
-        Err(_) => return EntryMatch::Unknown,
+        Err(elapsed) => return unanswered(&elapsed),
     };
     let mut last_commit = 0;
     while last_commit <= applied.last_commit.0 {
@@ -307,7 +307,7 @@ async fn compare_by_reading(
             }
             Ok(Ok(None)) => return same(last_commit == applied.last_commit.0),
             Ok(Err(status)) => return refused(&status),
-            Err(_) => return EntryMatch::Unknown,
+            Err(elapsed) => return unanswered(&elapsed),
         }
     }
     EntryMatch::Different
@@ -331,8 +331,13 @@ fn contradicts(history: &StreamHistory, applied: Progress) -> bool {
 fn refused(status: &tonic::Status) -> EntryMatch {
     match KvError::from_status(status) {
         Some(KvError::PreconditionFailed { .. }) => EntryMatch::Different,
-        _ => EntryMatch::Unknown,
+        _ => unanswered(status),
     }
+}
+
+fn unanswered(error: &dyn std::fmt::Display) -> EntryMatch {
+    tracing::debug!(%error, "the store's history cannot be compared with a journal node's");
+    EntryMatch::Unknown
 }
 
 fn same(is_same: bool) -> EntryMatch {

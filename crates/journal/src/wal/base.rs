@@ -115,7 +115,11 @@ impl NewBase {
     /// Deletes the unpublished file.
     pub fn discard(&self) {
         // If this fails, the next attempt deletes it.
-        let _ = self.files.remove(NEW_BASE_FILE);
+        if let Err(error) = self.files.remove(NEW_BASE_FILE)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::debug!(%error, "an unfinished base file cannot be removed");
+        }
     }
 }
 

@@ -51,7 +51,11 @@ pub fn segment_of_file(name: &str) -> Option<u64> {
 /// Removes the index of a segment, if there is one. An error does no harm: the next start removes
 /// the index of a trimmed segment, and damage in any other segment is found again.
 pub fn discard_index(files: &dyn Files, segment: u64) {
-    let _ = files.remove(&index_name(segment));
+    if let Err(error) = files.remove(&index_name(segment))
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::debug!(segment, %error, "the index of a segment cannot be removed");
+    }
 }
 
 /// Gathers the index of the segment that is being written.

@@ -111,8 +111,13 @@ impl EngineSession {
         }
         self.use_roles(before.clone());
         // The commit has succeeded. The next statement meets these errors again.
-        if record.learn(Some(stored)).is_ok() {
-            let _ = self.follow_roles().await;
+        if record.learn(Some(stored)).is_ok()
+            && let Err(error) = self.follow_roles().await
+        {
+            tracing::debug!(
+                sqlstate = error.code,
+                "the session cannot take the committed roles"
+            );
         }
     }
 
@@ -178,7 +183,11 @@ impl Engine {
     /// the known ones apply until the background has read them, so that sessions can still end.
     async fn read_announced_roles(&self, announced: u64) {
         if self.directory.0.roles().version() < announced {
-            let _ = futures::future::join(self.read_roles(), self.directory.0.refresh()).await;
+            let (read, refreshed) =
+                futures::future::join(self.read_roles(), self.directory.0.refresh()).await;
+            if let Err(error) = read.and(refreshed) {
+                tracing::debug!(sqlstate = error.code, "the announced roles cannot be read");
+            }
         }
         let pending = &self.monitor.announcements.roles_version;
         let _ = pending.compare_exchange(announced, 0, Ordering::AcqRel, Ordering::Acquire);

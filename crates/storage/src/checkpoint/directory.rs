@@ -54,7 +54,10 @@ pub(super) fn recover(files: &dyn Files) -> io::Result<bool> {
             && match read_list(files.open(MANIFEST)?.into()) {
                 Ok((_, listed)) => listed.iter().all(|part| has(&part_name(part.id))),
                 Err(CheckpointFault::Io(error)) => return Err(error),
-                Err(_) => false,
+                Err(error) => {
+                    tracing::debug!(%error, "an unfinished manifest is discarded");
+                    false
+                }
             };
         match takes_over {
             true => files.rename(MANIFEST, CHECKPOINT)?,
@@ -115,7 +118,11 @@ impl Checkpoints {
     /// Frees the space of a file that is not needed. If this fails, the next start deletes it.
     pub fn discard(&self, name: &str) {
         assert_ne!(name, CHECKPOINT, "the published checkpoint is discarded");
-        let _ = self.files.remove(name);
+        if let Err(error) = self.files.remove(name)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(node = %self.node, file = name, %error, "an unused checkpoint file stays until the next start");
+        }
     }
 
     /// Replaces the checkpoint with a synced and verified one.
@@ -194,7 +201,10 @@ impl Checkpoints {
     /// Frees the space of the parts that no longer count.
     pub(super) fn remove_parts_except(&self, ids: &[CheckpointId]) {
         let needed: Vec<_> = ids.iter().map(|id| part_name(*id)).collect();
-        for name in self.files.list().unwrap_or_default() {
+        let names = self.files.list().inspect_err(|error| {
+            tracing::warn!(node = %self.node, %error, "unused checkpoint files cannot be listed");
+        });
+        for name in names.unwrap_or_default() {
             if name.starts_with(PART) && !needed.contains(&name) {
                 self.discard(&name);
             }

@@ -174,7 +174,9 @@ impl TransactionStatistics {
             .filter(|found| found.storage == table.storage)
         {
             // The statement can run without, and may not need the keys whose read has failed.
-            let _ = self.shared.provide(committed, &catalog, frame).await;
+            if let Err(error) = self.shared.provide(committed, &catalog, frame).await {
+                tracing::debug!(table = %table.oid, sqlstate = error.code, "statistics cannot be read");
+            }
         }
         let (_, reads_own) = self.privacy(table, &run.transaction);
         let Some(lack) = self.lack(table, &run.transaction).filter(|_| reads_own) else {
@@ -283,7 +285,9 @@ impl TransactionStatistics {
                 let later = changes(scope, table) - seen;
                 let start = self.shared.cache().entry(table).total - later;
                 // The transaction is committed, so it cannot fail. The background task catches up.
-                let _ = self.shared.publish(table, sampled, start, true).await;
+                if let Err(error) = self.shared.publish(table, sampled, start, true).await {
+                    tracing::debug!(table = %table.oid, sqlstate = error.code, "statistics cannot be stored");
+                }
             }
         }
     }

@@ -236,7 +236,9 @@ impl<T: Tree> Drop for Buffered<T> {
             let _ = writer.join();
         }
         // What is lost here is read from the journal again.
-        let _ = self.drained();
+        if let Err(error) = self.drained() {
+            tracing::warn!(%error, "buffered writes are not stored: the next start replays them");
+        }
     }
 }
 

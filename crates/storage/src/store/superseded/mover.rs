@@ -114,7 +114,11 @@ impl Drop for Mover {
     fn drop(&mut self) {
         if let Some(number) = self.number {
             // If this fails, the next start removes the file.
-            let _ = fs::remove_file(path_of(&self.store.dir, number));
+            if let Err(error) = fs::remove_file(path_of(&self.store.dir, number))
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                tracing::warn!(?number, %error, "a file of old versions stays until the next start");
+            }
             self.store.control().writing.remove(&number);
         }
     }

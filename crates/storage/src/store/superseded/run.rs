@@ -105,7 +105,11 @@ impl Drop for Run {
     fn drop(&mut self) {
         if *self.is_deleted.get_mut() {
             // If this fails, the next start removes the file.
-            let _ = fs::remove_file(&self.path);
+            if let Err(error) = fs::remove_file(&self.path)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                tracing::warn!(path = ?self.path, %error, "a file of old versions stays until the next start");
+            }
         }
     }
 }

@@ -1,13 +1,8 @@
-//! How long to wait for the clock, and which timestamps to refuse (R3, R4, R20).
+//! How long to wait for the clock, and which timestamps to refuse (R4, R20).
 
 use std::time::Duration;
 
 use meridian_types::{Interval, Timestamp};
-
-/// R3 (commit wait): whether a node may report "committed" now, given that the record is committed.
-pub fn may_tell_committed(now: Interval, commit: Timestamp) -> bool {
-    now.earliest > commit
-}
 
 /// R4 (uncertainty wait): whether a node may answer a read whose newest version has this timestamp.
 /// [`crate::visibility::Consulted`] finds that version.

@@ -127,12 +127,8 @@ pub fn guarded(routes: Routes, identity: Identity) -> Routes {
     guarded_with(routes, identity, None, None)
 }
 
-/// Like [`guarded`], but also refuses callers that belong to a copy of the cluster.
-pub fn guarded_against_copies(routes: Routes, identity: Identity, copy_detector: CopyDetector) -> Routes {
-    guarded_with(routes, identity, Some(Arc::new(copy_detector)), None)
-}
-
-/// Like [`guarded_against_copies`], but also refuses nodes that cannot be members.
+/// Like [`guarded`], but also refuses callers that belong to a copy of the cluster, and nodes that
+/// cannot be members.
 pub fn guarded_for_members(
     routes: Routes,
     identity: Identity,

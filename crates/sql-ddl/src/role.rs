@@ -20,6 +20,7 @@ use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast::{self, RoleStatement};
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::{READ_ALL_SETTINGS, Record, Roles, SIGNAL_BACKEND};
+use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use self::edit::Edit;
@@ -64,7 +65,7 @@ impl<'a> Ddl<'a> {
             }
         }
         // Nanoseconds since 1970, as those of kv-cli.
-        let now = self.context.statement_time.saturating_add(946_684_800_000_000);
+        let now = self.context.statement_time.saturating_add(UNIX_EPOCH_MICROS);
         let now = u64::try_from(now).unwrap_or(0).saturating_mul(1_000);
         let removal = now.max(applied.saturating_add(1));
         let stored = record.encode(stored, &edit.roles, renamed, removal)?;

@@ -11,10 +11,11 @@ use super::args::text;
 use super::{Function, Volatility, citext, distances, hstore, passwords, trigrams, unaccent};
 use crate::bytes::fed;
 use meridian_sql_types::error::state;
+use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// Units of 100 ns between the beginning of the Gregorian calendar and 2000-01-01.
-const TICKS_UNTIL_2000: i64 = 0x01b2_1dd2_1381_4000 + 946_684_800 * 10_000_000;
+const TICKS_UNTIL_2000: i64 = 0x01b2_1dd2_1381_4000 + UNIX_EPOCH_MICROS * 10;
 const MAX_RANDOM_BYTES: i64 = 1_024;
 const UUID: Oid = Oid::UUID;
 

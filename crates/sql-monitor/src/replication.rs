@@ -9,15 +9,13 @@ use meridian_sql_pg_catalog::declare::{NULL, relation};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::session::{StandbyStatus, WalSender};
+use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql_types::types::text;
 use meridian_sql_types::value::Interval;
 use meridian_sql_types::{Datum, Oid};
 use serde::{Deserialize, Serialize};
 
 use super::{Answers, Monitor, Question, ask};
-
-/// The microseconds from 1970, where timestamps begin, to 2000.
-const EPOCH_MICROS: i64 = 946_684_800_000_000;
 
 /// Asks a node for its replication connections.
 #[derive(Serialize, Deserialize)]
@@ -114,7 +112,7 @@ fn lags(sender: Option<&WalSender>) -> [Option<Interval>; 3] {
     std::array::from_fn(|index| {
         let sender = sender.filter(|_| positions[index] > 0)?;
         let nanos = sender.times.unwrap_or(positions)[index];
-        let at = (nanos / 1_000).cast_signed() - EPOCH_MICROS;
+        let at = (nanos / 1_000).cast_signed() - UNIX_EPOCH_MICROS;
         Some(Interval {
             months: 0,
             days: 0,

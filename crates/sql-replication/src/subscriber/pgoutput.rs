@@ -76,11 +76,6 @@ pub enum Value {
     Text(String),
 }
 
-/// The text form of an LSN.
-pub fn lsn_text(lsn: u64) -> String {
-    format!("{:X}/{:X}", lsn >> 32, lsn & 0xffff_ffff)
-}
-
 /// Reads the text form of an LSN.
 pub fn parse_lsn(text: &str) -> SqlResult<u64> {
     let half = |digits: &str| u32::from_str_radix(digits, 16).ok().map(u64::from);
@@ -210,6 +205,8 @@ fn string(data: &mut &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use meridian_sql_types::types::opaque::lsn::lsn_text;
+
     use super::*;
 
     #[test]

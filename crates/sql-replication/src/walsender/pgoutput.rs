@@ -12,10 +12,9 @@ use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::events::{Attribute, Change, Relation, Value};
 use meridian_sql_types::charset::{Charset, utf8};
 use meridian_sql_types::session::Wal;
+use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql_types::{Context, Oid, SqlResult, Type};
 
-/// The microseconds from 1970 to 2000.
-const EPOCH_MICROS: i64 = 946_684_800_000_000;
 /// Lower transaction ids have special meanings.
 const FIRST_XID: u32 = 3;
 /// The capacity of the cache of described relations. Describing one again does no harm.
@@ -33,7 +32,7 @@ pub(super) struct Encoder {
 }
 
 fn micros(commit: u64) -> i64 {
-    (commit / 1_000).cast_signed() - EPOCH_MICROS
+    (commit / 1_000).cast_signed() - UNIX_EPOCH_MICROS
 }
 
 /// The commit LSN and the transaction id, if the message is a BEGIN.

@@ -3,14 +3,6 @@
 
 pub const SUCCESSFUL_COMPLETION: &str = "00000";
 pub const WARNING: &str = "01000";
-pub const NULL_VALUE_ELIMINATED_IN_SET_FUNCTION: &str = "01003";
-pub const PRIVILEGE_NOT_REVOKED: &str = "01006";
-pub const PRIVILEGE_NOT_GRANTED: &str = "01007";
-pub const IMPLICIT_ZERO_BIT_PADDING: &str = "01008";
-pub const DYNAMIC_RESULT_SETS_RETURNED: &str = "0100C";
-pub const DEPRECATED_FEATURE: &str = "01P01";
-pub const NO_DATA: &str = "02000";
-pub const NO_ADDITIONAL_DYNAMIC_RESULT_SETS_RETURNED: &str = "02001";
 pub const SQL_STATEMENT_NOT_YET_COMPLETE: &str = "03000";
 pub const CONNECTION_EXCEPTION: &str = "08000";
 pub const SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION: &str = "08001";

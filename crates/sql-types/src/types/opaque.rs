@@ -4,7 +4,7 @@
 //! keys, arrays, JSON and casts through text follow from the bytes.
 
 pub mod citext;
-pub(super) mod lsn;
+pub mod lsn;
 pub(super) mod macaddr;
 pub mod money;
 #[cfg(test)]

@@ -16,6 +16,7 @@ use meridian_sql_replication::walsender::{Output, Sender};
 use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Reply, ResultColumn, TransactionStatus};
+use meridian_sql_types::types::opaque::lsn::lsn_text;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, random};
 use meridian_types::{LockRequest, LockWait, LockerId};
 
@@ -26,10 +27,6 @@ use super::client::EngineSession;
 pub(super) struct Export {
     _pin: Arc<dyn Transaction>,
     _proof: Arc<dyn Locker>,
-}
-
-fn lsn_text(position: u64) -> Datum {
-    Datum::text(format!("{:X}/{:X}", position >> 32, position & 0xffff_ffff))
 }
 
 fn one_row(tag: &'static str, fields: [(&str, Oid, Datum); 4]) -> Reply {
@@ -94,7 +91,7 @@ impl EngineSession {
         let fields = [
             ("systemid", Oid::TEXT, Datum::text(system)),
             ("timeline", Oid::INT4, Datum::Int4(1)),
-            ("xlogpos", Oid::TEXT, lsn_text(position)),
+            ("xlogpos", Oid::TEXT, Datum::text(lsn_text(position))),
             ("dbname", Oid::TEXT, Datum::text(self.context.database.as_str())),
         ];
         Ok(one_row("IDENTIFY_SYSTEM", fields))
@@ -169,7 +166,7 @@ impl EngineSession {
         self.export = export;
         let fields = [
             ("slot_name", Oid::TEXT, Datum::text(name)),
-            ("consistent_point", Oid::TEXT, lsn_text(position)),
+            ("consistent_point", Oid::TEXT, Datum::text(lsn_text(position))),
             ("snapshot_name", Oid::TEXT, exported),
             ("output_plugin", Oid::TEXT, Datum::text(PLUGIN)),
         ];

@@ -13,6 +13,8 @@ pub const HOUR: i64 = 60 * MINUTE;
 pub const DAY: i64 = 24 * HOUR;
 /// Days from 1970-01-01 to 2000-01-01.
 pub const UNIX_EPOCH_DAYS: i64 = 10_957;
+/// Microseconds from 1970-01-01 to 2000-01-01.
+pub const UNIX_EPOCH_MICROS: i64 = UNIX_EPOCH_DAYS * DAY;
 /// The Julian day number of 2000-01-01.
 pub const JULIAN_EPOCH: i64 = 2_451_545;
 

@@ -9,11 +9,16 @@ pub(in crate::types) const CODEC: Codec = Codec {
     input,
     output: |bytes, out| {
         let position = u64::from_be_bytes(bytes.try_into().unwrap_or_default());
-        out.push_str(&format!("{:X}/{:X}", position >> 32, position as u32));
+        out.push_str(&lsn_text(position));
     },
     receive: |bytes| (bytes.len() == 8).then(|| bytes.to_vec()),
     send: |bytes, out| out.extend(bytes),
 };
+
+/// The text form of an LSN.
+pub fn lsn_text(lsn: u64) -> String {
+    format!("{:X}/{:X}", lsn >> 32, lsn & 0xffff_ffff)
+}
 
 fn input(text: &str) -> SqlResult<Vec<u8>> {
     let half = |digits: &str| {

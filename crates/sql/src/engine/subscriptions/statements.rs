@@ -8,13 +8,13 @@ use meridian_sql_ir::store::Validation;
 use meridian_sql_parser::ast::{
     Ident, Parameter, Role, SubscriptionAction, SubscriptionChange, SubscriptionEdit, SubscriptionStatement,
 };
-use meridian_sql_replication::subscriber::pgoutput::lsn_text;
 use meridian_sql_replication::subscriber::source::Source;
 use meridian_sql_types::conninfo::Conninfo;
 use meridian_sql_types::error::state;
 use meridian_sql_types::publisher::Subscriber;
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::session::{Notice, Statement};
+use meridian_sql_types::types::opaque::lsn::lsn_text;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use meridian_types::ClusterVersion;
 

@@ -11,10 +11,10 @@ use meridian_sql_ir::catalog::subscriptions::{
 };
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
-use meridian_sql_replication::subscriber::pgoutput::lsn_text;
 use meridian_sql_replication::subscriber::source::Source;
 use meridian_sql_types::error::state;
 use meridian_sql_types::random::identifier;
+use meridian_sql_types::types::opaque::lsn::lsn_text;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::{copy, stream};

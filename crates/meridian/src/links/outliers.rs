@@ -48,6 +48,11 @@ fn stands_out(delay: Duration, usual: Duration) -> bool {
     delay > MIN_DELAY && delay / FACTOR > usual
 }
 
+/// What is slow stays so at half the factor, and if there is nothing left to compare it with.
+fn is_still_late(delay: Duration, usual: Option<Duration>) -> bool {
+    stands_out(delay, usual.unwrap_or_default() / 2)
+}
+
 /// Whether something is slow, with hysteresis.
 #[derive(Clone, Copy, Default)]
 enum Verdict {
@@ -58,7 +63,6 @@ enum Verdict {
 }
 
 impl Verdict {
-    /// What is slow stays so while it `is_late`, even if there is nothing left to compare it with.
     fn next(self, stands_out: bool, is_late: bool, now: Instant) -> Self {
         match self {
             Self::SlowUntil(_) if is_late => Self::SlowUntil(now + HOLD_DOWN),
@@ -151,7 +155,8 @@ impl Outliers {
             Verdict::Normal
         } else {
             let is_outlier = usual.is_some_and(|usual| stands_out(link.delay(), usual));
-            link.verdict.next(is_outlier, link.delay() > MIN_DELAY, now)
+            link.verdict
+                .next(is_outlier, is_still_late(link.delay(), usual), now)
         };
         self.judge_itself(now);
     }
@@ -159,7 +164,10 @@ impl Outliers {
     fn judge_itself(&mut self, now: Instant) {
         let measured = self.links.values().filter(|link| link.is_measured());
         let all = measured.clone().count();
-        let late = measured.clone().filter(|link| link.delay() > MIN_DELAY).count();
+        let late = measured
+            .clone()
+            .filter(|link| is_still_late(link.delay(), link.report.and_then(|report| report.usual)))
+            .count();
         let outlying = measured
             .filter(|link| link.stands_out_at_peer() == Some(true))
             .count();

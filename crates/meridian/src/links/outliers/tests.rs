@@ -151,3 +151,19 @@ fn a_longer_way_becomes_the_distance_after_a_day() {
     cluster.now += DISTANCE_LIFETIME;
     assert_eq!(cluster.run(25, moved), "");
 }
+
+#[test]
+fn what_is_no_later_than_the_others_is_slow_no_more() {
+    let faults: [Latency; 2] = [
+        |from, _| late(from == "a1"),
+        |from, to| late((from, to) == ("a1", "a2")),
+    ];
+    for fault in faults {
+        let mut cluster = Cluster::new("a1 a2 a3");
+        let found = cluster.run(10, |from, to| 40 + fault(from, to));
+        assert_ne!(found, "");
+        assert_eq!(cluster.run(60, |from, to| 40 + fault(from, to) / 2), found);
+        assert_eq!(cluster.run(25, |_, _| 40), "");
+        assert_eq!(cluster.nodes["a2"].fitness(&"a1".into()), Fitness::Steady);
+    }
+}

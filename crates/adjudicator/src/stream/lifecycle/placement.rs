@@ -10,9 +10,10 @@
 //! region, or commits there would have to wait for them. A range that is not in use stays where it
 //! is, unless that is in a drained region or on a slow node.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use meridian_types::{Epoch, Lsn};
+use meridian_types::{Epoch, Lsn, NodeName};
 use tokio::time::Instant;
 
 /// Until the next question when too many ranges are being moved already.
@@ -40,6 +41,8 @@ pub(in crate::stream) struct Placement {
     backoff: Duration,
     /// When this process last handed the range to the preferred owner without a request.
     returned_at: Option<Instant>,
+    /// When each candidate was last not ready to relieve this node while it was slow.
+    declined: BTreeMap<NodeName, Instant>,
 }
 
 impl Placement {
@@ -106,6 +109,14 @@ impl Placement {
         }
         let since = *self.ready_since.get_or_insert(at);
         self.is_requested(at) || at >= since + self.backoff
+    }
+
+    pub(in crate::stream) fn on_declined(&mut self, node: &NodeName, at: Instant) {
+        self.declined.insert(node.clone(), at);
+    }
+
+    pub(in crate::stream) fn declined_at(&self, node: &NodeName) -> Option<Instant> {
+        self.declined.get(node).copied()
     }
 
     /// Too many ranges are being moved: asks again soon.

@@ -28,7 +28,7 @@ pub(super) fn slowness_changed(ctx: &Context) -> Dormant<'static> {
 }
 
 impl Task {
-    /// The node to which a slow owner gives way (R41).
+    /// The node to which a slow owner gives way (R41). It asks them in turn, the fittest first.
     fn fittest_candidate(&self) -> Option<NodeName> {
         let map = self.ctx.map.borrow().clone();
         let mut candidates = match self.stream {
@@ -39,7 +39,9 @@ impl Task {
         candidates.retain(|node| {
             *node != self.ctx.env.node && !map.is_drained(node) && links.fitness(node) < Fitness::Slow
         });
-        candidates.into_iter().min_by_key(|node| links.fitness(node))
+        candidates
+            .into_iter()
+            .min_by_key(|node| (self.placement.declined_at(node), links.fitness(node)))
     }
 
     /// The preferred owner, if it is another node and the range may move there.
@@ -108,6 +110,8 @@ impl Task {
             if answer.is_some_and(|answer| answer.ready) {
                 tracing::warn!(stream = %self.stream, to = %node, "giving way, because this node is slow");
                 self.handover.begin_move(node.clone(), None);
+            } else {
+                self.placement.on_declined(node, at);
             }
             return;
         }

@@ -25,6 +25,8 @@ const RAISE_TIMEOUT: Duration = Duration::from_secs(2);
 const HEIRS: usize = 3;
 /// How long that may take. The keys have no owner meanwhile.
 const HEIR_TIMEOUT: Duration = Duration::from_secs(2);
+/// Recent writes of up to this size delay the locks less than another round trip would.
+const FEW_WRITES_BYTES: usize = 64 << 10;
 
 /// The calls of one owner that are under way.
 pub(super) type PendingCalls = FuturesUnordered<BoxFuture<'static, CallResult>>;
@@ -218,9 +220,16 @@ pub(super) async fn pass_on(ctx: &Arc<Context>, sealed: Arc<HandedOver>) {
     }
 }
 
-/// Sends the locks alone and then the whole state, whose recent writes may be too many to arrive in
-/// time. Returns whether the heir has the locks.
+/// Sends the state. If its recent writes may be too many to arrive in time, the locks go ahead of
+/// them. Returns whether the heir has the locks.
 async fn send_to_heir(ctx: Arc<Context>, heir: NodeName, sealed: Arc<HandedOver>) -> bool {
+    let sizes = sealed
+        .recent
+        .iter()
+        .map(|write| size_of_val(write) + write.key.0.len());
+    if sizes.sum::<usize>() <= FEW_WRITES_BYTES {
+        return hand_over(&ctx, heir, sealed, HEIR_TIMEOUT).await;
+    }
     let began = Instant::now();
     let locks = HandedOver {
         stream: sealed.stream,

@@ -52,7 +52,7 @@ pub(super) async fn win(
             FenceOutcome::Pending => return Err("no majority of the journal nodes answers".to_owned()),
             FenceOutcome::Lost { promised } => return Err(format!("epoch {promised} is promised already")),
             FenceOutcome::Confirm(open) => confirm(ctx, stream, &mut round, open).await,
-            FenceOutcome::Won(fenced) => return won(epoch, fenced, &answers),
+            FenceOutcome::Won(fenced) => return won(epoch, fenced, &answers, ctx.nearest_voter(stream)),
         }
     }
     Err("the journal nodes did not confirm their promises".to_owned())
@@ -91,7 +91,12 @@ async fn confirm(ctx: &Context, stream: StreamId, round: &mut FenceRound, open: 
     }
 }
 
-fn won(epoch: Epoch, fenced: Fenced, answers: &BTreeMap<usize, FenceResponse>) -> Result<Fence, String> {
+fn won(
+    epoch: Epoch,
+    mut fenced: Fenced,
+    answers: &BTreeMap<usize, FenceResponse>,
+    nearest: usize,
+) -> Result<Fence, String> {
     let Some(adopted) = answers.get(&fenced.adopt) else {
         return Err("the replica to adopt from did not answer".to_owned());
     };
@@ -100,6 +105,11 @@ fn won(epoch: Epoch, fenced: Fenced, answers: &BTreeMap<usize, FenceResponse>) -
         let answer = answers.get(&replica)?;
         (answer.refused_by_epoch == 0 && !answer.rejoining).then(|| position(answer))
     };
+    // Logs that end with the same entry are equal, and reading one takes two round trips.
+    let is_whole = answers.get(&nearest).is_some_and(|answer| !answer.voters_unknown);
+    if is_whole && accepted(nearest) == Some(fenced.last) {
+        fenced.adopt = nearest;
+    }
     let highest = answers.keys().next_back().copied().unwrap_or_default();
     Ok(Fence {
         epoch,

@@ -14,9 +14,12 @@ use meridian_rpc::internal::closures_client;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::*;
+use meridian_rpc::network::links::Fitness;
 use meridian_rpc::v1::OwnedRangeStatus;
 use meridian_rpc::{Dialer, Env, Identity, LocalNodes, Network, Started, Transport};
-use meridian_types::{Attempt, ClusterId, Epoch, Key, KeyRange, NodeName, RangeMap, StreamId, TxnId};
+use meridian_types::{
+    Attempt, ClusterId, Epoch, Key, KeyRange, Members, NodeName, RangeMap, StreamId, TxnId,
+};
 use prost::Message;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -87,6 +90,7 @@ pub struct Adjudicator {
     pub started: Started,
     pub shutdown: CancellationToken,
     pub clock: Arc<SimClock>,
+    pub network: Network,
 }
 
 pub struct Cluster {
@@ -190,6 +194,7 @@ impl Cluster {
         let (map, journals) = (self.map.subscribe(), self.names.clone());
         let committed = CommittedWatch::start(&env, journals.clone(), shutdown.clone());
         let config = self.config.clone();
+        let network = env.network.clone();
         let started = meridian_adjudicator::start(config, env, map, journals, committed, shutdown.clone())
             .await
             .unwrap();
@@ -202,6 +207,7 @@ impl Cluster {
                 started,
                 shutdown,
                 clock,
+                network,
             },
         );
         // Time for the connections to the journal.
@@ -267,6 +273,16 @@ impl Cluster {
     }
 
     /// The range map that the adjudicators know.
+    pub fn set_members(&self, members: Members) {
+        self.map.send_modify(|map| Arc::make_mut(map).members = members);
+    }
+
+    /// The adjudicator finds that it is slow.
+    pub fn slow_down(&self, name: &str) {
+        let links = self.adjudicators[name].network.links();
+        links.set_fitness(&name.into(), Fitness::Slow);
+    }
+
     pub fn map(&self) -> Arc<RangeMap> {
         self.map.borrow().clone()
     }

@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use meridian_adjudicator::Config;
 use meridian_clock::Timestamp;
+use meridian_rpc::internal::decision;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::refused::Reason;
+use meridian_types::{Members, Role};
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, Txn};
+use super::moves::member;
 
 const SLOW: Duration = Duration::from_millis(400);
 
@@ -138,4 +141,44 @@ async fn an_owner_that_renews_its_lease_while_it_is_suspected_stays() {
     };
     let (owner, ()) = tokio::join!(cluster.locate("a2"), commits);
     assert_eq!(owner, ("a1".to_owned(), 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_in_flight_is_answered_and_handed_over() {
+    let mut cluster = Cluster::start(&["a1", "a2"]).await;
+    let mut decider = cluster.decider("a1").await;
+    let txn = Txn::writing(cluster.new_txn(), cluster.now(), "k");
+    delay_calls_of(&cluster, "a1");
+    let id = decider.send(&txn).await;
+    sleep(SLOW / 4).await;
+    cluster.stop("a1").await;
+    assert!(matches!(decider.answer(id).await, decision::Result::Committed(_)));
+    assert_alive(&mut cluster, "a2", txn.start).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_reads_the_log_in_its_own_region() {
+    let mut cluster = Cluster::start(&["a1", "a2"]).await;
+    let mut journals = ["j1", "j2", "j3"].map(|name| member(name, Role::Journal));
+    journals[0].region = "far".to_owned();
+    cluster.set_members(Members::configured(journals));
+    let start = open_transactions(&mut cluster, "a1").await;
+    cluster.stop("a1").await;
+    assert_alive(&mut cluster, "a2", start).await;
+    assert_eq!(cluster.journals[0].reads(), 0);
+    assert_ne!(cluster.journals[1].reads(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_owner_asks_the_next_candidate_if_one_is_not_ready() {
+    let mut cluster = Cluster::start(&["a1", "a2", "a3"]).await;
+    let start = open_transactions(&mut cluster, "a1").await;
+    cluster.kill("a2").await;
+    cluster.slow_down("a1");
+    cluster
+        .until("the range has moved", |cluster| {
+            cluster.status("a3").role == "owner"
+        })
+        .await;
+    assert_alive(&mut cluster, "a3", start).await;
 }

@@ -7,10 +7,12 @@ use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::{
     Closure, FeedRequest, FeedStart, MergeRanges, MoveRange, SplitRange, StreamLsn, feed_event,
 };
-use meridian_types::{NodeName, StreamId, Timestamp};
+use meridian_rpc::v1::lock_request::Action;
+use meridian_types::{ClusterVersion, NodeName, StreamId, Timestamp};
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, Txn};
+use super::locks::{ask, locked, request};
 use super::real_journal::RealJournal;
 
 async fn cluster(adjudicators: &[&str]) -> (Cluster, RealJournal) {
@@ -389,4 +391,55 @@ async fn a_split_ends_although_the_map_does_not_name_its_own_owner() {
     cluster
         .until("split", |cluster| cluster.map().entries.len() == 2)
         .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_heir_on_another_node_gets_the_locks_and_few_or_many_writes() {
+    for count in [1, 2_000] {
+        let (mut cluster, _journal) = cluster(&["a1", "a2"]).await;
+        cluster
+            .change("a1", Change::RaiseVersion(ClusterVersion::V9.0))
+            .await;
+        let mut source = cluster.decider("a2").await;
+        let start = cluster.now();
+        let write = |number| (&*format!("k{number:04}").leak(), "v".into());
+        let writer = Txn {
+            writes: (0..count).map(write).collect(),
+            ..Txn::writing(cluster.new_txn(), start, "k")
+        };
+        source.commit(&writer).await;
+        let id = ask(&mut source, 1, request(1, Action::Try, "held")).await;
+        assert_eq!(locked(&mut source, id).await.taken, [0]);
+        cluster
+            .change("a1", Change::Split(SplitRange { key: "m".into() }))
+            .await;
+        cluster
+            .until("split", |cluster| cluster.map().entries.len() == 2)
+            .await;
+        let mut heir = cluster.decider_of("a1", 2).await;
+        let mut writing = |key| Txn {
+            home: 2,
+            ..Txn::writing(cluster.new_txn(), start, key)
+        };
+        assert_eq!(heir.refusal(&writing("k0000")).await.0, Reason::Conflict);
+        assert_eq!(heir.refusal(&writing("held")).await.0, Reason::Locked);
+        heir.commit(&writing("free")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_node_leaves_the_ranges_of_a_split_to_the_next_candidate() {
+    let (cluster, _journal) = cluster(&["a1", "a2"]).await;
+    cluster
+        .change("a2", Change::RaiseVersion(ClusterVersion::V9.0))
+        .await;
+    cluster.decider("a2").await;
+    cluster.slow_down("a1");
+    cluster
+        .change("a2", Change::Split(SplitRange { key: "m".into() }))
+        .await;
+    cluster
+        .until("split", |cluster| cluster.map().entries.len() == 2)
+        .await;
+    assert_eq!(cluster.locate_stream("a2", 2).await, ("a2".to_owned(), 1));
 }

@@ -22,7 +22,7 @@ use super::real_journal::RealJournal;
 const OLD: [&str; 3] = ["j1", "j2", "j3"];
 const NEW: [&str; 3] = ["j4", "j5", "j6"];
 
-fn member(name: &str, role: Role) -> Member {
+pub fn member(name: &str, role: Role) -> Member {
     Member {
         name: name.into(),
         region: REGION.to_owned(),

@@ -2,9 +2,9 @@
 //! state that this node received.
 //!
 //! ```text
-//! move: the successor is ready ──> in flight is committed ──> Released committed ──state──> the successor takes over; standby
-//!                                                                 └── not accepted ──> this node takes over again, with that state
-//! split or merge: map pending  ──> in flight is committed ──> Sealed committed ──> report to the meta stream; next epoch
+//! move: the successor is ready ──> Released committed ──state──> the successor takes over; standby
+//!                                      └── not accepted ──> this node takes over again, with that state
+//! split or merge: map pending  ──> open votes end ──> Sealed committed ──> report to the meta stream; next epoch
 //! ```
 //! A move that fails half-way costs a takeover like any other: the next node that is asked for the
 //! stream takes it over.

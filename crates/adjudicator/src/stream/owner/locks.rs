@@ -19,7 +19,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::Owner;
-use crate::request::{LockCall, LockQuestion, LockWork, ReplyTo, to_wire, wrong_epoch};
+use crate::request::{KnownOwner, LockCall, LockQuestion, LockWork, ReplyTo, to_wire, wrong_epoch};
 use crate::stream::parked::{Granted, LostConflict, Parked, Queued};
 
 /// The memory for the locks of a range: about 150,000 of them.
@@ -38,7 +38,10 @@ impl Owner {
     /// A request about locks. The owner has a lease if it [needs one](LockWork::needs_lease).
     pub(super) fn on_locks(&mut self, LockWork { question, reply }: LockWork) {
         if self.adjudication.is_sealed() {
-            return reply.locks_refused(wrong_epoch(None));
+            // The sender needs a newer map. A search for another owner would only delay it.
+            let node = self.ctx.env.node.clone();
+            let epoch = self.epoch();
+            return reply.locks_refused(wrong_epoch(Some(&KnownOwner { node, epoch })));
         }
         self.update_locks();
         match question {

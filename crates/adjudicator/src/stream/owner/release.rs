@@ -23,8 +23,7 @@ impl Owner {
         }
     }
 
-    /// Appends the last record once everything before it is committed. Returns whether the last
-    /// record itself is committed.
+    /// Appends the last record behind those in flight. Returns whether it is committed.
     pub(in crate::stream) fn continue_release(&mut self) -> bool {
         let Phase::Releasing { released } = self.phase() else {
             return false;
@@ -37,7 +36,13 @@ impl Owner {
                 self.ask_home(question);
             }
         }
-        if self.log.is_settled() && self.drain_due().is_none() {
+        // The release can be cancelled only before its last record, so that waits for a late journal.
+        let patience = self.ctx.config.suspect_after() / 2;
+        let is_journal_late = self
+            .log
+            .oldest_sent_at()
+            .is_some_and(|sent| sent.elapsed() > patience);
+        if !is_journal_late && self.drain_due().is_none() {
             self.append_last_record();
         }
         false

@@ -148,9 +148,11 @@ impl Task {
                     ..owner.state_to_hand_over()
                 };
                 self.handover.watch_end(true, Instant::now());
-                self.step_down(None);
+                let epoch = state.released.epoch.next();
+                let node = self.ctx.env.node.clone();
+                self.step_down(Some(KnownOwner { node, epoch }));
                 // The commits that the seal has interrupted need its answers before they can go on.
-                self.take_over_in(state.released.epoch.next());
+                self.take_over_in(epoch);
                 self.has_sealed = end.is_some();
                 if let Some(end) = end {
                     map_reports::sealed(&self.ctx, self.stream, end, Some(state));
@@ -255,7 +257,8 @@ impl Task {
             .candidates(self.stream)
             .into_iter()
             .find(|node| !map.is_drained(node));
-        if first.as_ref() == Some(&self.ctx.env.node) && self.ctx.inheritance.is_fresh(self.stream, &map) {
+        let is_heir = first.as_ref() == Some(&self.ctx.env.node) && !self.ctx.is_slow();
+        if is_heir && self.ctx.inheritance.is_fresh(self.stream, &map) {
             self.take_over_in(Epoch(1));
         }
     }

@@ -118,7 +118,8 @@ impl<'a> Order<'a> {
 
 impl StorageNodes {
     /// Reads from a node that holds `key`. All requested keys must lie in the same part. Returns
-    /// `None` if an attempt has failed and there are newer routes, whose parts may differ.
+    /// `None` if an attempt has failed and the read has to begin anew: there are newer routes, whose
+    /// parts may differ, or another region comes first.
     pub(super) async fn read(
         &self,
         routes: &Arc<Routes>,
@@ -165,7 +166,8 @@ impl StorageNodes {
             if is_shed || (index + 1 == order.count() && !backoff.pause(Duration::ZERO, deadline).await) {
                 return Err(last);
             }
-            if !Arc::ptr_eq(routes, &self.routes()) {
+            let next = Order::new(holders, routes.is_placed, &self.network);
+            if !Arc::ptr_eq(routes, &self.routes()) || !std::ptr::eq(near, next.near) {
                 tracing::trace!(target: PATHS, path = "read-rerouted");
                 return Ok(None);
             }

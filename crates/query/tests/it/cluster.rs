@@ -32,6 +32,8 @@ pub struct Cluster {
     /// What the region's journal node reports as committed.
     pub committed: CommittedWatch,
     client: Network,
+    /// That of the query processor.
+    pub network: Network,
     pub map: watch::Sender<Arc<RangeMap>>,
 }
 
@@ -98,7 +100,7 @@ impl Cluster {
         Self::build(test_config(), clock, map, whole_storage()).await
     }
 
-    async fn build(config: Config, clock: SharedClock, map: RangeMap, storage: Vec<StorageNode>) -> Self {
+    async fn build(config: Config, clock: SharedClock, map: RangeMap, mut storage: Vec<StorageNode>) -> Self {
         let world = World {
             core: Arc::new(Mutex::new(new_core())),
             clock: clock.clone(),
@@ -129,9 +131,11 @@ impl Cluster {
             routes.add_service(StorageServer::new(FakeStorage { world, name, keys }));
             local.register(name.into(), routes.routes());
         }
+        storage.retain(|node| !config.far_storage.contains(&node.name));
         let (map_sender, map) = watch::channel(Arc::new(map));
         let env = Env::new("qp".into(), "here".to_owned(), clock.clone(), network("qp"), 7);
-        let owners = Owners::new(network("qp"), map);
+        let own_network = env.network.clone();
+        let owners = Owners::new(own_network.clone(), map);
         let shutdown = CancellationToken::new();
         let committed = CommittedWatch::default();
         let started =
@@ -148,6 +152,7 @@ impl Cluster {
             shutdown,
             committed,
             client: network("client"),
+            network: own_network,
             map: map_sender,
         }
     }

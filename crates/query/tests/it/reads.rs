@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use meridian_rpc::KvError;
+use meridian_rpc::network::links::Fitness;
 use meridian_rpc::v1::{self, BeginRequest};
 use meridian_types::Timestamp;
 
@@ -165,4 +166,33 @@ async fn a_region_that_is_cut_off_can_read_the_past() {
     request.set_timeout(Duration::from_millis(300));
     let error = KvError::from_status(&txn.client.get(request).await.unwrap_err()).unwrap();
     assert!(error.to_string().contains("by itself is older by"), "{error}");
+}
+
+#[tokio::test]
+async fn a_read_under_way_leaves_the_region_when_its_only_replica_has_failed() {
+    let cluster = Cluster::with(meridian_query::Config {
+        far_storage: vec!["st-2".into()],
+        ..test_config()
+    })
+    .await;
+    cluster.world.put("a", "1");
+    let failures = 100_000;
+    cluster
+        .world
+        .core()
+        .reads
+        .insert("st-1", vec![ReadScript::Unavailable; failures].into());
+    let mut txn = cluster.begin().await;
+    let detect = async {
+        cluster
+            .world
+            .until(|core| core.reads["st-1"].len() < failures)
+            .await;
+        cluster
+            .network
+            .links()
+            .set_fitness(&"st-1".into(), Fitness::Failed);
+    };
+    let (value, ()) = tokio::join!(txn.get("a"), detect);
+    assert_eq!(value.unwrap().as_deref(), Some("1"));
 }

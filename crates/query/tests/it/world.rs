@@ -159,6 +159,15 @@ impl World {
         self.core().scripts.extend(scripts);
     }
 
+    pub async fn until(&self, condition: impl Fn(&Core) -> bool) {
+        let wait = async {
+            while !condition(&self.core()) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), wait).await.unwrap();
+    }
+
     /// Commits a write without the query processor.
     pub fn put(&self, key: &str, value: &str) -> Timestamp {
         let mut core = self.core();

@@ -8,6 +8,7 @@
 //! | `buffer`, `read_set`, `overlay`, `scan`, `cursor` | own writes, checked reads, and reads through both |
 //! | `plan` | which ranges a commit touches, and its home |
 //! | `commit`, `outcome`, `execute` | commit attempts and their outcomes |
+//! | `range_changes` | prepares for the streams that follow a split or merge |
 //! | `locks` | passes requests for locks on to the owners, and finds deadlocks across ranges |
 //! | `atomic`, `earlier` | add, min and max; checks from earlier snapshots |
 //! | `leases` | times to live and leases, and the reaper that deletes expired keys |
@@ -45,6 +46,7 @@ mod outcome;
 mod overlay;
 mod plan;
 mod processor;
+mod range_changes;
 mod read_set;
 mod registry;
 mod retry;
@@ -121,6 +123,7 @@ async fn launch(
             let upkeep = async {
                 tokio::join!(
                     processor.reap(),
+                    processor.follow_range_changes(),
                     leases::reap(&processor),
                     processor.disks.follow()
                 )

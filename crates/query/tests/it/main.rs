@@ -10,6 +10,7 @@ mod limits;
 mod locks;
 mod old_snapshots;
 mod programs;
+mod range_changes;
 mod ranges;
 mod reads;
 mod refreshes;

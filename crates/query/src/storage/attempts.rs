@@ -118,8 +118,8 @@ impl<'a> Order<'a> {
 
 impl StorageNodes {
     /// Reads from a node that holds `key`. All requested keys must lie in the same part. Returns
-    /// `None` if an attempt has failed and the read has to begin anew: there are newer routes, whose
-    /// parts may differ, or another region comes first.
+    /// `None` if an attempt has failed and the read has to begin anew: there are newer routes,
+    /// whose parts may differ, or another region comes first.
     pub(super) async fn read(
         &self,
         routes: &Arc<Routes>,

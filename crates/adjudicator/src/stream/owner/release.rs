@@ -36,7 +36,7 @@ impl Owner {
                 self.ask_home(question);
             }
         }
-        // The release can be cancelled only before its last record, so that waits for a late journal.
+        // The last record waits for a late journal, so that the release can still be cancelled.
         let patience = self.ctx.config.suspect_after() / 2;
         let is_journal_late = self
             .log

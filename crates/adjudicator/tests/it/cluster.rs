@@ -272,7 +272,6 @@ impl Cluster {
         self.map.send_modify(|map| Arc::make_mut(map).version = version);
     }
 
-    /// The range map that the adjudicators know.
     pub fn set_members(&self, members: Members) {
         self.map.send_modify(|map| Arc::make_mut(map).members = members);
     }
@@ -283,6 +282,7 @@ impl Cluster {
         links.set_fitness(&name.into(), Fitness::Slow);
     }
 
+    /// The range map that the adjudicators know.
     pub fn map(&self) -> Arc<RangeMap> {
         self.map.borrow().clone()
     }

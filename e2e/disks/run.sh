@@ -170,8 +170,7 @@ SQL
     prints 'the disk of one is full' "$meridian" health --config cluster.toml
     restart one true
     reads
-    # A restart can free some room.
-    fill one
+    refuses one "$row"
     admin del key &>/dev/null
     sql "$url" -c 'DELETE FROM parent WHERE id = 1' -c 'DELETE FROM parent'
     expect "$url" 'SELECT count(*), count(parent), (SELECT count(*) FROM child) FROM orphan' '100|0|0'

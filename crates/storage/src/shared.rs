@@ -176,6 +176,7 @@ impl Shared {
             .map(|(stream, progress)| (stream, progress.position.lsn));
         let applied = applied.collect();
         let figures = Figures::default();
+        checkpoints.recover_sizes(store.disk_bytes(), &config, &figures);
         let cache = (config.newest_cache_bytes > 0).then(|| {
             let lookups = figures.lookups.clone();
             Arc::new(CachedStore::new(

@@ -165,7 +165,7 @@ impl Changes {
             .versions
             .iter()
             .map(|write| format::version_bytes(write.borrowed()));
-        self.applied_bytes.fetch_add(bytes.sum(), Ordering::Relaxed);
+        self.note_applied(bytes.sum());
         let mut recording = lock(&self.recording);
         let Some(recording) = &mut *recording else { return };
         let was_filled = recording.increment.bytes() >= recording.increment_bytes;
@@ -181,6 +181,10 @@ impl Changes {
     /// Forgets the changes, and records no more.
     pub fn stop(&self) {
         *lock(&self.recording) = None;
+    }
+
+    pub(super) fn note_applied(&self, bytes: u64) {
+        self.applied_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Notes that the checkpoint has caught up with this value of [`Self::applied_bytes`].

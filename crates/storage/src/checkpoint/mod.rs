@@ -47,6 +47,7 @@ use meridian_protocol::events;
 use meridian_types::{ClusterId, ClusterVersion, KeyRange, Lsn, NodeName, StreamId, Timestamp};
 use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 
+use crate::config::Config;
 use crate::error::CheckpointFault;
 use crate::shared::{Figures, Shared};
 use crate::store::describe_keys;
@@ -144,6 +145,8 @@ pub(crate) struct Checkpoints {
     pub keys: KeyRange,
     node: NodeName,
     known: watch::Sender<CheckpointState>,
+    /// The size of the checkpoint that existed at the start, or 0.
+    found_bytes: u64,
     /// What was applied since the last increment.
     pub changes: Changes,
     /// Held while a checkpoint is written, a merge is published, or the store is restored.
@@ -174,12 +177,13 @@ impl Checkpoints {
     ) -> Result<Self, CheckpointFault> {
         let cluster = cluster.unwrap_or_default();
         let exists = directory::recover(&*files)?;
-        let checkpoints = Self {
+        let mut checkpoints = Self {
             files,
             cluster,
             keys,
             node,
             known: watch::Sender::new(CheckpointState::None),
+            found_bytes: 0,
             changes: Changes::default(),
             write_lock: Mutex::default(),
             gc_lock: Mutex::default(),
@@ -193,6 +197,8 @@ impl Checkpoints {
                 Ok((header, listed, file)) => {
                     let ids: Vec<_> = listed.iter().map(|part| part.id).collect();
                     checkpoints.remove_parts_except(&ids);
+                    let parts = listed.iter().map(|part| part.size).reduce(u64::saturating_add);
+                    checkpoints.found_bytes = parts.or_else(|| file.len().ok()).unwrap_or_default();
                     checkpoints
                         .known
                         .send_replace(CheckpointState::Unverified(header, file));
@@ -202,6 +208,20 @@ impl Checkpoints {
             }
         }
         Ok(checkpoints)
+    }
+
+    /// Sets the sizes from which the disk's reserve follows, when a replica starts. Otherwise new
+    /// data could take the room that the checkpoint needs to catch up with the store.
+    pub fn recover_sizes(&self, store_bytes: u64, config: &Config, figures: &Figures) {
+        figures
+            .checkpoint_bytes
+            .store(self.found_bytes, Ordering::Relaxed);
+        let mut unsaved = store_bytes.saturating_sub(self.found_bytes);
+        if self.found_bytes > 0 {
+            // More would have filled an increment, so the rest is the engine's log and garbage.
+            unsaved = unsaved.min(changes::increment_bytes(config) as u64);
+        }
+        self.changes.note_applied(unsaved);
     }
 
     /// Has the next checkpoint written now, if anything was applied. It counts immediately.

@@ -484,3 +484,27 @@ async fn the_fixture_of_a_manifest_and_its_parts_is_restored() {
     assert_eq!(formats, [1, 3, 4].into());
     Node { files, ..node }.assert_restores(0..6).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_keeps_the_sizes_that_the_reserve_needs() {
+    let unsaved = |node: &Node| node.node.shared.checkpoints.changes.unsaved_bytes();
+    let mut node = Node::start(config());
+    let mut saved = 0;
+    // The restarts find no checkpoint, a whole one, and one in parts.
+    for keys in [0..100, 100..200, 200..300] {
+        node.write(keys, true);
+        let before = unsaved(&node);
+        node = node.restart(config()).await;
+        let shared = &node.node.shared;
+        assert!(shared.checkpoints.verified().is_none());
+        assert_eq!(shared.figures.checkpoint_bytes.load(Ordering::Relaxed), saved);
+        assert!(
+            unsaved(&node).abs_diff(before) < before / 3,
+            "{} for {before}",
+            unsaved(&node)
+        );
+        node.checkpoint().await;
+        assert_eq!(unsaved(&node), 0);
+        saved = node.size();
+    }
+}

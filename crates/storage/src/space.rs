@@ -37,12 +37,14 @@ pub(crate) fn disk_use(node: &Node) -> DiskUse {
     let mut written = node.common.compacted_bytes.load(Relaxed);
     for shared in replicas {
         let saved = shared.figures.checkpoint_bytes.load(Relaxed);
-        let mut unsaved = shared.checkpoints.changes.unsaved_bytes();
-        // Overwritten versions that have left the store need no room. Its recorded size lags behind
-        // a burst, so it is measured again.
-        if unsaved > shared.figures.disk_bytes.load(Relaxed) {
-            unsaved = unsaved.min(shared.engine.disk_bytes());
-        }
+        let unsaved = unsaved_bytes(
+            shared.checkpoints.changes.unsaved_bytes(),
+            shared
+                .usage
+                .live_bytes()
+                .max(shared.figures.disk_bytes.load(Relaxed)),
+            || shared.engine.disk_bytes(),
+        );
         used.stored_bytes += saved;
         used.needed_bytes += unsaved;
         largest = largest.max(saved + unsaved);
@@ -50,6 +52,16 @@ pub(crate) fn disk_use(node: &Node) -> DiskUse {
     }
     used.needed_bytes = (used.needed_bytes + largest).saturating_sub(written);
     used
+}
+
+/// How much a checkpoint grows when it catches up with `applied` bytes. Overwritten versions that
+/// have left the store need no room. The store is `known` to hold so many bytes, which may be far
+/// more than its compressed files take, or lag behind a burst.
+fn unsaved_bytes(applied: u64, known: u64, measure_store: impl FnOnce() -> u64) -> u64 {
+    if applied <= known {
+        return applied;
+    }
+    measure_store().clamp(known, applied)
 }
 
 /// Runs until the future is dropped.
@@ -163,4 +175,21 @@ async fn measure(shared: &Shared) -> u64 {
     spawn_blocking(move || engine.disk_bytes())
         .await
         .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_grows_by_what_the_store_still_has_uncompressed() {
+        for (what, applied, live, store, unsaved) in [
+            ("a few changes", 8, 500, 600, 8),
+            ("a load", 100, 95, 150, 100),
+            ("a load that compresses well", 100, 95, 2, 95),
+            ("overwrites", 900, 10, 60, 60),
+        ] {
+            assert_eq!(unsaved_bytes(applied, live, || store), unsaved, "{what}");
+        }
+    }
 }

@@ -74,6 +74,11 @@ impl Usage {
         batch.deletions.iter().for_each(|deletion| sizes.delete(deletion));
     }
 
+    /// The bytes of all keys and their newest values, as far as they are measured.
+    pub fn live_bytes(&self) -> u64 {
+        lock(&self.sizes).bytes()
+    }
+
     /// The part of the replica's status that is measured here.
     pub fn report(&self) -> ReplicaStatus {
         lock(&self.report).clone()

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_clock::SharedClock;
-use meridian_files::Files;
 use meridian_rpc::disk::DiskUse;
 use meridian_rpc::internal::storage_server::StorageServer;
 use meridian_rpc::owner::Owners;
@@ -18,11 +17,10 @@ use tonic::service::RoutesBuilder;
 
 use crate::config::Config;
 use crate::disk_check;
-use crate::disks::{Disks, OpenError, RealDisks, ReplicaDisk};
+use crate::disks::{Disks, OpenError, RealDisks};
 use crate::error::StoreError;
 use crate::node::{Common, Node};
 use crate::reads::Reads;
-use crate::store::VersionStore;
 use crate::supervisor::{Keeper, Supervisor};
 use crate::{space, status};
 
@@ -68,21 +66,6 @@ pub fn start_on(
 ) -> Result<Started, ServiceFailure> {
     config.check().map_err(failure)?;
     launch(&config, &env, &owners, &journals, disks, &shutdown).map_err(failure)
-}
-
-/// Starts a storage node that has only its configured replica: on the given store, with its
-/// checkpoints in `checkpoints`.
-pub fn start_with_store(
-    config: Config,
-    env: Env,
-    owners: Owners,
-    journals: Vec<NodeName>,
-    store: Arc<dyn VersionStore>,
-    checkpoints: Arc<dyn Files>,
-    shutdown: CancellationToken,
-) -> Result<Started, ServiceFailure> {
-    let disk = Arc::new(ReplicaDisk { store, checkpoints });
-    start_on(config, env, owners, journals, disk, shutdown)
 }
 
 fn launch(

@@ -2,21 +2,23 @@
 //! delays only the reads that need it.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use meridian_files::MemoryFiles;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::visibility::Version;
 use meridian_rpc::KvError;
-use meridian_storage::StoreError;
 use meridian_storage::store::{
     AppliedBatch, Direction, MemoryStore, Progress, Swept, VersionStore, Visit, VisitVersion,
 };
-use meridian_types::{Key, KeyRange, StreamId, Timestamp};
+use meridian_storage::{Config, Disks, OpenError, ReplicaDisk, StoreError, Writer};
+use meridian_types::{Key, KeyRange, ReplicaId, StreamId, Timestamp};
 
 use crate::world::{BOUND, NOW, World, eventually, get, got};
 
@@ -29,6 +31,7 @@ pub struct Fragile {
     is_read_broken: AtomicBool,
     is_write_broken: AtomicBool,
     panics: AtomicBool,
+    is_interrupted: bool,
     /// Writes block until this is dropped.
     hangs: Mutex<Option<Receiver<()>>>,
     /// How long each lookup takes.
@@ -156,6 +159,68 @@ impl VersionStore for Fragile {
 
     fn disk_bytes(&self) -> u64 {
         0
+    }
+
+    fn needs_reopening(&self) -> bool {
+        self.is_interrupted
+    }
+}
+
+/// Disks whose store fails at its first write, as fjall does on a full disk and on a failing one.
+struct Interrupting {
+    /// So many further openings give such a store.
+    failures: AtomicI32,
+}
+
+impl Disks for Interrupting {
+    fn open(&self, _: &Config) -> Result<ReplicaDisk, OpenError> {
+        let fails = self.failures.fetch_sub(1, Ordering::SeqCst) > 0;
+        Ok(ReplicaDisk {
+            store: Arc::new(Fragile {
+                is_write_broken: fails.into(),
+                is_interrupted: fails,
+                ..Fragile::default()
+            }),
+            checkpoints: Arc::new(MemoryFiles::new()),
+        })
+    }
+
+    fn claim(&self, _: ReplicaId) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn claimed(&self) -> io::Result<Vec<ReplicaId>> {
+        Ok(Vec::new())
+    }
+
+    fn delete(&self, _: ReplicaId) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn five_interruptions_stop_the_node_unless_its_disk_is_full() {
+    let empty: fn(&Path) -> _ = |_| Some((1 << 30, 1 << 30));
+    let full: fn(&Path) -> _ = |_| Some((1 << 30, 8 << 20));
+    for (space, failures, stops) in [(empty, 4, false), (empty, 5, true), (full, 6, false)] {
+        let world = World::new();
+        world.commit(NOW, &[("k", Some("v"))]);
+        world.close(NOW);
+        let config = Config {
+            disk_space: Some(space),
+            checkpoint_writer: Writer::Task,
+            ..world.config()
+        };
+        let (env, owners) = world.env("st1");
+        let failures = failures.into();
+        let node = world.start_in_env(env, owners, config, Arc::new(Interrupting { failures }));
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        if stops {
+            let failure = node.started.stopped.await.unwrap().unwrap_err().to_string();
+            assert!(failure.contains("although its disk has room"), "{failure}");
+        } else {
+            assert_eq!(node.closed(), NOW);
+        }
     }
 }
 

@@ -24,7 +24,7 @@ use meridian_rpc::network::LocalNodes;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{Env, FaultPoints, Identity, KvError, Network, ServiceFailure, Started, TcpDialer};
 use meridian_storage::store::{MemoryStore, VersionStore};
-use meridian_storage::{Config, Writer};
+use meridian_storage::{Config, Disks, ReplicaDisk, Writer};
 use meridian_types::{ClusterId, NodeName, RangeMap, Timestamp};
 use prost::Message;
 use tokio::sync::{mpsc, watch};
@@ -154,7 +154,7 @@ impl World {
         files: MemoryFiles,
     ) -> Node {
         let (env, owners) = self.env(name);
-        self.start_in_env(env, owners, config, store, files)
+        self.start_in_env(env, owners, config, disk(store, files))
     }
 
     /// A node that a test can interrupt.
@@ -167,28 +167,14 @@ impl World {
         points: Arc<dyn FaultPoints>,
     ) -> Node {
         let (env, owners) = self.env(name);
-        self.start_in_env(env.with_fault_points(points), owners, config, store, files)
+        self.start_in_env(env.with_fault_points(points), owners, config, disk(store, files))
     }
 
-    fn start_in_env(
-        &self,
-        env: Env,
-        owners: Owners,
-        config: Config,
-        store: Arc<dyn VersionStore>,
-        files: MemoryFiles,
-    ) -> Node {
+    pub fn start_in_env(&self, env: Env, owners: Owners, config: Config, disks: Arc<dyn Disks>) -> Node {
         let shutdown = CancellationToken::new();
         let journals = vec!["j1".into(), "j2".into()];
-        let started = meridian_storage::start_with_store(
-            config,
-            env.clone(),
-            owners,
-            journals,
-            store,
-            Arc::new(files),
-            shutdown.clone(),
-        );
+        let started =
+            meridian_storage::start_on(config, env.clone(), owners, journals, disks, shutdown.clone());
         self.node(env.node.clone(), env, started.unwrap(), shutdown)
     }
 
@@ -417,4 +403,9 @@ pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 /// The clock's `latest`.
 pub fn latest(world: &World) -> u64 {
     world.clock.now().latest.0
+}
+
+fn disk(store: Arc<dyn VersionStore>, files: MemoryFiles) -> Arc<dyn Disks> {
+    let checkpoints = Arc::new(files);
+    Arc::new(ReplicaDisk { store, checkpoints })
 }

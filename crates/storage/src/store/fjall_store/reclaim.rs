@@ -252,3 +252,30 @@ impl FjallTree {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::super::{FULL_COMPACTION_STALL, WAITING_TABLES};
+    use super::*;
+    use crate::store::budget::Budget;
+
+    #[test]
+    fn a_commit_waits_for_a_full_compaction_while_the_disk_has_room() {
+        let dir = tempfile::tempdir().unwrap();
+        let tree = FjallTree::open(dir.path(), &Budget::new(1 << 20), 0).unwrap();
+        for _ in 0..WAITING_TABLES {
+            tree.write_marks(&[], 1).unwrap();
+            tree.versions.rotate_memtable().unwrap();
+        }
+        *lock(&tree.full_compaction.0) = Some((thread::current().id(), CancellationToken::new()));
+        thread::scope(|scope| {
+            let commit = scope.spawn(|| tree.wait_for_room());
+            thread::sleep(FULL_COMPACTION_STALL + Duration::from_millis(100));
+            assert!(!commit.is_finished());
+            tree.versions.tree.flush_active_memtable(0).unwrap();
+            commit.join().unwrap().unwrap();
+        });
+    }
+}

@@ -38,9 +38,10 @@ pub(crate) struct Common {
     pub disk_bytes: AtomicU64,
     /// What the running full compaction of a store has written.
     pub compacted_bytes: AtomicU64,
-    /// Whether the disk has little room for growth, and whether it has none.
+    /// What growth may take of the disk, or `u64::MAX` if that is not known.
+    pub room_bytes: AtomicU64,
+    /// Whether the disk has little room for growth.
     pub is_short: AtomicBool,
-    pub is_full: AtomicBool,
     /// Held during the full compaction of a store, and by merges that would not fit beside one.
     pub rewriting: tokio::sync::Mutex<()>,
     /// Held during the pauses of garbage collection.
@@ -60,8 +61,8 @@ impl Common {
             other_requests: AtomicU64::new(0),
             disk_bytes: AtomicU64::new(0),
             compacted_bytes: AtomicU64::new(0),
+            room_bytes: AtomicU64::new(u64::MAX),
             is_short: AtomicBool::new(false),
-            is_full: AtomicBool::new(false),
             rewriting: tokio::sync::Mutex::default(),
             gc_pause_lock: tokio::sync::Mutex::default(),
             measuring: tokio::sync::Mutex::default(),

@@ -312,7 +312,8 @@ impl Shared {
     /// R27: moves the horizon to the retention, or as far as pins allow. Returns it.
     pub fn advance_horizon(&self) -> Timestamp {
         let space = self.config.space();
-        let is_full = self.common.is_full.load(Ordering::Relaxed) && self.config.pin_min_free_percent > 0;
+        let is_full =
+            self.common.room_bytes.load(Ordering::Relaxed) == 0 && self.config.pin_min_free_percent > 0;
         let wanted_free = |total| total / 100 * u64::from(self.config.pin_min_free_percent);
         let mut pins = lock(&self.common.pins);
         let now = self.clock.now();

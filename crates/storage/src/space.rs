@@ -78,7 +78,7 @@ async fn watch(node: &Arc<Node>) {
             node.common
                 .is_short
                 .store(room < space.reserve(used.stored_bytes), Relaxed);
-            node.common.is_full.store(room == 0, Relaxed);
+            node.common.room_bytes.store(room, Relaxed);
         }
         sleep(CHECK_INTERVAL).await;
     }

@@ -158,6 +158,8 @@ fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
         ),
         ("replicas_failed", count(Slot::has_failed)),
     ]);
+    let room = load(&common.room_bytes);
+    totals.extend((room < u64::MAX).then_some(("replica_room_bytes", room)));
     totals
 }
 

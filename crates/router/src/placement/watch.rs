@@ -61,11 +61,14 @@ pub(super) fn replicas(status: &NodeStatus) -> impl Iterator<Item = &ReplicaStat
     status.services.iter().flat_map(|service| &service.replicas)
 }
 
-/// A node without files is never full.
+/// What copies may take of the storage's disk. They leave its reserve, unless the node is too old
+/// to report one. A node without files is never full.
 pub(super) fn free_bytes(status: &NodeStatus) -> u64 {
-    match status.disk_bytes {
-        0 => u64::MAX,
-        _ => status.disk_free_bytes,
+    let mut services = status.services.iter();
+    match services.find_map(|service| service.figures.get("replica_room_bytes")) {
+        Some(room) => *room,
+        None if status.disk_bytes == 0 => u64::MAX,
+        None => status.disk_free_bytes,
     }
 }
 
@@ -187,6 +190,21 @@ mod tests {
     use super::*;
 
     const LIMIT: Duration = Duration::from_secs(600);
+
+    #[test]
+    fn copies_leave_the_reserve_of_a_disk() {
+        let mut status = NodeStatus {
+            disk_bytes: 100,
+            disk_free_bytes: 40,
+            ..NodeStatus::default()
+        };
+        assert_eq!(free_bytes(&status), 40);
+        status.services.push(ServiceStatus {
+            figures: [("replica_room_bytes".to_owned(), 10)].into(),
+            ..ServiceStatus::default()
+        });
+        assert_eq!(free_bytes(&status), 10);
+    }
 
     /// The health of `b1` after these surveys, which are `LIMIT` apart. Each names the silent
     /// nodes, and says whether the journal hears `b1`.

@@ -11,6 +11,11 @@ use super::region::Measure;
 /// No shard is split by load if there are so many for each node. Keys that are written in ascending
 /// order stay in the last part, however often it is split.
 const SHARDS_PER_NODE: usize = 8;
+/// A node keeps room to rewrite its largest shard, so a shard has at most one in so many bytes of
+/// its capacity.
+const CAPACITY_PARTS: u64 = 16;
+/// Splitting a smaller shard saves no space, because each store has a log of up to this size.
+const SMALL_SHARD_BYTES: u64 = 64 << 20;
 
 impl Planner<'_> {
     /// Splits shards that are too large. Otherwise moves replicas to lighter nodes, or else splits
@@ -24,7 +29,7 @@ impl Planner<'_> {
         if placed.any(|holder| holder.is_wide()) {
             return;
         }
-        let limit = self.settings.max_shard_bytes;
+        let limit = self.max_shard_bytes();
         let large = layout
             .shards
             .iter()
@@ -53,6 +58,13 @@ impl Planner<'_> {
         if !is_moving && self.steps.is_empty() {
             self.split(heavy);
         }
+    }
+
+    /// The largest node decides: shards never merge, so one small disk must not multiply them.
+    fn max_shard_bytes(&self) -> u64 {
+        let capacity = self.layout.nodes.iter().map(|node| node.capacity).max();
+        let part = capacity.unwrap_or(u64::MAX) / CAPACITY_PARTS;
+        part.max(SMALL_SHARD_BYTES).min(self.settings.max_shard_bytes)
     }
 
     /// Returns the replicas, as (node, shard), of the shards that neither moved nor begin to.

@@ -29,6 +29,16 @@ pub(super) struct SurveyedNode {
     pub replicas: Vec<ReplicaStatus>,
 }
 
+impl SurveyedNode {
+    fn capacity(&self) -> u64 {
+        let sizes = self
+            .replicas
+            .iter()
+            .flat_map(|replica| [replica.disk_bytes, replica.checkpoint_bytes]);
+        sizes.fold(self.free_bytes, u64::saturating_add)
+    }
+}
+
 /// What the policy knows besides the members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Survey {
@@ -48,6 +58,8 @@ pub(super) struct Node<'a> {
     pub health: Health,
     /// Free bytes, without those that its joining replicas will take.
     pub room: u64,
+    /// The bytes that its replicas take or may take. `u64::MAX` if that is not known.
+    pub capacity: u64,
     /// Its joining replicas that are not ready yet.
     pub copies: usize,
 }
@@ -112,6 +124,7 @@ impl<'a> Layout<'a> {
                 member,
                 health,
                 room: surveyed.map_or(0, |node| node.free_bytes),
+                capacity: surveyed.map_or(u64::MAX, SurveyedNode::capacity),
                 copies: 0,
             });
         }

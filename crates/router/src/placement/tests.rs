@@ -427,6 +427,30 @@ fn without_placement_a_node_can_replace_one_whose_shards_were_split() {
 }
 
 #[test]
+fn a_shard_is_split_at_a_sixteenth_of_the_largest_node_while_its_copies_fit() {
+    let world = World::new(&["a1", "a2"]);
+    // In MiB: the shard, and the room on each node.
+    for (shard, rooms, borders) in [
+        (100, [1_400, 1_400], 0),
+        (100, [1_300, 1_300], 1),
+        (100, [400, 1_400], 0),
+        (100, [200, 200], 0),
+        (60, [400, 400], 0),
+    ] {
+        let mut survey = world.survey();
+        for (node, room) in survey.nodes.values_mut().zip(rooms) {
+            node.free_bytes = room << 20;
+            let replica = &mut node.replicas[0];
+            replica.bytes = shard << 20;
+            replica.disk_bytes = replica.bytes;
+            replica.checkpoint_bytes = replica.bytes;
+        }
+        let steps = decide(&world.members, &survey, &world.settings).steps;
+        assert_eq!(steps.len(), borders, "{shard} {rooms:?}: {steps:?}");
+    }
+}
+
+#[test]
 fn no_border_is_longer_than_a_key() {
     let mut world = World::new(&["a1"]);
     world.settings.max_shard_bytes = KEYS / 2;

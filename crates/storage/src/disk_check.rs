@@ -47,8 +47,21 @@ pub(crate) fn start(node: &Arc<Node>) {
 
 /// Holds the node weakly, because its stores must be closed when it has stopped.
 async fn repeat(node: Weak<Node>) {
+    let set_stalled = |is_stalled| {
+        if let Some(node) = node.upgrade().filter(|node| node.config.prefetch_threads > 0) {
+            node.common.pace.set_stalled(is_stalled);
+        }
+    };
     while let Some(check) = node.upgrade().map(|node| check_of(&node)) {
-        if let Err(error) = tokio::task::spawn_blocking(check).await {
+        let mut check = tokio::task::spawn_blocking(check);
+        let checked = loop {
+            match tokio::time::timeout(INTERVAL, &mut check).await {
+                Ok(checked) => break checked,
+                Err(_) => set_stalled(true),
+            }
+        };
+        set_stalled(false);
+        if let Err(error) = checked {
             tracing::warn!(%error, "the disk was not checked");
         }
         tokio::time::sleep(INTERVAL).await;

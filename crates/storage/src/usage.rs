@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use meridian_rpc::disk_stall::blocking;
 use meridian_rpc::v1::ReplicaStatus;
 use meridian_types::{ClusterVersion, Key, RangeMap, Timestamp};
 use tokio::time::{Instant, sleep};
@@ -177,16 +178,14 @@ async fn measure(shared: &Shared) -> Result<(), StoreError> {
             ControlFlow::Continue(())
         };
         let now = shared.clock.now().latest;
-        if shared
-            .store
-            .versions_for(now, after.as_ref(), config.sweep_chunk, &mut visit)?
-        {
+        let store = &shared.store;
+        if blocking(|| store.versions_for(now, after.as_ref(), config.sweep_chunk, &mut visit))? {
             break;
         }
         after = last.map(|(key, at)| (key.into(), at));
         sleep(TICK.min(began.elapsed() * PAUSES).max(Duration::from_millis(1))).await;
     }
-    for deletion in shared.store.deletions()? {
+    for deletion in blocking(|| shared.store.deletions())? {
         lock(&usage.sizes).delete(&deletion);
     }
     usage.is_measured.store(true, Relaxed);

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use meridian_rpc::KvError;
+use meridian_rpc::disk_stall::blocking;
 use meridian_rpc::internal::{CheckpointPart, CheckpointRequest};
 use meridian_types::KeyRange;
 use meridian_types::limits::MAX_KEY_BYTES;
@@ -89,7 +90,7 @@ pub(crate) fn serve(shared: &Arc<Shared>, request: CheckpointRequest) -> Result<
         true => &keys,
         false => &checkpoint.header.keys,
     };
-    let mut files = slices(&checkpoint, sent).map_err(|damage| unreadable(shared, &damage))?;
+    let mut files = blocking(|| slices(&checkpoint, sent)).map_err(|damage| unreadable(shared, &damage))?;
     for file in &mut files {
         file.begin_at(received(&request, file)?);
     }
@@ -153,7 +154,7 @@ impl Transfer {
             return Ok(None);
         };
         let offset = slice.at;
-        let data = slice.read().map_err(|damage| unreadable(&shared, &damage))?;
+        let data = blocking(|| slice.read()).map_err(|damage| unreadable(&shared, &damage))?;
         let rate = shared.config.checkpoint_copy_bytes_per_s;
         let due = shared.checkpoints.sending.reserve(data.len(), rate);
         let part = CheckpointPart {

@@ -93,6 +93,8 @@ enum Took {
 pub(crate) struct Pace {
     score: AtomicU32,
     is_slow: AtomicBool,
+    /// Whether the disk does not answer. Lookups cannot tell, because one that hangs has no time.
+    is_stalled: AtomicBool,
     /// The slow keys since the last one that was not quick, up to [`QUICK_KEYS`].
     quick_keys: AtomicU32,
 }
@@ -100,7 +102,12 @@ pub(crate) struct Pace {
 impl Pace {
     /// Whether reads should be prefetched.
     pub(super) fn is_slow(&self) -> bool {
-        self.is_slow.load(Relaxed)
+        self.is_slow.load(Relaxed) || self.is_stalled.load(Relaxed)
+    }
+
+    /// While the disk has stalled, all lookups are prefetched, however fast the others are.
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.is_stalled.store(is_stalled, Relaxed);
     }
 
     /// Notes how a step of a read went. Says nothing about the disk while reads are prefetched.
@@ -117,7 +124,7 @@ impl Pace {
     }
 
     fn is_disk_quick(&self) -> bool {
-        self.quick_keys.load(Relaxed) == QUICK_KEYS
+        self.quick_keys.load(Relaxed) == QUICK_KEYS && !self.is_stalled.load(Relaxed)
     }
 
     fn note_prefetch(&self, took: Took) {
@@ -246,6 +253,17 @@ mod tests {
         assert!(is_slow_after(10, SLOW_READ_SCORE));
         assert!(is_slow_after(2, SLOW_PREFETCH_SCORE));
         assert!(!is_slow_after(5, SLOW_PREFETCH_SCORE));
+    }
+
+    #[test]
+    fn no_lookup_stays_in_its_task_while_the_disk_has_stalled() {
+        let pace = Pace::default();
+        pace.assume(QUICK_KEY);
+        pace.set_stalled(true);
+        pace.assume(Duration::ZERO);
+        assert!(pace.is_slow() && !pace.is_disk_quick());
+        pace.set_stalled(false);
+        assert!(!pace.is_slow());
     }
 
     #[test]

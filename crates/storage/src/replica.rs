@@ -26,7 +26,10 @@ use crate::store::aside;
 use crate::{ended_streams, readiness, usage};
 
 /// How long to wait for the tasks of a failed replica or node.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for a replica that is to be opened again. Giving up stops the node, which a busy
+/// machine or a slow sync must not cause.
+const REOPEN_TIMEOUT: Duration = Duration::from_secs(60);
 const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The most answers of owners that wait for the applier.
 const MAX_OWNER_ANSWERS: usize = 256;
@@ -97,10 +100,15 @@ impl Running {
     pub async fn stop(&mut self) {
         let shared = self.shared.clone();
         shared.shutdown.cancel();
+        let timeout = if self.is_interrupted() {
+            REOPEN_TIMEOUT
+        } else {
+            STOP_TIMEOUT
+        };
         tokio::select! {
             biased;
             () = self.join() => {}
-            () = gave_up(&shared.shutdown, || shared.failure().is_some()) => {
+            () = gave_up(&shared.shutdown, timeout, || shared.failure().is_some()) => {
                 tracing::warn!(node = %shared.node, "some tasks do not end: stopping without them");
                 self.is_wrecked = true;
             }
@@ -172,10 +180,10 @@ pub(crate) async fn run_writer(shared: Arc<Shared>, name: &'static str, work: Bo
 
 /// Waits until something has failed and its tasks had time to end. A task that waits for the engine
 /// may never end.
-pub(crate) async fn gave_up(shutdown: &CancellationToken, has_failed: impl Fn() -> bool) {
+pub(crate) async fn gave_up(shutdown: &CancellationToken, timeout: Duration, has_failed: impl Fn() -> bool) {
     shutdown.cancelled().await;
     while !has_failed() {
         sleep(FAILURE_CHECK_INTERVAL).await;
     }
-    sleep(STOP_TIMEOUT).await;
+    sleep(timeout).await;
 }

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::disks::OpenError;
 use crate::error::StoreError;
 use crate::node::{Assignment, Slot};
-use crate::replica::{Running, gave_up};
+use crate::replica::{Running, STOP_TIMEOUT, gave_up};
 use disposal::{Disposal, Unchecked};
 pub(crate) use keeper::Keeper;
 
@@ -90,7 +90,7 @@ impl Supervisor {
         tokio::select! {
             biased;
             () = all_ended => {}
-            () = gave_up(&node.shutdown, || node.failure.get().is_some()) => {}
+            () = gave_up(&node.shutdown, STOP_TIMEOUT, || node.failure.get().is_some()) => {}
         }
         node.failure.get().cloned()
     }

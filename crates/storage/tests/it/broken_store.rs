@@ -20,7 +20,7 @@ use meridian_storage::store::{
 use meridian_storage::{Config, Disks, OpenError, ReplicaDisk, StoreError, Writer};
 use meridian_types::{Key, KeyRange, ReplicaId, StreamId, Timestamp};
 
-use crate::world::{BOUND, NOW, World, eventually, get, got};
+use crate::world::{BOUND, NOW, Node, World, eventually, get, got};
 
 /// A store that works until a test breaks it.
 #[derive(Default)]
@@ -288,10 +288,9 @@ async fn a_panic_in_a_task_stops_the_node() {
     assert!(failure.contains("panicked"), "{failure}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_failed_node_stops_although_its_engine_hangs() {
-    let world = World::new();
-    let store = Arc::new(Fragile::default());
+/// A node whose store has failed a read, while a write hangs until the sender is dropped.
+async fn failed_and_hanging(world: &World, store: Fragile) -> (Node, mpsc::Sender<()>) {
+    let store = Arc::new(store);
     let node = world.start_on("st1", world.config(), store.clone());
     world.close(NOW);
     eventually("closed", || node.closed() == NOW).await;
@@ -305,6 +304,29 @@ async fn a_failed_node_stops_although_its_engine_hangs() {
     store.is_read_broken.store(true, Ordering::SeqCst);
     let mut reader = node.reader().await;
     reader.send(vec![get("k", NOW)]).await;
+    eventually("failed", || {
+        node.figure("replicas_failed") == 1 || node.started.stopped.is_finished()
+    })
+    .await;
+    (node, end)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_slow_task_does_not_stop_a_node_whose_disk_is_full() {
+    let world = World::new();
+    let store = Fragile {
+        is_interrupted: true,
+        ..Fragile::default()
+    };
+    let (node, _end) = failed_and_hanging(&world, store).await;
+    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    assert!(!node.started.stopped.is_finished());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_failed_node_stops_although_its_engine_hangs() {
+    let world = World::new();
+    let (node, end) = failed_and_hanging(&world, Fragile::default()).await;
     let failure = node.started.stopped.await.unwrap().unwrap_err().to_string();
     assert!(failure.contains("the disk fails"), "{failure}");
     drop(end);

@@ -2,23 +2,25 @@
 //! delays only the reads that need it.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use meridian_files::MemoryFiles;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::visibility::Version;
 use meridian_rpc::KvError;
-use meridian_storage::StoreError;
 use meridian_storage::store::{
     AppliedBatch, Direction, MemoryStore, Progress, Swept, VersionStore, Visit, VisitVersion,
 };
-use meridian_types::{Key, KeyRange, StreamId, Timestamp};
+use meridian_storage::{Config, Disks, OpenError, ReplicaDisk, StoreError, Writer};
+use meridian_types::{Key, KeyRange, ReplicaId, StreamId, Timestamp};
 
-use crate::world::{BOUND, NOW, World, eventually, get, got};
+use crate::world::{BOUND, NOW, Node, World, eventually, get, got};
 
 /// A store that works until a test breaks it.
 #[derive(Default)]
@@ -29,6 +31,7 @@ pub struct Fragile {
     is_read_broken: AtomicBool,
     is_write_broken: AtomicBool,
     panics: AtomicBool,
+    is_interrupted: bool,
     /// Writes block until this is dropped.
     hangs: Mutex<Option<Receiver<()>>>,
     /// How long each lookup takes.
@@ -157,6 +160,68 @@ impl VersionStore for Fragile {
     fn disk_bytes(&self) -> u64 {
         0
     }
+
+    fn needs_reopening(&self) -> bool {
+        self.is_interrupted
+    }
+}
+
+/// Disks whose store fails at its first write, as fjall does on a full disk and on a failing one.
+struct Interrupting {
+    /// So many further openings give such a store.
+    failures: AtomicI32,
+}
+
+impl Disks for Interrupting {
+    fn open(&self, _: &Config) -> Result<ReplicaDisk, OpenError> {
+        let fails = self.failures.fetch_sub(1, Ordering::SeqCst) > 0;
+        Ok(ReplicaDisk {
+            store: Arc::new(Fragile {
+                is_write_broken: fails.into(),
+                is_interrupted: fails,
+                ..Fragile::default()
+            }),
+            checkpoints: Arc::new(MemoryFiles::new()),
+        })
+    }
+
+    fn claim(&self, _: ReplicaId) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn claimed(&self) -> io::Result<Vec<ReplicaId>> {
+        Ok(Vec::new())
+    }
+
+    fn delete(&self, _: ReplicaId) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn five_interruptions_stop_the_node_unless_its_disk_is_full() {
+    let empty: fn(&Path) -> _ = |_| Some((1 << 30, 1 << 30));
+    let full: fn(&Path) -> _ = |_| Some((1 << 30, 8 << 20));
+    for (space, failures, stops) in [(empty, 4, false), (empty, 5, true), (full, 6, false)] {
+        let world = World::new();
+        world.commit(NOW, &[("k", Some("v"))]);
+        world.close(NOW);
+        let config = Config {
+            disk_space: Some(space),
+            checkpoint_writer: Writer::Task,
+            ..world.config()
+        };
+        let (env, owners) = world.env("st1");
+        let failures = failures.into();
+        let node = world.start_in_env(env, owners, config, Arc::new(Interrupting { failures }));
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        if stops {
+            let failure = node.started.stopped.await.unwrap().unwrap_err().to_string();
+            assert!(failure.contains("although its disk has room"), "{failure}");
+        } else {
+            assert_eq!(node.closed(), NOW);
+        }
+    }
 }
 
 #[tokio::test]
@@ -223,10 +288,9 @@ async fn a_panic_in_a_task_stops_the_node() {
     assert!(failure.contains("panicked"), "{failure}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_failed_node_stops_although_its_engine_hangs() {
-    let world = World::new();
-    let store = Arc::new(Fragile::default());
+/// A node whose store has failed a read, while a write hangs until the sender is dropped.
+async fn failed_and_hanging(world: &World, store: Fragile) -> (Node, mpsc::Sender<()>) {
+    let store = Arc::new(store);
     let node = world.start_on("st1", world.config(), store.clone());
     world.close(NOW);
     eventually("closed", || node.closed() == NOW).await;
@@ -240,6 +304,29 @@ async fn a_failed_node_stops_although_its_engine_hangs() {
     store.is_read_broken.store(true, Ordering::SeqCst);
     let mut reader = node.reader().await;
     reader.send(vec![get("k", NOW)]).await;
+    eventually("failed", || {
+        node.figure("replicas_failed") == 1 || node.started.stopped.is_finished()
+    })
+    .await;
+    (node, end)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_slow_task_does_not_stop_a_node_whose_disk_is_full() {
+    let world = World::new();
+    let store = Fragile {
+        is_interrupted: true,
+        ..Fragile::default()
+    };
+    let (node, _end) = failed_and_hanging(&world, store).await;
+    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    assert!(!node.started.stopped.is_finished());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_failed_node_stops_although_its_engine_hangs() {
+    let world = World::new();
+    let (node, end) = failed_and_hanging(&world, Fragile::default()).await;
     let failure = node.started.stopped.await.unwrap().unwrap_err().to_string();
     assert!(failure.contains("the disk fails"), "{failure}");
     drop(end);

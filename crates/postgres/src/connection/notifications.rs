@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use meridian_sql_types::interrupt;
 use meridian_sql_types::session::Inbox;
 use tokio::time::timeout;
 
@@ -52,5 +53,6 @@ pub(super) async fn request(io: &mut Io, inbox: &Inbox) -> Result<Request, Stop>
         }
         send(io, inbox);
         io.flush().await?;
+        interrupt::settle();
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::function::{Descriptor, Implementation};
+use meridian_sql_ir::function::{Descriptor, Implementation, interruptibly};
 use meridian_sql_ir::store::Outcome;
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::state;
@@ -67,6 +67,8 @@ pub(crate) async fn call(index: usize, run: &Run, env: &Env, args: &[Datum]) -> 
     let function = all(run.session.functions)
         .nth(index)
         .ok_or_else(|| SqlError::internal("a call of an unknown waiting function"))?;
+    // As for other functions, the arguments count first.
+    interruptibly(args, || Ok(()))?;
     match function.descriptor.is_strict && args.iter().any(Datum::is_null) {
         true => Ok(Datum::Null),
         false => (function.call)(run, &*env.for_call()?, args).await,

@@ -3,6 +3,7 @@
 mod range;
 
 use std::cmp::Ordering;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::group::accumulator;
@@ -17,6 +18,7 @@ use meridian_sql_ir::function::Implementation;
 use meridian_sql_ir::function::interruptibly;
 use meridian_sql_ir::plan::{Bound, Exclude, FrameUnit, Plan, WindowCall, WindowFunction};
 use meridian_sql_types::error::state;
+use meridian_sql_types::interrupt::spend;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
@@ -35,7 +37,8 @@ impl Run {
                 let sorted = sorted(&rows, call, &env, self.spill(&env), &mut sorting).await?;
                 held.add(rows.len() * size_of::<Datum>())?;
                 let mut values = vec![Datum::Null; rows.len()];
-                for partition in sorted.chunk_by(|a, b| is_same_key(a.partition(call), b.partition(call))) {
+                for partition in runs(&sorted, |a, b| is_same_key(a.partition(call), b.partition(call))) {
+                    let partition = partition?;
                     let window = Window {
                         call,
                         env: &env,
@@ -82,6 +85,26 @@ impl Member {
     fn partition(&self, call: &WindowCall) -> &[Datum] {
         self.keys.get(call.order.len()..).unwrap_or_default()
     }
+}
+
+/// Like `chunk_by`, with interrupt points within a run.
+fn runs(
+    mut members: &[Member],
+    is_same: impl Fn(&Member, &Member) -> bool,
+) -> impl Iterator<Item = SqlResult<&[Member]>> {
+    std::iter::from_fn(move || {
+        let mut length = 1;
+        while let Some([last, next]) = members.get(length - 1..=length) {
+            if let Err(error) = spend(next.keys.iter().map(Datum::steps).fold(8, usize::saturating_add)) {
+                return Some(Err(error));
+            }
+            if !is_same(last, next) {
+                break;
+            }
+            length += 1;
+        }
+        members.split_off(..length).map(Ok)
+    })
 }
 
 /// The rows in the order of a window.
@@ -137,7 +160,7 @@ impl Window<'_> {
     /// The value for each row of the partition.
     async fn values(&self, held: &mut Held) -> SqlResult<Vec<Datum>> {
         let count = self.partition.len();
-        let peers = self.peers().await;
+        let peers = self.peers().await?;
         let Implementation::Window(function) = self.call.function.implementation else {
             return self.aggregated(&peers, held).await;
         };
@@ -195,12 +218,13 @@ impl Window<'_> {
     }
 
     /// The peers of each row.
-    async fn peers(&self) -> Vec<Peers> {
+    async fn peers(&self) -> SqlResult<Vec<Peers>> {
         let mut all = Vec::with_capacity(self.partition.len());
-        let groups = self
-            .partition
-            .chunk_by(|a, b| compare(&a.keys, &b.keys, &self.call.order) == Ordering::Equal);
+        let groups = runs(self.partition, |a, b| {
+            compare(&a.keys, &b.keys, &self.call.order) == Ordering::Equal
+        });
         for (number, group) in groups.enumerate() {
+            let group = group?;
             pace(group.len()).await;
             let start = all.len();
             all.extend(std::iter::repeat_n(
@@ -208,7 +232,7 @@ impl Window<'_> {
                 group.len(),
             ));
         }
-        all
+        Ok(all)
     }
 
     fn arg(&self, number: usize, at: usize) -> SqlResult<Option<Datum>> {
@@ -263,7 +287,7 @@ impl Window<'_> {
 
     fn chosen(&self, function: WindowFunction, at: usize, peers: &[Peers]) -> SqlResult<Datum> {
         let (start, end) = self.frame(at, peers)?;
-        let mut seen = (start..end).filter(|position| self.sees(*position, at, peers));
+        let mut seen = self.seen(start..end, at, peers);
         let position = match function {
             WindowFunction::FirstValue => seen.next(),
             WindowFunction::LastValue => seen.next_back(),
@@ -286,15 +310,25 @@ impl Window<'_> {
         }
     }
 
-    /// Whether a row within the frame of the row `at` is not left out by EXCLUDE.
-    fn sees(&self, position: usize, at: usize, peers: &[Peers]) -> bool {
+    /// The rows within the frame of the row `at` that EXCLUDE does not leave out. Skipping any
+    /// number of them takes constant time.
+    fn seen(
+        &self,
+        frame: Range<usize>,
+        at: usize,
+        peers: &[Peers],
+    ) -> impl DoubleEndedIterator<Item = usize> + use<> {
         let (start, end, _) = peers.get(at).copied().unwrap_or_default();
-        match self.call.frame.exclude {
-            None => true,
-            Some(Exclude::Current) => position != at,
-            Some(Exclude::Group) => !(start..end).contains(&position),
-            Some(Exclude::Ties) => position == at || !(start..end).contains(&position),
-        }
+        let (excluded, kept) = match self.call.frame.exclude {
+            None => (0..0, 0..0),
+            Some(Exclude::Current) => (at..at + 1, 0..0),
+            Some(Exclude::Group) => (start..end, 0..0),
+            Some(Exclude::Ties) => (start..end, at..at + 1),
+        };
+        let framed = |rows: Range<usize>| rows.start.max(frame.start)..rows.end.min(frame.end);
+        framed(0..excluded.start)
+            .chain(framed(kept))
+            .chain(framed(excluded.end..frame.end))
     }
 
     async fn aggregated(&self, peers: &[Peers], held: &mut Held) -> SqlResult<Vec<Datum>> {
@@ -319,7 +353,7 @@ impl Window<'_> {
                 accumulator = begin()?;
                 (from, to) = (start, start);
             }
-            for position in (to..end).filter(|position| self.sees(*position, at, peers)) {
+            for position in self.seen(to..end, at, peers) {
                 pace(1).await;
                 let row = self.row(position);
                 if let Some(filter) = &self.call.filter

@@ -21,7 +21,7 @@ fn read(text: &str, ty: Oid) -> Option<Datum> {
 }
 
 /// The type that stands for a polymorphic one.
-fn concrete(ty: Oid) -> Oid {
+pub fn concrete(ty: Oid) -> Oid {
     match ty {
         Oid::ANYARRAY | Oid::ANYCOMPATIBLEARRAY => Oid::TEXT.array().unwrap(),
         Oid::ANY | Oid::ANYELEMENT | Oid::ANYNONARRAY | Oid::ANYCOMPATIBLE | Oid::CSTRING => Oid::TEXT,

@@ -5,7 +5,9 @@
 //! thread, in units of a simple pass over a large argument, and asks again before it accuses.
 
 use std::hint::black_box;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
+use std::task::{self, Poll, Waker};
 use std::time::Duration;
 
 use meridian_sql::catalog::Catalog;
@@ -16,14 +18,17 @@ use meridian_sql::memory::Budget;
 use meridian_sql::types::{BUILT_IN, binary, cast, text};
 use meridian_sql::{Context, Datum, Oid, SqlResult, system};
 use meridian_sql_types::interrupt::{self, Handler};
+use meridian_sql_types::session::{Execution, Session};
 use nix::time::ClockId;
 
-use super::arguments::Arguments;
+use super::arguments::{Arguments, concrete, small};
 
 /// So many simple passes may lie between two checks.
 const MAX_PASSES: u32 = 10;
 /// Bounds the results, because one copy of a value is not interrupted.
 const MEMORY_BYTES: usize = 16 << 20;
+/// The rows of a window. They are enough to show work that is quadratic.
+const WINDOW_ROWS: usize = 10_000;
 
 fn processor_time() -> Duration {
     ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap().into()
@@ -47,6 +52,24 @@ impl Handler for Watch {
         watched.checks_left = watched.checks_left.checked_sub(1).ok_or_else(super::cancelled)?;
         Ok(())
     }
+}
+
+/// Polls until the work ends, is cancelled, or seems to wait for something that never comes.
+fn drive<T>(work: impl Future<Output = SqlResult<T>>) -> SqlResult<T> {
+    let mut work = pin!(work);
+    for _ in 0..100 {
+        if let Poll::Ready(outcome) = work.as_mut().poll(&mut task::Context::from_waker(Waker::noop())) {
+            return outcome;
+        }
+        interrupt::repeat_failure()?;
+    }
+    Err(super::cancelled())
+}
+
+/// The text of a call whose arguments are parameters.
+fn call_of(function: &Descriptor) -> String {
+    let parameters = Vec::from_iter((1..=function.args.len()).map(|number| format!("${number}")));
+    format!("{}.{}({})", function.schema, function.name, parameters.join(", "))
 }
 
 struct Walk {
@@ -78,7 +101,11 @@ impl Walk {
 
     /// Errors are as good as results, if they come soon.
     fn watch<T>(&mut self, name: &str, work: impl Fn(&Env) -> SqlResult<T>) {
-        let longest = || {
+        self.watch_for(if self.is_thorough { 25 } else { 2 }, name, work);
+    }
+
+    fn watch_for<T>(&mut self, checks: usize, name: &str, mut work: impl FnMut(&Env) -> SqlResult<T>) {
+        let mut longest = || {
             let env = Env {
                 context: Arc::new(Context {
                     memory: Arc::new(Budget::new(MEMORY_BYTES)),
@@ -90,7 +117,7 @@ impl Walk {
             };
             interrupt::check().unwrap();
             let watch = Arc::new(Watch(Mutex::new(Watched {
-                checks_left: if self.is_thorough { 25 } else { 2 },
+                checks_left: checks,
                 last: processor_time(),
                 longest: Duration::ZERO,
             })));
@@ -103,7 +130,42 @@ impl Walk {
         }
     }
 
+    /// For the functions that are parts of the executor, and need a transaction.
+    fn query(&mut self, text: &str, function: &Descriptor, args: &[Datum]) {
+        let mut session = super::session();
+        interrupt::check().unwrap();
+        let statement = session.parse(text).unwrap().remove(0);
+        let types = Vec::from_iter(function.args.iter().copied().map(concrete));
+        let prepared = drive(session.prepare(&statement, &types)).expect(text);
+        self.watch_for(2_000, text, |_| {
+            let outcome = drive(async {
+                if let Execution::Rows(portal) = session.execute(prepared.clone(), args.to_vec()).await? {
+                    while session.fetch(portal, 0).await?.done.is_none() {}
+                }
+                Ok(())
+            });
+            session.abort();
+            drive(session.sync()).and(outcome)
+        });
+    }
+
+    /// Its rows are the large argument of a window function. All are peers, and left out of the frame.
+    fn window(&mut self, function: &Descriptor) {
+        let text = format!(
+            "SELECT {} OVER (RANGE CURRENT ROW EXCLUDE GROUP) FROM generate_series(1, {WINDOW_ROWS}) LIMIT 1",
+            call_of(function)
+        );
+        self.query(
+            &text,
+            function,
+            &Vec::from_iter(function.args.iter().copied().map(small)),
+        );
+    }
+
     fn function(&mut self, function: &Descriptor) {
+        if let Implementation::Window(_) = function.implementation {
+            self.window(function);
+        }
         for (number, args) in self
             .arguments
             .lists(function.args, self.is_thorough)
@@ -128,8 +190,18 @@ impl Walk {
                         state.result(&env.context)
                     })
                 }),
-                // These are parts of the executor, and need a transaction.
-                Implementation::Waiting(_) | Implementation::WaitingSet(_) | Implementation::Window(_) => {}
+                // No statement can name it.
+                Implementation::Waiting(_) | Implementation::WaitingSet(_) if function.is_internal => {}
+                Implementation::Waiting(_) | Implementation::WaitingSet(_) => {
+                    self.query(&format!("SELECT {}", call_of(function)), function, args);
+                }
+                Implementation::Window(_) => {
+                    let text = format!(
+                        "SELECT {} OVER (ORDER BY $1) FROM generate_series(1, 100)",
+                        call_of(function)
+                    );
+                    self.query(&text, function, args);
+                }
             }
         }
     }

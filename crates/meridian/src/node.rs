@@ -211,6 +211,7 @@ impl Node {
             committed: services::follow_committed(&start, &env, following.clone()),
             env,
             is_process,
+            scheduler: simulated.is_none().then(|| services::scheduler(&start)),
             configured: Members::configured(written.nodes.iter().map(NodeSection::member)),
             simulated,
         };

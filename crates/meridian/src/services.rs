@@ -8,6 +8,8 @@ use meridian_journal::files::{Files, RealFiles};
 use meridian_query::StorageNode;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{CommittedWatch, Env, ServiceFailure, Started};
+use meridian_sql_gateway::Scheduler;
+use meridian_storage::TakeTurns;
 use meridian_types::{ClusterId, ClusterVersion, Members, NodeName, RangeMap, Timestamp};
 use meridian_verify::Verifier;
 use tokio::sync::watch;
@@ -36,6 +38,18 @@ pub(crate) struct SharedParts {
     pub(crate) configured: Members,
     /// `None` on a real machine.
     pub(crate) simulated: Option<Simulated>,
+    /// `None` in the simulation, which must not depend on real time.
+    pub(crate) scheduler: Option<Arc<Scheduler>>,
+}
+
+/// Shares the node's processors among the long computations of all its roles.
+pub(crate) fn scheduler(node: &NodeStart<'_>) -> Arc<Scheduler> {
+    Scheduler::new(memory_bytes(node).filter(|_| node.roles.contains(&Role::Sql)))
+}
+
+fn memory_bytes(node: &NodeStart<'_>) -> Option<u64> {
+    let limits = [node.node.settings.memory_bytes, crate::memory::available()];
+    limits.into_iter().flatten().min()
 }
 
 /// Starts the service of one role.
@@ -134,7 +148,10 @@ async fn storage(
     let journals = nearest(node, Role::Journal);
     let (env, owners) = (common.env.clone(), common.owners.clone());
     let Some(machine) = &common.simulated else {
-        return Ok(meridian_storage::start(config, env, owners, journals, shutdown).await?);
+        let scheduler = common.scheduler.clone();
+        let turns =
+            scheduler.map(|scheduler| -> TakeTurns { Arc::new(move |step| scheduler.take_turns(step)) });
+        return Ok(meridian_storage::start_scheduled(turns, config, env, owners, journals, shutdown).await?);
     };
     config.disk_space = None;
     let disks = machine.storage.clone();
@@ -249,12 +266,12 @@ async fn sql(
         near,
     };
     let tls = node.tls.as_ref().map(|status| status.tls.clone());
-    let limits = [node.node.settings.memory_bytes, crate::memory::available()];
     let data_dir = node.node.data_dir.clone().filter(|dir| dir.is_dir());
     let temp_dir = data_dir.unwrap_or_else(std::env::temp_dir);
     let entrance = meridian_sql_gateway::Entrance::default();
     let console = Console::bind(node, common, &entrance).await?;
-    let options = meridian_sql_gateway::Options::for_process(limits.into_iter().flatten().min())
+    let options = meridian_sql_gateway::Options::within(meridian_sql_gateway::budget(memory_bytes(node)))
+        .scheduler(common.scheduler.clone().unwrap_or_else(|| scheduler(node)))
         .entrance(entrance)
         .settings(node.file.cluster.sql.clone())
         .subscriptions(
@@ -317,7 +334,13 @@ pub(crate) fn verifier(node: &NodeStart<'_>, common: &SharedParts, shutdown: Can
         storage: storage.map(|StorageNode { name, keys }| (name, keys)).collect(),
         queries: nearest(node, Role::Query),
     };
-    Verifier::new(common.env.clone(), common.owners.clone(), configured, shutdown)
+    Verifier::new(
+        common.env.clone(),
+        common.owners.clone(),
+        configured,
+        common.scheduler.clone(),
+        shutdown,
+    )
 }
 
 /// The nodes with the role, the nearest first. Of the journal nodes only the founders: services

@@ -31,6 +31,7 @@ mod threads;
 mod turns;
 
 use std::num::NonZero;
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::thread::{Thread, available_parallelism};
@@ -48,6 +49,8 @@ use crate::lock;
 
 /// All background work has the share of one user. No role has this name.
 const BACKGROUND: &str = "";
+/// So do the scans of a storage node, which does not know their users.
+const SCANS: &str = "\0scans";
 /// A statement can have a thread for each so many bytes of the process. Its stack and the pages
 /// that the allocator keeps for it take about a quarter of that.
 const BYTES_PER_THREAD: u64 = 8 << 20;
@@ -104,6 +107,12 @@ impl Scheduler {
         Arc::new(Job::new(self.clone(), self.next_id.fetch_add(1, Relaxed), user))
     }
 
+    /// Repeats a step of a scan until it breaks, on a thread that is no worker. It waits for turns
+    /// only between steps, so these may take locks.
+    pub fn take_turns(self: &Arc<Self>, step: &mut dyn FnMut() -> ControlFlow<()>) {
+        self.job(SCANS).repeat(step);
+    }
+
     /// Runs background work in a task of its own. Dropping the result cancels it.
     pub fn spawn<T: Send + 'static>(
         self: &Arc<Self>,
@@ -112,3 +121,6 @@ impl Scheduler {
         Box::pin(background::run(self.job(BACKGROUND), work))
     }
 }
+
+#[cfg(test)]
+mod tests;

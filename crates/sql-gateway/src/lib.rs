@@ -120,6 +120,13 @@ impl Options {
         }
     }
 
+    /// Statements share this scheduler with the other roles of their node.
+    #[must_use]
+    pub fn scheduler(mut self, scheduler: Arc<Scheduler>) -> Self {
+        self.scheduler = scheduler;
+        self
+    }
+
     /// Statements spill to the disk of this directory, within `quota_bytes` for all of them. The
     /// default is a quarter of the free space, from 64 MiB to 16 GiB. With a quota of 0, or if the
     /// directory is not writable, they keep their rows in memory.

@@ -57,5 +57,6 @@ pub use checkpoint::{InitialCheckpoint, read_kept};
 pub use config::{Config, DiskSpace, Origin, Peer, Writer};
 pub use disks::{Disks, OpenError, ReplicaDisk};
 pub use error::{FeedFault, StoreError};
-pub use service::{run, start, start_on, start_with_store};
+pub use reads::TakeTurns;
+pub use service::{run, start, start_on, start_scheduled, start_with_store};
 pub use store::Engine;

@@ -20,7 +20,7 @@ use crate::checkpoint::Reports;
 use crate::config::Config;
 use crate::disk_check::DiskFindings;
 use crate::pins::Pins;
-use crate::reads::Pace;
+use crate::reads::{Offload, Pace};
 use crate::shared::{Shared, lock};
 
 /// The limits and the state that hold for all replicas of a node together.
@@ -28,6 +28,8 @@ pub(crate) struct Common {
     /// Locked while retention raises a horizon, so that it cannot overtake a new pin.
     pub pins: Mutex<Pins>,
     pub pace: Pace,
+    /// `None`: all reads stay in the tasks of their connections.
+    pub offload: Option<Offload>,
     pub reports: Reports,
     /// Reads that run or wait, and the bytes of their requests.
     pub reads_open: AtomicUsize,
@@ -54,6 +56,7 @@ impl Common {
         Self {
             pins: Mutex::new(Pins::new(config, Instant::now())),
             pace: Pace::default(),
+            offload: None,
             reports: Reports::default(),
             reads_open: AtomicUsize::new(0),
             read_bytes_open: AtomicUsize::new(0),

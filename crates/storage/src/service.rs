@@ -21,7 +21,7 @@ use crate::disk_check;
 use crate::disks::{Disks, OpenError, RealDisks, ReplicaDisk};
 use crate::error::StoreError;
 use crate::node::{Common, Node};
-use crate::reads::Reads;
+use crate::reads::{Offload, Reads, TakeTurns};
 use crate::store::VersionStore;
 use crate::supervisor::{Keeper, Supervisor};
 use crate::{space, status};
@@ -41,12 +41,32 @@ pub fn start(
     journals: Vec<NodeName>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
+    start_scheduled(None, config, env, owners, journals, shutdown)
+}
+
+/// Like [`start`]. With `turns`, the programs of long scans run on threads of their own.
+pub fn start_scheduled(
+    turns: Option<TakeTurns>,
+    config: Config,
+    env: Env,
+    owners: Owners,
+    journals: Vec<NodeName>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
     Box::pin(async move {
         config.check().map_err(failure)?;
         let disks = Arc::new(RealDisks::new(&config, &env.node));
         let mut time_left = LOCK_TIMEOUT;
         loop {
-            match launch(&config, &env, &owners, &journals, disks.clone(), &shutdown) {
+            match launch(
+                &config,
+                &env,
+                &owners,
+                &journals,
+                disks.clone(),
+                turns.clone(),
+                &shutdown,
+            ) {
                 Err(OpenError::Store(StoreError::Locked { .. }))
                     if !time_left.is_zero() && !shutdown.is_cancelled() => {}
                 started => return started.map_err(failure),
@@ -67,7 +87,7 @@ pub fn start_on(
     shutdown: CancellationToken,
 ) -> Result<Started, ServiceFailure> {
     config.check().map_err(failure)?;
-    launch(&config, &env, &owners, &journals, disks, &shutdown).map_err(failure)
+    launch(&config, &env, &owners, &journals, disks, None, &shutdown).map_err(failure)
 }
 
 /// Starts a storage node that has only its configured replica: on the given store, with its
@@ -91,9 +111,14 @@ fn launch(
     owners: &Owners,
     journals: &[NodeName],
     disks: Arc<dyn Disks>,
+    turns: Option<TakeTurns>,
     shutdown: &CancellationToken,
 ) -> Result<Started, OpenError> {
-    let (common, own) = (Arc::new(Common::new(config)), shutdown.child_token());
+    let common = Arc::new(Common {
+        offload: turns.map(Offload::new),
+        ..Common::new(config)
+    });
+    let own = shutdown.child_token();
     let node = Arc::new(Node::new(
         env.node.clone(),
         config.clone(),

@@ -14,6 +14,7 @@ use meridian_rpc::v1::verify_finding::Kind;
 use meridian_rpc::v1::{ServiceStatus, VerifyCheck, VerifyRequest, VerifyResponse};
 use meridian_rpc::{Env, KvError, Service};
 use meridian_sql::engine::Engines;
+use meridian_sql_gateway::Scheduler;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
@@ -54,6 +55,7 @@ struct Shared {
     env: Env,
     owners: Owners,
     configured: Members,
+    scheduler: Option<Arc<Scheduler>>,
     calls: Arc<Semaphore>,
     figures: Figures,
     shutdown: CancellationToken,
@@ -61,11 +63,19 @@ struct Shared {
 
 impl Verifier {
     /// `configured` counts until the cluster has stored its members. Calls end at `shutdown`.
-    pub fn new(env: Env, owners: Owners, configured: Members, shutdown: CancellationToken) -> Self {
+    /// Without a scheduler, nothing interrupts the functions of users.
+    pub fn new(
+        env: Env,
+        owners: Owners,
+        configured: Members,
+        scheduler: Option<Arc<Scheduler>>,
+        shutdown: CancellationToken,
+    ) -> Self {
         Self(Arc::new(Shared {
             env,
             owners,
             configured,
+            scheduler,
             calls: Arc::new(Semaphore::new(MAX_CALLS)),
             figures: Figures::new(),
             shutdown,
@@ -95,7 +105,13 @@ impl Shared {
                     Box::new(JournalCheck::new(env, self.owners.clone(), members, &position))
                 }
                 VerifyCheck::Storage => Box::new(StorageCheck::new(env, members, position)),
-                VerifyCheck::Sql => Box::new(TablesCheck::new(env, members, engines.clone(), position)),
+                VerifyCheck::Sql => Box::new(TablesCheck::new(
+                    env,
+                    members,
+                    engines.clone(),
+                    self.scheduler.clone(),
+                    position,
+                )),
                 VerifyCheck::Unspecified => {
                     return Err(KvError::invalid(
                         "this router does not know one of the checks: upgrade it",

@@ -13,7 +13,6 @@ use meridian_sql::engine::Engines;
 use meridian_sql::engine::verify::{self, Position, Verdict};
 use meridian_sql_gateway::Scheduler;
 use meridian_types::{KeyRange, NodeName, Timestamp};
-use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::Members;
 use crate::finding::Finding;
@@ -24,17 +23,23 @@ pub(crate) struct TablesCheck {
     env: Env,
     storage: Vec<(NodeName, KeyRange)>,
     engines: Arc<Engines>,
-    scheduler: Arc<Scheduler>,
+    scheduler: Option<Arc<Scheduler>>,
     position: Position,
 }
 
 impl TablesCheck {
-    pub(crate) fn new(env: Env, members: &Members, engines: Arc<Engines>, position: Bytes) -> Self {
+    pub(crate) fn new(
+        env: Env,
+        members: &Members,
+        engines: Arc<Engines>,
+        scheduler: Option<Arc<Scheduler>>,
+        position: Bytes,
+    ) -> Self {
         Self {
             env,
             storage: members.storage.clone(),
             engines,
-            scheduler: Scheduler::new(None),
+            scheduler,
             position: Position::from_bytes(position),
         }
     }
@@ -101,11 +106,9 @@ impl Check for TablesCheck {
             let engines = self.engines.clone();
             let position = self.position.clone();
             let step: BoxFuture<'static, _> = Box::pin(async move { engines.verify_step(&position).await });
-            // The simulation has a current-thread runtime, and must not depend on real time.
-            let step = if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-                step
-            } else {
-                self.scheduler.spawn(step)
+            let step = match &self.scheduler {
+                Some(scheduler) => scheduler.spawn(step),
+                None => step,
             };
             let step = step.await.map_err(|error| {
                 Finding::unchecked("tables", format!("the tables cannot be read: {}", error.message))

@@ -1,6 +1,7 @@
 //! What a session or a background task does at its interrupt points.
 
 use std::future::poll_fn;
+use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, Thread};
@@ -99,6 +100,15 @@ impl Drop for Scheduled {
     }
 }
 
+/// The causes of work that is bounded, and ends by itself.
+struct NoCauses;
+
+impl Handler for NoCauses {
+    fn check(&self) -> SqlResult<()> {
+        Ok(())
+    }
+}
+
 impl Job {
     pub(super) fn new(scheduler: Arc<Scheduler>, id: u64, user: &str) -> Self {
         Self {
@@ -140,6 +150,19 @@ impl Job {
             polled
         })
         .await
+    }
+
+    /// See [`Scheduler::take_turns`].
+    pub(super) fn repeat(self: Arc<Self>, step: &mut dyn FnMut() -> ControlFlow<()>) {
+        self.scheduler.threads.fetch_add(1, Relaxed);
+        let mut turn = self.next_turn(&mut lock(&self.state), &NoCauses);
+        let scheduled = Scheduled {
+            job: self,
+            causes: Arc::new(NoCauses),
+        };
+        while turn.is_ok() && step().is_continue() {
+            turn = scheduled.check();
+        }
     }
 
     /// Fails the statement, unless it has failed already, and wakes it.

@@ -118,7 +118,7 @@ impl Connection {
             let is_alone =
                 self.replies.is_empty() && self.lanes.iter().filter(|lane| !lane.is_idle()).count() == 1;
             for lane in self.lanes.iter_mut().filter(|lane| lane.access != Access::Ended) {
-                lane.run_slice(is_alone);
+                lane.run_slice(is_alone, &self.node.connections);
             }
         }
     }

@@ -6,6 +6,7 @@ mod dispatch;
 mod evaluation;
 mod job;
 mod lane;
+mod offload;
 mod open;
 mod prefetch;
 mod scan;
@@ -27,6 +28,8 @@ use crate::config::Origin;
 use crate::node::Node;
 use connection::Connection;
 
+pub(crate) use offload::Offload;
+pub use offload::TakeTurns;
 pub(crate) use prefetch::Pace;
 
 /// The most batches of answers that wait for a slow reader. Beyond it, the node stops working on

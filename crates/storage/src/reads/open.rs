@@ -8,6 +8,7 @@
 //! ```
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,8 +27,10 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::job::{Job, Step, ranges_of};
+use super::offload::LONG;
 use super::prefetch::{Lookup, SLOW_CHUNK, SLOW_KEY};
 use super::waiting::{DelayedAnswer, Wait, WaitingReads};
+use crate::error::StoreError;
 use crate::shared::{Figures, ReadPermit, Shared};
 
 /// The approximate size at which a batch of answers is sent, in bytes.
@@ -48,6 +51,10 @@ pub(super) struct Reading {
     job: Job,
     /// Whether the data of the next step was prefetched.
     is_prefetched: bool,
+    /// The time of its steps so far.
+    worked: Duration,
+    /// The result of its last step on another thread.
+    offloaded_step: Option<Box<Result<Step, StoreError>>>,
     /// Set if the read is traced.
     measured: Option<TraceTimes>,
     _permit: ReadPermit,
@@ -61,6 +68,34 @@ struct TraceTimes {
 }
 
 impl Reading {
+    /// Reads a chunk. If that takes longer than `slow`, it has probably waited for the disk.
+    fn step(&mut self, shared: &Shared, chunk: usize, slow: Duration) -> Result<Step, StoreError> {
+        let began = Instant::now();
+        let stepped = self.job.step(&*shared.store, self.at, chunk);
+        let took = began.elapsed();
+        self.worked += took;
+        if shared.config.prefetch_threads > 0 {
+            shared.common.pace.note_step(took > slow);
+        }
+        stepped
+    }
+
+    /// Reads a chunk on another thread. Breaks when the connection must answer, or prefetch the
+    /// next chunk: a turn on a processor is not for waiting for the disk.
+    pub fn step_offloaded(&mut self, shared: &Shared) -> ControlFlow<()> {
+        let stepped = self.step(shared, SLICE_STEPS, SLOW_CHUNK);
+        let is_wanted = Instant::now() < self.deadline && !shared.shutdown.is_cancelled();
+        if matches!(stepped, Ok(Step::More)) && is_wanted && !shared.common.pace.is_slow() {
+            return ControlFlow::Continue(());
+        }
+        self.offloaded_step = Some(Box::new(stepped));
+        ControlFlow::Break(())
+    }
+
+    fn is_costly(&self) -> bool {
+        self.worked >= LONG && matches!(&self.job, Job::Scan(scan) if scan.is_evaluating())
+    }
+
     /// The durations so far, if the read is traced.
     fn trace(&self) -> Option<ReadTrace> {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
@@ -82,6 +117,8 @@ pub(super) struct OpenReads {
     long: VecDeque<Reading>,
     /// Reads whose next step needs these lookups on the disk.
     on_disk: Vec<(Reading, Vec<Lookup>)>,
+    /// Reads whose next steps are for another thread.
+    costly: Vec<Reading>,
     replies: Vec<StorageReadReply>,
     reply_bytes: usize,
 }
@@ -94,6 +131,7 @@ impl OpenReads {
             running: VecDeque::new(),
             long: VecDeque::new(),
             on_disk: Vec::new(),
+            costly: Vec::new(),
             replies: Vec::new(),
             reply_bytes: 0,
         }
@@ -135,7 +173,12 @@ impl OpenReads {
         std::mem::take(&mut self.on_disk)
     }
 
-    /// Continues a read whose data was prefetched.
+    /// The reads to offload. They return in the same way.
+    pub fn take_costly(&mut self) -> Vec<Reading> {
+        std::mem::take(&mut self.costly)
+    }
+
+    /// Continues a read that was offloaded, or whose data was prefetched.
     pub fn on_fetched(&mut self, fetched: Option<Reading>) {
         self.running.extend(fetched);
     }
@@ -216,6 +259,8 @@ impl OpenReads {
             ranges,
             job,
             is_prefetched: false,
+            worked: Duration::ZERO,
+            offloaded_step: None,
             measured: trace.then_some(TraceTimes {
                 closed: came,
                 evaluated: came,
@@ -344,15 +389,23 @@ impl OpenReads {
         while steps < SLICE_STEPS
             && self.reply_bytes < OUT_BATCH_BYTES
             && self.has_room()
-            && let Some(reading) = self.running.pop_front()
+            && let Some(mut reading) = self.running.pop_front()
         {
             if reading.deadline <= now {
                 self.expire(&reading, "reading".to_owned());
                 continue;
             }
+            if let Some(stepped) = reading.offloaded_step.take() {
+                self.after_step(reading, *stepped);
+                continue;
+            }
             let Some(mut reading) = self.unless_on_disk(reading) else {
                 continue;
             };
+            if reading.is_costly() && self.shared.common.offload.is_some() {
+                self.costly.push(reading);
+                continue;
+            }
             let (chunk, cost, slow) = match &reading.job {
                 Job::Get(get) => {
                     let keys = get.remaining().clamp(1, SLICE_STEPS - steps);
@@ -361,23 +414,23 @@ impl OpenReads {
                 // The work of a scan is hard to predict: count one chunk as a quarter of a slice.
                 Job::Scan(_) | Job::Changes(_) => (SLICE_STEPS, SLICE_STEPS / 4, SLOW_CHUNK),
             };
-            let began = Instant::now();
-            let stepped = reading.job.step(&*self.shared.store, reading.at, chunk);
-            if self.shared.config.prefetch_threads > 0 {
-                self.shared.common.pace.note_step(began.elapsed() > slow);
-            }
+            let stepped = reading.step(&self.shared, chunk, slow);
             steps += cost;
-            match stepped {
-                Ok(Step::More) => self.long.push_back(reading),
-                Ok(Step::Done(answer, consulted)) => self.done(reading, answer, consulted),
-                Ok(Step::Refused(error)) => self.reply(reading.id, Answer::Error(error.to_proto())),
-                Err(error) => {
-                    let error = self.shared.store_failed(&error);
-                    self.reply(reading.id, Answer::Error(error.to_proto()));
-                }
-            }
+            self.after_step(reading, stepped);
         }
         self.shared.figures.times.read.record(now.elapsed());
+    }
+
+    fn after_step(&mut self, reading: Reading, stepped: Result<Step, StoreError>) {
+        match stepped {
+            Ok(Step::More) => self.long.push_back(reading),
+            Ok(Step::Done(answer, consulted)) => self.done(reading, answer, consulted),
+            Ok(Step::Refused(error)) => self.reply(reading.id, Answer::Error(error.to_proto())),
+            Err(error) => {
+                let error = self.shared.store_failed(&error);
+                self.reply(reading.id, Answer::Error(error.to_proto()));
+            }
+        }
     }
 
     /// Returns the read, or sets it aside for the prefetcher if its next step needs the disk.

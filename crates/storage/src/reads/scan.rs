@@ -109,6 +109,11 @@ impl Scan {
         }
     }
 
+    /// Whether a program takes its next entries.
+    pub fn is_evaluating(&self) -> bool {
+        self.evaluation.as_ref().is_some_and(Evaluation::is_open)
+    }
+
     /// What the next [`Self::step`] may have to read from the disk.
     pub fn lookups(&self, steps: usize) -> Vec<Lookup> {
         let further = self.further.iter().skip(self.progress.begun);
@@ -182,7 +187,7 @@ impl Scan {
             false => ControlFlow::Continue(()),
         };
         let (mut looked_at, mut work) = (0, 0);
-        let resume = match self.evaluation.as_ref().is_some_and(Evaluation::is_open) {
+        let resume = match self.is_evaluating() {
             true => store.walk_borrowed(range, at, steps, &mut |version| {
                 looked_at += 1;
                 work += self.evaluate(version);

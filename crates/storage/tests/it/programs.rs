@@ -1,11 +1,14 @@
 //! Scans of several ranges, and with a program.
 
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
 use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::{ScanKeys, ScannedPage, WriteRecord, WriteSet};
 use meridian_rpc::v1::KeySpan;
-use meridian_storage::Config;
+use meridian_storage::{Config, TakeTurns};
 use meridian_types::{Program, TABLES_PREFIX};
 use prost::Message;
 
@@ -22,6 +25,9 @@ struct Listing {
 
 impl Program for Listing {
     fn add(&mut self, _: &[u8], value: &[u8]) -> Option<usize> {
+        if value == [7] && self.name == b"dawdle" {
+            std::thread::sleep(Duration::from_millis(2));
+        }
         assert!(value != [7] || self.name != b"panic", "as the test wants");
         (value != [7] || self.name != b"decline").then(|| self.output.extend(value))?;
         Some(1_000)
@@ -49,7 +55,6 @@ fn key(number: u8) -> Bytes {
     [TABLES_PREFIX, &[number]].concat().into()
 }
 
-/// Each of the SQL keys 0 to 199 has its number as its value. The key 3 is deleted at AGO + 1.
 async fn filled(page_keys: usize) -> (World, Node, Reader) {
     let world = World::new();
     let node = world.start(Config {
@@ -57,6 +62,13 @@ async fn filled(page_keys: usize) -> (World, Node, Reader) {
         page_keys,
         ..world.config()
     });
+    fill(&world);
+    let reader = node.reader().await;
+    (world, node, reader)
+}
+
+/// Each of the SQL keys 0 to 199 has its number as its value. The key 3 is deleted at AGO + 1.
+fn fill(world: &World) {
     let commit = |timestamp, writes| {
         let set = WriteSet {
             writes,
@@ -71,8 +83,6 @@ async fn filled(page_keys: usize) -> (World, Node, Reader) {
     world.commit(AGO - 1, &[("other", Some("x"))]);
     commit(AGO, (0..200).map(|number| write(number, true)).collect());
     commit(AGO + 1, vec![write(3, false)]);
-    let reader = node.reader().await;
-    (world, node, reader)
 }
 
 fn scan(ranges: &[(u8, u8)], program: &'static str) -> ScanKeys {
@@ -179,4 +189,37 @@ async fn ranges_in_another_order_are_refused() {
     let (_world, _node, mut reader) = filled(1_000).await;
     let refused = reader.scan(AGO, scan(&[(5, 9), (1, 2)], "")).await;
     assert!(matches!(refused, Err(KvError::Invalid { .. })));
+}
+
+#[tokio::test]
+async fn a_long_page_waits_for_its_turn_while_others_are_answered() {
+    let (asks, mut asked) = tokio::sync::mpsc::unbounded_channel();
+    let turns: TakeTurns = Arc::new(move |step| {
+        let (turn, granted) = mpsc::channel::<()>();
+        drop(asks.send(turn));
+        granted.recv().unwrap_err();
+        while step().is_continue() {}
+    });
+    let world = World::new();
+    let dir = tempfile::tempdir().unwrap();
+    let config = Config {
+        programs: Some(start),
+        data_dir: dir.path().into(),
+        ..world.config()
+    };
+    let node = world.start_scheduled(Some(turns), "st1", config).await.unwrap();
+    fill(&world);
+    let mut reader = node.reader().await;
+    let long = tokio::spawn(async move { reader.scan(AGO, scan(&[(0, 200)], "dawdle")).await });
+    let turn = tokio::time::timeout(Duration::from_secs(60), asked.recv())
+        .await
+        .unwrap();
+
+    let short = node.reader().await.scan(AGO, scan(&[(2, 5)], "list")).await;
+    assert_eq!(short.unwrap().output[..], [2, 3, 4]);
+    assert!(!long.is_finished());
+    drop((asked, turn));
+    let page = long.await.unwrap().unwrap();
+    assert_eq!(page.output, Vec::from_iter(0..200_u8));
+    assert!(page.rows.is_empty() && !page.more);
 }

@@ -203,10 +203,20 @@ impl World {
 
     /// Starts a node on an engine as configured, or returns the error.
     pub async fn try_start(&self, name: &'static str, config: Config) -> Result<Node, ServiceFailure> {
+        self.start_scheduled(None, name, config).await
+    }
+
+    pub async fn start_scheduled(
+        &self,
+        turns: Option<meridian_storage::TakeTurns>,
+        name: &'static str,
+        config: Config,
+    ) -> Result<Node, ServiceFailure> {
         let (env, owners) = self.env(name);
         let shutdown = CancellationToken::new();
         let journals = vec!["j1".into(), "j2".into()];
-        let started = meridian_storage::start(config, env.clone(), owners, journals, shutdown.clone());
+        let started =
+            meridian_storage::start_scheduled(turns, config, env.clone(), owners, journals, shutdown.clone());
         Ok(self.node(name.into(), env, started.await?, shutdown))
     }
 

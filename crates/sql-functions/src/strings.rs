@@ -196,10 +196,20 @@ fn pad(context: &Context, args: &[Datum], at_start: bool) -> SqlResult<Datum> {
 }
 
 fn repeat(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    const PIECE_BYTES: usize = 64 << 10;
     let value = text(args, 0)?;
     let times = usize::try_from(int4(args, 1)?).unwrap_or(0);
-    let _scratch = reserve(context, value.len().saturating_mul(times))?;
-    Ok(Datum::text(value.repeat(times)))
+    let length = value.len().saturating_mul(times);
+    let _scratch = reserve(context, length)?;
+    // Fresh pages are slow to touch, so a long result is written in pieces.
+    let mut result = value.repeat(times.min(PIECE_BYTES / value.len().max(1) + 1));
+    let piece = result.len();
+    result.reserve_exact(length - piece);
+    while result.len() < length {
+        result.extend_from_within(..piece.min(length - result.len()));
+        tick(piece);
+    }
+    Ok(Datum::text(result))
 }
 
 /// How many characters `left` and `right` take: a negative number leaves as many out.

@@ -101,6 +101,14 @@ fn ticks_interrupt_only_where_that_is_expected() {
 }
 
 #[tokio::test]
+async fn a_long_repetition_is_written_in_pieces() {
+    let bound = bind(&parse("SELECT repeat('é.', 400000) IS NULL").unwrap()).unwrap();
+    assert!(is_cancelled_after(10, || plan(bound)));
+    let same = "SELECT WHERE repeat('é.', 50001) = rpad('', 100002, 'é.') AND repeat('', 99999) = ''";
+    assert_eq!(rows(&mut session(), same).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
 async fn small_languages_have_limits() {
     let mut session = session();
     for (limit, code, unit, call) in [

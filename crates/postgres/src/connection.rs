@@ -112,6 +112,7 @@ impl Connection {
             self.interrupts.transaction_deadline = None;
         }
         self.channel.ready();
+        self.interrupts.answered();
         self.is_ready = true;
         self.is_due = true;
     }

@@ -126,6 +126,11 @@ impl Interrupts {
         self.job.forget_failure();
     }
 
+    /// See [`Job::answered`].
+    pub(crate) fn answered(&self) {
+        self.job.answered();
+    }
+
     /// Lets interrupt points fail until the result is dropped. It is enough for a part of a
     /// statement that never waits.
     pub(crate) fn arm(&self, timeout_ms: u64) -> Armed<'_> {

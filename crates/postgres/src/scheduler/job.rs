@@ -32,6 +32,8 @@ const TURNS_PER_POLL: u32 = 10;
 const MAX_PARK: Duration = Duration::from_millis(160);
 /// How long a statement may occupy a worker if no thread is left for it.
 const MAX_WITHOUT_THREAD: Duration = Duration::from_millis(20);
+/// How often a session reserves a processor at most, and how long after a turn it does not.
+const RESERVE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A session or a background task, which runs one statement at a time.
 pub(crate) struct Job {
@@ -53,6 +55,8 @@ struct State {
     began: Instant,
     /// When it has last offered its processor.
     offered: Instant,
+    /// When it has last reserved a processor, or ended a turn.
+    claimed: Instant,
     /// How long this poll has taken to reach a check at which it could get no thread.
     first_check: Option<Duration>,
     /// The number of turns in this poll.
@@ -123,6 +127,7 @@ impl Job {
                 place: Place::Worker,
                 began: Instant::now(),
                 offered: Instant::now(),
+                claimed: Instant::now(),
                 first_check: None,
                 turns: 0,
                 computed: Duration::ZERO,
@@ -206,6 +211,15 @@ impl Job {
         }
     }
 
+    /// Notes that the client has its answer. If it needs no turns, it reserves a processor.
+    pub(crate) fn answered(&self) {
+        let state = &mut *lock(&self.state);
+        if state.place == Place::Worker && state.began - state.claimed >= RESERVE_INTERVAL {
+            state.claimed = state.began;
+            lock(&self.scheduler.turns).reserve(state.began);
+        }
+    }
+
     fn begin_poll(self: &Arc<Self>) {
         let state = &mut *lock(&self.state);
         state.began = Instant::now();
@@ -221,6 +235,7 @@ impl Job {
         let state = &mut *lock(&self.state);
         let length = self.stop_computing(state);
         if state.place == Place::Turn {
+            state.claimed = state.began;
             self.with_turns(|turns| turns.end(&mut state.ticket, length));
         }
         if std::mem::replace(&mut state.place, Place::Worker) != Place::Worker {
@@ -315,9 +330,14 @@ impl Job {
             turns.ask(&mut state.ticket, thread::current());
         });
         let waited = self.wait(&state.ticket, causes);
+        let has_turn = match &waited {
+            Ok(()) => true,
+            Err(error) if error.code == state::OUT_OF_MEMORY => false,
+            Err(_) => state.computed >= LARGE && self.wait_to_end(&state.ticket),
+        };
         *lock(&self.parked) = None;
         state.began = Instant::now();
-        if waited.is_ok() {
+        if has_turn {
             state.place = Place::Turn;
             state.turns += 1;
             if state.turns > TURNS_PER_POLL {
@@ -339,6 +359,19 @@ impl Job {
             timeout = MAX_PARK.min(2 * timeout);
         }
         causes.check()
+    }
+
+    /// Waits briefly for a turn in which a failed statement frees its memory, so that many that are
+    /// cancelled together do not all compute at once. Returns whether it has one.
+    fn wait_to_end(&self, ticket: &Ticket) -> bool {
+        let began = Instant::now();
+        while self.with_turns(|turns| turns.is_waiting(ticket)) {
+            let Some(left) = MAX_PARK.checked_sub(began.elapsed()) else {
+                return false;
+            };
+            thread::park_timeout(left);
+        }
+        true
     }
 
     /// Uses the queue, and then begins the turns that are due.

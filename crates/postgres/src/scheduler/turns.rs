@@ -10,6 +10,8 @@ pub(super) const SLICE: Duration = Duration::from_millis(5);
 /// How much a user or a session can save up by not computing. A statement that needs less passes
 /// all those that compute without end.
 const CREDIT: Duration = Duration::from_millis(30);
+/// For so long after a short statement, more are expected.
+const RESERVATION: Duration = Duration::from_millis(300);
 /// The wait for an extra turn doubles at most so often.
 const MAX_DOUBLINGS: usize = 8;
 
@@ -48,6 +50,7 @@ pub(super) struct Turns<W> {
     clock: Duration,
     running: usize,
     last_grant: Instant,
+    reserved_until: Instant,
 }
 
 impl<W> Turns<W> {
@@ -58,6 +61,7 @@ impl<W> Turns<W> {
             clock: Duration::ZERO,
             running: 0,
             last_grant: now,
+            reserved_until: now,
         }
     }
 
@@ -103,12 +107,26 @@ impl<W> Turns<W> {
         }
     }
 
+    /// Notes that a client runs short statements.
+    pub(super) fn reserve(&mut self, now: Instant) {
+        self.reserved_until = self.reserved_until.max(now + RESERVATION);
+    }
+
+    /// How many turns run at a time. Once long statements queue, they never leave a processor idle,
+    /// and each of the many wake-ups of a commit would wait for an interrupt point. So one
+    /// processor is reserved while there are short statements.
+    fn limit(&self, now: Instant) -> usize {
+        let waiting: usize = self.users.values().map(|user| user.waiting.len()).sum();
+        let is_reserved = now < self.reserved_until && self.running + waiting > self.processors;
+        (self.processors - usize::from(is_reserved)).max(1)
+    }
+
     /// Begins the next turn, if one is due, and returns whom to wake.
     ///
     /// Turns can last long, in a library or at a lock that a waiting session holds. Extra ones
     /// then keep the queue moving, ever more slowly, so that few threads compete with the runtime.
     pub(super) fn grant(&mut self, now: Instant) -> Option<W> {
-        if let Some(extra) = self.running.checked_sub(self.processors)
+        if let Some(extra) = self.running.checked_sub(self.limit(now))
             && now - self.last_grant < SLICE * (4 << extra.min(MAX_DOUBLINGS))
         {
             return None;
@@ -197,6 +215,18 @@ mod tests {
         machine.run(2_000);
         machine.add("ann", 1);
         assert_eq!(machine.run(5)[300], 5);
+    }
+
+    #[test]
+    fn a_queue_leaves_a_processor_to_short_statements_while_there_are_any() {
+        let turns = |machine: &mut Machine| machine.run(20).iter().sum::<usize>();
+        let mut machine = Machine::with("ann", 2);
+        machine.turns.reserve(machine.now);
+        assert_eq!(turns(&mut machine), 40);
+        machine.add("ann", 6);
+        assert_eq!(turns(&mut machine), 20);
+        machine.now += RESERVATION;
+        assert_eq!(turns(&mut machine), 40);
     }
 
     #[test]

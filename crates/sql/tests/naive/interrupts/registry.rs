@@ -149,7 +149,7 @@ impl Walk {
         });
     }
 
-    /// Its rows are the large argument of a window function. All are peers, and left out of the frame.
+    /// Its rows are the large argument of a window function. The frame excludes all of them.
     fn window(&mut self, function: &Descriptor) {
         let text = format!(
             "SELECT {} OVER (RANGE CURRENT ROW EXCLUDE GROUP) FROM generate_series(1, {WINDOW_ROWS}) LIMIT 1",

@@ -232,6 +232,8 @@ impl Checksum {
         for row in rows {
             self.rows += 1;
             for value in row {
+                // The checksum must be complete. The next interrupt point repeats a failure.
+                let _ = meridian_sql_types::interrupt::spend(value.steps());
                 match value {
                     Datum::Null => self.hasher.write_u8(0),
                     // Equal values of these types can look different, like 1.0 and 1.00.

@@ -4,7 +4,7 @@ use tokio_postgres::Client;
 
 use crate::nodes::answer;
 use crate::peers::Pair;
-use crate::two_nodes::secured::Secured;
+use crate::secured::Secured;
 use crate::waits::script::eventually;
 
 const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, u int UNIQUE);

@@ -13,8 +13,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 
 use crate::nodes::{answer, code};
+use crate::secured::Secured;
 use crate::server::rows;
-use crate::two_nodes::secured::Secured;
 
 /// A session, with its notifications as `channel:payload`, and the error that ends it.
 struct Session {

@@ -13,8 +13,6 @@ mod migrations;
 mod orphans;
 #[path = "row_locks.rs"]
 mod row_locks;
-#[path = "../secured/mod.rs"]
-pub mod secured;
 #[path = "sessions.rs"]
 mod sessions;
 #[path = "shortcuts.rs"]
@@ -25,7 +23,7 @@ mod server {
 
     use tokio_postgres::Client;
 
-    use super::secured::Secured;
+    use crate::secured::Secured;
     pub use crate::server::{code, error, rows};
 
     /// What the tests use of [`crate::server::Server`].

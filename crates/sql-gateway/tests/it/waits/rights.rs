@@ -1,7 +1,7 @@
 //! A user can neither take nor wait for locks on a table without rights on it.
 
 use crate::nodes::answer;
-use crate::two_nodes::secured::Secured;
+use crate::secured::Secured;
 
 #[tokio::test]
 async fn locks_need_rights_and_show_no_values() {

@@ -1,5 +1,4 @@
 //! What becomes of privileges, objects and sessions when users change, and what the audit log says.
-#![allow(clippy::unwrap_used)]
 
 mod audit;
 mod garbage;
@@ -7,8 +6,6 @@ mod logins;
 mod owned;
 mod removals;
 mod roles;
-#[path = "../secured/mod.rs"]
-mod secured;
 mod settings;
 mod signals;
 mod tenants;

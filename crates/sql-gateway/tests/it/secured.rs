@@ -1,5 +1,4 @@
 //! A cluster in memory with users, an audit log and two SQL nodes.
-#![allow(dead_code)] // Each test program uses a part.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock, Mutex};

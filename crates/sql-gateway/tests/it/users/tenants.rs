@@ -2,8 +2,8 @@
 
 use tokio_postgres::Client;
 
+use super::{expect, run};
 use crate::secured::Secured;
-use crate::{expect, run};
 
 /// Keeps 15 MB.
 const KEEP: &str =

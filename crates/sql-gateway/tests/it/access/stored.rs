@@ -2,8 +2,8 @@
 
 use meridian_sql::catalog::keys;
 
-use crate::cluster::Cluster;
-use crate::session::Session;
+use super::cluster::Cluster;
+use super::session::Session;
 
 async fn expect(node: &str, steps: &[(&str, &str, &str)]) {
     for (user, statement, verdict) in steps {

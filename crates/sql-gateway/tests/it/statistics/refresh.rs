@@ -2,7 +2,7 @@
 
 use meridian_sql::session::Session;
 
-use crate::{Cluster, execute, rows};
+use super::{Cluster, execute, rows};
 
 /// A table `t` with these parameters and 1,000 rows.
 async fn with_table(parameters: &str) -> Cluster {

@@ -1,7 +1,7 @@
 //! One line for each committed change of the schema or of privileges, and for each refusal.
 
+use super::{expect, run};
 use crate::secured::Secured;
-use crate::{expect, run};
 
 #[tokio::test]
 async fn each_change_has_one_line() {

@@ -2,7 +2,7 @@
 
 use meridian_client::AccessChange;
 
-use crate::expect;
+use super::expect;
 use crate::secured::{Secured, add_member};
 
 const RELATIONS: &str = "SELECT relname, pg_get_userbyid(relowner) FROM pg_class

@@ -2,11 +2,7 @@
 //!
 //! To record the results of new records, name a PostgreSQL server. It gets a schema `queries` for
 //! the time of the recording: `RECORD='host=/run/postgresql user=postgres' cargo test --test
-//! queries`. `SCRIPT=FILE` runs or records only that script.
-#![forbid(unsafe_code)]
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-
-mod secured;
+//! it queries::`. `SCRIPT=FILE` runs or records only that script.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -108,7 +104,7 @@ struct TwoNodes {
 }
 
 impl TwoNodes {
-    async fn new(cluster: &secured::Secured) -> Result<Self, Failure> {
+    async fn new(cluster: &crate::secured::Secured) -> Result<Self, Failure> {
         let (first, second) = (cluster.config(0, "me"), cluster.config(1, "me"));
         Ok(Self {
             sessions: [Session::new(&first).await?, Session::new(&second).await?],
@@ -234,7 +230,7 @@ async fn results_are_those_of_postgresql() {
 }
 
 async fn check_secured(script: PathBuf) -> Vec<String> {
-    let cluster = secured::Secured::open(&["me"]).await;
+    let cluster = crate::secured::Secured::open(&["me"]).await;
     let mut runner = Runner::new(|| TwoNodes::new(&cluster));
     let mut failures = Vec::new();
     for record in sqllogictest::parse_file::<DefaultColumnType>(&script).unwrap() {

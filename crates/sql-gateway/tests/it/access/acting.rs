@@ -7,16 +7,16 @@
 //!
 //! The verdicts are those of PostgreSQL 18, because earlier versions let the AFTER triggers of a
 //! referential action run as the caller. To record them, name such a server in `RECORD_ACTING`, in
-//! the way of `RECORD`.
+//! the way of `RECORD_ACCESS`.
 
 use bytes::Bytes;
 use futures::SinkExt;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error, NoTls};
 
-use crate::cluster::Cluster;
+use super::cluster::Cluster;
 
-const VERDICTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/access/acting.txt");
+const VERDICTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/access/acting.txt");
 
 /// `f` is the probe. The functions after `fire` try to run it as the caller.
 const FUNCTIONS: &str = "
@@ -169,7 +169,7 @@ async fn answered(verdicts: &str, server: &str) -> Vec<String> {
 async fn stored_code_runs_as_its_caller_only_where_it_does_in_postgresql() {
     let mut verdicts = std::fs::read_to_string(VERDICTS).unwrap();
     if let Ok(server) = std::env::var("RECORD_ACTING") {
-        crate::reset(&server).await;
+        super::reset(&server).await;
         verdicts = answered(&verdicts, &server).await.join("\n") + "\n";
         std::fs::write(VERDICTS, &verdicts).unwrap();
     }

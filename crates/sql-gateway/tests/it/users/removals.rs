@@ -6,8 +6,8 @@ use meridian_client::proto::NewPassword;
 use meridian_client::{AccessChange, password_verifier};
 use tokio_postgres::Client;
 
+use super::{expect, run};
 use crate::secured::{Secured, add_member, add_user};
-use crate::{expect, run};
 
 fn replace_user(cluster: &Secured, name: &str) {
     cluster.change(AccessChange::RemoveUser(name.to_owned()));

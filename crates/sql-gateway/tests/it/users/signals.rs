@@ -2,8 +2,8 @@
 
 use tokio_postgres::Client;
 
+use super::{expect, run};
 use crate::secured::Secured;
-use crate::{expect, run};
 
 async fn refusal(client: &Client, function: &str, user: &str) -> String {
     let text = format!("SELECT {function}(pid) FROM pg_stat_activity WHERE usename = '{user}'");

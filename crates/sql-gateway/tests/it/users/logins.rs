@@ -9,7 +9,7 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::expect;
+use super::expect;
 use crate::secured::{PASSWORD, Secured};
 
 /// Whether dan gets a session if this happens between the two steps of SCRAM.

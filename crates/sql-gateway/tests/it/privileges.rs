@@ -1,5 +1,4 @@
 //! Users who log in, and what GRANT lets them do.
-#![allow(clippy::unwrap_used)]
 
 use std::net::SocketAddr;
 use std::sync::Arc;

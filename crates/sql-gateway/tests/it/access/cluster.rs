@@ -11,7 +11,7 @@ use meridian_client::{AccessChange, Builder, password_verifier};
 use meridian_clock::SystemClock;
 use tokio_util::sync::CancellationToken;
 
-use crate::{EACH, TEAM};
+use super::{EACH, TEAM};
 
 pub(crate) struct Cluster {
     pub(crate) store: FakeCluster,

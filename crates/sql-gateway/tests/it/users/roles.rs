@@ -5,8 +5,8 @@ use meridian_client::proto::{Grant, Permission, grant};
 use meridian_client::{AccessChange, Key};
 use meridian_types::KeyRange;
 
+use super::{expect, run};
 use crate::secured::{Secured, add_user};
-use crate::{expect, run};
 
 fn read_all(to: grant::To) -> AccessChange {
     AccessChange::Grant(Grant {

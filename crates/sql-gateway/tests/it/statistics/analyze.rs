@@ -1,6 +1,6 @@
 //! ANALYZE, and what the catalog shows of it.
 
-use crate::Cluster;
+use super::Cluster;
 
 /// A table `t` with 100 rows.
 async fn with_table() -> Cluster {
@@ -119,7 +119,7 @@ async fn it_conflicts_with_neither_writers_nor_itself() {
         cluster.run(&script).await;
         for name in ["a", "b"] {
             // After this, the transaction is not replayed, so a conflict would show.
-            crate::rows(cluster.session(name), "EXPLAIN ANALYZE SELECT 1")
+            super::rows(cluster.session(name), "EXPLAIN ANALYZE SELECT 1")
                 .await
                 .unwrap();
             cluster.run(&format!("{name}: COMMIT")).await;

@@ -1,5 +1,4 @@
 //! Online schema changes while clients write, through the protocol.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -7,7 +7,7 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::task::JoinHandle;
 use tokio_postgres::{AsyncMessage, Client, Error, NoTls, SimpleQueryMessage};
 
-use crate::SECRETS;
+use super::SECRETS;
 
 pub(crate) struct Session {
     client: Client,

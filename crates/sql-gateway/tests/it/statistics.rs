@@ -1,5 +1,4 @@
 //! Statistics in a cluster with two SQL nodes, whose background tasks and time the tests drive.
-#![allow(clippy::unwrap_used)]
 
 mod analyze;
 mod refresh;

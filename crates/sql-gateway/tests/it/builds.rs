@@ -3,9 +3,7 @@
 //! Between any two steps of a builder, and between the reads of a step and its commit, others
 //! write. The builder dies at random moments, and another one continues. At the end, the index must
 //! hold exactly the entries of an index that is created when nobody writes.
-#![allow(clippy::unwrap_used)]
 
-#[path = "builds/watched.rs"]
 mod watched;
 
 use std::collections::BTreeMap;

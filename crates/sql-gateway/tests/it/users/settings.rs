@@ -2,7 +2,7 @@
 
 use meridian_client::AccessChange;
 
-use crate::expect;
+use super::expect;
 use crate::secured::{Secured, add_user};
 
 const STORED: &str = "SELECT count(*) FROM pg_db_role_setting";
@@ -39,7 +39,7 @@ async fn settings_that_are_committed_after_the_removal_do_not_reach_the_new_user
     cluster.change(add_user("dan"));
     // The login applies the removal.
     cluster.connect(1, "dan").await;
-    let ended = crate::run(&admin, "COMMIT").await;
+    let ended = super::run(&admin, "COMMIT").await;
     assert!(["", "40001"].contains(&ended.as_str()), "{ended}");
     let dan = cluster.connect(1, "dan").await;
     expect(&[(&dan, "SHOW lock_timeout", "0"), (&dan, STORED, "0")]).await;

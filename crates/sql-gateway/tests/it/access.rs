@@ -1,4 +1,4 @@
-//! Runs the scripts beside this file on a cluster with users. Their verdicts are those of
+//! Runs the scripts in `access/` on a cluster with users. Their verdicts are those of
 //! PostgreSQL 15.
 //!
 //! | line | meaning |
@@ -12,9 +12,7 @@
 //!
 //! To record the verdicts, name the superuser of a PostgreSQL server that trusts its clients and
 //! holds nothing else. The roles and databases that the scripts use are dropped and created:
-//! `RECORD='host=127.0.0.1 user=postgres' cargo test -p meridian-sql-gateway --test access`.
-#![forbid(unsafe_code)]
-#![allow(clippy::unwrap_used, clippy::panic)]
+//! `RECORD_ACCESS='host=127.0.0.1 user=postgres' cargo test -p meridian-sql-gateway --test it access::`.
 
 mod acting;
 mod cluster;
@@ -124,10 +122,10 @@ async fn verdicts_are_those_of_postgresql() {
     let mut differences = Vec::new();
     for name in SCRIPTS {
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("tests/access")
+            .join("tests/it/access")
             .join(name);
         let mut script = std::fs::read_to_string(&path).unwrap();
-        if let Ok(server) = std::env::var("RECORD") {
+        if let Ok(server) = std::env::var("RECORD_ACCESS") {
             reset(&server).await;
             script = answered(&script, server).await.join("\n") + "\n";
             std::fs::write(&path, &script).unwrap();

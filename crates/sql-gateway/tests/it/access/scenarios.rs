@@ -8,8 +8,8 @@ use meridian_sql::catalog::keys;
 use meridian_sql::engine::{Engine, EngineSession, Options};
 use meridian_sql_gateway::ClientStore;
 
-use crate::cluster::Cluster;
-use crate::session::Session;
+use super::cluster::Cluster;
+use super::session::Session;
 
 async fn open(node: &str, user: &str) -> Session {
     Session::open(node, user, "meridian").await.unwrap()

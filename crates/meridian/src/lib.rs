@@ -57,6 +57,7 @@ pub mod metrics;
 pub mod new_identity;
 pub mod node;
 pub mod probe;
+mod reflection;
 pub mod restore;
 pub mod security;
 pub mod serve;

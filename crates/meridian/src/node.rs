@@ -14,7 +14,7 @@ use meridian_access::{Access, AccessService};
 use meridian_archive::archiver::public_service;
 use meridian_clock::SharedClock;
 use meridian_rpc::owner::Owners;
-use meridian_rpc::{DESCRIPTORS, Env, Identity, Network, Service, ServiceFailure, Started, guard, meta};
+use meridian_rpc::{Env, Identity, Network, Service, ServiceFailure, Started, guard, meta};
 use meridian_types::{ClusterId, ClusterVersion, Member, Members, NodeName, RangeMap};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -311,7 +311,7 @@ impl Node {
                 public.add_service(AccessService::new(access, &common.env, queries).server());
             }
         }
-        let mut routes = routes(&services, &health, &report, public)?;
+        let mut routes = routes(&services, &health, &report, public);
         if let Some(gate) = &gate {
             routes = gate.hold(routes);
         }
@@ -530,13 +530,7 @@ fn routes(
     health: &NodeHealth,
     report: &NodeReport,
     mut routes: RoutesBuilder,
-) -> Result<Routes, Error> {
-    let reflection = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(DESCRIPTORS)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
-    let broken = |error| Error::Usage(format!("the built-in protobuf descriptors are broken: {error}"));
+) -> Routes {
     let is_also_query = services.iter().any(|running| running.role == Role::Query);
     let mut front = None;
     for running in services {
@@ -550,11 +544,10 @@ fn routes(
     }
     routes.add_service(health.server());
     routes.add_service(report.server());
-    routes.add_service(reflection().build_v1().map_err(broken)?);
-    routes.add_service(reflection().build_v1alpha().map_err(broken)?);
+    crate::reflection::register(&mut routes);
     let routes = routes.routes();
-    Ok(match front {
+    match front {
         Some(front) => front::combine(front, routes),
         None => routes,
-    })
+    }
 }

@@ -12,7 +12,8 @@
 //!
 //! To record the verdicts, name the superuser of a PostgreSQL server that trusts its clients and
 //! holds nothing else. The roles and databases that the scripts use are dropped and created:
-//! `RECORD_ACCESS='host=127.0.0.1 user=postgres' cargo test -p meridian-sql-gateway --test it access::`.
+//! `RECORD_ACCESS='host=127.0.0.1 user=postgres' cargo test -p meridian-sql-gateway
+//! --test it access::`.
 
 mod acting;
 mod cluster;
@@ -23,7 +24,7 @@ mod stored;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use cluster::Cluster;
+use cluster::embedded;
 use session::Session;
 
 /// The owner of the objects, and users with all privileges on them, with SELECT, with those to
@@ -130,8 +131,8 @@ async fn verdicts_are_those_of_postgresql() {
             script = answered(&script, server).await.join("\n") + "\n";
             std::fs::write(&path, &script).unwrap();
         }
-        let cluster = Cluster::new();
-        let found = answered(&script, cluster.node().await).await;
+        let (_cluster, node) = embedded().await;
+        let found = answered(&script, node).await;
         for ((expected, found), number) in script.lines().zip(found).zip(1..) {
             if let Some((_, verdict)) = found.split_once(" => ").filter(|_| expected != found) {
                 differences.push(format!("{name}:{number}: {expected}\n    found: {verdict}"));

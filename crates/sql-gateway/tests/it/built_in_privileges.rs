@@ -22,11 +22,7 @@ async fn the_stored_lists_keep_their_form_and_follow_their_roles() {
         REVOKE ALL ON LANGUAGE sql FROM public; REVOKE ALL ON pg_stat_activity FROM public;
         GRANT SELECT ON pg_shadow TO old; ALTER ROLE old RENAME TO pooler";
     rows(&admin, hardening).await;
-    let stored = server
-        .cluster
-        .client()
-        .get(Key(keys::descriptor(PG_CATALOG)))
-        .await;
+    let stored = server.store().get(Key(keys::descriptor(PG_CATALOG))).await;
     let schema: serde_json::Value = serde_json::from_slice(&stored.unwrap().unwrap()).unwrap();
     assert_eq!(
         schema["built_in_grants"],

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use meridian_client::fake::Fault;
+use meridian_client::fake::{FakeCluster, Fault};
 use meridian_client::{Builder, KvError};
 use tokio_postgres::error::SqlState;
 
@@ -83,13 +83,16 @@ async fn a_conflict_ends_a_transaction_with_a_token() {
 /// The error of a commit whose answer is lost for good tells how to ask later.
 #[tokio::test]
 async fn an_unknown_outcome_comes_with_the_question() {
-    let server = Server::with(Builder::default().deadline(Duration::from_millis(300))).await;
+    let server = Server::over(
+        &FakeCluster::new(),
+        Builder::default().deadline(Duration::from_millis(300)),
+    );
     let client = server.connect().await;
     let create = "CREATE TABLE t (id int PRIMARY KEY)";
     client.batch_execute(create).await.unwrap();
-    server.cluster.inject([Fault::LoseReply]);
+    server.fake().inject([Fault::LoseReply]);
     server
-        .cluster
+        .fake()
         .fail_outcomes(std::iter::repeat_n(KvError::internal("down"), 40));
     let unknown = error(&client, "INSERT INTO t VALUES (1)").await;
     assert_eq!(unknown.code(), &SqlState::TRANSACTION_RESOLUTION_UNKNOWN);

@@ -2,9 +2,9 @@
 
 use tokio_postgres::Client;
 
+use crate::embedded::Embedded;
 use crate::nodes::answer;
 use crate::peers::Pair;
-use crate::secured::Secured;
 use crate::waits::script::eventually;
 
 const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, u int UNIQUE);
@@ -214,7 +214,7 @@ async fn a_deadlock_is_charged_to_the_key_that_closes_the_cycle() {
 
 #[tokio::test]
 async fn keys_and_texts_are_only_for_those_who_may_read_them() {
-    let cluster = Secured::open(&["owner", "guest"]).await;
+    let cluster = Embedded::with_users(&["owner", "guest"]).await;
     let (owner, rival) = (
         cluster.connect(0, "owner").await,
         cluster.connect(0, "owner").await,

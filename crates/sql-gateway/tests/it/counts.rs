@@ -10,6 +10,7 @@ use tokio_postgres::Client;
 
 use crate::nodes::answer;
 use crate::peers::Pair;
+use crate::server::Server;
 use crate::waits::script::connect;
 
 /// What the scripts look at.
@@ -25,8 +26,13 @@ const VIEWS: &str = "
 struct Sessions {
     a: Client,
     b: Client,
-    /// `None` for PostgreSQL.
-    pair: Option<Pair>,
+    servers: Servers,
+}
+
+enum Servers {
+    Embedded { _nodes: [Server; 2] },
+    Fake(Pair),
+    PostgreSql,
 }
 
 impl Sessions {
@@ -34,8 +40,23 @@ impl Sessions {
         let pair = Pair::open().await;
         let (a, b) = (pair.a.connect().await, pair.b.connect().await);
         a.batch_execute(VIEWS).await.unwrap();
-        let pair = Some(pair);
-        Self { a, b, pair }
+        Self {
+            a,
+            b,
+            servers: Servers::Fake(pair),
+        }
+    }
+
+    async fn embedded() -> Self {
+        let nodes = Server::open_two().await;
+        let a = nodes[0].connect().await;
+        let b = nodes[1].connect().await;
+        a.batch_execute(VIEWS).await.unwrap();
+        Self {
+            a,
+            b,
+            servers: Servers::Embedded { _nodes: nodes },
+        }
     }
 
     async fn of_postgresql(server: &str) -> Self {
@@ -45,11 +66,18 @@ impl Sessions {
         let config = format!("{server} dbname={name}");
         let (a, b) = (connect(&config).await, connect(&config).await);
         a.batch_execute(VIEWS).await.unwrap();
-        Self { a, b, pair: None }
+        Self {
+            a,
+            b,
+            servers: Servers::PostgreSql,
+        }
     }
 
     fn pair(&self) -> &Pair {
-        self.pair.as_ref().unwrap()
+        let Servers::Fake(pair) = &self.servers else {
+            panic!("only Sessions::open has a pair")
+        };
+        pair
     }
 
     /// Runs lines of the form `a: statements => answer`. Without an answer, they must succeed.
@@ -61,7 +89,7 @@ impl Sessions {
                 Some((text, expected)) => assert_eq!(answer(client, text).await, expected, "{line}"),
                 None => client.batch_execute(rest).await.expect(line),
             }
-            if self.pair.is_none() {
+            if matches!(self.servers, Servers::PostgreSql) {
                 answer(client, "SELECT pg_stat_force_next_flush()").await;
             }
         }
@@ -71,7 +99,7 @@ impl Sessions {
 async fn like_postgresql(script: &str) {
     let sessions = match std::env::var("POSTGRES") {
         Ok(server) => Sessions::of_postgresql(&server).await,
-        Err(_) => Sessions::open().await,
+        Err(_) => Sessions::embedded().await,
     };
     sessions.run(script).await;
 }

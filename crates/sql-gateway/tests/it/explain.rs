@@ -8,7 +8,7 @@ use super::server::{Server, code, rows};
 async fn explain_analyze_shows_rows_and_times() {
     let server = Server::open().await;
     let client = server.connect().await;
-    let create = "CREATE TABLE t (id int PRIMARY KEY, n int);
+    let create = "SET meridian.pushdown = on; CREATE TABLE t (id int PRIMARY KEY, n int);
         INSERT INTO t SELECT i, i % 3 FROM generate_series(1, 30) i";
     client.batch_execute(create).await.unwrap();
     let plain = "EXPLAIN (ANALYZE, TIMING OFF, SUMMARY OFF, BUFFERS, COSTS OFF)

@@ -1,31 +1,24 @@
 //! `pg_export_snapshot` and SET TRANSACTION SNAPSHOT, across two nodes. With `POSTGRES='host=…
 //! user=…'`, the first two tests run on that PostgreSQL server, which checks them.
 
-use meridian_client::fake::FakeCluster;
 use tokio_postgres::Client;
-use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::server::{code, error, rows};
-use crate::waits::script::{connect, start_node};
+use crate::server::{Server, code, error, rows};
+use crate::waits::script::connect;
 
 const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ";
 
 struct Nodes {
-    cluster: FakeCluster,
+    servers: [Server; 2],
     /// An exporter, an importer on another node, and a third session in the same database.
     sessions: [Client; 3],
     elsewhere: Client,
-    _stop: DropGuard,
 }
 
-async fn nodes(postgres: Option<String>) -> Nodes {
-    let (cluster, stop) = (FakeCluster::new(), CancellationToken::new());
-    let node = || {
-        postgres
-            .clone()
-            .unwrap_or_else(|| start_node(&cluster, stop.clone()))
-    };
-    let (one, other) = (node(), node());
+async fn nodes(servers: [Server; 2], postgres: Option<String>) -> Nodes {
+    let [one, other] = servers
+        .each_ref()
+        .map(|server| postgres.clone().unwrap_or_else(|| server.config()));
     let elsewhere = connect(&one).await;
     let name = rows(&elsewhere, "SELECT 'exports_' || md5(random()::text)")
         .await
@@ -39,10 +32,9 @@ async fn nodes(postgres: Option<String>) -> Nodes {
     )
     .await;
     Nodes {
-        cluster,
+        servers,
         sessions,
         elsewhere,
-        _stop: stop.drop_guard(),
     }
 }
 
@@ -56,7 +48,7 @@ async fn export(exporter: &Client, begin: &str) -> String {
 
 #[tokio::test]
 async fn an_importer_reads_the_exporters_snapshot_outlives_it_and_writes() {
-    let nodes = nodes(std::env::var("POSTGRES").ok()).await;
+    let nodes = nodes(Server::open_two().await, std::env::var("POSTGRES").ok()).await;
     let [exporter, importer, other] = &nodes.sessions;
     let import = export(exporter, BEGIN).await;
     rows(exporter, "INSERT INTO t VALUES (3, 3)").await;
@@ -84,7 +76,7 @@ async fn an_importer_reads_the_exporters_snapshot_outlives_it_and_writes() {
 
 #[tokio::test]
 async fn imports_and_exports_are_refused_as_in_postgresql() {
-    let nodes = nodes(std::env::var("POSTGRES").ok()).await;
+    let nodes = nodes(Server::open_two().await, std::env::var("POSTGRES").ok()).await;
     let [exporter, importer, other] = &nodes.sessions;
     let import = export(exporter, BEGIN).await;
     let read_only = export(other, "BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY").await;
@@ -181,13 +173,13 @@ async fn imports_and_exports_are_refused_as_in_postgresql() {
 
 #[tokio::test]
 async fn an_export_survives_a_takeover_and_a_lost_snapshot_says_what_to_do() {
-    let nodes = nodes(None).await;
+    let nodes = nodes(Server::two_over_fake(), None).await;
     let [exporter, importer, _] = &nodes.sessions;
     let import = export(exporter, BEGIN).await;
-    nodes.cluster.forget_locks();
-    nodes.cluster.kill_sessions();
+    nodes.servers[0].fake().forget_locks();
+    nodes.servers[0].fake().kill_sessions();
     rows(importer, &format!("{BEGIN}; {import}")).await;
-    nodes.cluster.expire_snapshots();
+    nodes.servers[0].fake().expire_snapshots();
     let refusal = error(importer, "SELECT * FROM t").await;
     assert_eq!(refusal.code().code(), "72000");
     assert!(refusal.hint().unwrap().starts_with("Begin a new transaction"));

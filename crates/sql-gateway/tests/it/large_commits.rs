@@ -137,7 +137,7 @@ impl Cluster {
         assert_eq!(self.engine.verify().await.unwrap(), [""; 0]);
         self.engine.collect_garbage().await.unwrap();
         let leased = KeyRange::new(Key(keys::table(FIRST_AHEAD).0), Key(keys::table(u32::MAX).0));
-        let client = self.servers[0].cluster.client();
+        let client = self.servers[0].store();
         assert!(
             client
                 .scan(leased, ScanOptions::default())
@@ -423,9 +423,7 @@ async fn a_large_commit_waits_for_one_holder_after_another_and_then_for_its_tabl
 #[tokio::test]
 async fn a_row_lock_in_the_last_step_of_a_large_commit_returns_the_new_row() {
     let (cluster, a, b) = Cluster::open("").await;
-    let observer = cluster.servers[1]
-        .cluster
-        .client_with(Builder::default().changes_tables());
+    let observer = cluster.servers[1].store();
     let observer = ClientStore::new(observer);
     let clauses = [
         "UPDATE",

@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use futures::{SinkExt, TryStreamExt};
-use meridian_client::{Builder, Key, KeyRange, ScanOptions};
+use meridian_client::{Key, KeyRange, ScanOptions};
 use meridian_sql::catalog::keys;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -21,7 +21,7 @@ const TABLE: &str = "
 
 async fn chunks(server: &Server) -> Vec<Key> {
     let tables = KeyRange::prefix([keys::PREFIX, b"t"].concat().into());
-    let all = server.cluster.client().scan(tables, ScanOptions::default()).await;
+    let all = server.store().scan(tables, ScanOptions::default()).await;
     let keys = all.unwrap().into_iter().map(|row| row.key);
     keys.filter(|key| keys::index_of(&key.0) == Some(keys::LARGE_VALUES))
         .collect()
@@ -80,10 +80,7 @@ async fn statements_that_do_not_use_one_neither_read_nor_write_it() {
     let server = Server::open().await;
     let client = server.connect().await;
     rows(&client, TABLE).await;
-    let (store, before) = (
-        server.cluster.client_with(Builder::default().changes_tables()),
-        chunks(&server).await,
-    );
+    let (store, before) = (server.store(), chunks(&server).await);
     assert_eq!(before.len(), 3);
     for key in &before {
         store.put(key.clone(), "damaged").await.unwrap();
@@ -228,8 +225,8 @@ async fn a_value_beyond_a_limit_fails_its_statement() {
 
 #[tokio::test]
 async fn they_need_the_cluster_version() {
-    let server = Server::open().await;
-    server.cluster.disable_locks();
+    let server = Server::open_fake().await;
+    server.fake().disable_locks();
     let client = server.connect().await;
     rows(&client, TABLE).await;
     assert_eq!(chunks(&server).await, []);
@@ -237,16 +234,10 @@ async fn they_need_the_cluster_version() {
     let refused = error(&client, grow).await;
     assert_eq!(*refused.code(), SqlState::PROGRAM_LIMIT_EXCEEDED);
     assert!(refused.hint().unwrap().contains("raise the cluster version"));
-    let raised = Server::open().await;
+    let raised = Server::open_fake().await;
     let all = KeyRange::prefix(keys::PREFIX.to_vec().into());
-    for row in server
-        .cluster
-        .client()
-        .scan(all, ScanOptions::default())
-        .await
-        .unwrap()
-    {
-        raised.cluster.client().put(row.key, row.value).await.unwrap();
+    for row in server.store().scan(all, ScanOptions::default()).await.unwrap() {
+        raised.store().put(row.key, row.value).await.unwrap();
     }
     let client = raised.connect().await;
     rows(&client, grow).await;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::SinkExt;
-use meridian_client::Builder;
 use meridian_sql_gateway::Options;
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, NoTls};
@@ -107,15 +106,15 @@ async fn timeouts_need_no_other_thread() {
 #[tokio::test]
 async fn memory_that_is_not_accounted_for_has_a_limit() {
     // Other tests fill this process too, so the setup runs without a limit.
-    let unlimited = Server::open().await;
+    let unlimited = Server::open_fake().await;
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let shutdown = CancellationToken::new();
     let server = Server::at(
         socket.local_addr().unwrap(),
-        unlimited.cluster.clone(),
+        unlimited.fake().clone(),
         shutdown.clone(),
     );
-    let store = server.cluster.client_with(Builder::default().changes_tables());
+    let store = server.store();
     let options = Options::for_process(Some(128 << 20));
     tokio::spawn(meridian_sql_gateway::serve_with(
         options, socket, store, None, None, shutdown,

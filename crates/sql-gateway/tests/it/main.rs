@@ -1,4 +1,5 @@
-//! Clients of a server over a store in memory.
+//! Clients of SQL nodes. They use an embedded cluster, unless they need what only `FakeCluster`
+//! has: injected faults, counters, an older version, or an engine that the test drives itself.
 #![allow(clippy::unwrap_used)]
 
 mod access;
@@ -19,6 +20,7 @@ mod defaults;
 mod dialects;
 mod drivers;
 mod dsql;
+mod embedded;
 mod encodings;
 mod explain;
 mod exported_snapshots;

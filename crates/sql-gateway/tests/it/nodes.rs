@@ -3,9 +3,7 @@
 //! With `POSTGRES='host=… user=…'` they are sessions of that PostgreSQL server instead, each pair
 //! in a new schema. That checks the expected values of the tests.
 
-use meridian_client::Builder;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
-use tokio_util::sync::CancellationToken;
 
 use crate::server::Server;
 
@@ -20,18 +18,7 @@ impl Nodes {
         if let Ok(config) = std::env::var("POSTGRES") {
             return Self::of_postgres(&config).await;
         }
-        let first = Server::open().await;
-        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
-        let client = first.cluster.client_with(Builder::default().changes_tables());
-        tokio::spawn(meridian_sql_gateway::serve(
-            socket,
-            client,
-            None,
-            None,
-            stop.clone(),
-        ));
-        let second = Server::at(address, first.cluster.clone(), stop);
+        let [first, second] = Server::open_two().await;
         Self {
             a: first.connect().await,
             b: second.connect().await,

@@ -4,43 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use meridian_client::Builder;
-use meridian_client::fake::FakeCluster;
+use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
-use tokio_util::sync::CancellationToken;
 
-/// Connects to a new server of the cluster, which runs until the test ends.
-async fn connect(cluster: &FakeCluster) -> Client {
-    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = socket.local_addr().unwrap().port();
-    let shutdown = CancellationToken::new();
-    let served = meridian_sql_gateway::serve(
-        socket,
-        cluster.client_with(Builder::default().changes_tables()),
-        None,
-        None,
-        shutdown,
-    );
-    tokio::spawn(served);
-    let config = format!("host=127.0.0.1 port={port} user=me dbname=meridian");
-    let (client, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();
-    tokio::spawn(connection);
-    client
-}
-
-async fn rows(client: &Client, text: &str) -> Vec<String> {
-    let messages = client.simple_query(text).await;
-    let messages = messages.unwrap_or_else(|error| panic!("{text}: {error:?}"));
-    let row = |message: &SimpleQueryMessage| match message {
-        SimpleQueryMessage::Row(row) => {
-            let fields = (0..row.len()).map(|index| row.get(index).unwrap_or_default());
-            Some(fields.collect::<Vec<_>>().join("|"))
-        }
-        _ => None,
-    };
-    messages.iter().filter_map(row).collect()
-}
+use crate::embedded::{Embedded, Layout};
+use crate::server::rows;
 
 async fn error(client: &Client, text: &str) -> (SqlState, String, String) {
     let error = client.simple_query(text).await.unwrap_err();
@@ -56,13 +24,13 @@ const INDEXES: &str = "SELECT relname, indisvalid FROM pg_index JOIN pg_class ON
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_write_while_an_index_is_built() {
-    let cluster = FakeCluster::new();
-    let client = connect(&cluster).await;
+    let cluster = Embedded::start(Layout::TWO_NODES).await;
+    let client = cluster.connect(0, "me").await;
     client.batch_execute(TABLE).await.unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = Vec::new();
     for first in 0..4_i32 {
-        let (writer, stop) = (connect(&cluster).await, stop.clone());
+        let (writer, stop) = (cluster.connect(usize::from(first > 0), "me").await, stop.clone());
         writers.push(tokio::spawn(async move {
             let (mut id, mut count) = (first, 0);
             while !stop.load(Ordering::Relaxed) {
@@ -103,8 +71,8 @@ async fn clients_write_while_an_index_is_built() {
 
 #[tokio::test]
 async fn duplicates_and_cancelled_statements_leave_no_index() {
-    let cluster = FakeCluster::new();
-    let client = connect(&cluster).await;
+    let cluster = Embedded::start(Layout::TWO_NODES).await;
+    let client = cluster.connect(0, "me").await;
     client.batch_execute(TABLE).await.unwrap();
     client
         .batch_execute("UPDATE t SET a = 7 WHERE id = 3999")
@@ -131,8 +99,8 @@ async fn duplicates_and_cancelled_statements_leave_no_index() {
 
 #[tokio::test]
 async fn an_index_can_be_dropped_while_it_is_built() {
-    let cluster = FakeCluster::new();
-    let client = connect(&cluster).await;
+    let cluster = Embedded::start(Layout::TWO_NODES).await;
+    let client = cluster.connect(0, "me").await;
     client.batch_execute(TABLE).await.unwrap();
     let job = rows(&client, "CREATE INDEX ASYNC t_b ON t (b)").await;
     assert_eq!(rows(&client, INDEXES).await, ["t_b|f"]);
@@ -153,8 +121,8 @@ async fn an_index_can_be_dropped_while_it_is_built() {
 
 #[tokio::test]
 async fn constraints_are_validated_later() {
-    let cluster = FakeCluster::new();
-    let (client, writer) = (connect(&cluster).await, connect(&cluster).await);
+    let cluster = Embedded::start(Layout::TWO_NODES).await;
+    let (client, writer) = (cluster.connect(0, "me").await, cluster.connect(1, "me").await);
     client.batch_execute(TABLE).await.unwrap();
     let add = "CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p SELECT generate_series(1, 9);
         ALTER TABLE t ADD CONSTRAINT t_b CHECK (b > 0) NOT VALID;
@@ -197,8 +165,8 @@ async fn constraints_are_validated_later() {
 
 #[tokio::test]
 async fn constraints_take_over_indexes() {
-    let cluster = FakeCluster::new();
-    let client = connect(&cluster).await;
+    let cluster = Embedded::start(Layout::TWO_NODES).await;
+    let client = cluster.connect(0, "me").await;
     let table = "CREATE TABLE t (a int, b int); INSERT INTO t VALUES (2, 1), (1, 2);
         CREATE UNIQUE INDEX t_a ON t (a); CREATE UNIQUE INDEX t_b ON t (b); CREATE INDEX t_ab ON t (a, b)";
     client.batch_execute(table).await.unwrap();
@@ -222,8 +190,8 @@ async fn constraints_take_over_indexes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn indexes_are_rebuilt_while_clients_write() {
-    let cluster = FakeCluster::new();
-    let client = connect(&cluster).await;
+    let cluster = Embedded::start(Layout::TWO_NODES).await;
+    let client = cluster.connect(0, "me").await;
     client.batch_execute(TABLE).await.unwrap();
     client
         .batch_execute("ALTER TABLE t ADD CONSTRAINT t_a UNIQUE (a)")
@@ -233,7 +201,7 @@ async fn indexes_are_rebuilt_while_clients_write() {
     let numbers = "SELECT 't_a'::regclass::oid, 't_b'::regclass::oid";
     let before = rows(&client, numbers).await;
     let stop = Arc::new(AtomicBool::new(false));
-    let (writer, stopped) = (connect(&cluster).await, stop.clone());
+    let (writer, stopped) = (cluster.connect(1, "me").await, stop.clone());
     let writes = tokio::spawn(async move {
         let (mut id, mut count) = (1, 0);
         while !stopped.load(Ordering::Relaxed) {

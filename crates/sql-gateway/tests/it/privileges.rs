@@ -1,25 +1,17 @@
 //! Users who log in, and what GRANT lets them do.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
-
-use meridian_access::catalogue::NewKey;
-use meridian_access::{Access, Audit, Catalogue};
 use meridian_client::fake::FakeCluster;
 use meridian_client::proto::permission::Action;
 use meridian_client::proto::{Grant, NewPassword, NewUser, Permission, grant};
 use meridian_client::{AccessChange, Builder, password_verifier};
-use meridian_clock::SystemClock;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
 
+use crate::embedded::{Embedded, Layout};
+
 /// A cluster with users.
 struct Server {
-    address: SocketAddr,
-    access: Access,
-    catalogue: Catalogue,
-    shutdown: CancellationToken,
+    cluster: Embedded,
 }
 
 fn user(name: &str) -> AccessChange {
@@ -40,17 +32,11 @@ impl Server {
     /// The users `admin`, `alice`, `bob` and `carol`, whose passwords are their names. Carol has
     /// the role `readers`.
     async fn open() -> Self {
-        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = socket.local_addr().unwrap();
-        let clock = SystemClock::new(Duration::from_millis(1), Duration::from_millis(10));
-        let access = Access::new("node".into(), true, Arc::new(clock), Audit::default());
-        let shutdown = CancellationToken::new();
-        let mut server = Self {
-            address,
-            access: access.clone(),
-            catalogue: Catalogue::default(),
-            shutdown: shutdown.clone(),
-        };
+        let cluster = Embedded::start(Layout {
+            regions: 1,
+            ..Layout::WITH_USERS
+        })
+        .await;
         for change in [
             user("alice"),
             user("bob"),
@@ -62,40 +48,15 @@ impl Server {
                 verifier: password_verifier("admin"),
             }),
         ] {
-            server.change(change);
+            cluster.change(change).await;
         }
-        let client = FakeCluster::new().client_with(Builder::default().changes_tables());
-        tokio::spawn(meridian_sql_gateway::serve(
-            socket,
-            client,
-            Some(access),
-            None,
-            shutdown,
-        ));
-        server
-    }
-
-    fn change(&mut self, change: AccessChange) {
-        let key = NewKey {
-            bytes: bytes::Bytes::from_static(&[7; 32]),
-            is_private: true,
-        };
-        (self.catalogue, _) = self.catalogue.changed(Some(change), key).unwrap();
-        self.access.learn(self.catalogue.clone());
+        Self { cluster }
     }
 
     async fn log_in(&self, user: &str, password: &str) -> Result<Client, tokio_postgres::Error> {
-        let port = self.address.port();
-        let config = format!("host=127.0.0.1 port={port} user={user} password={password} dbname=meridian");
-        let (client, connection) = tokio_postgres::connect(&config, NoTls).await?;
-        tokio::spawn(connection);
-        Ok(client)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.shutdown.cancel();
+        self.cluster
+            .connect_with(0, user, &format!("password={password}"))
+            .await
     }
 }
 
@@ -325,24 +286,30 @@ async fn privileges_can_be_passed_on_and_given_by_default() {
 
 #[tokio::test]
 async fn changes_of_users_apply_to_open_sessions() {
-    let mut server = Server::open().await;
+    let server = Server::open().await;
     let admin = server.log_in("admin", "admin").await.unwrap();
     let bob = server.log_in("bob", "bob").await.unwrap();
     run(&admin, "CREATE TABLE t (id int); GRANT SELECT ON t TO readers").await;
     let count = "SELECT count(*) FROM t";
     assert_eq!(run(&bob, count).await, "42501 permission denied for table t");
-    server.change(member("bob", "readers"));
+    server.cluster.change(member("bob", "readers")).await;
     assert_eq!(run(&bob, count).await, "0");
     let superuser = grant::What::Permission(Permission {
         action: Action::Admin.into(),
         ..Permission::default()
     });
-    server.change(AccessChange::Grant(Grant {
-        to: Some(grant::To::User("bob".to_owned())),
-        what: Some(superuser),
-    }));
+    server
+        .cluster
+        .change(AccessChange::Grant(Grant {
+            to: Some(grant::To::User("bob".to_owned())),
+            what: Some(superuser),
+        }))
+        .await;
     assert_eq!(run(&bob, "INSERT INTO t VALUES (1); SELECT * FROM t").await, "1");
-    server.change(AccessChange::RemoveUser("bob".to_owned()));
+    server
+        .cluster
+        .change(AccessChange::RemoveUser("bob".to_owned()))
+        .await;
     assert_eq!(
         run(&bob, count).await,
         "28000 role \"bob\" does not exist any more"

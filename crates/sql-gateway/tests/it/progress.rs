@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::SinkExt;
+use meridian_client::KvError;
 use meridian_client::fake::Fault;
-use meridian_client::{Builder, KvError};
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::session::Session;
 use meridian_sql_gateway::ClientStore;
@@ -85,7 +85,7 @@ async fn a_function_that_does_not_yield_can_be_cancelled() {
 
 /// An engine over the store of a server, whose clock shows these seconds.
 fn engine(server: &Server, seconds: &Arc<AtomicI64>) -> Arc<Engine> {
-    let store = ClientStore::new(server.cluster.client_with(Builder::default().changes_tables()));
+    let store = ClientStore::new(server.store());
     let seconds = seconds.clone();
     let clock = move || seconds.load(Ordering::Relaxed) * 1_000_000;
     Engine::new(Arc::new(store), Arc::new(clock), Options::default())
@@ -131,7 +131,7 @@ async fn only_the_limits_of_dsql_end_an_old_transaction() {
 
 #[tokio::test]
 async fn temporary_tables_go_with_their_process() {
-    let server = Server::open().await;
+    let server = Server::open_fake().await;
     let client = server.connect().await;
     let seconds = Arc::new(AtomicI64::new(0));
     let [owner, other] = [(); 2].map(|()| engine(&server, &seconds));
@@ -148,9 +148,7 @@ async fn temporary_tables_go_with_their_process() {
             owner.drop_abandoned().await.unwrap();
         }
         if minute == 7 {
-            server
-                .cluster
-                .inject([Fault::Refuse(KvError::invalid("refused"))]);
+            server.fake().inject([Fault::Refuse(KvError::invalid("refused"))]);
             other.drop_abandoned().await.unwrap_err();
             owner.keep_locks().await.unwrap();
         } else {

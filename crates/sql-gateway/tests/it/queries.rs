@@ -1,4 +1,4 @@
-//! Runs the scripts in `queries/` against the engine. Their results are those of PostgreSQL 15.
+//! Runs the scripts in `queries/` on embedded clusters. Their results are those of PostgreSQL 15.
 //!
 //! To record the results of new records, name a PostgreSQL server. It gets a schema `queries` for
 //! the time of the recording: `RECORD='host=/run/postgresql user=postgres' cargo test --test
@@ -8,17 +8,18 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use futures::StreamExt;
-use meridian_client::Builder;
-use meridian_client::fake::FakeCluster;
 use sqllogictest::{
-    AsyncDB, DBOutput, DefaultColumnType, Runner, default_normalizer, default_validator,
+    AsyncDB, DBOutput, DefaultColumnType, MakeConnection, Runner, default_normalizer, default_validator,
     strict_column_validator,
 };
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
-use tokio_util::sync::CancellationToken;
+
+use crate::embedded::{Embedded, Layout};
 
 /// The comment in a script that an ordinary user cannot run.
 const AS_SUPERUSER: &str = "# Needs a superuser.";
+/// Each range costs processor time, so the last tables of a long script share one.
+const MAX_CUT_OBJECTS: u32 = 32;
 
 /// An error with everything that PostgreSQL says about it, except hints.
 #[derive(Debug)]
@@ -104,7 +105,7 @@ struct TwoNodes {
 }
 
 impl TwoNodes {
-    async fn new(cluster: &crate::secured::Secured) -> Result<Self, Failure> {
+    async fn new(cluster: &Embedded) -> Result<Self, Failure> {
         let (first, second) = (cluster.config(0, "me"), cluster.config(1, "me"));
         Ok(Self {
             sessions: [Session::new(&first).await?, Session::new(&second).await?],
@@ -179,37 +180,42 @@ async fn record(script: &Path, server: &str) {
     updated.unwrap();
 }
 
-async fn check(script: PathBuf) -> Result<(), String> {
-    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = socket.local_addr().unwrap().port();
-    let stop = CancellationToken::new();
-    let cluster = FakeCluster::new();
-    let server = meridian_sql_gateway::serve(
-        socket,
-        cluster.client_with(Builder::default().changes_tables()),
-        None,
-        None,
-        stop.clone(),
-    );
-    let server = tokio::spawn(server);
-    let config = format!("host=127.0.0.1 port={port} user=me dbname=meridian");
-    let mut runner = Runner::new(|| Session::new(&config));
+/// Starts a cluster with enough ranges for the tables of a script, whose keys take OIDs too.
+async fn cluster_for(script: &Path) -> Embedded {
+    let text = std::fs::read_to_string(script).unwrap().to_lowercase();
+    let objects = ["create ", "primary key", "unique", "references"].map(|word| text.matches(word).count());
+    let cut_objects = u32::try_from(objects.iter().sum::<usize>())
+        .unwrap()
+        .min(MAX_CUT_OBJECTS);
+    Embedded::start(Layout {
+        cut_objects,
+        ..Layout::ONE_NODE
+    })
+    .await
+}
+
+async fn failures<D>(script: &Path, connect: impl MakeConnection<Conn = D>) -> Vec<String>
+where
+    D: AsyncDB<ColumnType = DefaultColumnType>,
+{
+    let mut runner = Runner::new(connect);
     let mut failures = Vec::new();
-    for record in sqllogictest::parse_file::<DefaultColumnType>(&script).unwrap() {
+    for record in sqllogictest::parse_file(script).unwrap() {
         if let Err(error) = runner.run_async(record).await {
             failures.push(error.display(false).to_string());
         }
     }
-    drop(runner);
-    stop.cancel();
-    server.await.unwrap().unwrap();
-    match failures.is_empty() {
-        true => Ok(()),
-        false => Err(failures.join("\n\n")),
-    }
+    failures
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn check_all(scripts: &[PathBuf], check: impl AsyncFn(&Path) -> Vec<String>) {
+    // With all scripts in parallel, a busy machine would let a read pass its deadline.
+    let checks = futures::stream::iter(scripts).map(|script| check(script));
+    let failures = checks.buffer_unordered(2).concat().await;
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+#[tokio::test]
 async fn results_are_those_of_postgresql() {
     let scripts = scripts();
     assert!(!scripts.is_empty());
@@ -218,35 +224,21 @@ async fn results_are_those_of_postgresql() {
             record(script, &server).await;
         }
     }
-    let checks: Vec<_> = scripts
-        .into_iter()
-        .map(|script| tokio::spawn(check(script)))
-        .collect();
-    let mut failures = Vec::new();
-    for check in checks {
-        failures.extend(check.await.unwrap().err());
-    }
-    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    let check = async |script: &Path| {
+        let cluster = cluster_for(script).await;
+        let config = cluster.config(0, "me");
+        failures(script, || Session::new(&config)).await
+    };
+    check_all(&scripts, check).await;
 }
 
-async fn check_secured(script: PathBuf) -> Vec<String> {
-    let cluster = crate::secured::Secured::open(&["me"]).await;
-    let mut runner = Runner::new(|| TwoNodes::new(&cluster));
-    let mut failures = Vec::new();
-    for record in sqllogictest::parse_file::<DefaultColumnType>(&script).unwrap() {
-        if let Err(error) = runner.run_async(record).await {
-            failures.push(error.display(false).to_string());
-        }
-    }
-    failures
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn results_are_the_same_for_an_ordinary_user_at_two_nodes() {
-    // With all scripts in parallel, two workers of a busy machine let a read pass its deadline.
     let mut scripts = scripts();
     scripts.retain(|script| !std::fs::read_to_string(script).unwrap().contains(AS_SUPERUSER));
-    let checks = futures::stream::iter(scripts).map(|script| tokio::spawn(check_secured(script)));
-    let failures = checks.buffered(4).map(Result::unwrap).concat().await;
-    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    let check = async |script: &Path| {
+        let cluster = Embedded::with_users(&["me"]).await;
+        failures(script, || TwoNodes::new(&cluster)).await
+    };
+    check_all(&scripts, check).await;
 }

@@ -1,4 +1,5 @@
-//! A cluster in memory with users, an audit log and two SQL nodes.
+//! A cluster in memory with users, an audit log and two SQL nodes. The test decides when the nodes
+//! learn of changed users.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock, Mutex};
@@ -15,7 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The password of all users.
 pub const PASSWORD: &str = "secret";
-static VERIFIER: LazyLock<String> = LazyLock::new(|| password_verifier(PASSWORD));
+pub static VERIFIER: LazyLock<String> = LazyLock::new(|| password_verifier(PASSWORD));
 
 /// An SQL node with its own copy of the users.
 pub struct Node {

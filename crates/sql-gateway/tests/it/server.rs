@@ -1,4 +1,4 @@
-//! A server over a store in memory, and clients of it.
+//! A SQL node, and clients of it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,27 +9,59 @@ use meridian_sql::engine::{Engine, Options};
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::embedded::{Embedded, Layout};
 
 /// A server with its own empty database.
 pub struct Server {
     pub address: SocketAddr,
-    /// The store.
-    pub cluster: FakeCluster,
-    shutdown: CancellationToken,
+    cluster: Cluster,
+}
+
+enum Cluster {
+    Embedded(Arc<Embedded>),
+    Fake { store: FakeCluster, _stops: DropGuard },
 }
 
 impl Server {
+    /// The SQL node of a new embedded cluster.
     pub async fn open() -> Self {
-        Self::with(Builder::default()).await
+        let [server] = Self::nodes(Layout::ONE_NODE).await;
+        server
     }
 
-    /// A server that uses its store with these options.
-    pub async fn with(builder: Builder) -> Self {
-        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    /// The two SQL nodes of a new embedded cluster.
+    pub async fn open_two() -> [Self; 2] {
+        Self::nodes(Layout::TWO_NODES).await
+    }
+
+    async fn nodes<const N: usize>(layout: Layout) -> [Self; N] {
+        let cluster = Arc::new(Embedded::start(layout).await);
+        std::array::from_fn(|node| Self {
+            address: cluster.nodes[node],
+            cluster: Cluster::Embedded(cluster.clone()),
+        })
+    }
+
+    /// A server over a new store in memory, for a test that needs [`Self::fake`].
+    pub async fn open_fake() -> Self {
+        Self::over(&FakeCluster::new(), Builder::default())
+    }
+
+    /// Two servers over one new store in memory.
+    pub fn two_over_fake() -> [Self; 2] {
+        let cluster = FakeCluster::new();
+        std::array::from_fn(|_| Self::over(&cluster, Builder::default()))
+    }
+
+    /// Starts a server on the current runtime, which uses a store in memory with these options.
+    pub fn over(cluster: &FakeCluster, builder: Builder) -> Self {
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        socket.set_nonblocking(true).unwrap();
+        let socket = tokio::net::TcpListener::from_std(socket).unwrap();
         let address = socket.local_addr().unwrap();
         let shutdown = CancellationToken::new();
-        let cluster = FakeCluster::new();
         let client = cluster.client_with(builder.changes_tables());
         tokio::spawn(meridian_sql_gateway::serve(
             socket,
@@ -38,21 +70,47 @@ impl Server {
             None,
             shutdown.clone(),
         ));
-        Self::at(address, cluster, shutdown)
+        Self::at(address, cluster.clone(), shutdown)
     }
 
     /// A server that runs already.
-    pub fn at(address: SocketAddr, cluster: FakeCluster, shutdown: CancellationToken) -> Self {
+    pub fn at(address: SocketAddr, store: FakeCluster, shutdown: CancellationToken) -> Self {
         Self {
             address,
-            cluster,
-            shutdown,
+            cluster: Cluster::Fake {
+                store,
+                _stops: shutdown.drop_guard(),
+            },
         }
+    }
+
+    /// The store in memory, with its faults and counters.
+    pub fn fake(&self) -> &FakeCluster {
+        match &self.cluster {
+            Cluster::Embedded(_) => panic!("this cluster is real: use Server::open_fake"),
+            Cluster::Fake { store, .. } => store,
+        }
+    }
+
+    /// A key-value client that may change tables.
+    pub fn store(&self) -> meridian_client::Client {
+        match &self.cluster {
+            Cluster::Embedded(cluster) => cluster.store(),
+            Cluster::Fake { store, .. } => store.client_with(Builder::default().changes_tables()),
+        }
+    }
+
+    /// How to connect to the first database.
+    pub fn config(&self) -> String {
+        format!(
+            "host=127.0.0.1 port={} user=me dbname=meridian",
+            self.address.port()
+        )
     }
 
     /// Fails unless indexes and chunks match their rows.
     pub async fn verify(&self) {
-        let store = ClientStore::new(self.cluster.client_with(Builder::default().changes_tables()));
+        let store = ClientStore::new(self.store());
         let engine = Engine::new(Arc::new(store), Arc::new(|| 0), Options::default());
         assert_eq!(engine.verify().await.unwrap(), [""; 0]);
     }
@@ -63,8 +121,7 @@ impl Server {
 
     /// Connects to another database.
     pub async fn try_connect(&self, database: &str) -> Result<Client, tokio_postgres::Error> {
-        let port = self.address.port();
-        let config = format!("host=127.0.0.1 port={port} user=me dbname={database}");
+        let config = format!("{} dbname={database}", self.config());
         let (client, connection) = tokio_postgres::connect(&config, NoTls).await?;
         tokio::spawn(connection);
         Ok(client)
@@ -72,19 +129,10 @@ impl Server {
 
     /// Connects to the first database, with further parameters.
     pub async fn connect_with(&self, parameters: &str) -> Client {
-        let config = format!(
-            "host=127.0.0.1 port={} user=me dbname=meridian {parameters}",
-            self.address.port()
-        );
+        let config = format!("{} {parameters}", self.config());
         let (client, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();
         tokio::spawn(connection);
         client
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.shutdown.cancel();
     }
 }
 

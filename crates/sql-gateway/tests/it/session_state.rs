@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures::{SinkExt, TryStreamExt};
-use meridian_client::Builder;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::NoTls;
@@ -171,9 +170,7 @@ async fn a_loaded_table_is_no_garbage_after_its_drop_is_rolled_back() {
         "BEGIN; CREATE TABLE t AS SELECT 7; SAVEPOINT s; DROP TABLE t; ROLLBACK TO s; COMMIT",
     )
     .await;
-    let store = Arc::new(ClientStore::new(
-        server.cluster.client_with(Builder::default().changes_tables()),
-    ));
+    let store = Arc::new(ClientStore::new(server.store()));
     let engine = Engine::new(store, Arc::new(|| i64::MAX / 2), Options::default());
     engine.collect_garbage().await.unwrap();
     assert_eq!(rows(&client, "TABLE t").await, ["7"]);

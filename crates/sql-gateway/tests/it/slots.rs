@@ -59,12 +59,12 @@ async fn a_consumer_that_has_lost_its_lock_to_another_confirms_nothing() {
 
 #[tokio::test]
 async fn a_slot_whose_changes_are_trimmed_is_lost_instead_of_skipping_them() {
-    let server = Server::open().await;
+    let server = Server::open_fake().await;
     let sql = server.connect().await;
     for text in [SETUP, CREATE, "INSERT INTO t VALUES (1)"] {
         rows(&sql, text).await;
     }
-    server.cluster.expire_snapshots();
+    server.fake().expire_snapshots();
     let first = consumer(&server).await;
     first.begin_copy(START).await.unwrap();
     let error = loop {

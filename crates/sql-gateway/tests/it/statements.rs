@@ -272,14 +272,7 @@ async fn the_configuration_limits_the_entries() {
     let stop = CancellationToken::new();
     let server = Server::at(socket.local_addr().unwrap(), FakeCluster::new(), stop.clone());
     let options = Options::within(budget(None)).settings([("pg_stat_statements.max".into(), "3".into())]);
-    tokio::spawn(serve_with(
-        options,
-        socket,
-        server.cluster.client(),
-        None,
-        None,
-        stop,
-    ));
+    tokio::spawn(serve_with(options, socket, server.store(), None, None, stop));
     let client = server.connect().await;
     run(
         &client,

@@ -75,8 +75,8 @@ async fn subscribing_with(cluster: &FakeCluster, key_file: Option<PathBuf>) -> S
 
 #[tokio::test]
 async fn tables_are_copied_and_then_follow_what_postgresql_has_sent() {
-    let (server, publisher) = (Server::open().await, Publisher::start().await);
-    let node = subscribing(&server.cluster).await;
+    let (server, publisher) = (Server::open_fake().await, Publisher::start().await);
+    let node = subscribing(server.fake()).await;
     let (admin, other) = (node.connect().await, server.connect().await);
     rows(&admin, TABLES).await;
     let triggers = "ALTER TABLE p ADD FOREIGN KEY (id) REFERENCES t;
@@ -110,7 +110,7 @@ async fn tables_are_copied_and_then_follow_what_postgresql_has_sent() {
     assert_eq!(answer(&other, POSITION).await, "1/0");
     server.verify().await;
 
-    let txn = store(&server.cluster).begin(Begin::default()).await.unwrap();
+    let txn = store(server.fake()).begin(Begin::default()).await.unwrap();
     let range = (Bytes::from_static(keys::PREFIX), keys::prefix_end(keys::PREFIX));
     for (_, value) in read_range(&*txn, range).await.unwrap() {
         assert!(!String::from_utf8_lossy(&value).contains(PASSWORD));
@@ -221,8 +221,8 @@ async fn a_routine_is_checked_without_running() {
 
 #[tokio::test]
 async fn an_infinite_interval_is_not_stored_beside_older_nodes() {
-    let server = Server::open().await;
-    server.cluster.disable_locks();
+    let server = Server::open_fake().await;
+    server.fake().disable_locks();
     let client = server.connect().await;
     rows(
         &client,
@@ -305,8 +305,8 @@ async fn worker(engine: Arc<Engine>) -> Option<JoinHandle<SqlResult<()>>> {
 
 #[tokio::test]
 async fn a_large_transaction_is_applied_once_despite_a_crash_and_two_workers() {
-    let (server, publisher) = (Server::open().await, Publisher::start().await);
-    let (cluster, client) = (&server.cluster, server.connect().await);
+    let (server, publisher) = (Server::open_fake().await, Publisher::start().await);
+    let (cluster, client) = (server.fake(), server.connect().await);
     rows(&client, TABLES).await;
     run(&engine(cluster, "one", 0), &publisher.subscription("copy_data")).await;
     let first = worker(engine(cluster, "one", 0)).await.unwrap();
@@ -343,8 +343,8 @@ async fn a_large_transaction_is_applied_once_despite_a_crash_and_two_workers() {
 
 #[tokio::test]
 async fn a_restored_cluster_leaves_the_slot_to_the_original() {
-    let (server, publisher) = (Server::open().await, Publisher::start().await);
-    let (cluster, client) = (&server.cluster, server.connect().await);
+    let (server, publisher) = (Server::open_fake().await, Publisher::start().await);
+    let (cluster, client) = (server.fake(), server.connect().await);
     rows(&client, TABLES).await;
     let (original, restored) = (engine(cluster, "one", 0), engine(cluster, "two", 0));
     run(&original, &publisher.subscription("copy_data = false")).await;

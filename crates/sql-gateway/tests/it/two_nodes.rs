@@ -23,19 +23,19 @@ mod server {
 
     use tokio_postgres::Client;
 
-    use crate::secured::Secured;
+    use crate::embedded::Embedded;
     pub use crate::server::{code, error, rows};
 
     /// What the tests use of [`crate::server::Server`].
     pub struct Server {
-        cluster: Secured,
+        cluster: Embedded,
         connections: AtomicUsize,
     }
 
     impl Server {
         pub async fn open() -> Self {
             Self {
-                cluster: Secured::open(&["me"]).await,
+                cluster: Embedded::with_users(&["me"]).await,
                 connections: AtomicUsize::new(0),
             }
         }

@@ -33,8 +33,8 @@
 //!    `crates/storage`, `FORMAT` in `crates/sql-ir`, or `FORMAT_VERSION` in `crates/rpc`.
 //! 2. Add a fixture: `make.sh BINARIES NAME` packs data directories written by the new program.
 //!    `data` opens the fixtures of all versions and compares every record. For SQL it is a file
-//!    beside `crates/sql-gateway/tests/it/formats.rs`. A format of single files has its fixture in the
-//!    directory `fixtures` of its crate.
+//!    beside `crates/sql-gateway/tests/it/formats.rs`. A format of single files has its fixture in
+//!    the directory `fixtures` of its crate.
 //! 3. Raise the release's number in `Cargo.toml`. Add it and the format to the tables in
 //!    docs/storage.md, with the commit of the release before.
 

@@ -14,7 +14,7 @@ use futures::SinkExt;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error, NoTls};
 
-use super::cluster::Cluster;
+use super::cluster::embedded;
 
 const VERDICTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/access/acting.txt");
 
@@ -173,8 +173,8 @@ async fn stored_code_runs_as_its_caller_only_where_it_does_in_postgresql() {
         verdicts = answered(&verdicts, &server).await.join("\n") + "\n";
         std::fs::write(VERDICTS, &verdicts).unwrap();
     }
-    let cluster = Cluster::new();
-    let found = answered(&verdicts, &cluster.node().await).await;
+    let (_cluster, node) = embedded().await;
+    let found = answered(&verdicts, &node).await;
     let differences: Vec<String> = (verdicts.lines().zip(found))
         .filter(|(expected, found)| expected != found)
         .map(|(expected, found)| format!("expected: {expected}\n   found: {found}"))

@@ -12,7 +12,45 @@ use meridian_clock::SystemClock;
 use tokio_util::sync::CancellationToken;
 
 use super::{EACH, TEAM};
+use crate::embedded::{Embedded, Layout};
 
+/// Makes the users of the scripts, and these others.
+fn users(others: &[&str]) -> Vec<AccessChange> {
+    let mut changes = Vec::from_iter(EACH.iter().chain(others).map(|&name| {
+        AccessChange::AddUser(NewUser {
+            name: name.to_owned(),
+            verifier: password_verifier(name),
+        })
+    }));
+    changes.push(AccessChange::AddRole(TEAM.to_owned()));
+    changes.extend(["owner", "reader"].map(|name| {
+        AccessChange::Grant(Grant {
+            to: Some(grant::To::User(name.to_owned())),
+            what: Some(grant::What::MemberOf(TEAM.to_owned())),
+        })
+    }));
+    changes.push(AccessChange::SetPassword(NewPassword {
+        user: "admin".to_owned(),
+        verifier: password_verifier("admin"),
+    }));
+    changes
+}
+
+/// Starts an embedded cluster, and returns where to connect.
+pub(crate) async fn embedded() -> (Embedded, String) {
+    let cluster = Embedded::start(Layout {
+        has_users: true,
+        ..Layout::ONE_NODE
+    })
+    .await;
+    for change in users(&[]) {
+        cluster.change(change).await;
+    }
+    let node = format!("host=127.0.0.1 port={}", cluster.nodes[0].port());
+    (cluster, node)
+}
+
+/// A store in memory, for tests that start SQL nodes when the store has data.
 pub(crate) struct Cluster {
     pub(crate) store: FakeCluster,
     access: Access,
@@ -26,25 +64,8 @@ impl Cluster {
 
     /// The same with further users.
     pub(crate) fn with_users(others: &[&str]) -> Self {
-        let mut changes = Vec::from_iter(EACH.iter().chain(others).map(|&name| {
-            AccessChange::AddUser(NewUser {
-                name: name.to_owned(),
-                verifier: password_verifier(name),
-            })
-        }));
-        changes.push(AccessChange::AddRole(TEAM.to_owned()));
-        changes.extend(["owner", "reader"].map(|name| {
-            AccessChange::Grant(Grant {
-                to: Some(grant::To::User(name.to_owned())),
-                what: Some(grant::What::MemberOf(TEAM.to_owned())),
-            })
-        }));
-        changes.push(AccessChange::SetPassword(NewPassword {
-            user: "admin".to_owned(),
-            verifier: password_verifier("admin"),
-        }));
         let mut catalogue = Catalogue::default();
-        for change in changes {
+        for change in users(others) {
             let key = NewKey {
                 bytes: bytes::Bytes::from_static(&[7; 32]),
                 is_private: true,

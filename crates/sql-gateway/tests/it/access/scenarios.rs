@@ -8,29 +8,29 @@ use meridian_sql::catalog::keys;
 use meridian_sql::engine::{Engine, EngineSession, Options};
 use meridian_sql_gateway::ClientStore;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, embedded};
 use super::session::Session;
+use crate::embedded::Embedded;
 
 async fn open(node: &str, user: &str) -> Session {
     Session::open(node, user, "meridian").await.unwrap()
 }
 
 /// A node with the table `pay`, which `writer` may change and not read, and the owner's session.
-async fn with_table(cluster: &Cluster) -> (String, Session) {
-    let node = cluster.node().await;
+async fn with_table() -> (Embedded, String, Session) {
+    let (cluster, node) = embedded().await;
     let admin = open(&node, "admin").await;
     assert_eq!(admin.run("grant create on schema public to owner").await, "ok");
     let owner = open(&node, "owner").await;
     let create = "create table pay (id int primary key, n int check (n > 0), v text);
         insert into pay values (9000, 1, 'hidden'); grant insert, update on pay to writer";
     assert_eq!(owner.run(create).await, "ok");
-    (node, owner)
+    (cluster, node, owner)
 }
 
 #[tokio::test]
 async fn errors_show_a_writer_only_the_values_that_it_gave() {
-    let cluster = Cluster::new();
-    let (node, owner) = with_table(&cluster).await;
+    let (_cluster, node, owner) = with_table().await;
     let writer = open(&node, "writer").await;
     for (statement, detail) in [
         ("update pay set n = -1", "Failing row contains (n) = (-1)."),
@@ -52,8 +52,7 @@ async fn errors_show_a_writer_only_the_values_that_it_gave() {
 
 #[tokio::test]
 async fn the_details_of_progress_are_for_the_same_user() {
-    let cluster = Cluster::new();
-    let (node, owner) = with_table(&cluster).await;
+    let (_cluster, node, owner) = with_table().await;
     let (writer, admin) = (open(&node, "writer").await, open(&node, "admin").await);
     let shown = "select usename, command, relname from sys.progress";
     let watch = async {
@@ -75,8 +74,7 @@ async fn the_details_of_progress_are_for_the_same_user() {
 
 #[tokio::test]
 async fn jobs_are_for_the_owner_of_their_table() {
-    let cluster = Cluster::new();
-    let (node, owner) = with_table(&cluster).await;
+    let (_cluster, node, owner) = with_table().await;
     let job = owner.run("create index async on pay ((v::int))").await;
     let wait = format!("call sys.wait_for_job('{}')", job.trim_matches(['[', ']']));
     assert!(owner.run(&wait).await.ends_with('!'));
@@ -94,8 +92,7 @@ async fn jobs_are_for_the_owner_of_their_table() {
 
 #[tokio::test]
 async fn temporary_tables_are_for_their_session() {
-    let cluster = Cluster::new();
-    let node = cluster.node().await;
+    let (_cluster, node) = embedded().await;
     let first = open(&node, "owner").await;
     let create = "create temp table t as select 'hidden' v; grant all on t to public;
         select relnamespace::regnamespace from pg_class where relname = 't'";
@@ -146,8 +143,7 @@ async fn a_session_that_ends_within_a_transaction_drops_no_temporary_table_of_an
 
 #[tokio::test]
 async fn leakproof_conditions_pass_a_barrier_and_use_an_index() {
-    let cluster = Cluster::new();
-    let (_, owner) = with_table(&cluster).await;
+    let (_cluster, _, owner) = with_table().await;
     let create = "create view v with (security_barrier) as select * from pay where n in (select 2)";
     assert_eq!(owner.run(create).await, "ok");
     for condition in ["id = 5 and v::int = 1", "id in (5, 6)", "id between 5 and 6"] {
@@ -239,8 +235,7 @@ async fn privileges_that_earlier_versions_have_stored_hold() {
 
 #[tokio::test]
 async fn a_transaction_that_lets_a_sequence_cycle_repeats_no_value_of_others() {
-    let cluster = Cluster::new();
-    let node = cluster.node().await;
+    let (_cluster, node) = embedded().await;
     let (a, b) = (open(&node, "admin").await, open(&node, "admin").await);
     let next = "select nextval('s')";
     assert_eq!(a.run("create sequence s maxvalue 5").await, "ok");
@@ -256,8 +251,7 @@ async fn a_transaction_that_lets_a_sequence_cycle_repeats_no_value_of_others() {
 
 #[tokio::test]
 async fn sessions_that_empty_their_temporary_tables_do_not_conflict() {
-    let cluster = Cluster::new();
-    let node = cluster.node().await;
+    let (_cluster, node) = embedded().await;
     let (a, b) = (open(&node, "owner").await, open(&node, "writer").await);
     for session in [&a, &b] {
         let create = "create temp table t (n int unique) on commit delete rows";
@@ -295,8 +289,7 @@ async fn sessions_that_empty_their_temporary_tables_do_not_conflict() {
 
 #[tokio::test]
 async fn only_superusers_switch_off_foreign_keys() {
-    let cluster = Cluster::new();
-    let node = cluster.node().await;
+    let (_cluster, node) = embedded().await;
     let admin = open(&node, "admin").await;
     assert_eq!(admin.run("create database shop owner owner").await, "ok");
     let owner = open(&node, "owner").await;

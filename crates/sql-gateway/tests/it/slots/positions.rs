@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use meridian_client::{Builder, Key};
+use meridian_client::Key;
 use meridian_sql::catalog::keys;
 use meridian_sql::execute::slots::{Anchor, Listing, Trail, WalReader, advance_head};
 use meridian_sql::publisher::Publisher;
@@ -29,7 +29,7 @@ async fn number(sql: &Client, text: &str) -> u64 {
 }
 
 fn store(server: &Server) -> meridian_client::Client {
-    server.cluster.client_with(Builder::default().changes_tables())
+    server.store()
 }
 
 /// The messages of `peek` or `get`, without descriptions.
@@ -199,12 +199,12 @@ async fn the_records_of_version_9_are_read_and_an_idle_slot_follows_the_head() {
 
 #[tokio::test]
 async fn a_new_slot_works_beside_one_whose_loss_was_not_noticed() {
-    let server = Server::open().await;
+    let server = Server::open_fake().await;
     let sql = server.connect().await;
     for text in [SETUP, &CREATE.replace("'s'", "'old'"), "INSERT INTO t VALUES (1)"] {
         rows(&sql, text).await;
     }
-    server.cluster.expire_snapshots();
+    server.fake().expire_snapshots();
     rows(&sql, CREATE).await;
     let status = "SELECT wal_status FROM pg_replication_slots ORDER BY slot_name";
     assert_eq!(rows(&sql, status).await, ["lost", "reserved"]);

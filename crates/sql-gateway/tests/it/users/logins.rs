@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::expect;
+use crate::embedded::Embedded;
 use crate::secured::{PASSWORD, Secured};
 
 /// Whether dan gets a session if this happens between the two steps of SCRAM.
@@ -52,7 +53,7 @@ async fn a_password_that_is_changed_during_the_login_opens_no_session() {
 
 #[tokio::test]
 async fn the_right_password_is_accepted_after_wrong_ones() {
-    let cluster = Secured::open(&["ann"]).await;
+    let cluster = Embedded::with_users(&["ann"]).await;
     for _ in 0..3 {
         let refused = cluster.connect_with(0, "ann", "password=old").await.unwrap_err();
         assert_eq!(refused.code().unwrap().code(), "28P01");

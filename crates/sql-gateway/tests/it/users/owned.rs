@@ -3,7 +3,8 @@
 use meridian_client::AccessChange;
 
 use super::expect;
-use crate::secured::{Secured, add_member};
+use crate::embedded::Embedded;
+use crate::secured::add_member;
 
 const RELATIONS: &str = "SELECT relname, pg_get_userbyid(relowner) FROM pg_class
     WHERE relname IN ('pay', 'p', 'p_id_seq', 'c', 'v', 'seen') ORDER BY 1";
@@ -15,7 +16,7 @@ const PAY: &str = "CREATE TABLE pay (n int); GRANT SELECT ON pay TO dan WITH GRA
 
 #[tokio::test]
 async fn drop_owned_drops_objects_and_revokes_privileges() {
-    let cluster = Secured::open(&["dan", "bob"]).await;
+    let cluster = Embedded::with_users(&["dan", "bob"]).await;
     let admin = cluster.connect(0, "admin").await;
     let (dan, bob) = (cluster.connect(1, "dan").await, cluster.connect(0, "bob").await);
     let all = "c|dan p|dan p_id_seq|dan pay|admin seen|bob v|dan";
@@ -46,9 +47,9 @@ async fn drop_owned_drops_objects_and_revokes_privileges() {
 
 #[tokio::test]
 async fn reassign_owned_moves_objects_and_leaves_privileges() {
-    let cluster = Secured::open(&["dan", "bob", "eve"]).await;
-    cluster.change(AccessChange::AddRole("team".to_owned()));
-    cluster.change(add_member("dan", "team"));
+    let cluster = Embedded::with_users(&["dan", "bob", "eve"]).await;
+    cluster.change(AccessChange::AddRole("team".to_owned())).await;
+    cluster.change(add_member("dan", "team")).await;
     let admin = cluster.connect(0, "admin").await;
     let (dan, bob) = (cluster.connect(1, "dan").await, cluster.connect(0, "bob").await);
     let eve = cluster.connect(1, "eve").await;
@@ -78,9 +79,9 @@ async fn reassign_owned_moves_objects_and_leaves_privileges() {
 /// Here Meridian differs from PostgreSQL.
 #[tokio::test]
 async fn reassign_owned_leaves_temporary_tables_and_needs_a_superuser_for_databases() {
-    let cluster = Secured::open(&["dan", "bob"]).await;
-    cluster.change(AccessChange::AddRole("team".to_owned()));
-    cluster.change(add_member("dan", "team"));
+    let cluster = Embedded::with_users(&["dan", "bob"]).await;
+    cluster.change(AccessChange::AddRole("team".to_owned())).await;
+    cluster.change(add_member("dan", "team")).await;
     let (admin, dan) = (cluster.connect(0, "admin").await, cluster.connect(0, "dan").await);
     expect(&[
         (&admin, "CREATE DATABASE own OWNER dan", ""),

@@ -7,6 +7,7 @@ use meridian_client::{AccessChange, password_verifier};
 use tokio_postgres::Client;
 
 use super::{expect, run};
+use crate::embedded::Embedded;
 use crate::secured::{Secured, add_member, add_user};
 
 fn replace_user(cluster: &Secured, name: &str) {
@@ -80,12 +81,12 @@ async fn a_new_user_has_nothing_of_a_removed_one_in_any_database() {
 
 #[tokio::test]
 async fn a_new_role_has_nothing_of_a_removed_one_also_in_an_open_transaction() {
-    let cluster = Secured::open(&["bob"]).await;
-    let join = || {
-        cluster.change(AccessChange::AddRole("analysts".to_owned()));
-        cluster.change(add_member("bob", "analysts"));
+    let cluster = Embedded::with_users(&["bob"]).await;
+    let join = async || {
+        cluster.change(AccessChange::AddRole("analysts".to_owned())).await;
+        cluster.change(add_member("bob", "analysts")).await;
     };
-    join();
+    join().await;
     let (admin, bob) = (cluster.connect(0, "admin").await, cluster.connect(1, "bob").await);
     expect(&[
         (
@@ -96,8 +97,10 @@ async fn a_new_role_has_nothing_of_a_removed_one_also_in_an_open_transaction() {
         (&bob, "BEGIN; SELECT count(*) FROM t", "0"),
     ])
     .await;
-    cluster.change(AccessChange::RemoveRole("analysts".to_owned()));
-    join();
+    cluster
+        .change(AccessChange::RemoveRole("analysts".to_owned()))
+        .await;
+    join().await;
     expect(&[
         (&bob, "SELECT count(*) FROM t", "42501"),
         (&bob, "ROLLBACK", ""),
@@ -204,9 +207,9 @@ async fn a_new_user_has_no_database_of_a_removed_one() {
 
 #[tokio::test]
 async fn pg_roles_lists_every_owner_as_pg_dump_requires() {
-    let cluster = Secured::open(&["dan", "bob"]).await;
+    let cluster = Embedded::with_users(&["dan", "bob"]).await;
     expect(&[(&cluster.connect(0, "dan").await, "CREATE TABLE t (n int)", "")]).await;
-    cluster.change(AccessChange::RemoveUser("dan".to_owned()));
+    cluster.change(AccessChange::RemoveUser("dan".to_owned())).await;
     let owners = "SELECT DISTINCT rolname FROM (SELECT nspowner FROM pg_namespace
             UNION SELECT relowner FROM pg_class UNION SELECT typowner FROM pg_type
             UNION SELECT datdba FROM pg_database) o (owner)

@@ -3,13 +3,14 @@
 use meridian_client::AccessChange;
 
 use super::expect;
+use crate::embedded::Embedded;
 use crate::secured::{Secured, add_user};
 
 const STORED: &str = "SELECT count(*) FROM pg_db_role_setting";
 
 #[tokio::test]
 async fn a_new_user_has_none_of_the_settings_of_a_removed_one() {
-    let cluster = Secured::open(&["dan", "bob"]).await;
+    let cluster = Embedded::with_users(&["dan", "bob"]).await;
     let admin = cluster.connect(0, "admin").await;
     let set = "ALTER ROLE dan SET session_replication_role = replica; ALTER ROLE bob SET lock_timeout = 2;
         ALTER ROLE dan IN DATABASE meridian SET lock_timeout = 1";
@@ -17,8 +18,8 @@ async fn a_new_user_has_none_of_the_settings_of_a_removed_one() {
     expect(&[(&admin, set, ""), (&admin, STORED, "3")]).await;
     expect(&[(&cluster.connect(1, "dan").await, show, "replica 1ms")]).await;
 
-    cluster.change(AccessChange::RemoveUser("dan".to_owned()));
-    cluster.change(add_user("dan"));
+    cluster.change(AccessChange::RemoveUser("dan".to_owned())).await;
+    cluster.change(add_user("dan")).await;
     let dan = cluster.connect(1, "dan").await;
     expect(&[
         (&dan, show, "origin 0"),
@@ -32,11 +33,11 @@ async fn a_new_user_has_none_of_the_settings_of_a_removed_one() {
 
 #[tokio::test]
 async fn settings_that_are_committed_after_the_removal_do_not_reach_the_new_user() {
-    let cluster = Secured::open(&["dan"]).await;
+    let cluster = Embedded::with_users(&["dan"]).await;
     let admin = cluster.connect(0, "admin").await;
     expect(&[(&admin, "BEGIN; ALTER ROLE dan SET lock_timeout = 1", "")]).await;
-    cluster.change(AccessChange::RemoveUser("dan".to_owned()));
-    cluster.change(add_user("dan"));
+    cluster.change(AccessChange::RemoveUser("dan".to_owned())).await;
+    cluster.change(add_user("dan")).await;
     // The login applies the removal.
     cluster.connect(1, "dan").await;
     let ended = super::run(&admin, "COMMIT").await;

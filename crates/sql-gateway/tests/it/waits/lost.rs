@@ -92,7 +92,7 @@ const OTHER: &str = "INSERT INTO t VALUES (9)";
 
 /// Returns the holder's last answer.
 async fn lose_locks(first: &str, meanwhile: &str, then: &str) -> String {
-    let mut sessions = Sessions::by_default().await;
+    let mut sessions = Sessions::over_fake().await;
     sessions
         .run("a: SET meridian.read_committed = on\nb: SET meridian.read_committed = on")
         .await;
@@ -101,7 +101,7 @@ async fn lose_locks(first: &str, meanwhile: &str, then: &str) -> String {
     // Again and again, because each renewal restores them.
     let lose = async {
         loop {
-            sessions.cluster.forget_locks();
+            sessions.fake().forget_locks();
             sleep(Duration::from_millis(5)).await;
         }
     };
@@ -127,7 +127,7 @@ async fn the_holder_does_not_commit_after_a_transaction_that_it_should_have_excl
 
 #[tokio::test]
 async fn a_commit_waits_for_a_lost_lock_so_that_a_deadlock_is_found() {
-    let mut sessions = Sessions::by_default().await;
+    let mut sessions = Sessions::over_fake().await;
     let script = "
         a: SET meridian.read_committed = on
         b: SET meridian.read_committed = on
@@ -135,7 +135,7 @@ async fn a_commit_waits_for_a_lost_lock_so_that_a_deadlock_is_found() {
     sessions.run(script).await;
     // Again and again, because each renewal restores the lock.
     loop {
-        sessions.cluster.forget_locks();
+        sessions.fake().forget_locks();
         let take = "BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE NOWAIT";
         if answer(sessions.client("b"), take).await == "10" {
             break;
@@ -154,10 +154,10 @@ async fn a_commit_waits_for_a_lost_lock_so_that_a_deadlock_is_found() {
 
 #[tokio::test]
 async fn a_transaction_that_has_lost_a_requested_lock_is_not_replayed() {
-    let mut sessions = Sessions::by_default().await;
+    let mut sessions = Sessions::over_fake().await;
     let work = "BEGIN; SELECT pg_advisory_xact_lock(1); INSERT INTO child VALUES";
     sessions.run(&format!("a: {work} (1)")).await;
-    sessions.cluster.forget_locks();
+    sessions.fake().forget_locks();
     let script = format!(
         "
         b: {work} (2)
@@ -170,13 +170,13 @@ async fn a_transaction_that_has_lost_a_requested_lock_is_not_replayed() {
 
 #[tokio::test]
 async fn an_advisory_lock_is_renewed_while_other_background_work_hangs() {
-    let mut sessions = Sessions::by_default().await;
+    let mut sessions = Sessions::over_fake().await;
     sessions.run("c: SELECT pg_advisory_lock(2)").await;
     // The commit that releases the lock of the ended session gets no answer.
-    sessions.cluster.inject([Fault::Silence]);
-    let commits = sessions.cluster.counters().commits;
+    sessions.fake().inject([Fault::Silence]);
+    let commits = sessions.fake().counters().commits;
     sessions.disconnect("c");
-    while sessions.cluster.counters().commits == commits {
+    while sessions.fake().counters().commits == commits {
         sleep(Duration::from_millis(10)).await;
     }
     sessions.run("a: SELECT pg_advisory_lock(1)").await;
@@ -185,7 +185,7 @@ async fn an_advisory_lock_is_renewed_while_other_background_work_hangs() {
         number: 1,
     };
     let lease = Key(keys::advisory(name, b'u'));
-    let client = sessions.cluster.client();
+    let client = sessions.fake().client();
     let first = client.get(lease.clone()).await.unwrap();
     assert!(first.is_some());
     while client.get(lease.clone()).await.unwrap() == first {

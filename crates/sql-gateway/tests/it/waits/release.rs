@@ -1,9 +1,10 @@
 //! How locks and waits end.
 
-use tokio_util::sync::CancellationToken;
+use meridian_client::Builder;
 
-use super::script::{Sessions, connect, eventually, read_committed, start_node};
+use super::script::{Sessions, eventually, read_committed};
 use crate::nodes::answer;
+use crate::server::Server;
 
 /// A statement of each kind that takes a lock, which then makes the same statement wait.
 const LOCKS: [&str; 5] = [
@@ -123,18 +124,18 @@ async fn a_waiting_statement_can_be_cancelled() {
 
 #[tokio::test]
 async fn the_locks_of_a_dead_node_end_and_those_of_an_idle_session_stay() {
-    let mut sessions = Sessions::by_default().await;
+    let mut sessions = Sessions::over_fake().await;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build()
         .unwrap();
-    let config = {
+    let node = {
         let _within = runtime.enter();
-        start_node(&sessions.cluster, CancellationToken::new())
+        Server::over(sessions.fake(), Builder::default())
     };
     sessions.run("a: SELECT pg_advisory_lock(2)").await;
-    let doomed = connect(&config).await;
+    let doomed = node.connect().await;
     let locks = "SELECT pg_try_advisory_lock(1); BEGIN; SELECT id FROM t WHERE id = 1 FOR UPDATE";
     assert_eq!(answer(&doomed, locks).await, "t 1");
     sessions.run("b: SELECT pg_advisory_lock(1) => waits").await;

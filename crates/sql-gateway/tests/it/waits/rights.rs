@@ -1,11 +1,11 @@
 //! A user can neither take nor wait for locks on a table without rights on it.
 
+use crate::embedded::Embedded;
 use crate::nodes::answer;
-use crate::secured::Secured;
 
 #[tokio::test]
 async fn locks_need_rights_and_show_no_values() {
-    let cluster = Secured::open(&["owner", "guest"]).await;
+    let cluster = Embedded::with_users(&["owner", "guest"]).await;
     let options = "options='-c meridian.read_committed=on -c lock_timeout=30s'";
     let owner = cluster.connect_with(0, "owner", options).await.unwrap();
     let guest = cluster.connect_with(1, "guest", options).await.unwrap();

@@ -15,14 +15,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls};
-use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::nodes::answer;
+use crate::server::Server;
 
 /// Only a test that would never end takes so long.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -51,11 +50,10 @@ impl Session {
 }
 
 pub struct Sessions {
-    pub cluster: FakeCluster,
     sessions: BTreeMap<&'static str, Session>,
     observer: Client,
     configs: [String; 2],
-    _stops: DropGuard,
+    servers: [Server; 2],
 }
 
 /// Runs a script with `meridian.read_committed = on`.
@@ -66,22 +64,6 @@ pub async fn read_committed(script: &str) {
 /// Runs a script without that setting.
 pub async fn by_default(script: &str) {
     Sessions::by_default().await.run(script).await;
-}
-
-/// Starts a node on the current runtime, and returns how to connect to it.
-pub fn start_node(cluster: &FakeCluster, stop: CancellationToken) -> String {
-    let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    socket.set_nonblocking(true).unwrap();
-    let port = socket.local_addr().unwrap().port();
-    let socket = tokio::net::TcpListener::from_std(socket).unwrap();
-    tokio::spawn(meridian_sql_gateway::serve(
-        socket,
-        cluster.client_with(Builder::default().changes_tables()),
-        None,
-        None,
-        stop,
-    ));
-    format!("host=127.0.0.1 port={port} user=me dbname=meridian")
 }
 
 pub async fn connect(config: &str) -> Client {
@@ -115,36 +97,50 @@ pub async fn eventually(client: &Client, query: &str, expected: &str) {
 
 impl Sessions {
     pub async fn by_default() -> Self {
-        Self::open(None, "").await
+        Self::open(Server::open_two().await, None, "").await
+    }
+
+    /// Like [`Self::by_default`], for a test that needs [`Self::fake`].
+    pub async fn over_fake() -> Self {
+        Self::open(Server::two_over_fake(), None, "").await
+    }
+
+    pub fn fake(&self) -> &FakeCluster {
+        self.servers[0].fake()
     }
 
     pub async fn read_committed() -> Self {
         let Ok(server) = std::env::var("POSTGRES") else {
-            return Self::open(None, "ALTER DATABASE meridian SET meridian.read_committed = on").await;
+            return Self::open(
+                Server::open_two().await,
+                None,
+                "ALTER DATABASE meridian SET meridian.read_committed = on",
+            )
+            .await;
         };
         let admin = connect(&server).await;
         let name = answer(&admin, "SELECT 'waits_' || md5(random()::text)").await;
         assert_eq!(answer(&admin, &format!("CREATE DATABASE {name}")).await, "");
-        Self::open(Some(format!("{server} dbname={name}")), "").await
+        Self::open(
+            Server::open_two().await,
+            Some(format!("{server} dbname={name}")),
+            "",
+        )
+        .await
     }
 
-    async fn open(postgres: Option<String>, setting: &str) -> Self {
-        let (cluster, stop) = (FakeCluster::new(), CancellationToken::new());
-        let node = || {
-            postgres
-                .clone()
-                .unwrap_or_else(|| start_node(&cluster, stop.clone()))
-        };
-        let configs = [node(), node()];
+    async fn open(servers: [Server; 2], postgres: Option<String>, setting: &str) -> Self {
+        let configs = servers
+            .each_ref()
+            .map(|server| postgres.clone().unwrap_or_else(|| server.config()));
         let observer = connect(&configs[1]).await;
         observer.batch_execute(TABLES).await.unwrap();
         observer.batch_execute(setting).await.unwrap();
         let mut sessions = Self {
-            cluster,
             sessions: BTreeMap::new(),
             observer,
             configs,
-            _stops: stop.drop_guard(),
+            servers,
         };
         sessions.reconnect().await;
         sessions

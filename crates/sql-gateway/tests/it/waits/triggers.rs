@@ -1,10 +1,8 @@
 //! MERGE and triggers with concurrent sessions.
 
-use meridian_client::fake::FakeCluster;
-use tokio_util::sync::CancellationToken;
-
-use super::script::{Sessions, connect, read_committed, start_node};
+use super::script::{Sessions, connect, read_committed};
 use crate::nodes::answer;
+use crate::server::Server;
 
 #[tokio::test]
 async fn a_merge_that_has_waited_chooses_its_clause_again() {
@@ -71,8 +69,8 @@ async fn a_replay_fires_triggers_on_the_new_rows() {
 /// A commit that is refused after a replay is redone, and must keep what its triggers have written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deferred_triggers_of_contending_commits_all_count() {
-    let (cluster, stop) = (FakeCluster::new(), CancellationToken::new());
-    let (node, _stops) = (start_node(&cluster, stop.clone()), stop.drop_guard());
+    let server = Server::open().await;
+    let node = server.config();
     let observer = connect(&node).await;
     let create = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0);
         CREATE TABLE event (n int);

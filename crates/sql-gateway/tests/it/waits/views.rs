@@ -1,10 +1,8 @@
 //! `pg_locks` and `pg_blocking_pids` show the sessions of all nodes.
 
-use meridian_client::fake::FakeCluster;
-use tokio_util::sync::CancellationToken;
-
-use super::script::{connect, read_committed, start_node};
+use super::script::{connect, read_committed};
 use crate::nodes::answer;
+use crate::server::Server;
 
 #[tokio::test]
 async fn holders_and_waiters_of_a_table() {
@@ -52,9 +50,8 @@ async fn a_wait_for_a_row() {
 
 #[tokio::test]
 async fn the_locked_tables_of_other_databases_have_their_oids() {
-    let (cluster, stop) = (FakeCluster::new(), CancellationToken::new());
-    let config = start_node(&cluster, stop.clone());
-    let _stop = stop.drop_guard();
+    let server = Server::open().await;
+    let config = server.config();
     let first = connect(&config).await;
     assert_eq!(answer(&first, "CREATE DATABASE shop").await, "");
     let shop = connect(&format!("{config} dbname=shop")).await;

@@ -183,7 +183,7 @@ impl Embedded {
         panic!("the users stay unavailable");
     }
 
-    /// A key-value client that may change everything.
+    /// A key-value client. The router lets it read the keys of tables, but not write them.
     pub fn store(&self) -> meridian_client::Client {
         let mut builder = Builder::default().endpoint(self.cluster.address().unwrap().to_string());
         if let Some(directory) = self.cluster.certificates() {

@@ -77,7 +77,7 @@ async fn every_kind_of_query_reads_them() {
 
 #[tokio::test]
 async fn statements_that_do_not_use_one_neither_read_nor_write_it() {
-    let server = Server::open().await;
+    let server = Server::open_fake().await;
     let client = server.connect().await;
     rows(&client, TABLE).await;
     let (store, before) = (server.store(), chunks(&server).await);

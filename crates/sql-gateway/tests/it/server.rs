@@ -92,7 +92,7 @@ impl Server {
         }
     }
 
-    /// A key-value client that may change tables.
+    /// A key-value client. Only a store in memory lets it write the keys of tables.
     pub fn store(&self) -> meridian_client::Client {
         match &self.cluster {
             Cluster::Embedded(cluster) => cluster.store(),

@@ -144,7 +144,7 @@ async fn the_lag_is_the_size_of_the_unconfirmed_events_in_every_database() {
 
 #[tokio::test]
 async fn positions_from_before_the_counting_stay_valid() {
-    let server = Server::open().await;
+    let server = Server::open_fake().await;
     let sql = server.connect().await;
     rows(&sql, SETUP).await;
     store_old_slot(&server, number(&sql, CURRENT).await).await;
@@ -174,7 +174,7 @@ async fn positions_from_before_the_counting_stay_valid() {
 
 #[tokio::test]
 async fn the_records_of_version_9_are_read_and_an_idle_slot_follows_the_head() {
-    let server = Server::open().await;
+    let server = Server::open_fake().await;
     let client = store(&server);
     let anchor = b"\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\x01\0";
     let slot = [&b"\x02\0\0\0\0\0\0\0\0\0\0\x01\0"[..], &[0; 17], anchor].concat();

@@ -1,8 +1,11 @@
-//! Clients of a server over a store in memory.
+//! Clients of SQL nodes. They use an embedded cluster, unless they need what only `FakeCluster`
+//! has: injected faults, counters, an older version, or an engine that the test drives itself.
 #![allow(clippy::unwrap_used)]
 
+mod access;
 mod activity;
 mod blocks;
+mod builds;
 mod built_in_privileges;
 mod catalog_constraints;
 mod chunks;
@@ -17,9 +20,11 @@ mod defaults;
 mod dialects;
 mod drivers;
 mod dsql;
+mod embedded;
 mod encodings;
 mod explain;
 mod exported_snapshots;
+mod formats;
 mod inverted;
 mod large_commits;
 mod large_values;
@@ -32,17 +37,21 @@ mod migrations;
 mod newest_privileges;
 mod nodes;
 mod notifications;
+mod online;
 mod ordered_sequences;
 mod orphans;
 mod peers;
 mod plpgsql;
+mod privileges;
 mod progress;
 mod publications;
+mod queries;
 mod reference;
 mod refusals;
 mod round_trips;
 mod routines;
 mod row_locks;
+mod secured;
 mod sequences;
 mod server;
 mod session_state;
@@ -50,11 +59,13 @@ mod sessions;
 mod shortcuts;
 mod slots;
 mod statements;
+mod statistics;
 mod subscriptions;
 mod system_keys;
 mod time_zones;
 mod two_nodes;
 mod unicode;
 mod user_types;
+mod users;
 mod waits;
 mod without_locks;

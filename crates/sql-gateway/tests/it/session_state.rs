@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures::{SinkExt, TryStreamExt};
-use meridian_client::Builder;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::NoTls;
@@ -164,16 +163,14 @@ async fn copy_writes_and_reads_the_names_of_objects() {
 
 #[tokio::test]
 async fn a_loaded_table_is_no_garbage_after_its_drop_is_rolled_back() {
-    let server = Server::open().await;
+    let server = Server::open_fake().await;
     let client = server.connect().await;
     rows(
         &client,
         "BEGIN; CREATE TABLE t AS SELECT 7; SAVEPOINT s; DROP TABLE t; ROLLBACK TO s; COMMIT",
     )
     .await;
-    let store = Arc::new(ClientStore::new(
-        server.cluster.client_with(Builder::default().changes_tables()),
-    ));
+    let store = Arc::new(ClientStore::new(server.store()));
     let engine = Engine::new(store, Arc::new(|| i64::MAX / 2), Options::default());
     engine.collect_garbage().await.unwrap();
     assert_eq!(rows(&client, "TABLE t").await, ["7"]);

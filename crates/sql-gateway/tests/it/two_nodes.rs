@@ -13,8 +13,6 @@ mod migrations;
 mod orphans;
 #[path = "row_locks.rs"]
 mod row_locks;
-#[path = "../secured/mod.rs"]
-pub mod secured;
 #[path = "sessions.rs"]
 mod sessions;
 #[path = "shortcuts.rs"]
@@ -25,19 +23,19 @@ mod server {
 
     use tokio_postgres::Client;
 
-    use super::secured::Secured;
+    use crate::embedded::Embedded;
     pub use crate::server::{code, error, rows};
 
     /// What the tests use of [`crate::server::Server`].
     pub struct Server {
-        cluster: Secured,
+        cluster: Embedded,
         connections: AtomicUsize,
     }
 
     impl Server {
         pub async fn open() -> Self {
             Self {
-                cluster: Secured::open(&["me"]).await,
+                cluster: Embedded::with_users(&["me"]).await,
                 connections: AtomicUsize::new(0),
             }
         }

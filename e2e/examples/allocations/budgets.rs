@@ -1,63 +1,95 @@
 //! Compares the measured costs of operations with their budgets.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-/// The file with the budgets.
-pub const PATH: &str = "e2e/examples/allocations/budgets.toml";
+use crate::Outcome;
+use crate::operations::Operation;
 
-/// The cost of an operation.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Figures {
+/// The file with the recorded costs.
+pub const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/allocations/budgets.toml");
+const HEADER: &str = "\
+# The cost of each operation, client and cluster together, in the build of the tests on x86-64.
+# `allocations --record` writes this file. budgets.rs explains the figures and their margins.
+";
+
+/// What is counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Figure {
     /// Calls of the allocator that return new, larger or smaller memory.
-    pub allocations: f64,
-    /// The bytes that it returned.
-    pub bytes: f64,
+    Allocations,
+    /// The bytes that the allocator returned.
+    Bytes,
+    /// Requests that the storage node received.
+    StorageReads,
+    /// Requests to the owner of the range: to commit, to lock, or to close a timestamp.
+    OwnerRequests,
+    /// Records that the owner appended to the journal.
+    JournalRecords,
+    /// Machine instructions outside the kernel.
+    Instructions,
 }
 
-impl Figures {
-    /// Subtracts other figures.
-    pub fn minus(self, others: Self) -> Self {
-        Self {
-            allocations: self.allocations - others.allocations,
-            bytes: self.bytes - others.bytes,
-        }
-    }
-
-    /// Divides the figures by a count.
-    pub fn per(self, count: usize) -> Self {
-        Self {
-            allocations: self.allocations / count as f64,
-            bytes: self.bytes / count as f64,
+impl Figure {
+    /// By how much a figure may exceed the recorded one.
+    fn margin(self, recorded: f64) -> f64 {
+        match self {
+            // A busy machine allocates more, because it groups messages differently.
+            Self::Allocations | Self::Bytes => recorded * 0.3,
+            // One more request in every second operation fails.
+            Self::StorageReads | Self::OwnerRequests | Self::JournalRecords => 0.4,
+            Self::Instructions => recorded * 0.1,
         }
     }
 }
 
-/// The lower quartile of each figure; zero if there are none. Background work mostly adds to the
-/// cost of an operation, so on a busy machine the median is too high.
-pub fn lower_quartile(all: &[Figures]) -> Figures {
-    let quartile = |figure: fn(&Figures) -> f64| {
-        let mut sorted: Vec<f64> = all.iter().map(figure).collect();
-        sorted.sort_by(f64::total_cmp);
-        sorted.get(sorted.len() / 4).copied().unwrap_or_default()
+pub type Figures = BTreeMap<Figure, f64>;
+pub type Costs = BTreeMap<Operation, Figures>;
+
+/// The cost of one of `count` operations, from the totals before them, after them, and after an
+/// equally long idle time.
+pub fn per_operation([before, busy, idle]: &[Figures; 3], count: usize) -> Figures {
+    let cost = |figure: &Figure| {
+        let background = idle[figure] - busy[figure];
+        (
+            *figure,
+            (busy[figure] - before[figure] - background) / count as f64,
+        )
     };
-    Figures {
-        allocations: quartile(|figures| figures.allocations),
-        bytes: quartile(|figures| figures.bytes),
-    }
+    before.keys().map(cost).collect()
 }
 
-/// The content of the budget file.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Budgets {
-    /// How much a figure may exceed the recorded one.
-    margin_percent: f64,
-    put: Figures,
-    get: Figures,
-    txn: Figures,
+/// The lower quartile of each figure, to a tenth. Background work mostly adds to the cost of an
+/// operation, so on a busy machine the median is too high.
+pub fn lower_quartile(rounds: &[Figures]) -> Figures {
+    let quartile = |figure: &Figure| {
+        let mut sorted: Vec<f64> = rounds.iter().map(|round| round[figure]).collect();
+        sorted.sort_by(f64::total_cmp);
+        (*figure, (sorted[sorted.len() / 4].max(0.0) * 10.0).round() / 10.0)
+    };
+    rounds
+        .iter()
+        .take(1)
+        .flat_map(Figures::keys)
+        .map(quartile)
+        .collect()
+}
+
+/// Reads the recorded costs.
+pub fn recorded() -> Outcome<Costs> {
+    let text = std::fs::read_to_string(PATH).map_err(|error| format!("{PATH}: {error}"))?;
+    Ok(toml::from_str(&text)?)
+}
+
+/// Replaces the recorded costs.
+pub fn record(costs: &Costs) -> Outcome<()> {
+    Ok(std::fs::write(
+        PATH,
+        format!("{HEADER}\n{}", toml::to_string(costs)?),
+    )?)
 }
 
 /// The result of comparing a figure with its budget.
@@ -74,78 +106,53 @@ pub enum Verdict {
 /// A figure with its budget.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Judgement {
-    operation: &'static str,
-    figure: &'static str,
+    operation: Operation,
+    figure: Figure,
     measured: f64,
     recorded: f64,
-    budget: f64,
-    /// The result of the comparison.
-    pub verdict: Verdict,
 }
 
-impl Budgets {
-    /// The budgets of this build.
-    pub fn recorded() -> Result<Self, toml::de::Error> {
-        toml::from_str(include_str!("budgets.toml"))
-    }
-
-    /// Compares each figure with its budget.
-    pub fn judge(&self, measured: &[(&'static str, Figures)]) -> Vec<Judgement> {
-        let each = measured.iter().flat_map(|(operation, figures)| {
-            let recorded = match *operation {
-                "put" => self.put,
-                "get" => self.get,
-                _ => self.txn,
-            };
-            [
-                self.judgement(
-                    operation,
-                    "allocations",
-                    figures.allocations,
-                    recorded.allocations,
-                ),
-                self.judgement(operation, "bytes", figures.bytes, recorded.bytes),
-            ]
-        });
-        each.collect()
-    }
-
-    fn judgement(
-        &self,
-        operation: &'static str,
-        figure: &'static str,
-        measured: f64,
-        recorded: f64,
-    ) -> Judgement {
-        let margin = recorded * self.margin_percent / 100.0;
-        let verdict = if measured > recorded + margin {
-            Verdict::Above
-        } else if measured < recorded - margin {
-            Verdict::FarBelow
-        } else {
-            Verdict::Within
-        };
-        Judgement {
-            operation,
-            figure,
-            measured,
-            recorded,
-            budget: recorded + margin,
-            verdict,
+/// Compares each figure with its budget. A figure that is not recorded counts as recorded with 0.
+pub fn judge(recorded: &Costs, measured: &Costs) -> Vec<Judgement> {
+    let mut judgements = Vec::new();
+    for (&operation, figures) in measured {
+        for (&figure, &measured) in figures {
+            let recorded = recorded.get(&operation).and_then(|figures| figures.get(&figure));
+            judgements.push(Judgement {
+                operation,
+                figure,
+                measured,
+                recorded: recorded.copied().unwrap_or_default(),
+            });
         }
     }
+    judgements
 }
 
 impl Judgement {
+    fn budget(&self) -> f64 {
+        self.recorded + self.figure.margin(self.recorded)
+    }
+
+    pub fn verdict(&self) -> Verdict {
+        if self.measured > self.budget() {
+            Verdict::Above
+        } else if self.measured < self.recorded - self.figure.margin(self.recorded) {
+            Verdict::FarBelow
+        } else {
+            Verdict::Within
+        }
+    }
+
     /// A row for the table.
     pub fn row(&self) -> [String; 6] {
         [
-            self.operation.to_owned(),
-            self.figure.to_owned(),
+            format!("{:?}", self.operation),
+            format!("{:?}", self.figure),
             format!("{:.1}", self.measured),
             format!("{:.1}", self.recorded),
-            format!("{:.1}", self.budget),
-            match self.verdict {
+            format!("{:.1}", self.budget()),
+            match self.verdict() {
                 Verdict::Above => "ABOVE".to_owned(),
                 Verdict::FarBelow => "far below".to_owned(),
                 Verdict::Within => "within".to_owned(),
@@ -156,10 +163,10 @@ impl Judgement {
 
 impl fmt::Display for Judgement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [operation, figure, measured, recorded, budget, _] = self.row();
         write!(
             f,
-            "{} with {:.1} {} per operation (recorded {:.1}, budget {:.1})",
-            self.operation, self.measured, self.figure, self.recorded, self.budget
+            "{operation} with {measured} {figure} per operation (recorded {recorded}, budget {budget})"
         )
     }
 }
@@ -168,50 +175,51 @@ impl fmt::Display for Judgement {
 mod tests {
     use super::*;
 
-    fn figures(allocations: f64, bytes: f64) -> Figures {
-        Figures { allocations, bytes }
-    }
-
     #[test]
     fn the_recorded_budgets_can_be_read() {
-        let budgets = Budgets::recorded().unwrap();
-        assert!(budgets.margin_percent > 0.0 && budgets.get.allocations < budgets.txn.allocations);
+        let costs = recorded().unwrap();
+        assert!(costs.keys().eq(&Operation::ALL));
+        let allocations = |operation| costs[&operation][&Figure::Allocations];
+        assert!(allocations(Operation::Get) < allocations(Operation::Txn));
+        // A transaction needs some of everything, so a zero means that a counter is broken.
+        assert!(costs[&Operation::Txn].values().all(|figure| *figure > 0.0));
     }
 
     #[test]
     fn a_figure_is_above_within_or_far_below() {
-        let budgets = Budgets {
-            margin_percent: 10.0,
-            put: figures(100.0, 1_000.0),
-            get: figures(50.0, 500.0),
-            txn: figures(200.0, 2_000.0),
+        let judged = |figure, recorded, measured| {
+            let costs = |value| Costs::from([(Operation::Put, Figures::from([(figure, value)]))]);
+            judge(&costs(recorded), &costs(measured)).remove(0)
         };
-        let judged = budgets.judge(&[
-            ("put", figures(111.0, 1_099.0)),
-            ("get", figures(44.0, 460.0)),
-            ("txn", figures(180.5, 3_000.0)),
-        ]);
-        let verdicts: Vec<Verdict> = judged.iter().map(|judgement| judgement.verdict).collect();
-        use Verdict::{Above, FarBelow, Within};
-        assert_eq!(verdicts, [Above, Within, FarBelow, Within, Within, Above]);
-        let message = judged[0].to_string();
+        for (figure, recorded, measured, verdict) in [
+            (Figure::Allocations, 100.0, 131.0, Verdict::Above),
+            (Figure::Allocations, 100.0, 69.0, Verdict::FarBelow),
+            (Figure::Bytes, 1_000.0, 1_299.0, Verdict::Within),
+            (Figure::Bytes, 1_000.0, 701.0, Verdict::Within),
+            (Figure::StorageReads, 9.0, 10.0, Verdict::Above),
+            (Figure::JournalRecords, 0.0, 0.1, Verdict::Within),
+            (Figure::Instructions, 1_000.0, 1_200.0, Verdict::Above),
+        ] {
+            let judgement = judged(figure, recorded, measured);
+            assert_eq!(judgement.verdict(), verdict, "{judgement}");
+        }
         assert_eq!(
-            message,
-            "put with 111.0 allocations per operation (recorded 100.0, budget 110.0)"
+            judged(Figure::Allocations, 100.0, 131.0).to_string(),
+            "Put with 131.0 Allocations per operation (recorded 100.0, budget 130.0)"
         );
     }
 
     #[test]
     fn the_quartile_ignores_outliers() {
-        let rounds = [
-            figures(9.0, 2.0),
-            figures(10.0, 900.0),
-            figures(500.0, 3.0),
-            figures(90.0, 1.0),
-        ];
-        assert_eq!(lower_quartile(&rounds), figures(10.0, 2.0));
+        let figures = |(calls, bytes)| Figures::from([(Figure::Allocations, calls), (Figure::Bytes, bytes)]);
+        let rounds = [(9.0, 2.0), (10.0, 900.0), (500.0, 3.0), (90.0, 1.0)].map(figures);
+        assert_eq!(lower_quartile(&rounds), figures((10.0, 2.0)));
         assert_eq!(lower_quartile(&[]), Figures::default());
-        let one = figures(30.0, 90.0).minus(figures(10.0, 30.0)).per(2);
-        assert_eq!(one, figures(10.0, 30.0));
+    }
+
+    #[test]
+    fn the_idle_cost_is_subtracted() {
+        let totals = [5.0, 35.0, 45.0].map(|total| Figures::from([(Figure::Bytes, total)]));
+        assert_eq!(per_operation(&totals, 2)[&Figure::Bytes], 10.0);
     }
 }

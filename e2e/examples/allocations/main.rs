@@ -1,17 +1,17 @@
-//! Counts the allocations of a put, a get and a transaction, and fails with exit code 1 if a figure
-//! exceeds its budget (`budgets.toml` beside this file). It detects regressions without measuring
-//! time, so a busy machine hardly affects it.
+//! Counts the allocations, requests and instructions of the main key-value and SQL operations, and
+//! fails with exit code 1 if a figure exceeds its budget (`budgets.toml` beside this file). It
+//! detects regressions without measuring time, so a busy machine hardly affects it.
 //!
-//! `cargo run -p meridian-e2e --example allocations`
+//! `.ci/run allocations` builds and runs it, and needs valgrind. With `--record`, it writes the
+//! budgets.
 //!
 //! ```text
-//! round   |-- put, one by one --|-- idle, as long --|-- get --|-- idle --|-- txn --|-- idle --|
-//! figure   (allocations while busy - allocations while idle) / operations; the lower quartile of
-//! all rounds
+//! round   |-- put, one by one --|-- idle, as long --|-- get --|-- idle --|-- txn --|-- idle --| …
+//! figure   (count while busy - count while idle) / operations; the lower quartile of all rounds
 //! ```
 //!
 //! It runs an embedded cluster like that of `kv-cli dev` (one region, three journal nodes) and its
-//! client in one thread. So it counts the whole path of an operation, and does not depend on how
+//! clients in one thread. So it counts the whole path of an operation, and does not depend on how
 //! threads are scheduled. Operations run one after another, so that no two share a message or a
 //! group of the journal.
 //!
@@ -20,153 +20,150 @@
 #![allow(clippy::print_stdout)]
 
 mod budgets;
+mod instructions;
+mod operations;
+mod requests;
 
 use std::alloc::System;
+use std::collections::BTreeMap;
 use std::error::Error;
+use std::net::Ipv4Addr;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use meridian::embedded::{Cluster, Options};
 use meridian_client::Client;
-use stats_alloc::{INSTRUMENTED_SYSTEM, Stats, StatsAlloc};
+use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
-use budgets::{Budgets, Figures, Judgement, Verdict, lower_quartile};
+use budgets::{Costs, Figure, Figures, Judgement, Verdict, lower_quartile, per_operation};
+use instructions::Instructions;
+use operations::{Clients, Operation};
+use requests::Requests;
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Rounds. With many short ones, rare events (a flush, a lease that moved because the machine
-/// stalled) affect few of them.
-const ROUNDS: usize = 15;
-/// Operations of each kind per round.
-const OPERATIONS: usize = 64;
-/// The number of keys.
-const KEYS: usize = 64;
-/// The length of a value.
-const VALUE_BYTES: usize = 100;
 /// After the last operation, storage nodes still apply its writes. That belongs to its cost.
-const SETTLE: Duration = Duration::from_millis(200);
+const SETTLE: Duration = Duration::from_millis(100);
+/// Under Callgrind, a busy machine would let a lease of the default length expire.
+const LEASE_MS: u64 = 10_000;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// The kinds of operations.
-#[derive(Clone, Copy)]
-enum Kind {
-    Put,
-    Get,
-    Txn,
+/// What a run counts. Callgrind slows the cluster down, so it gets a run of its own.
+enum Meter {
+    Native(Requests),
+    Callgrind(Instructions),
 }
 
-const KINDS: [(&str, Kind); 3] = [("put", Kind::Put), ("get", Kind::Get), ("txn", Kind::Txn)];
+impl Meter {
+    /// With many short rounds, rare events such as a flush affect few of them.
+    fn rounds(&self) -> usize {
+        match self {
+            Self::Native(_) => 11,
+            Self::Callgrind(_) => 5,
+        }
+    }
 
-fn main() -> ExitCode {
-    match judged() {
-        Ok(judgements) => report(&judgements),
-        Err(error) => {
-            eprintln!("error: {error}");
-            ExitCode::FAILURE
+    /// Operations of each kind per round.
+    fn operations(&self) -> usize {
+        match self {
+            Self::Native(_) => 64,
+            Self::Callgrind(_) => 24,
+        }
+    }
+
+    /// The counts since the start of the process.
+    async fn totals(&mut self, client: &Client) -> Outcome<Figures> {
+        match self {
+            Self::Native(requests) => {
+                let mut totals = requests.totals(client).await?;
+                let stats = ALLOCATOR.stats();
+                totals.insert(
+                    Figure::Allocations,
+                    (stats.allocations + stats.reallocations) as f64,
+                );
+                totals.insert(Figure::Bytes, stats.bytes_allocated as f64);
+                Ok(totals)
+            }
+            Self::Callgrind(instructions) => instructions.totals(),
         }
     }
 }
 
-fn judged() -> Outcome<Vec<Judgement>> {
-    let budgets = Budgets::recorded()?;
-    Ok(budgets.judge(&measured()?))
+fn main() -> ExitCode {
+    run().unwrap_or_else(|error| {
+        eprintln!("error: {error}");
+        ExitCode::FAILURE
+    })
 }
 
-/// The lower quartile of all rounds, by kind.
-fn measured() -> Outcome<Vec<(&'static str, Figures)>> {
+fn run() -> Outcome<ExitCode> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    match arguments.as_slice() {
+        [] => return Ok(report(&budgets::judge(&budgets::recorded()?, &all_costs()?))),
+        [flag] if flag == "--record" => budgets::record(&all_costs()?)?,
+        [flag, dumps] if flag == instructions::FLAG => {
+            let costs = measure(Meter::Callgrind(Instructions::new(dumps.into())))?;
+            println!("{}", serde_json::to_string(&costs)?);
+        }
+        _ => return Err("usage: allocations [--record]".into()),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn all_costs() -> Outcome<Costs> {
+    let mut costs = instructions::measure_in_child()?;
+    for (operation, figures) in measure(Meter::Native(Requests::install()?))? {
+        costs.entry(operation).or_default().extend(figures);
+    }
+    Ok(costs)
+}
+
+/// Measures all operations in a new cluster.
+fn measure(meter: Meter) -> Outcome<Costs> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
     let directory = tempfile::tempdir()?;
-    let rounds = runtime.block_on(async {
-        let cluster = Cluster::start(Options::new(directory.path().join("data"))).await?;
-        let client = cluster.client()?;
-        let rounds = rounds(&client).await;
+    let mut options = Options::new(directory.path().join("data")).postgres((Ipv4Addr::LOCALHOST, 0).into());
+    options.settings.lease_ms = LEASE_MS;
+    runtime.block_on(async {
+        let cluster = Cluster::start(options).await?;
+        let costs = run_rounds(&cluster, meter).await;
         cluster.shutdown().await;
-        rounds
-    })?;
-    let kinds = KINDS.iter().enumerate();
-    Ok(kinds
-        .map(|(index, (name, _))| {
-            let of_kind: Vec<Figures> = rounds
-                .iter()
-                .filter_map(|round| round.get(index).copied())
-                .collect();
-            (*name, lower_quartile(&of_kind))
-        })
+        costs
+    })
+}
+
+async fn run_rounds(cluster: &Cluster, mut meter: Meter) -> Outcome<Costs> {
+    let observer = cluster.client()?;
+    let mut clients = Clients::prepare(cluster).await?;
+    let count = meter.operations();
+    // Warm up: connections, caches and buffers reach their size.
+    for operation in Operation::ALL {
+        clients.repeat(operation, count).await?;
+    }
+    let mut rounds: BTreeMap<Operation, Vec<Figures>> = BTreeMap::new();
+    for number in 1..=meter.rounds() {
+        for operation in Operation::ALL {
+            let before = meter.totals(&observer).await?;
+            let began = Instant::now();
+            clients.repeat(operation, count).await?;
+            tokio::time::sleep(SETTLE).await;
+            let took = began.elapsed();
+            let busy = meter.totals(&observer).await?;
+            tokio::time::sleep(took).await;
+            let idle = meter.totals(&observer).await?;
+            let figures = per_operation(&[before, busy, idle], count);
+            eprintln!("round {number}: {operation:?} {figures:.1?}");
+            rounds.entry(operation).or_default().push(figures);
+        }
+    }
+    Ok(rounds
+        .iter()
+        .map(|(operation, rounds)| (*operation, lower_quartile(rounds)))
         .collect())
-}
-
-async fn rounds(client: &Client) -> Outcome<Vec<Vec<Figures>>> {
-    let keys: Vec<Bytes> = (0..KEYS)
-        .map(|index| format!("user{index:016x}").into())
-        .collect();
-    let value = Bytes::from(vec![b'x'; VALUE_BYTES]);
-    // Warm up: connections, caches and buffers reach their size, and every key gets a value.
-    for (_, kind) in KINDS {
-        work(client, &keys, &value, kind).await?;
-    }
-    let mut rounds = Vec::new();
-    for number in 1..=ROUNDS {
-        let mut round = Vec::new();
-        for (name, kind) in KINDS {
-            let figures = measure(client, &keys, &value, kind).await?;
-            eprintln!(
-                "round {number} of {ROUNDS}: {name} {:.1} allocations, {:.0} bytes",
-                figures.allocations, figures.bytes
-            );
-            round.push(figures);
-        }
-        rounds.push(round);
-    }
-    Ok(rounds)
-}
-
-/// Measures one kind of operation, without the background work: leases, heartbeats, flushes.
-async fn measure(client: &Client, keys: &[Bytes], value: &Bytes, kind: Kind) -> Outcome<Figures> {
-    let (began, before) = (Instant::now(), ALLOCATOR.stats());
-    work(client, keys, value, kind).await?;
-    tokio::time::sleep(SETTLE).await;
-    let (took, busy) = (began.elapsed(), ALLOCATOR.stats());
-    tokio::time::sleep(took).await;
-    let idle = ALLOCATOR.stats();
-    Ok(between(before, busy).minus(between(busy, idle)).per(OPERATIONS))
-}
-
-fn between(before: Stats, after: Stats) -> Figures {
-    let calls = |stats: Stats| stats.allocations + stats.reallocations;
-    Figures {
-        allocations: (calls(after) - calls(before)) as f64,
-        bytes: (after.bytes_allocated - before.bytes_allocated) as f64,
-    }
-}
-
-async fn work(client: &Client, keys: &[Bytes], value: &Bytes, kind: Kind) -> Outcome<()> {
-    let others = keys.iter().cycle().skip(1);
-    for (key, other) in keys.iter().cycle().zip(others).take(OPERATIONS) {
-        match kind {
-            Kind::Put => {
-                client.put(key.clone(), value.clone()).await?;
-            }
-            Kind::Get => {
-                let read = client.get(key.clone()).await?;
-                read.ok_or("a key is missing that was written")?;
-            }
-            Kind::Txn => {
-                let changed = client.transact(|txn| async move {
-                    txn.get(key.clone()).await?;
-                    txn.get(other.clone()).await?;
-                    txn.put(key.clone(), value.clone()).await?;
-                    txn.put(other.clone(), value.clone()).await
-                });
-                changed.await?;
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Prints all figures, and those that are above or far below their budget.
@@ -183,12 +180,12 @@ fn report(judgements: &[Judgement]) -> ExitCode {
     for [operation, figure, measured, recorded, budget, verdict] in
         [HEADER.map(str::to_owned)].into_iter().chain(rows)
     {
-        println!("{operation:<9}  {figure:<13}  {measured:>9}  {recorded:>9}  {budget:>9}  {verdict}");
+        println!("{operation:<9}  {figure:<14}  {measured:>10}  {recorded:>10}  {budget:>10}  {verdict}");
     }
     let with = |verdict| {
         judgements
             .iter()
-            .filter(move |judgement| judgement.verdict == verdict)
+            .filter(move |judgement| judgement.verdict() == verdict)
     };
     for judgement in with(Verdict::FarBelow) {
         println!(

@@ -104,7 +104,7 @@ impl Node {
     /// Starts the services. If one fails to start, stops those that did start.
     pub fn start(start: NodeStart<'_>) -> BoxFuture<'_, Result<Self, Error>> {
         let map = start.file.range_map();
-        Box::pin(Self::launch(start, None, map, None, None))
+        Box::pin(Self::launch(start, None, map, None, None, None))
     }
 
     /// [`Self::start`] for a node whose configuration is in the file `config`, and which knows this
@@ -115,13 +115,24 @@ impl Node {
         map: RangeMap,
         router: Option<NodeName>,
     ) -> BoxFuture<'_, Result<Self, Error>> {
-        Box::pin(Self::launch(start, Some(config), map, router, None))
+        Box::pin(Self::launch(start, Some(config), map, router, None, None))
     }
 
     /// [`Self::start`] on a simulated machine.
     pub fn start_simulated(start: NodeStart<'_>, machine: Simulated) -> BoxFuture<'_, Result<Self, Error>> {
+        Self::start_simulated_with_sql(start, machine, None)
+    }
+
+    /// [`Self::start_simulated`] for a node that may have the role `sql`. It is internal to
+    /// Meridian's own simulation.
+    #[doc(hidden)]
+    pub fn start_simulated_with_sql(
+        start: NodeStart<'_>,
+        machine: Simulated,
+        sql: Option<meridian_sql_gateway::Simulated>,
+    ) -> BoxFuture<'_, Result<Self, Error>> {
         let map = machine.map.clone().unwrap_or_else(|| start.file.range_map());
-        Box::pin(Self::launch(start, None, map, None, Some(machine)))
+        Box::pin(Self::launch(start, None, map, None, Some(machine), sql))
     }
 
     async fn launch(
@@ -130,6 +141,7 @@ impl Node {
         mut map: RangeMap,
         router: Option<NodeName>,
         simulated: Option<Simulated>,
+        simulated_sql: Option<meridian_sql_gateway::Simulated>,
     ) -> Result<Self, Error> {
         let is_process = config.is_some() || simulated.is_some();
         // `start.node` may have only some of the roles.
@@ -213,6 +225,7 @@ impl Node {
             is_process,
             configured: Members::configured(written.nodes.iter().map(NodeSection::member)),
             simulated,
+            simulated_sql,
         };
         let queries = start.file.nearest(Role::Query, start.node);
         if let Some(access) = &start.access {

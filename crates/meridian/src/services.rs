@@ -36,6 +36,8 @@ pub(crate) struct SharedParts {
     pub(crate) configured: Members,
     /// `None` on a real machine.
     pub(crate) simulated: Option<Simulated>,
+    /// The part of a simulated machine that only the role `sql` needs.
+    pub(crate) simulated_sql: Option<meridian_sql_gateway::Simulated>,
 }
 
 /// Starts the service of one role.
@@ -249,12 +251,9 @@ async fn sql(
         near,
     };
     let tls = node.tls.as_ref().map(|status| status.tls.clone());
-    let limits = [node.node.settings.memory_bytes, crate::memory::available()];
-    let data_dir = node.node.data_dir.clone().filter(|dir| dir.is_dir());
-    let temp_dir = data_dir.unwrap_or_else(std::env::temp_dir);
     let entrance = meridian_sql_gateway::Entrance::default();
     let console = Console::bind(node, common, &entrance).await?;
-    let options = meridian_sql_gateway::Options::for_process(limits.into_iter().flatten().min())
+    let options = sql_resources(node.node, common)
         .entrance(entrance)
         .settings(node.file.cluster.sql.clone())
         .subscriptions(
@@ -262,8 +261,7 @@ async fn sql(
             node.file.cluster.subscription_key_file.clone(),
         )
         .journals(common.env.network.clone(), node.file.founders())
-        .configured_members(common.configured.clone())
-        .temp_files(&temp_dir, node.node.settings.sql_temp_bytes);
+        .configured_members(common.configured.clone());
     let started = meridian_sql_gateway::start_with(
         options,
         config,
@@ -277,6 +275,18 @@ async fn sql(
         Some(console) => console.serve_beside(started, &shutdown),
         None => started,
     })
+}
+
+/// The memory and the temporary files that the machine has for SQL.
+fn sql_resources(node: &NodeSection, common: &SharedParts) -> meridian_sql_gateway::Options {
+    if let Some(machine) = &common.simulated_sql {
+        return meridian_sql_gateway::Options::simulated(machine.clone());
+    }
+    let limits = [node.settings.memory_bytes, crate::memory::available()];
+    let data_dir = node.data_dir.clone().filter(|dir| dir.is_dir());
+    let temp_dir = data_dir.unwrap_or_else(std::env::temp_dir);
+    meridian_sql_gateway::Options::for_process(limits.into_iter().flatten().min())
+        .temp_files(&temp_dir, node.settings.sql_temp_bytes)
 }
 
 fn archive(

@@ -12,7 +12,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_util::either::Either;
 
 use crate::interrupts::Cancels;
-use crate::io::Io;
+use crate::io::{Io, Socket};
 use crate::server::Server;
 use crate::stop::Stop;
 use crate::wire::opening::Opening;
@@ -56,22 +56,25 @@ pub(crate) struct Greeted {
 
 /// Takes the client's first messages until it wants a session. `None` if it wanted something else.
 pub(crate) async fn greet(
-    stream: TcpStream,
+    socket: Socket,
     tls: Option<&NodeTls>,
     cancels: &Cancels,
 ) -> Result<Option<Greeted>, Stop> {
     let mut first = [0];
-    if stream.peek(&mut first).await? == 0 {
+    if let Either::Left(stream) = &socket
+        && stream.peek(&mut first).await? == 0
+    {
         return Ok(None);
     }
     let mut peer = Peer::Anonymous;
     let mut certificate = None;
-    let mut io = if let (Some(tls), [TLS_FIRST_BYTE]) = (tls, first) {
-        let encrypted;
-        (encrypted, peer, certificate) = encrypt(tls, stream).await?;
-        encrypted
-    } else {
-        Io::new(Either::Left(stream))
+    let mut io = match (socket, tls, first) {
+        (Either::Left(stream), Some(tls), [TLS_FIRST_BYTE]) => {
+            let encrypted;
+            (encrypted, peer, certificate) = encrypt(tls, stream).await?;
+            encrypted
+        }
+        (socket, ..) => Io::new(socket),
     };
     loop {
         let opening = match io.opening().await {

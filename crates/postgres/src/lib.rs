@@ -9,6 +9,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `server` | accepts connections, and bounds their number |
+//! | `listener` | where connections come from |
 //! | `logins` | bounds the connections that have not logged in |
 //! | `places` | bounds those that have, and shares the last connection slots among users |
 //! | `greeting` | encryption, login, first settings |
@@ -34,6 +35,7 @@ mod connection;
 mod greeting;
 mod interrupts;
 mod io;
+mod listener;
 pub mod local;
 mod logins;
 mod places;
@@ -52,6 +54,7 @@ use futures::future::BoxFuture;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::session::{Refusal, Session};
 
+pub use listener::{Listener, Pipes};
 use scheduler::Scheduler;
 pub use server::{Limits, serve, serve_and_drain, serve_within};
 

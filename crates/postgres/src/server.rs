@@ -12,9 +12,10 @@ use meridian_sql_types::session::Refusal;
 use meridian_tls::NodeTls;
 use ring::hmac;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use crate::Gate;
@@ -22,7 +23,8 @@ use crate::channel::Channel;
 use crate::connection::Connection;
 use crate::greeting::{greet, log_in, refuse};
 use crate::interrupts::{Cancels, Interrupts, Shutdown};
-use crate::io::Io;
+use crate::io::{Io, Socket};
+use crate::listener::Listener;
 use crate::logins::Logins;
 use crate::places::{Slot, Slots};
 use crate::scheduler::Scheduler;
@@ -105,11 +107,12 @@ pub fn serve_within(
 pub fn serve_and_drain(
     limits: Limits,
     drain: Duration,
-    socket: TcpListener,
+    socket: impl Into<Listener>,
     gate: Arc<dyn Gate>,
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
+    let socket = socket.into();
     Box::pin(async move {
         let mut key = [0; 32];
         getrandom::fill(&mut key)?;
@@ -162,7 +165,7 @@ pub fn serve_and_drain(
 }
 
 /// Serves one connection until it ends.
-async fn connect(stream: TcpStream, address: SocketAddr, server: Arc<Server>) {
+async fn connect(stream: Socket, address: SocketAddr, server: Arc<Server>) {
     let login = server.logins.begin(address.ip());
     let entered = tokio::select! {
         biased;
@@ -181,12 +184,14 @@ async fn connect(stream: TcpStream, address: SocketAddr, server: Arc<Server>) {
 
 /// Gives a client a session, or tells it why it gets none.
 async fn enter(
-    stream: TcpStream,
+    stream: Socket,
     address: IpAddr,
     server: &Server,
 ) -> Result<Option<(Connection, Slot<'_>)>, Stop> {
-    stream.set_nodelay(true)?;
-    SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
+    if let Either::Left(stream) = &stream {
+        stream.set_nodelay(true)?;
+        SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE)?;
+    }
     let Some(mut client) = greet(stream, server.tls.as_deref(), &server.cancels).await? else {
         return Ok(None);
     };

@@ -16,6 +16,7 @@
 //! | `key_names` | shows keys with the names of their tables |
 //! | `peers`, `responder` | asks the other SQL nodes for their statistics, and answers them |
 //! | `service` | the role `sql` of a node |
+//! | `simulated` | what a simulation gives that role in place of its machine |
 #![forbid(unsafe_code)]
 
 mod changes;
@@ -28,6 +29,7 @@ mod peers;
 mod responder;
 mod service;
 mod shared_reads;
+mod simulated;
 mod store;
 mod subscriptions;
 mod tasks;
@@ -44,6 +46,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::future::{BoxFuture, Either, join, select};
 use meridian_access::Access;
 use meridian_client::Client;
+use meridian_postgres::Listener;
 use meridian_rpc::Network;
 use meridian_sql::engine::{self, Clock, Engine, Engines};
 use meridian_sql::execute::TempSpace;
@@ -65,6 +68,7 @@ pub use meridian_sql::peers::{Peer, Peers};
 pub use meridian_sql::pushdown::start as start_program;
 pub use responder::Responder;
 pub use service::{Config, start, start_with, start_within, verifying_engines};
+pub use simulated::Simulated;
 pub use store::ClientStore;
 use subscriptions::Node;
 use tasks::Tasks;
@@ -91,6 +95,7 @@ pub struct Options {
     peers: Option<Arc<dyn Peers>>,
     responder: Responder,
     configured: Members,
+    simulated: Option<Simulated>,
 }
 
 impl Options {
@@ -98,16 +103,24 @@ impl Options {
     /// to the system's directory for temporary files, if that is writable.
     pub fn within(budget: Arc<Budget>) -> Self {
         Self {
+            temp_space: temp_files::space(std::env::temp_dir(), None).ok(),
+            ..Self::without_files(budget)
+        }
+    }
+
+    fn without_files(budget: Arc<Budget>) -> Self {
+        Self {
             budget,
             scheduler: Scheduler::new(None),
             entrance: Entrance::default(),
             settings: Vec::new(),
-            temp_space: temp_files::space(std::env::temp_dir(), None).ok(),
+            temp_space: None,
             journals: None,
             subscriber: None,
             peers: None,
             responder: Responder::default(),
             configured: Members::default(),
+            simulated: None,
         }
     }
 
@@ -243,8 +256,8 @@ pub fn serve_with(
         let subscriber = options.subscriber.clone();
         let scheduler = options.scheduler.clone();
         let engines = engines(client, access.as_ref(), Arc::new(now), options);
-        let tasks = Tasks::new(engines.clone(), scheduler, journals);
-        run(socket, engines, tasks, subscriber, access, tls, shutdown).await
+        let tasks = Tasks::new(engines.clone(), scheduler, journals, None);
+        run(socket.into(), engines, tasks, subscriber, access, tls, shutdown).await
     })
 }
 
@@ -261,7 +274,13 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
         peers,
         responder,
         configured: _,
+        simulated,
     } = options;
+    let mut limits = engine::Options::default();
+    if let Some(machine) = simulated {
+        limits.load_rows = machine.load_rows;
+        limits.transactions = machine.transactions;
+    }
     let users = SharedDirectory(Arc::new(Users::new(access.cloned())));
     let engines = Arc::new(Engines::new(Engine::with_budget(
         Arc::new(ClientStore::new(client).with_journals(journals)),
@@ -272,7 +291,7 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
             temp_space,
             subscriber: subscriber.map(|node| node as Arc<dyn Subscriber>),
             peers,
-            ..engine::Options::default()
+            ..limits
         },
         users,
         budget,
@@ -287,7 +306,7 @@ fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Optio
 }
 
 async fn run(
-    socket: TcpListener,
+    socket: Listener,
     engines: Arc<Engines>,
     tasks: Arc<Tasks>,
     subscriber: Option<Arc<Node>>,

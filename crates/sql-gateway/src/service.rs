@@ -8,14 +8,14 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use meridian_access::Access;
 use meridian_client::Client;
-use meridian_postgres::scheduler::Scheduler;
+use meridian_postgres::Listener;
 use meridian_rpc::internal::sql_peer_server::SqlPeerServer;
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::{Env, Service, ServiceFailure, Started, members};
 use meridian_sql::engine::Engines;
 use meridian_sql::memory::Budget;
 use meridian_tls::NodeTls;
-use meridian_types::{Members, NodeName, Role};
+use meridian_types::{NodeName, Role};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
@@ -117,6 +117,11 @@ fn failed(what: String) -> ServiceFailure {
     ServiceFailure { role: ROLE, what }
 }
 
+async fn bind(address: &str) -> Result<TcpListener, ServiceFailure> {
+    let bound = TcpListener::bind(address).await;
+    bound.map_err(|error| failed(format!("PostgreSQL clients cannot connect to {address}: {error}")))
+}
+
 async fn launch(
     options: Options,
     config: Config,
@@ -125,12 +130,11 @@ async fn launch(
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
 ) -> Result<Started, ServiceFailure> {
-    let socket = TcpListener::bind(&config.listen).await.map_err(|error| {
-        failed(format!(
-            "PostgreSQL clients cannot connect to {}: {error}",
-            config.listen
-        ))
-    })?;
+    let socket = match &options.simulated {
+        Some(machine) => Listener::Pipes(machine.pipes.clone()),
+        None => bind(&config.listen).await?.into(),
+    };
+    let cleanup_interval = options.simulated.as_ref().map(|machine| machine.cleanup_interval);
     let client = client(&config, &env).map_err(|error| failed(error.to_string()))?;
     let following = follow_members(client.clone(), config, env.clone());
     let clock = env.clock.clone();
@@ -143,7 +147,7 @@ async fn launch(
     tokio::spawn(peers.clone().greet());
     let scheduler = options.scheduler.clone();
     let engines = super::engines(client, access.as_ref(), Arc::new(clock), options);
-    let tasks = Tasks::new(engines.clone(), scheduler, journals);
+    let tasks = Tasks::new(engines.clone(), scheduler, journals, cleanup_interval);
     let service = SqlService {
         engines: engines.clone(),
         tasks: tasks.clone(),
@@ -181,18 +185,7 @@ pub fn verifying_engines(env: &Env, queries: &[NodeName]) -> Result<Arc<Engines>
     }
     let clock = env.clock.clone();
     let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
-    let options = Options {
-        budget: Arc::new(Budget::new(VERIFYING_BYTES)),
-        scheduler: Scheduler::new(None),
-        entrance: crate::Entrance::default(),
-        settings: Vec::new(),
-        temp_space: None,
-        subscriber: None,
-        journals: None,
-        peers: None,
-        responder: Responder::default(),
-        configured: Members::default(),
-    };
+    let options = Options::without_files(Arc::new(Budget::new(VERIFYING_BYTES)));
     Ok(super::engines(
         builder.connect_lazy()?,
         None,

@@ -90,6 +90,8 @@ pub(crate) struct Tasks {
     engines: Arc<Engines>,
     pub(crate) scheduler: Arc<Scheduler>,
     journals: Option<Journals>,
+    /// Set in a simulation, which is shorter than the usual intervals.
+    cleanup_interval: Option<Duration>,
     began: Instant,
     failing_since: Mutex<BTreeMap<Task, Instant>>,
 }
@@ -99,11 +101,13 @@ impl Tasks {
         engines: Arc<Engines>,
         scheduler: Arc<Scheduler>,
         journals: Option<Journals>,
+        cleanup_interval: Option<Duration>,
     ) -> Arc<Self> {
         Arc::new(Self {
             engines,
             scheduler,
             journals,
+            cleanup_interval,
             began: Instant::now(),
             failing_since: Mutex::default(),
         })
@@ -161,8 +165,13 @@ impl Tasks {
     }
 
     async fn repeat(&self, task: Task) {
+        let interval = match (task, self.cleanup_interval) {
+            (Task::Garbage | Task::Layers, Some(short)) => short,
+            (Task::Indexes | Task::Slots, Some(short)) => 3 * short,
+            _ => task.interval(),
+        };
         loop {
-            sleep(task.interval()).await;
+            sleep(interval).await;
             if self.run_once(task).await {
                 self.failing_since().remove(&task);
             } else {
@@ -280,6 +289,7 @@ mod tests {
                 crate::Options::within(Arc::default()),
             ),
             Scheduler::new(None),
+            None,
             None,
         );
         let running = tasks.clone();

@@ -64,6 +64,7 @@ enum FaultKind {
     RegionLoss,
     RegionCut,
     Firewall,
+    SqlCrash,
 }
 
 impl fmt::Display for FaultKind {
@@ -185,6 +186,7 @@ impl Faults {
             (FaultKind::CheckpointDisk, faults.checkpoint_disk),
             (FaultKind::StoreDamage, faults.store_damage),
             (FaultKind::Firewall, faults.firewall),
+            (FaultKind::SqlCrash, faults.sql_crash),
         ];
         let now = self.shared.time.elapsed();
         self.chaos_end = now + self.shared.plan.chaos;
@@ -272,7 +274,7 @@ impl Faults {
     fn inject(&mut self, kind: FaultKind, sim: &mut Sim<'_>, cluster: &Cluster) {
         let now = self.shared.time.elapsed();
         match kind {
-            FaultKind::Crash => self.take_down(sim, cluster, kind, 1),
+            FaultKind::Crash | FaultKind::SqlCrash => self.take_down(sim, cluster, kind, 1),
             FaultKind::Restart => self.take_down(sim, cluster, kind, 1),
             FaultKind::Pause => self.pause(cluster),
             FaultKind::DiskFull | FaultKind::DiskError | FaultKind::DiskSlow | FaultKind::PowerCut => {

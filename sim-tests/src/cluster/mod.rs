@@ -12,6 +12,7 @@ pub mod node;
 pub mod object_store;
 mod placement;
 pub mod points;
+pub mod postgres;
 pub mod process;
 pub mod sockets;
 pub mod stores;
@@ -87,6 +88,8 @@ pub struct Shared {
     pub archived: MemoryObjects,
     /// Faults of single messages.
     pub messages: Messages,
+    /// Where SQL nodes accept their clients.
+    pub postgres: postgres::Ports,
     /// The messages of a scenario.
     pub traffic: Traffic,
     /// Violations that were noticed while the run went on.
@@ -122,6 +125,7 @@ impl Shared {
             plan,
             time,
             trace,
+            postgres: postgres::Ports::default(),
             traffic: Traffic::default(),
             points: Points::default(),
             archived: MemoryObjects::default(),

@@ -376,7 +376,12 @@ impl Node {
             tls: None,
             seed,
         };
-        let node = meridian::node::Node::start_simulated(start, self.machine(seed, map));
+        let ending = stop.child_token();
+        let sql = self
+            .has(Role::Sql)
+            .then(|| self.shared.postgres.listen(self.name(), plan, ending.clone()));
+        let serving = ending.drop_guard();
+        let node = meridian::node::Node::start_simulated_with_sql(start, self.machine(seed, map), sql);
         let node = node.await.map_err(failure)?;
         self.journal.replace(node.service(Role::Journal));
         local.register(identity.node.clone(), node.routes.clone());
@@ -405,6 +410,7 @@ impl Node {
                 _ = &mut dismissed => break Ok(()),
             }
         };
+        drop(serving);
         // Serve until the services have stopped, because they still need other nodes meanwhile.
         node.stop().await;
         served.cancel();

@@ -19,7 +19,10 @@ impl Faults {
         let mut up: Vec<usize> = up.collect();
         let is_all = many == self.down.len();
         let down = self.down.len() - up.len();
-        let stopped = self.shared.plan.faults.stopped_roles;
+        let stopped = match kind {
+            FaultKind::SqlCrash => &[Role::Sql],
+            _ => self.shared.plan.faults.stopped_roles,
+        };
         up.retain(|index| is_one_of(cluster, *index, stopped) && !self.is_spared(*index));
         up.shuffle(&mut self.rng);
         let room = match is_all {

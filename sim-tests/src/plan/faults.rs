@@ -23,6 +23,8 @@ pub struct Faults {
     pub oneway: Option<Duration>,
     /// The connections that nodes open to others are dropped or refused; those to them work.
     pub firewall: Option<Duration>,
+    /// A SQL node crashes, besides the crashes of any node.
+    pub sql_crash: Option<Duration>,
     /// Messages between nodes are held back, then arrive all at once.
     pub hold: Option<Duration>,
     /// Messages take longer for a while.

@@ -82,10 +82,9 @@ impl Plan {
 
     /// Lets all clients work before their own nodes have joined.
     fn add_first_router(&mut self) {
-        let sql = self.sql.iter_mut().flat_map(|sql| &mut sql.hosts);
         let operator = self.changes.iter_mut().map(|changes| &mut changes.host);
         let hosts = self.clients.hosts.iter_mut().chain(&mut self.adders);
-        for host in hosts.chain(sql).chain(operator) {
+        for host in hosts.chain(operator) {
             if !host.endpoints.contains(&"router-1") {
                 host.endpoints.push("router-1");
             }

@@ -6,7 +6,7 @@ use meridian_sql::transaction::Thresholds;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{ClientHost, Faults, Plan, SqlClients, pick};
+use super::{Faults, Plan, SqlClients, pick};
 use crate::sql::Work;
 
 const RETENTION: Duration = Duration::from_secs(2);
@@ -19,7 +19,7 @@ pub(super) fn is_large(seed: u64) -> bool {
 /// How a run makes transactions large and long.
 #[derive(Clone, Copy, Debug)]
 pub struct Large {
-    /// Tiny ones, for all its engines.
+    /// Tiny ones, for all SQL nodes.
     pub thresholds: Thresholds,
     /// Without faults, no pinned snapshot is lost.
     pub has_faults: bool,
@@ -32,11 +32,11 @@ impl Plan {
         let thresholds = Thresholds {
             buffer_bytes: *pick(rng, &[100, 400, 8 << 20]),
             commit_keys: *pick(rng, &[10, 16]),
-            lease_ms: *pick(rng, &[1_500, 4_000]),
+            // Nodes renew leases every second.
+            lease_ms: *pick(rng, &[3_000, 5_000]),
             owner_window_ms: *pick(rng, &[20, 200, 120_000]),
         };
         let mut sql = SqlClients::restless(&[Work::Lots, *pick(rng, &Work::READ_COMMITTED)]);
-        sql.hosts = (0..2).map(|_| ClientHost::new(rng)).collect();
         if rng.random() {
             (sql.read_committed, sql.read_committed_sessions) = (sql.works.clone(), 1);
         }
@@ -50,6 +50,7 @@ impl Plan {
         self.sweeps = (Duration::from_millis(200), *pick(rng, &[50, 1_000]));
         // A clock that is far ahead would move a horizon beyond the present.
         (self.clocks_beyond_bound, self.faults.clocks_ahead) = (false, None);
+        self.faults.sql_crash = Some(Duration::from_secs(4));
         if !has_faults {
             self.faults = Faults::default();
         }

@@ -327,6 +327,7 @@ impl Plan {
             plan.vary(&part);
             plan.coordination = Coordination::new(&mut part("coordination"));
             plan.choose_table_splits(&mut part("table splits"));
+            plan.choose_sql_feature(&mut part("sql feature"));
             let keeps_members = !plan.has_locks || plan.is_quiet || minority::spares_majority(seed);
             plan.joins = Joins::new(&mut part("joins")).filter(|_| !keeps_members);
             plan.growth = Growth::new(seed, &mut part("growth")).filter(|_| plan.has_locks);
@@ -404,13 +405,8 @@ impl Plan {
         if let Some(changes) = &mut self.changes {
             changes.keys.extend(SqlClients::borders());
         }
-        let has_regions = self.regions.distances.is_some();
-        for host in self.sql.iter_mut().flat_map(|sql| &mut sql.hosts) {
-            if has_regions {
-                host.move_to(*pick(rng, &Region::ACTIVE), rng);
-            }
-            host.fit(&self.node_counts);
-        }
+        self.node_counts
+            .for_sql(self.sql.as_ref().map_or(0, |sql| sql.nodes));
     }
 
     /// Adapts settings to regions that are far apart.
@@ -451,8 +447,6 @@ impl Plan {
             .strip_prefix(CLIENT_HOST)
             .and_then(|number| number.parse().ok());
         let client = client.and_then(|number: usize| self.clients.hosts.get(number.checked_sub(1)?));
-        let sql = host.strip_prefix(SQL_HOST).and_then(|number| number.parse().ok());
-        let sql = sql.and_then(|number: usize| self.sql.as_ref()?.hosts.get(number.checked_sub(1)?));
         let adder = host
             .strip_prefix(ADDER_HOST)
             .and_then(|number| number.parse().ok());
@@ -460,7 +454,7 @@ impl Plan {
         let operator = self.changes.as_ref().filter(|_| host == OPERATOR);
         let mut coordinating = self.coordination.named_hosts();
         let coordinating = coordinating.find_map(|(name, found)| (name == host).then_some(found));
-        let client = client.or(sql).or(adder).or(coordinating);
+        let client = client.or(adder).or(coordinating);
         let client = client.or(operator.map(|changes| &changes.host));
         client.map_or_else(|| self.regions.of_node(host), |client| client.region)
     }
@@ -468,8 +462,6 @@ impl Plan {
 
 /// The prefix of client hosts; a number from one on follows.
 pub const CLIENT_HOST: &str = "client-";
-/// The prefix of the hosts of SQL clients; a number from one on follows.
-pub const SQL_HOST: &str = "sql-";
 /// The prefix of the hosts of clients that add; a number from one on follows.
 pub const ADDER_HOST: &str = "adder-";
 

@@ -34,6 +34,7 @@ pub struct NodeCounts {
     storage: usize,
     queries: usize,
     routers: usize,
+    sql: usize,
     groups: Groups,
     /// The third journal node is alone in its region.
     has_witness: bool,
@@ -53,6 +54,7 @@ impl NodeCounts {
                 storage: *pick(rng, &[2, 2, 3]),
                 queries: *pick(rng, &[2, 2, 3, 4]),
                 routers: 2,
+                sql: 0,
                 groups: &[],
                 has_witness: true,
             };
@@ -64,6 +66,7 @@ impl NodeCounts {
             storage: *pick(rng, &[1, 2, 2, 2]),
             queries: *pick(rng, &[1, 2, 2, 3]),
             routers: *pick(rng, &[1, 1, 2]),
+            sql: 0,
             groups: &[],
             has_witness: false,
         }
@@ -78,6 +81,7 @@ impl NodeCounts {
             storage,
             queries,
             routers: 2,
+            sql: 0,
             groups: &[],
             has_witness: true,
         }
@@ -99,6 +103,11 @@ impl NodeCounts {
     /// So many storage nodes, and two routers that place shards on them.
     pub(super) fn for_placement(&mut self, storage: usize) {
         (self.storage, self.routers) = (storage, 2);
+    }
+
+    /// So many SQL nodes.
+    pub(super) fn for_sql(&mut self, sql: usize) {
+        self.sql = sql;
     }
 
     /// Gives nodes several roles.
@@ -160,8 +169,7 @@ impl NodeCounts {
             Role::Storage => self.storage,
             Role::Query => self.queries,
             Role::Router => self.routers,
-            // The simulated clients run the SQL engine themselves.
-            Role::Sql => 0,
+            Role::Sql => self.sql,
             Role::Archive => self.archivers,
         }
     }
@@ -192,6 +200,7 @@ mod tests {
             storage: 1,
             queries: 3,
             routers: 1,
+            sql: 0,
             groups: &[],
             has_witness: true,
         };

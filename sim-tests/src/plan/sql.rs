@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
 use super::{ClientHost, Plan, RangeChanges, Ranges, Region, pick};
-use crate::sql::Work;
+use crate::sql::{Feature, Work};
 
 /// When the operator splits ranges inside tables (R36).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,8 +26,10 @@ pub enum TableSplits {
 /// The SQL clients of a run.
 #[derive(Clone, Debug)]
 pub struct SqlClients {
-    /// Their processes, each with an engine of its own.
-    pub hosts: Vec<ClientHost>,
+    /// How many SQL nodes there are. Each has a process of clients beside it.
+    pub nodes: usize,
+    /// The feature of these nodes that further sessions use.
+    pub feature: Option<Feature>,
     /// What the sessions of each process do.
     pub works: Vec<Work>,
     /// Those of the workloads that also have sessions in READ COMMITTED.
@@ -52,7 +54,8 @@ impl SqlClients {
         works.shuffle(rng);
         works.truncate(rng.random_range(2..=3));
         Self {
-            hosts: (0..2).map(|_| ClientHost::new(rng)).collect(),
+            nodes: 2,
+            feature: None,
             works,
             read_committed: Vec::new(),
             read_committed_sessions: 1,
@@ -82,10 +85,7 @@ impl SqlClients {
         works.shuffle(rng);
         works.sort_by_key(|work| Some(*work) != first);
         works.truncate(3);
-        Self {
-            hosts: (0..2).map(|_| ClientHost::new(rng)).collect(),
-            ..Self::waiting(&works)
-        }
+        Self::waiting(&works)
     }
 
     /// Clients with these workloads at both levels, and a schema that stays.
@@ -101,7 +101,8 @@ impl SqlClients {
     /// Clients with these workloads, and constant schema changes.
     pub fn restless(works: &[Work]) -> Self {
         Self {
-            hosts: vec![ClientHost::plain(), ClientHost::plain()],
+            nodes: 2,
+            feature: None,
             works: works.to_vec(),
             read_committed: Vec::new(),
             read_committed_sessions: 0,
@@ -126,6 +127,16 @@ impl SqlClients {
 }
 
 impl Plan {
+    /// Chooses one feature of the SQL nodes. Their rules need recency (I1) and a late cluster version.
+    pub(super) fn choose_sql_feature(&mut self, rng: &mut StdRng) {
+        if let Some(sql) = &mut self.sql
+            && self.has_locks
+            && !self.clocks_beyond_bound
+        {
+            sql.feature = Some(*pick(rng, &Feature::ALL));
+        }
+    }
+
     /// Splits the tables in every other quiet seed, and in most other seeds with SQL.
     pub(super) fn choose_table_splits(&mut self, rng: &mut StdRng) {
         let is_chosen = match self.is_quiet {

@@ -1,40 +1,37 @@
 //! Creates the tables, and checks the invariants of all workloads while they run and at the end.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::Client;
 use meridian_sql::SqlResult;
-use meridian_sql::engine::Engine;
 use meridian_sql::error::state;
 use rand::Rng;
 
-use super::session::{Level, Session};
-use super::{Process, Work, counters, forms, gauges, lots, seats, stock, upkeep};
-use crate::plan::{SQL_HOST, TableSplits};
+use super::session::{Level, Session, integer};
+use super::stored::Inspector;
+use super::{Feature, HOST, Process, Work, counters, forms, gauges, lots, seats, stock};
+use crate::plan::{ClientHost, TableSplits};
 use crate::workload::{Connect, Connector, Phase};
 
 /// The longest pause between two checks.
 const PAUSE: Duration = Duration::from_millis(800);
-/// Bulk-loaded rows, for tables that nobody published, are deleted after a day.
-const TOMORROW: Duration = Duration::from_secs(25 * 3_600);
+/// How long after the last client the nodes may take to finish what others have abandoned.
+const CLEANUP_LIMIT: Duration = Duration::from_secs(25);
 
 /// Works until everything is checked.
-pub(super) async fn run(process: &Process, connector: &Connector) {
-    if let Err(error) = audit(process, connector).await {
+pub(super) async fn run(process: &Process) {
+    if let Err(error) = audit(process).await {
         process
             .notes
             .report("SQL: the auditor gets answers", error.to_string());
     }
 }
 
-async fn audit(process: &Process, connector: &Connector) -> Result<(), Box<dyn std::error::Error>> {
+async fn audit(process: &Process) -> Result<(), Box<dyn std::error::Error>> {
     let Process { control, notes, .. } = process;
-    let name = format!("{SQL_HOST}{}-auditor", process.number);
-    let mut rng = process.rng(&name);
-    // An engine of its own, which knows only what the cluster says.
-    let engine_now = process.engine(connector.client()?, Duration::ZERO);
-    let mut session = Session::new(&name, &engine_now, Level::Snapshot, process.rng("sql auditor"))?;
+    let mut session = Session::new("sql-auditor", process, Level::Snapshot);
+    let mut rng = process.rng(&session.name);
+    let connector = Connector::new(HOST, &process.shared, &ClientHost::plain()).for_sql();
+    let inspector = Inspector::new(connector.client()?);
     set_up(process, &mut session).await;
     while process.plan.splits == TableSplits::BeforeWork && control.is_operating.get() {
         tokio::time::sleep(PAUSE / 10).await;
@@ -43,7 +40,7 @@ async fn audit(process: &Process, connector: &Connector) -> Result<(), Box<dyn s
     while control.phase.get() < Phase::Finish {
         tokio::time::sleep(rng.random_range(Duration::ZERO..=PAUSE)).await;
         // Faults may prevent it. The next one comes soon.
-        judge(process, check(process, &mut session, &engine_now).await);
+        judge(process, check(process, &mut session, &inspector).await);
         session.leave().await;
     }
     control.reached(Phase::Audit).await;
@@ -51,11 +48,10 @@ async fn audit(process: &Process, connector: &Connector) -> Result<(), Box<dyn s
     while notes.changers.get() > 0 {
         tokio::time::sleep(PAUSE / 10).await;
     }
-    let tomorrow = process.engine(connector.client()?, TOMORROW);
-    let client = notes.large.get().map(|_| connector.client()).transpose()?;
+    let deadline = process.time.elapsed() + CLEANUP_LIMIT;
     while !judge(
         process,
-        check_end(process, &mut session, &engine_now, &tomorrow, client.as_ref()).await,
+        check_end(process, &mut session, &inspector, deadline).await,
     ) {
         session.leave().await;
         tokio::time::sleep(PAUSE / 10).await;
@@ -66,7 +62,7 @@ async fn audit(process: &Process, connector: &Connector) -> Result<(), Box<dyn s
 
 async fn set_up(process: &Process, session: &mut Session) {
     let texts: Vec<&str> = process.plan.works.iter().map(|work| work.setup()).collect();
-    let text = texts.concat() + super::gates::SETUP;
+    let text = texts.concat() + super::gates::SETUP + process.plan.feature.map_or("", Feature::setup);
     loop {
         match session.run(&text).await {
             Ok(_) => return,
@@ -97,7 +93,7 @@ fn judge(process: &Process, result: SqlResult<Option<(&'static str, String)>>) -
 async fn check(
     process: &Process,
     session: &mut Session,
-    engine: &Arc<Engine>,
+    inspector: &Inspector,
 ) -> SqlResult<Option<(&'static str, String)>> {
     session.run("BEGIN READ ONLY").await?;
     for work in &process.plan.works {
@@ -106,7 +102,7 @@ async fn check(
         }
     }
     session.run("COMMIT").await?;
-    let wrong = engine.verify().await?;
+    let wrong = inspector.verify().await?;
     Ok(wrong
         .into_iter()
         .next()
@@ -117,9 +113,8 @@ async fn check(
 async fn check_end(
     process: &Process,
     session: &mut Session,
-    engine: &Arc<Engine>,
-    tomorrow: &Arc<Engine>,
-    client: Option<&Client>,
+    inspector: &Inspector,
+    deadline: Duration,
 ) -> SqlResult<Option<(&'static str, String)>> {
     for work in &process.plan.works {
         let what = match work {
@@ -134,17 +129,30 @@ async fn check_end(
             return Ok(Some((rule(*work), what)));
         }
     }
-    tomorrow.collect_garbage().await?;
-    if let Some(client) = client {
-        engine.fold_layers().await?;
-        if let Some(what) = upkeep::leftover(client).await? {
-            return Ok(Some(("SQL: abandoned layers disappear", what)));
+    while let Some(left) = abandoned(process, session, inspector).await? {
+        if process.time.elapsed() > deadline {
+            return Ok(Some(left));
         }
+        tokio::time::sleep(PAUSE).await;
     }
-    // The first call only sees which indexes have no builder any more.
-    engine.continue_building().await?;
-    engine.continue_building().await?;
-    check(process, session, engine).await
+    check(process, session, inspector).await
+}
+
+/// Work that the background tasks of the nodes have yet to finish, with the rule that demands it.
+async fn abandoned(
+    process: &Process,
+    session: &mut Session,
+    inspector: &Inspector,
+) -> SqlResult<Option<(&'static str, String)>> {
+    inspector.collect_tomorrow().await?;
+    if process.notes.large.get().is_some()
+        && let Some(what) = inspector.leftover().await?
+    {
+        return Ok(Some(("SQL: abandoned layers disappear", what)));
+    }
+    let text = "SELECT count(*) FROM sys.jobs WHERE status NOT IN ('completed', 'failed')";
+    let builds = integer(&session.run(text).await?, 0);
+    Ok((builds > 0).then(|| ("SQL: abandoned index builds end", format!("{builds} still run"))))
 }
 
 const fn rule(work: Work) -> &'static str {

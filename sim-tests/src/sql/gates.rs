@@ -42,12 +42,12 @@ const LOCKS: [(&str, &str, bool); 8] = [
     ("BEGIN; LOCK gate; SELECT 1", "row", false),
 ];
 
-/// The lock of a committed transaction.
+/// A lock that its holder could rely on.
 #[derive(Debug)]
-struct Hold {
-    what: &'static str,
-    is_shared: bool,
-    during: Range<Duration>,
+pub(super) struct Hold {
+    pub(super) what: &'static str,
+    pub(super) is_shared: bool,
+    pub(super) during: Range<Duration>,
 }
 
 impl Hold {
@@ -58,7 +58,7 @@ impl Hold {
     }
 }
 
-/// The locks of all committed transactions.
+/// The locks that were held so far.
 #[derive(Default)]
 pub(super) struct Gates {
     holds: RefCell<Vec<Hold>>,
@@ -67,6 +67,14 @@ pub(super) struct Gates {
 }
 
 impl Gates {
+    /// For locks that no fault may let overlap.
+    pub(super) fn strict() -> Self {
+        Self {
+            slack: Cell::new(Some(Duration::ZERO)),
+            ..Self::default()
+        }
+    }
+
     /// Real owners never drop their locks and serve on. One that does has no grace period, and if
     /// it then fails, its successor lets the former holders reclaim them.
     pub(super) fn follow(&self, plan: &Plan) {
@@ -82,7 +90,7 @@ impl Gates {
     }
 
     /// Notes a lock, and describes an overlap with another.
-    fn add(&self, new: Hold) -> Option<String> {
+    pub(super) fn add(&self, new: Hold) -> Option<String> {
         let slack = self.slack.get()?;
         let mut holds = self.holds.borrow_mut();
         let overlaps = |old: &&Hold| old.is_passed_by(&new, slack) || new.is_passed_by(old, slack);

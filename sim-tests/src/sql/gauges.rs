@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use meridian_sql::error::state;
 use meridian_sql::{Datum, SqlResult};
 use meridian_types::mutation::PATHS;
 use rand::Rng;
@@ -107,14 +108,22 @@ pub(super) async fn listen(process: &Process, mut session: Session) {
 
 async fn follow(process: &Process, session: &mut Session) -> Result<(), String> {
     let notes = &process.notes;
-    let first = listen_and_read(session, notes).await;
+    let mut first = BTreeMap::new();
+    let mut listening = None;
     let mut heard: BTreeMap<i64, i64> = BTreeMap::new();
     let mut last = None;
     loop {
+        // A new connection has missed what was sent before its LISTEN.
+        if listening.is_none() || listening != session.connection_number() {
+            first = listen_and_read(session, notes).await;
+            listening = session.connection_number();
+            heard.clear();
+        }
         let payloads = match session.notifications() {
             Ok(payloads) => payloads,
+            Err(error) if error.code == state::CONNECTION_FAILURE => continue,
             // The session is told, and closed.
-            Err(_) if notes.may_lose_snapshots.get() => return Ok(()),
+            Err(_) if notes.may_lose_snapshots.get() => continue,
             Err(error) => return Err(error.to_string()),
         };
         for payload in payloads {

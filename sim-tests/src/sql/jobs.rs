@@ -37,7 +37,7 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes)
         }
     }
     session.think().await;
-    // Prepared statements are never cancelled, which would put the jobs back.
+    // A quiet run cancels no prepared statement, which would put the jobs back.
     for job in jobs.into_iter().map(Datum::Int8) {
         let id = Datum::Int8(rng.random::<u32>().into());
         let text = "INSERT INTO result VALUES ($1, $2)";

@@ -1,5 +1,5 @@
-//! SQL clients of the simulated cluster. Several processes run the real engine. Their sessions
-//! change rows, while others change the schema of the same tables.
+//! The clients of the SQL nodes. Their sessions change rows, while others change the schema of the
+//! same tables.
 //!
 //! Sessions keep one snapshot for each transaction. Some workloads also have sessions in READ
 //! COMMITTED, on the same tables.
@@ -31,30 +31,32 @@
 //! |---|---|
 //! | `changes` | changes the schema of all these tables |
 //! | `auditor` | creates the tables, and checks the invariants |
-//! | `borders` | finds keys inside the tables, where the operator splits |
-//! | `upkeep` | background tasks, and processes that die during large commits |
-//! | `session` | runs statements like the server of PostgreSQL's protocol |
+//! | `features` | uses further databases, roles, slots or session advisory locks |
+//! | `stored` | looks at the keys of tables, past the SQL nodes |
+//! | `session` | runs and cancels statements, and connects again |
+//! | `connection` | speaks PostgreSQL's protocol |
 //! | `notes` | what the clients tell each other without the cluster |
 //!
 //! The invariants hold under all faults, although a lost lock may cause 40001. 40P01 is allowed
 //! only on tables that clients lock or that sessions in READ COMMITTED use, and 55P03 only after
-//! `NOWAIT` or `lock_timeout`.
+//! `NOWAIT` or `lock_timeout`. A connection may end only with its node, with the lease of an
+//! advisory lock, or after lost notifications.
 //!
 //! One seed in 16 is *quiet*: it has no faults, and neither ranges nor the schema change. There,
 //! READ COMMITTED and autocommit statements never fail with 40001, and no job is granted twice.
 //!
 //! Another one in 16 is *large*: transactions of a few rows spill and commit as layers, storage
-//! validates those that pause, and the retention is 2 s. Engines are dropped in the middle of
-//! commits, and one process does not renew its leases. At the end, no layer and no staged key may
-//! be left.
+//! validates those that pause, and the retention is 2 s. SQL nodes crash often. At the end, no
+//! layer and no staged key may be left.
 
 mod auditor;
-pub mod borders;
 mod changes;
+mod connection;
 mod counters;
 mod crowd;
 mod desks;
 mod families;
+mod features;
 mod forms;
 mod gates;
 mod gauges;
@@ -69,40 +71,33 @@ mod rooms;
 mod seats;
 mod session;
 mod stock;
+pub mod stored;
 mod transfers;
-mod upkeep;
 
 use std::rc::Rc;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use futures::FutureExt;
-use meridian_client::Client;
-use meridian_sql::engine::{Engine, Options};
+use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use meridian_sql::error::state;
-use meridian_sql::store::Store;
 use meridian_sql::{SqlError, SqlResult};
-use meridian_sql_gateway::ClientStore;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
 use crate::cluster::Shared;
 use crate::cluster::time::SimTime;
-use crate::plan::{SQL_HOST, SqlClients};
+use crate::plan::SqlClients;
 use crate::seams::derive;
-use crate::workload::{Connect, Connector, Control, Phase};
+use crate::workload::{Control, Phase};
 use session::{Level, Session};
 
+pub use features::Feature;
 pub use notes::Notes;
 
-/// The seconds from 1970 to 2000, where PostgreSQL's timestamps begin.
-const EPOCH_S: i64 = 946_684_800;
-
-const LOCK_NOT_AVAILABLE: &str = "55P03";
-
-/// The number of rows from which a COPY is a bulk load.
-const LOAD_ROWS: usize = 5;
+/// The host of all SQL clients. Only their auditor uses its network.
+pub const HOST: &str = "sql-clients";
 
 /// How long after the faults the sessions of `lots` compete before they yield to a starved one.
 const CONTENTION: Duration = Duration::from_secs(10);
@@ -281,13 +276,13 @@ impl Work {
 
 /// The names of the sessions that must commit again after the faults.
 pub fn workers(plan: &SqlClients) -> Vec<String> {
-    let all = (1..=plan.hosts.len()).flat_map(|host| workers_of(plan, host));
+    let all = (1..=plan.nodes).flat_map(|host| workers_of(plan, host));
     all.map(|(name, ..)| name).collect()
 }
 
 /// The names, workloads and levels of those on one host.
 fn workers_of(plan: &SqlClients, host: usize) -> Vec<(String, Work, Level)> {
-    let name = |work: &Work| format!("{SQL_HOST}{host}-{}", work.name());
+    let name = |work: &Work| format!("sql-{host}-{}", work.name());
     let mut all: Vec<_> = (plan.works.iter())
         .map(|work| (name(work), *work, Level::Snapshot))
         .collect();
@@ -298,7 +293,7 @@ fn workers_of(plan: &SqlClients, host: usize) -> Vec<(String, Work, Level)> {
     all
 }
 
-/// Starts the SQL clients, each process on a host of its own.
+/// Starts the SQL clients: one process for each SQL node.
 pub fn start(
     sim: &mut Sim<'_>,
     shared: &Rc<Shared>,
@@ -314,30 +309,28 @@ pub fn start(
     notes
         .may_lose_snapshots
         .set(shared.plan.short_retention.is_some() && has_faults);
-    for (host, number) in plan.hosts.iter().zip(1..) {
-        let name = format!("{SQL_HOST}{number}");
-        let connector = Connector::new(&name, shared, host).for_sql();
-        let process = Process {
-            number,
-            seed: shared.plan.seed,
-            think: shared.plan.think,
-            time: shared.time.clone(),
-            control: control.clone(),
-            notes: notes.clone(),
-            plan: plan.clone(),
-        };
-        sim.client(name, async move {
-            process.control.reached(Phase::Chaos).await;
-            process.run(&connector).await
-        });
-    }
+    let process = |number| Process {
+        number,
+        shared: shared.clone(),
+        time: shared.time.clone(),
+        control: control.clone(),
+        notes: notes.clone(),
+        plan: plan.clone(),
+    };
+    let processes: Vec<Process> = (1..=plan.nodes).map(process).collect();
+    let control = control.clone();
+    sim.client(HOST, async move {
+        control.reached(Phase::Chaos).await;
+        let mut all: FuturesUnordered<_> = processes.iter().flat_map(Process::clients).collect();
+        while all.next().await.is_some() {}
+        Ok(())
+    });
 }
 
-/// A process with an engine and its sessions.
+/// The clients that prefer the SQL node with this number.
 struct Process {
     number: usize,
-    seed: u64,
-    think: Duration,
+    shared: Rc<Shared>,
     time: SimTime,
     control: Rc<Control>,
     notes: Rc<Notes>,
@@ -345,55 +338,46 @@ struct Process {
 }
 
 impl Process {
-    async fn run(&self, connector: &Connector) -> Result<(), Box<dyn std::error::Error>> {
-        let engine = self.engine(connector.client()?, Duration::ZERO);
+    fn clients(&self) -> Vec<LocalBoxFuture<'_, ()>> {
         let mut all = Vec::new();
-        let session =
-            |name: &str, level| Session::new(name, &engine, level, self.rng(&format!("{name} session")));
+        let session = |name: &str, level| Session::new(name, self, level);
         for (name, work, level) in workers_of(&self.plan, self.number) {
             all.push(
-                self.work(work, session(&name, level)?, self.rng(&name))
+                self.work(work, session(&name, level), self.rng(&name))
                     .boxed_local(),
             );
         }
         if let Some(every) = self.plan.change_every {
-            let name = format!("{SQL_HOST}{}-changes", self.number);
-            let waiting = session(&format!("{name}-rc"), Level::ReadCommitted)?;
-            let sessions = [session(&name, Level::Snapshot)?, waiting];
+            let name = format!("sql-{}-changes", self.number);
+            let waiting = session(&format!("{name}-rc"), Level::ReadCommitted);
+            let sessions = [session(&name, Level::Snapshot), waiting];
             all.push(changes::run(self, every, sessions, self.rng(&name)).boxed_local());
         }
         if self.plan.works.contains(&Work::Counters) {
-            let name = format!("{SQL_HOST}{}-crowd", self.number);
+            let name = format!("sql-{}-crowd", self.number);
             let names = (0..crowd::SESSIONS).map(|number| format!("{name}-{number}"));
-            let sessions = names.map(|name| Session::new(&name, &engine, Level::Snapshot, self.rng(&name)));
-            let sessions = sessions.collect::<SqlResult<_>>()?;
+            let sessions = names.map(|name| session(&name, Level::Snapshot)).collect();
             all.push(crowd::run(self, sessions, self.rng(&name)).boxed_local());
         }
         if self.plan.works.iter().any(|work| Work::LOCKING.contains(work)) {
             for level in [Level::Snapshot, Level::ReadCommitted] {
-                let name = format!("{SQL_HOST}{}-gates-{level:?}", self.number);
-                all.push(gates::run(self, session(&name, level)?, self.rng(&name)).boxed_local());
+                let name = format!("sql-{}-gates-{level:?}", self.number);
+                all.push(gates::run(self, session(&name, level), self.rng(&name)).boxed_local());
             }
         }
         if self.plan.works.contains(&Work::Gauges) {
-            let listener = session(&format!("{SQL_HOST}{}-listener", self.number), Level::Snapshot)?;
+            let listener = session(&format!("sql-{}-listener", self.number), Level::Snapshot);
             all.push(gauges::listen(self, listener).boxed_local());
         }
-        if self.notes.large.get().is_some() {
-            all.push(upkeep::run_tasks(self, &engine).boxed_local());
-            if self.number == 2 {
-                all.push(upkeep::run_mortals(self, connector, self.rng("sql mortals")).boxed_local());
-            }
-        }
         if self.number == 1 {
-            all.push(auditor::run(self, connector).boxed_local());
+            all.push(auditor::run(self).boxed_local());
+            all.extend(self.plan.feature.map(|feature| feature.run(self).boxed_local()));
         }
-        futures::future::join_all(all).await;
-        Ok(())
+        all
     }
 
     fn rng(&self, purpose: &str) -> StdRng {
-        StdRng::seed_from_u64(derive(self.seed, purpose))
+        StdRng::seed_from_u64(derive(self.shared.plan.seed, purpose))
     }
 
     /// Any session can close a cycle with requested locks, or with those of READ COMMITTED.
@@ -418,7 +402,7 @@ impl Process {
             expected.push(state::DEADLOCK_DETECTED);
         }
         if session.may_give_up {
-            expected.push(LOCK_NOT_AVAILABLE);
+            expected.push(state::LOCK_NOT_AVAILABLE);
         }
         self.notes.judge(&session.name, error, &expected);
     }
@@ -428,7 +412,7 @@ impl Process {
     fn starves_another(&self, work: Work, name: &str) -> bool {
         let progress = self.control.progress.borrow();
         let is_behind = |name: &str| progress.get(name).is_some_and(Option::is_none);
-        let mut all = (1..=self.plan.hosts.len()).flat_map(|host| workers_of(&self.plan, host));
+        let mut all = (1..=self.plan.nodes).flat_map(|host| workers_of(&self.plan, host));
         !is_behind(name)
             && all.any(|(other, its_work, level)| {
                 its_work == work && level == Level::Snapshot && is_behind(&other)
@@ -458,37 +442,8 @@ impl Process {
                 self.control.got_on(&session.name, self.time.elapsed());
                 tokio::time::sleep(work.rest()).await;
             }
-            tokio::time::sleep(rng.random_range(Duration::ZERO..=self.think)).await;
+            tokio::time::sleep(rng.random_range(Duration::ZERO..=self.shared.plan.think)).await;
         }
         self.control.working.set(self.control.working.get() - 1);
-    }
-
-    /// An engine whose clock is ahead by this much.
-    fn engine(&self, client: Client, ahead: Duration) -> Arc<Engine> {
-        self.engine_on(Arc::new(ClientStore::new(client)), ahead)
-    }
-
-    fn engine_on(&self, store: Arc<dyn Store>, ahead: Duration) -> Arc<Engine> {
-        let now = move || {
-            let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + ahead;
-            i64::try_from(since.as_micros()).unwrap_or(i64::MAX) - EPOCH_S * 1_000_000
-        };
-        Engine::new(
-            store,
-            Arc::new(now),
-            Options {
-                load_rows: LOAD_ROWS,
-                transactions: self
-                    .notes
-                    .large
-                    .get()
-                    .map(|large| large.thresholds)
-                    .unwrap_or_default(),
-                temp_space: Some(meridian_sql::execute::TempSpace::in_memory(64 << 20)),
-                // In a static program, the crate `rand` does not go through the seam of libc.
-                random_bytes: Some(|bytes| assert!(crate::seams::fill_random(bytes))),
-                ..Options::default()
-            },
-        )
     }
 }

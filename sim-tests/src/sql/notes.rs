@@ -88,7 +88,7 @@ impl Notes {
         // Clocks may be wrong by more than they say.
         let is_clock = error.message.contains("after this node's time")
             || (error.code == state::UNDEFINED_TABLE && self.may_miss_commits.get());
-        // Some processes do not renew the leases of their layers.
+        // A node that is paused or cut off cannot renew the short leases of its layers.
         let is_expired = (self.may_lose_snapshots.get() && error.code == state::SNAPSHOT_TOO_OLD)
             || (self.large.get().is_some() && error.message.contains("as abandoned"));
         if !expected.contains(&error.code) && !mistakes.contains(&error.code) && !is_clock && !is_expired {

@@ -1,23 +1,28 @@
-//! A session with the engine, used as the server of PostgreSQL's protocol uses it.
+//! A client of the SQL nodes. It connects when it needs to, and now and then loses its patience.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::task::{Poll, Waker};
+use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use meridian_sql::engine::{Engine, EngineSession};
 use meridian_sql::error::state;
-use meridian_sql::session::{Execution, Prepared, Session as _, Statement, StatementKind, TransactionStatus};
 use meridian_sql::{Datum, SqlError, SqlResult};
 use rand::Rng;
 use rand::rngs::StdRng;
+use tokio::time::{sleep, timeout};
 
-/// A row of a result.
+use super::Process;
+use super::connection::{Connection, Request};
+use crate::cluster::Shared;
+use crate::workload::{Control, Phase};
+
+/// A row of a result. Its values are NULL, `bigint` or text.
 pub(super) type Row = Vec<Datum>;
 
-/// The share of statements that their client cancels.
-const CANCELLED: f64 = 0.01;
+/// The share of statements that their client interrupts.
+const INTERRUPTED: f64 = 0.01;
+
+/// The pause after no node has accepted a connection.
+const BACKOFF: Duration = Duration::from_millis(100);
 
 /// The maximum think time within a transaction.
 const THINK: Duration = Duration::from_millis(40);
@@ -38,75 +43,77 @@ pub(super) struct Session {
     pub(super) level: Level,
     /// The present transaction uses NOWAIT or `lock_timeout`.
     pub(super) may_give_up: bool,
+    /// Whether it may leave during a statement, which can then take effect after later ones.
+    pub(super) may_hang_up: bool,
+    /// The user of its next connection.
+    pub(super) user: String,
+    /// The database of its next connection.
+    pub(super) database: String,
+    /// The index of the SQL node that it tries first, modulo their number.
+    pub(super) node: usize,
     was_autocommit: bool,
-    session: EngineSession,
-    prepared: BTreeMap<&'static str, Arc<Prepared>>,
+    connection: Option<Connection>,
+    /// How many connections it has had.
+    connections: u64,
+    shared: Rc<Shared>,
+    control: Rc<Control>,
     rng: StdRng,
 }
 
 impl Session {
-    pub(super) fn new(name: &str, engine: &Arc<Engine>, level: Level, rng: StdRng) -> SqlResult<Self> {
-        // The tables are too small for the optimizer to choose pushdown.
-        let mut settings = vec![("meridian.pushdown".to_owned(), "always".to_owned())];
-        if level == Level::ReadCommitted {
-            settings.push(("meridian.read_committed".to_owned(), "on".to_owned()));
-        }
-        Ok(Self {
+    pub(super) fn new(name: &str, process: &Process, level: Level) -> Self {
+        Self {
             name: name.to_owned(),
             level,
             may_give_up: false,
+            may_hang_up: !process.shared.plan.is_quiet,
+            user: "meridian".to_owned(),
+            database: "meridian".to_owned(),
+            node: process.number - 1,
             was_autocommit: false,
-            session: engine.session("meridian", &settings)?,
-            prepared: BTreeMap::new(),
-            rng,
-        })
+            connection: None,
+            connections: 0,
+            shared: process.shared.clone(),
+            control: process.control.clone(),
+            rng: process.rng(&format!("{name} session")),
+        }
     }
 
     /// Runs the statements of a text in one transaction, unless they say otherwise. Returns the
     /// rows of the last one.
     pub(super) async fn run(&mut self, text: &str) -> SqlResult<Vec<Row>> {
-        self.load(text, "").await
+        if text.contains(';') || self.rng.random() {
+            return self.load(text, "").await;
+        }
+        self.request(text, Request::Unnamed).await
     }
 
     /// The same with data for COPY.
     pub(super) async fn load(&mut self, text: &str, data: &str) -> SqlResult<Vec<Row>> {
-        let result = self.statements(text, data).await;
-        self.sync(text, result).await
+        self.request(text, Request::Simple { data }).await
     }
 
     /// Runs a statement that is prepared once, and stays so while the schema changes.
     pub(super) async fn repeat(&mut self, text: &'static str, values: Vec<Datum>) -> SqlResult<Vec<Row>> {
-        self.was_autocommit = self.is_idle();
-        let result = self.prepared(text, values).await;
-        self.sync(text, result).await
+        self.request(text, Request::Prepared(&values)).await
     }
 
-    async fn prepared(&mut self, text: &'static str, values: Vec<Datum>) -> SqlResult<Vec<Row>> {
-        let prepared = match self.prepared.get(text) {
-            Some(known) => known.clone(),
-            None => {
-                let statement = self.session.parse(text)?.into_iter().next();
-                let statement = statement.ok_or_else(|| SqlError::internal("an empty statement"))?;
-                let prepared = self.session.prepare(&statement, &[]).await?;
-                self.prepared.insert(text, prepared.clone());
-                prepared
-            }
-        };
-        self.session.expect_sync();
-        self.execute(prepared, values, "").await
+    /// The payloads that have arrived. Fails if the connection has ended.
+    pub(super) fn notifications(&mut self) -> SqlResult<Vec<String>> {
+        let mut connection = self.connection.take().ok_or_else(not_connected)?;
+        let payloads = connection.notifications()?;
+        self.connection = Some(connection);
+        Ok(payloads)
     }
 
-    /// The payloads that have arrived. Fails if some are lost.
-    pub(super) fn notifications(&self) -> SqlResult<Vec<String>> {
-        let inbox = &self.session.context().objects.inbox;
-        if let Poll::Ready(Err(error)) = inbox.poll_arrival(Waker::noop()) {
-            return Err(error);
-        }
-        Ok(inbox
-            .take()
-            .iter()
-            .map(|arrived| arrived.payload.clone())
-            .collect())
+    /// Tells its present connection from earlier ones.
+    pub(super) fn connection_number(&self) -> Option<u64> {
+        self.connection.as_ref().map(|_| self.connections)
+    }
+
+    /// Closes the connection without a word, as the death of a client does.
+    pub(super) fn hang_up(&mut self) {
+        self.connection = None;
     }
 
     /// Whether the last statement was a transaction of its own.
@@ -115,12 +122,12 @@ impl Session {
     }
 
     fn is_idle(&self) -> bool {
-        self.session.status() == TransactionStatus::Idle
+        self.connection.as_ref().is_none_or(Connection::is_idle)
     }
 
     /// Leaves other sessions time to meet the locks of this one.
     pub(super) async fn think(&mut self) {
-        tokio::time::sleep(self.rng.random_range(Duration::ZERO..=THINK)).await;
+        sleep(self.rng.random_range(Duration::ZERO..=THINK)).await;
     }
 
     /// Ends a transaction that has failed in the middle.
@@ -132,9 +139,36 @@ impl Session {
         }
     }
 
-    async fn sync(&mut self, text: &str, result: SqlResult<Vec<Row>>) -> SqlResult<Vec<Row>> {
-        let synced = self.session.sync().await;
-        let result = result.and_then(|rows| synced.map(|()| rows));
+    /// Tries one node after the other, as libpq does with several hosts.
+    async fn connect(&mut self) -> SqlResult<Connection> {
+        // The tables are too small for the optimizer to choose pushdown.
+        let mut settings = vec![
+            ("meridian.pushdown", "always"),
+            ("user", &self.user),
+            ("database", &self.database),
+        ];
+        if self.level == Level::ReadCommitted {
+            settings.push(("meridian.read_committed", "on"));
+        }
+        let mut refusal = not_connected();
+        for port in self.shared.postgres.beginning_with(self.node, &self.shared.plan) {
+            match Connection::open(port, &settings).await {
+                Ok(connection) => {
+                    self.connections += 1;
+                    return Ok(connection);
+                }
+                Err(error) => refusal = error,
+            }
+            if ![state::CONNECTION_FAILURE, state::CANNOT_CONNECT_NOW].contains(&refusal.code) {
+                break;
+            }
+        }
+        sleep(BACKOFF).await;
+        Err(refusal)
+    }
+
+    async fn request(&mut self, text: &str, request: Request<'_>) -> SqlResult<Vec<Row>> {
+        let result = self.connect_and_request(text, request).await;
         match &result {
             Ok(rows) => tracing::debug!(client = self.name, text, ?rows, "SQL"),
             Err(error) => tracing::debug!(client = self.name, text, %error, ?error.detail, "SQL"),
@@ -142,73 +176,55 @@ impl Session {
         result
     }
 
-    async fn statements(&mut self, text: &str, data: &str) -> SqlResult<Vec<Row>> {
-        let mut rows = Vec::new();
-        let statements = self.session.parse(text)?;
-        let is_alone = self.is_idle() && statements.len() == 1;
-        for statement in statements {
-            // A commit is never interrupted, because its outcome would be unknown; nor is a
-            // rollback, after which clients expect that the transaction has ended.
-            let patience = match self.rng.random_bool(CANCELLED) && !ends_transaction(&statement) {
-                true => Duration::from_millis(self.rng.random_range(0..50)),
-                false => Duration::MAX,
-            };
-            // The engine commits such a statement as a part of it.
-            self.was_autocommit = is_alone && patience == Duration::MAX;
-            let running = async {
-                let prepared = self.session.prepare(&statement, &[]).await?;
-                if self.was_autocommit {
-                    self.session.expect_sync();
-                }
-                self.execute(prepared, Vec::new(), data).await
-            };
-            rows = match tokio::time::timeout(patience, running).await {
-                Ok(result) => result?,
-                Err(_) => {
-                    self.session.abort();
-                    return Err(SqlError::new(state::QUERY_CANCELED, "canceled"));
-                }
-            };
+    async fn connect_and_request(&mut self, text: &str, request: Request<'_>) -> SqlResult<Vec<Row>> {
+        self.was_autocommit = self.is_idle() && !text.contains(';');
+        let may_commit = (self.is_idle() && !text.starts_with("BEGIN")) || text.ends_with("COMMIT");
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.connect().await?,
+        };
+        match self.exchange(&mut connection, text, request).await {
+            Ok(answer) => {
+                self.connection = Some(connection);
+                answer
+            }
+            Err(end) if may_commit && end.code == state::CONNECTION_FAILURE => {
+                Err(SqlError::new(state::TRANSACTION_RESOLUTION_UNKNOWN, end.message))
+            }
+            Err(end) => Err(end),
         }
-        Ok(rows)
     }
 
-    async fn execute(
+    /// [`Connection::exchange`], which the client may cancel or leave.
+    async fn exchange(
         &mut self,
-        prepared: Arc<Prepared>,
-        values: Vec<Datum>,
-        data: &str,
-    ) -> SqlResult<Vec<Row>> {
-        match self.session.execute(prepared, values).await? {
-            Execution::Done(_) => Ok(Vec::new()),
-            Execution::Rows(portal) => {
-                let mut rows = Vec::new();
-                loop {
-                    let batch = self.session.fetch(portal, 0).await?;
-                    rows.extend(batch.rows);
-                    if batch.done.is_some() {
-                        self.session.close(portal);
-                        return Ok(rows);
-                    }
-                }
-            }
-            Execution::CopyIn(_) => {
-                self.session
-                    .copy_in(Bytes::copy_from_slice(data.as_bytes()))
-                    .await?;
-                self.session.copy_end(None).await?;
-                Ok(Vec::new())
-            }
-            Execution::CopyOut(..) => Err(SqlError::internal("no workload uses COPY … TO")),
+        connection: &mut Connection,
+        text: &str,
+        request: Request<'_>,
+    ) -> SqlResult<SqlResult<Vec<Row>>> {
+        // Clients expect that a rollback ends the transaction, and in a quiet run that they finish
+        // the jobs that they have taken.
+        let finishes_job = text == "COMMIT" || matches!(request, Request::Prepared(_));
+        let must_finish = text == "ROLLBACK" || (self.shared.plan.is_quiet && finishes_job);
+        if must_finish || !self.rng.random_bool(INTERRUPTED) {
+            return connection.exchange(text, request).await;
         }
+        let cancel = connection.cancel();
+        let mut answer = pin!(connection.exchange(text, request));
+        let patience = Duration::from_millis(self.rng.random_range(0..50));
+        if let Ok(answer) = timeout(patience, &mut answer).await {
+            return answer;
+        }
+        if self.may_hang_up && self.control.phase.get() == Phase::Chaos && self.rng.random_bool(0.3) {
+            return Err(not_connected());
+        }
+        cancel.await;
+        answer.await
     }
 }
 
-fn ends_transaction(statement: &Statement) -> bool {
-    matches!(
-        statement.kind,
-        StatementKind::Commit | StatementKind::Rollback | StatementKind::RollbackToSavepoint
-    )
+fn not_connected() -> SqlError {
+    SqlError::new(state::CONNECTION_FAILURE, "the client has no connection")
 }
 
 /// The integer in a column of the first row; 0 if there is none.

@@ -1,24 +1,91 @@
-//! Finds keys inside the present tables, at which the operator splits ranges (R36).
+//! Looks at the keys of tables, past the SQL nodes. No other client knows how SQL is stored.
 
 use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use meridian_client::{Client, Key, KeyRange, ScanOptions};
-use meridian_sql::catalog::{self, Catalog, keys};
+use meridian_sql::catalog::{self, Catalog, FIRST_AHEAD, keys};
+use meridian_sql::engine::{Engine, Options};
+use meridian_sql::error::state;
 use meridian_sql::store::{Begin, Store};
+use meridian_sql::{SqlError, SqlResult};
 use meridian_sql_gateway::ClientStore;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
-/// Mostly one of the first rows of a table, which leaves the others to the new range. `None` while
-/// there is no table, or the cluster does not answer.
-pub async fn in_table(client: &Client, rng: &mut StdRng) -> Option<Key> {
+/// The time from 1970 to 2000, where PostgreSQL's timestamps begin.
+const EPOCH: Duration = Duration::from_secs(946_684_800);
+/// Bulk-loaded rows, for tables that nobody published, are deleted after a day.
+const TOMORROW: Duration = Duration::from_secs(25 * 3_600);
+
+/// Checks what no statement shows.
+pub(super) struct Inspector {
+    client: Client,
+    /// Has neither sessions nor tasks, and a clock that is a day ahead.
+    engine: Arc<Engine>,
+}
+
+impl Inspector {
+    pub(super) fn new(client: Client) -> Self {
+        let tomorrow = || {
+            let since = (SystemTime::now() + TOMORROW).duration_since(UNIX_EPOCH + EPOCH);
+            i64::try_from(since.unwrap_or_default().as_micros()).unwrap_or(i64::MAX)
+        };
+        let store = Arc::new(ClientStore::new(client.clone()));
+        let engine = Engine::new(store, Arc::new(tomorrow), Options::default());
+        Self { client, engine }
+    }
+
+    /// Describes where indexes and rows differ.
+    pub(super) async fn verify(&self) -> SqlResult<Vec<String>> {
+        self.engine.verify().await
+    }
+
+    /// Deletes what the nodes would take for garbage a day later.
+    pub(super) async fn collect_tomorrow(&self) -> SqlResult<()> {
+        self.engine.collect_garbage().await
+    }
+
+    /// Describes a layer, or a key of one that no table owns.
+    pub(super) async fn leftover(&self) -> SqlResult<Option<String>> {
+        let client = &self.client;
+        let failed =
+            |error: meridian_client::Error| SqlError::new(state::CONNECTION_FAILURE, error.to_string());
+        let layers = client.get(Key(keys::layers())).await.map_err(failed)?;
+        if let Some((number, _)) = meridian_sql::transaction::listed_layers(layers.as_ref())?.first() {
+            return Ok(Some(format!("layer {number} is not folded")));
+        }
+        let catalog = read_catalog(client).await?;
+        let leased = KeyRange::new(Key(keys::table(FIRST_AHEAD).0), Key(keys::table(u32::MAX).1));
+        let rows = client
+            .scan(leased, ScanOptions::default().keys_only())
+            .await
+            .map_err(failed)?;
+        let is_owned = |key: &Key| {
+            catalog
+                .tables()
+                .any(|table| Some(table.storage) == keys::storage(&key.0))
+        };
+        let left = rows.iter().find(|row| !is_owned(&row.key));
+        Ok(left.map(|row| format!("{} belongs to no table", row.key)))
+    }
+}
+
+async fn read_catalog(client: &Client) -> SqlResult<Arc<Catalog>> {
     let begin = Begin {
         read_only: true,
         ..Begin::default()
     };
-    let txn = ClientStore::new(client.clone()).begin(begin).await.ok()?;
-    let catalog = catalog::load(&*txn, &Arc::new(Catalog::new(0, []))).await.ok()?;
+    let txn = ClientStore::new(client.clone()).begin(begin).await?;
+    catalog::load(&*txn, &Arc::new(Catalog::new(0, []))).await
+}
+
+/// A key at which the operator splits a range (R36): mostly one of the first rows of a table, which
+/// leaves the others to the new range. `None` while there is no table, or the cluster does not
+/// answer.
+pub async fn border_in_table(client: &Client, rng: &mut StdRng) -> Option<Key> {
+    let catalog = read_catalog(client).await.ok()?;
     let table = catalog.tables().choose(rng)?;
     let index = match rng.random_range(0..10) {
         0 => return Some(Key(keys::fence(table.storage))),

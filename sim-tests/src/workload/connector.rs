@@ -26,7 +26,7 @@ pub struct Connector {
     host: ClientHost,
     /// How many it has created. Each draws other transaction ids.
     made: Cell<u64>,
-    /// Whether they run an SQL engine.
+    /// Whether they may change the keys of SQL.
     changes_tables: bool,
 }
 
@@ -43,7 +43,7 @@ impl Connector {
         }
     }
 
-    /// For clients that run an SQL engine.
+    /// For clients that change the keys of SQL.
     pub fn for_sql(self) -> Self {
         Self {
             changes_tables: true,

@@ -24,11 +24,11 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>, joins: Joins) -> turm
     let mut unstarted = joins.nodes.clone();
     unstarted.shuffle(&mut rng);
     let planned = shared.plan.node_counts.nodes();
-    // Clients cannot do without the routers and query processors that they are configured with.
+    // Clients cannot do without the nodes that they are configured with.
     let is_removable = |node: &(String, Vec<Role>)| {
         let is_fixed = |role: &Role| match role {
             Role::Journal => shared.plan.growth.is_none(),
-            role => matches!(role, Role::Query | Role::Router),
+            role => matches!(role, Role::Query | Role::Router | Role::Sql),
         };
         !planned.contains(node) || !node.1.iter().any(is_fixed)
     };

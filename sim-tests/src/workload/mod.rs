@@ -36,7 +36,7 @@ use turmoil::Sim;
 use crate::cluster::Shared;
 use crate::coordination;
 use crate::history::History;
-use crate::plan::{CLIENT_HOST, ClientHost, Plan, SQL_HOST, WorkloadKind};
+use crate::plan::{CLIENT_HOST, ClientHost, Plan, WorkloadKind};
 use crate::seams::derive;
 use crate::sql;
 
@@ -187,8 +187,7 @@ impl Workload {
         names.push(AUDITOR.to_owned());
         names.extend(shared.plan.changes.as_ref().map(|_| OPERATOR.to_owned()));
         names.extend(shared.plan.has_planned_changes().then(|| OPERATOR.to_owned()));
-        let sql_hosts = 1..=sql.map_or(0, |sql| sql.hosts.len());
-        names.extend(sql_hosts.map(|number| format!("{SQL_HOST}{number}")));
+        names.extend(sql.map(|_| sql::HOST.to_owned()));
         names.extend(resender);
         names.extend(adders);
         names.extend(shared.plan.random_joins().map(|_| members::NAME.to_owned()));

@@ -15,7 +15,7 @@ use super::{Control, Phase};
 use crate::cluster::Shared;
 use crate::plan::{RangeChanges, Ranges, Region, TableSplits};
 use crate::seams::derive;
-use crate::sql::borders;
+use crate::sql::stored;
 
 /// The name of the operator and of its host.
 pub const OPERATOR: &str = "operator";
@@ -48,7 +48,7 @@ pub async fn run(client: &Client, control: &Control, shared: &Shared, changes: &
             && splits == Some(TableSplits::DuringWork)
             && rng.random_ratio(4, 5)
         {
-            let Some(key) = borders::in_table(client, &mut rng).await else {
+            let Some(key) = stored::border_in_table(client, &mut rng).await else {
                 continue;
             };
             *at = key.0;
@@ -77,7 +77,7 @@ async fn split_tables(client: &Client, control: &Control, shared: &Shared, rng: 
     let mut left = FIRST_SPLITS;
     while left > 0 && control.phase.get() == Phase::Chaos {
         tokio::time::sleep(PAUSE / 10).await;
-        let Some(key) = borders::in_table(client, rng).await else {
+        let Some(key) = stored::border_in_table(client, rng).await else {
             continue;
         };
         left -= 1;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::plan::{ClientHost, Faults, Plan, Ranges, SqlClients};
+use crate::plan::{Faults, Plan, Ranges, SqlClients};
 use crate::sql::Work;
 
 /// Neither locks nor the validation by storage may hide a missing check.
@@ -24,7 +24,7 @@ pub(super) fn short_leases(plan: &mut Plan) {
 fn large_with(plan: &mut Plan, lease_ms: u64, owner_window_ms: u64) {
     plan.make_large(&mut StdRng::seed_from_u64(plan.seed), false);
     plan.sql = Some(SqlClients {
-        hosts: vec![ClientHost::plain(); 4],
+        nodes: 4,
         change_every: None,
         ..SqlClients::restless(&[Work::Lots])
     });
@@ -119,7 +119,7 @@ pub(super) fn waiting(plan: &mut Plan) {
 
 pub(super) fn adding(plan: &mut Plan) {
     plan.make_quiet(SqlClients {
-        hosts: vec![ClientHost::plain(); 5],
+        nodes: 5,
         // Their locks would keep most additions apart.
         read_committed: Vec::new(),
         ..SqlClients::waiting(&[Work::Stock])
@@ -139,7 +139,7 @@ pub(super) fn seating(plan: &mut Plan) {
 /// Sessions with one snapshot for each transaction, which commit within milliseconds of each other.
 fn optimistic(plan: &mut Plan, work: Work) {
     plan.make_quiet(SqlClients {
-        hosts: vec![ClientHost::plain(); 4],
+        nodes: 4,
         read_committed: Vec::new(),
         ..SqlClients::waiting(&[work])
     });

@@ -127,7 +127,7 @@ impl SqlClients {
 }
 
 impl Plan {
-    /// Chooses one feature of the SQL nodes. Their rules need recency (I1) and a late cluster version.
+    /// Chooses one feature of the SQL nodes. They need recency (I1) and a late cluster version.
     pub(super) fn choose_sql_feature(&mut self, rng: &mut StdRng) {
         if let Some(sql) = &mut self.sql
             && self.has_locks

@@ -14,8 +14,8 @@
 //! A refusal that says nothing against the transaction is retried. The others are for the engine to
 //! handle.
 
-mod divide;
 mod outbox;
+mod partition;
 mod progress;
 mod validate;
 mod waits;
@@ -31,8 +31,8 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
-use self::divide::Divided;
 pub(crate) use self::outbox::OUTBOX;
+use self::partition::PartitionedWrites;
 pub(crate) use self::progress::Progress;
 pub use self::progress::{CommitPhase, CommitProgress};
 use self::validate::{Footprint, Horizon};
@@ -70,13 +70,13 @@ struct Commit<'a> {
     settings: CommitSettings,
     options: CommitOptions,
     has_token: bool,
-    divided: Divided,
+    partitioned: PartitionedWrites,
     checks: Vec<(Checked, u64)>,
     footprint: Footprint,
     horizon: Horizon,
     /// That of the next attempt.
     snapshot: Arc<Snapshot>,
-    has_moved: bool,
+    has_advanced: bool,
     /// The owners cannot check its keys from their own snapshots.
     needs_storage: bool,
     waits: Waits,
@@ -97,12 +97,12 @@ pub(crate) fn unknown_version() -> SqlError {
 }
 
 pub(crate) async fn commit(workspace: &Workspace) -> SqlResult<()> {
-    let mut divided = Divided::of(workspace).await?;
+    let mut partitioned = PartitionedWrites::of(workspace).await?;
     if workspace.has_events.load(Relaxed) {
-        Box::pin(divided.pack_events(workspace)).await?;
+        Box::pin(partitioned.pack_events(workspace)).await?;
     }
-    if !divided.writes.is_empty() || divided.staged.is_some() || !divided.leases.is_empty() {
-        return Commit::new(workspace, divided).run().await;
+    if !partitioned.writes.is_empty() || partitioned.staged.is_some() || !partitioned.leases.is_empty() {
+        return Commit::new(workspace, partitioned).run().await;
     }
     // It has read one snapshot, and is serializable at that point.
     let txn = {
@@ -125,7 +125,7 @@ pub(crate) async fn commit(workspace: &Workspace) -> SqlResult<()> {
 }
 
 impl<'a> Commit<'a> {
-    fn new(workspace: &'a Workspace, divided: Divided) -> Self {
+    fn new(workspace: &'a Workspace, partitioned: PartitionedWrites) -> Self {
         let state = &mut *workspace.state();
         let checks: Vec<_> = state
             .checks
@@ -139,12 +139,12 @@ impl<'a> Commit<'a> {
             settings: state.settings.clone(),
             options: std::mem::take(&mut state.options),
             has_token: state.has_token,
-            footprint: Footprint::of(&divided, &checks),
-            divided,
+            footprint: Footprint::of(&partitioned, &checks),
+            partitioned,
             checks,
             horizon,
             snapshot: state.snapshot.clone(),
-            has_moved: false,
+            has_advanced: false,
             needs_storage: false,
             waits: Waits::default(),
         }
@@ -157,20 +157,20 @@ impl<'a> Commit<'a> {
         if is_broken(Rule::RowsFirst) {
             self.workspace.flush_loads().await?;
         }
-        if self.divided.staged.is_some() {
+        if self.partitioned.staged.is_some() {
             Box::pin(self.fold_own()).await;
         }
         Ok(())
     }
 
     async fn attempts(&mut self) -> SqlResult<()> {
-        let (mut must_move, mut refusals, mut delays) = (self.must_move(), 0, 0);
+        let (mut must_advance, mut refusals, mut delays) = (self.must_advance(), 0, 0);
         if self.snapshot.timestamp.is_none() && !self.snapshot.layers.is_empty() {
             return Err(unknown_version());
         }
         loop {
-            let moved = match must_move {
-                true => Box::pin(self.move_on()).await,
+            let moved = match must_advance {
+                true => Box::pin(self.advance_snapshot()).await,
                 false => Ok(()),
             };
             // Staging and waiting can outlast the engine's last look at the locks (R23a).
@@ -199,16 +199,16 @@ impl<'a> Commit<'a> {
                 }
                 _ => return Err(error),
             }
-            (must_move, self.waits.was_refused) = (true, true);
+            (must_advance, self.waits.was_refused) = (true, true);
         }
     }
 
-    fn must_move(&self) -> bool {
+    fn must_advance(&self) -> bool {
         let state = self.workspace.state();
         let is_elsewhere = |txn: &Arc<dyn Transaction>| !Arc::ptr_eq(txn, &self.snapshot.txn);
         self.snapshot.timestamp.is_some()
-            && (self.divided.staged.is_some()
-                || self.divided.leases.iter().any(|lease| lease.is_renewed)
+            && (self.partitioned.staged.is_some()
+                || self.partitioned.leases.iter().any(|lease| lease.is_renewed)
                 || state.seen.iter().any(|(layer, _)| self.footprint.meets(layer))
                 || state.committer.as_ref().is_some_and(is_elsewhere)
                 || self.workspace.begin.at.is_some()
@@ -235,7 +235,7 @@ impl<'a> Commit<'a> {
             |layer: &Layer| storage.is_some_and(|storage| layer.covers(storage)) && is_row_key(key);
         if written_at != Some(0)
             && self
-                .divided
+                .partitioned
                 .staged
                 .as_ref()
                 .is_some_and(|staged| is_coarse(&staged.layer))
@@ -243,16 +243,16 @@ impl<'a> Commit<'a> {
             self.needs_storage = true;
             return true;
         }
-        let is_mark = |number| self.divided.leases.iter().any(|lease| lease.number == number);
+        let is_mark = |number| self.partitioned.leases.iter().any(|lease| lease.number == number);
         is_recent && (*key == keys::layers() || keys::garbage_storage(key).is_some_and(is_mark))
     }
 
     /// Takes a snapshot in which none of its tables has a layer, and validates up to there.
-    async fn move_on(&mut self) -> SqlResult<()> {
+    async fn advance_snapshot(&mut self) -> SqlResult<()> {
         loop {
             self.lock_fences().await?;
             self.snapshot = self.next_snapshot().await?;
-            self.has_moved = true;
+            self.has_advanced = true;
             let blocking = self
                 .snapshot
                 .layers
@@ -264,7 +264,7 @@ impl<'a> Commit<'a> {
             }
             self.read_marks_and_fences().await?;
             // With a token it has one attempt, which must not fail for a coarse check.
-            self.needs_storage |= self.is_old() || self.has_token && self.divided.staged.is_some();
+            self.needs_storage |= self.is_old() || self.has_token && self.partitioned.staged.is_some();
             if std::mem::take(&mut self.needs_storage) && self.snapshot.has_layers {
                 self.validate().await?;
                 if self.snapshot.is_suspended() && !self.has_token {
@@ -273,7 +273,7 @@ impl<'a> Commit<'a> {
                 }
             }
             if !self.wait_for_row_locks().await? {
-                if self.has_token && self.divided.staged.is_none() {
+                if self.has_token && self.partitioned.staged.is_none() {
                     // Its only attempt must be able to wait for locks.
                     self.waits.unlock_fences().await;
                 }
@@ -315,7 +315,7 @@ impl<'a> Commit<'a> {
     /// Sees that its leases hold, and learns which writes of its tables were only those of folds.
     async fn read_marks_and_fences(&mut self) -> SqlResult<()> {
         let txn = &*self.snapshot.txn;
-        let renewed = self.divided.leases.iter().filter(|lease| lease.is_renewed);
+        let renewed = self.partitioned.leases.iter().filter(|lease| lease.is_renewed);
         let marks: Vec<Bytes> = renewed.map(|lease| keys::garbage(lease.number)).collect();
         if !marks.is_empty() && !is_broken(Rule::LayerLease) {
             (txn.get(marks, false).await?.iter()).try_for_each(|mark| check_mark(mark.as_ref()))?;
@@ -337,10 +337,10 @@ impl<'a> Commit<'a> {
     async fn attempt(&mut self) -> SqlResult<()> {
         let txn = self.snapshot.txn.clone();
         self.workspace.state().committer = Some(txn.clone());
-        for (key, version) in &self.divided.writes {
+        for (key, version) in &self.partitioned.writes {
             send(&*txn, key.clone(), version.value.clone()).await?;
         }
-        if !self.divided.leases.is_empty() {
+        if !self.partitioned.leases.is_empty() {
             Box::pin(self.publish(&*txn)).await?;
         }
         match self.snapshot.timestamp {
@@ -362,7 +362,7 @@ impl<'a> Commit<'a> {
     }
 
     fn set_may_be_committed(&self, may_be: bool) {
-        self.divided
+        self.partitioned
             .leases
             .iter()
             .for_each(|lease| lease.set_may_be_published(may_be));
@@ -376,12 +376,12 @@ impl<'a> Commit<'a> {
         // Only the first attempt has the snapshot from which the additions were computed.
         let additions = std::mem::take(&mut self.options.additions);
         let addition_reads = std::mem::take(&mut self.options.addition_reads);
-        let (additions, addition_reads) = if self.has_moved {
+        let (additions, addition_reads) = if self.has_advanced {
             Default::default()
         } else {
             (additions, addition_reads)
         };
-        let staged = self.divided.staged.as_ref();
+        let staged = self.partitioned.staged.as_ref();
         let growth = self.workspace.state().sizes.growth;
         CommitOptions {
             // The store recognizes other deletions by their writes.
@@ -399,13 +399,13 @@ impl<'a> Commit<'a> {
 
     /// The writes that keep its leased keys, and show its layer to all.
     async fn publish(&self, txn: &dyn Transaction) -> SqlResult<()> {
-        for lease in &self.divided.leases {
+        for lease in &self.partitioned.leases {
             match lease.is_renewed {
                 true => txn.delete(keys::garbage(lease.number)).await?,
                 false => lease.check_time((self.workspace.shared.resources.clock)())?,
             }
         }
-        let Some(staged) = &self.divided.staged else {
+        let Some(staged) = &self.partitioned.staged else {
             return Ok(());
         };
         let layers = [&self.snapshot.layers[..], std::slice::from_ref(&staged.layer)].concat();
@@ -427,7 +427,7 @@ impl<'a> Commit<'a> {
                 None => keys.push(start),
             }
         };
-        for (key, version) in &self.divided.writes {
+        for (key, version) in &self.partitioned.writes {
             if let Some(since) = self.horizon.of_write(key, version.since, now) {
                 add((key.clone(), None), since);
             }
@@ -435,7 +435,7 @@ impl<'a> Commit<'a> {
         for (checked, since) in &self.checks {
             add(checked.clone(), self.horizon.of_check(checked, *since));
         }
-        for (checked, since) in self.divided.staged.iter().flat_map(|staged| &staged.spans) {
+        for (checked, since) in self.partitioned.staged.iter().flat_map(|staged| &staged.spans) {
             if !is_broken(Rule::LayerSpan) {
                 add(checked.clone(), self.horizon.of_check(checked, *since));
             }

@@ -18,7 +18,7 @@
 //! | `locks` | makes holders of locks conflict |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `snapshots` | newer snapshots, and restarts of statements |
-//! | `contention` | queues the losers of conflicts |
+//! | `conflict_queue` | queues the losers of conflicts |
 //! | `conflict` | names the row of a conflict |
 //! | `contended` | counts conflicts and waits by row and statement; traces commits |
 //! | `loaded` | bulk loads into empty tables; keeps their rows during a replay |
@@ -50,8 +50,8 @@ mod client;
 mod commit;
 mod commit_locks;
 mod conflict;
+mod conflict_queue;
 mod contended;
-mod contention;
 mod copy;
 mod cursor;
 mod databases;

@@ -6,7 +6,7 @@ use meridian_sql_ir::events::{PART_BYTES, outbox_value};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::random::identifier;
 
-use super::divide::Divided;
+use super::partition::PartitionedWrites;
 use crate::Workspace;
 use crate::block::Version;
 use crate::layer::Stager;
@@ -19,7 +19,7 @@ pub(crate) const OUTBOX: Size = Size {
     bytes: PART_BYTES + 1_024,
 };
 
-impl Divided {
+impl PartitionedWrites {
     /// Replaces the events among its writes, and stages those that do not fit.
     pub(super) async fn pack_events(&mut self, workspace: &Workspace) -> SqlResult<()> {
         self.writes.retain(|(key, _)| !keys::is_event(key));

@@ -13,7 +13,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::limits::MAX_TXN_READ_BYTES;
 use meridian_types::mutation::{Rule, is_broken};
 
-use super::divide::Divided;
+use super::partition::PartitionedWrites;
 use super::{Commit, CommitPhase, validation};
 use crate::Span;
 use crate::checks::Checked;
@@ -38,19 +38,19 @@ fn table_of((start, end): &Checked) -> Option<u32> {
 }
 
 impl Footprint {
-    pub(super) fn of(divided: &Divided, checks: &[(Checked, u64)]) -> Self {
+    pub(super) fn of(partitioned: &PartitionedWrites, checks: &[(Checked, u64)]) -> Self {
         let mut tables = Vec::new();
         let mut add = |storage: u32| {
             if tables.last() != Some(&storage) {
                 tables.push(storage);
             }
         };
-        divided
+        partitioned
             .writes
             .iter()
             .filter_map(|(key, _)| keys::storage(key))
             .for_each(&mut add);
-        divided
+        partitioned
             .staged
             .iter()
             .flat_map(|staged| &staged.layer.tables)
@@ -241,11 +241,11 @@ impl Commit<'_> {
             return false;
         };
         let writes = self
-            .divided
+            .partitioned
             .writes
             .iter()
             .map(|(key, version)| (key.len(), version.since));
-        let spans = self.divided.staged.iter().flat_map(|staged| &staged.spans);
+        let spans = self.partitioned.staged.iter().flat_map(|staged| &staged.spans);
         let checks = self.checks.iter().chain(spans).map(|(_, since)| (0, *since));
         let (mut earliest, mut bytes) = (now, 0);
         for (key_bytes, since) in writes.chain(checks) {
@@ -269,7 +269,7 @@ impl Commit<'_> {
     async fn ask_storage(&self) -> SqlResult<()> {
         let (storage, mut batch) = (validation(&*self.snapshot.txn)?, Batch::default());
         let now = self.snapshot.timestamp.unwrap_or_default();
-        for (key, version) in &self.divided.writes {
+        for (key, version) in &self.partitioned.writes {
             if let Some(since) = self.horizon.of_write(key, version.since, now) {
                 batch.add(storage, (key.clone(), None), since).await?;
             }
@@ -281,7 +281,7 @@ impl Commit<'_> {
             }
         }
         batch.ask(storage).await?;
-        let Some(staged) = &self.divided.staged else {
+        let Some(staged) = &self.partitioned.staged else {
             return Ok(());
         };
         let (done, mut writes) = (Arc::<AtomicU64>::default(), self.workspace.write_set());

@@ -117,7 +117,7 @@ impl Commit<'_> {
 
     /// Keeps writers from the tables of its layer, and layers from its other tables.
     pub(super) async fn lock_fences(&mut self) -> SqlResult<()> {
-        let own = self.divided.staged.as_ref().map(|staged| &staged.layer);
+        let own = self.partitioned.staged.as_ref().map(|staged| &staged.layer);
         if own.is_none() && !self.waits.needs_fences {
             return Ok(());
         }
@@ -170,7 +170,7 @@ impl Commit<'_> {
     /// The transaction is committed. The client waits for the fold all the same, as backpressure:
     /// it cannot write faster than the cluster folds, and its next transaction meets no layer.
     pub(super) async fn fold_own(&self) {
-        if let Some(staged) = &self.divided.staged {
+        if let Some(staged) = &self.partitioned.staged {
             let fold = Fold::of(&self.workspace.shared, &staged.layer);
             self.workspace
                 .enter(CommitPhase::Folding, &fold.done, staged.keys);
@@ -182,7 +182,12 @@ impl Commit<'_> {
     /// The owners do not see the keys of a layer, so it waits for their locks itself (R24). Returns
     /// whether it had to, and has given up its fences.
     pub(super) async fn wait_for_row_locks(&mut self) -> SqlResult<bool> {
-        let Some(layer) = self.divided.staged.as_ref().map(|staged| staged.layer.clone()) else {
+        let Some(layer) = self
+            .partitioned
+            .staged
+            .as_ref()
+            .map(|staged| staged.layer.clone())
+        else {
             return Ok(false);
         };
         if !self.waits.has_tables {

@@ -25,8 +25,8 @@ use meridian_sql_types::session::{Notice, Portal, Prepared, TransactionStatus};
 use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
+use super::conflict_queue::LastConflict;
 use super::contended::Recorder;
-use super::contention::Lost;
 use super::copy::{CopyIn, CopyOut};
 use super::cursor::Cursor;
 use super::notifications::Listener;
@@ -85,7 +85,7 @@ pub struct EngineSession {
     pub(super) notices: Vec<Notice>,
     pub(super) sequences: Arc<Mutex<SequenceState>>,
     /// What the last transaction has failed on.
-    pub(super) lost: Option<Lost>,
+    pub(super) last_conflict: Option<LastConflict>,
     /// Counts its conflicts and waits.
     pub(super) contention: Arc<Recorder>,
     /// See [`Session::commit_flag`].
@@ -154,7 +154,7 @@ impl EngineSession {
             copies: HashMap::new(),
             notices,
             sequences: Arc::default(),
-            lost: None,
+            last_conflict: None,
             contention,
             is_committing: Arc::default(),
             is_ending: false,

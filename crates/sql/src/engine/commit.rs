@@ -22,8 +22,8 @@ use meridian_types::LockWait;
 
 use super::client::EngineSession;
 use super::conflict::explained;
+use super::conflict_queue::{Conflict, Contender};
 use super::contended::{Phase, Recorder};
-use super::contention::{Conflict, Contender};
 use super::notifications::{Lane, Listener};
 use super::transaction::TransactionState;
 use super::{Engine, lock};
@@ -87,7 +87,7 @@ impl EngineSession {
                 }
                 Err(error) => return Err(error),
             };
-            let Err(error) = Box::pin(self.go_on(error, &mut contender, is_block)).await else {
+            let Err(error) = Box::pin(self.prepare_retry(error, &mut contender, is_block)).await else {
                 continue;
             };
             let Some(open) = self
@@ -97,13 +97,18 @@ impl EngineSession {
             else {
                 return Err(error);
             };
-            self.lost = contender.into_lost(open);
+            self.last_conflict = contender.into_last_conflict(open);
             return Err(explained(error, open, &self.context));
         }
     }
 
     /// Prepares the retry after a conflict, or returns the error for the client.
-    async fn go_on(&mut self, error: SqlError, contender: &mut Contender, is_block: bool) -> SqlResult<()> {
+    async fn prepare_retry(
+        &mut self,
+        error: SqlError,
+        contender: &mut Contender,
+        is_block: bool,
+    ) -> SqlResult<()> {
         let Some(open) = &mut self.open else {
             return Err(error);
         };

@@ -13,7 +13,7 @@ use meridian_sql_types::{Context, SqlResult};
 use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{Lock, LockMode};
 
-use super::contention::deadlock_as_conflict;
+use super::conflict_queue::deadlock_as_conflict;
 use super::lock;
 use super::lock_table::lock_target;
 use super::transaction::TransactionState;

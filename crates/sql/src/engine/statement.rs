@@ -11,7 +11,7 @@ use meridian_sql_types::session::{Execution, Prepared, Statement, TransactionSta
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::client::EngineSession;
-use super::contention::Contender;
+use super::conflict_queue::Contender;
 use super::frame::Frame;
 use super::modes::takes_snapshot;
 use super::plans::{Plannable, StatementPlan, changed_meanwhile};
@@ -102,7 +102,7 @@ impl EngineSession {
 
     /// Prepares the snapshot of a statement that is described or run.
     pub(super) async fn before_statement(&mut self, statement: &Statement) -> SqlResult<()> {
-        if let Some(lost) = self.lost.take() {
+        if let Some(lost) = self.last_conflict.take() {
             Box::pin(self.queue_for_retry(lost, statement)).await;
         }
         self.next_snapshot().await?;

@@ -12,7 +12,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use meridian_types::{LockMode, LockWait};
 
 use super::super::Engine;
-use super::super::contention::Conflict;
+use super::super::conflict_queue::Conflict;
 use super::super::transaction::TransactionState;
 use super::Pace;
 use super::entries::{next_rows, put_all};

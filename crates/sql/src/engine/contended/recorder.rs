@@ -15,7 +15,7 @@ use super::objects::{Kind, object_key};
 use super::origins::Culprit;
 use super::timeline::{Phase, Timeline};
 use super::{ContendedRow, ContendedStatement, Counts};
-use crate::engine::contention::Conflict;
+use crate::engine::conflict_queue::Conflict;
 use crate::engine::monitor::Monitor;
 use crate::engine::transaction::TransactionState;
 use crate::engine::{Engine, lock};

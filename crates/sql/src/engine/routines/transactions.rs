@@ -24,7 +24,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 
 use super::{Host, Spi};
 use crate::engine::client::EngineSession;
-use crate::engine::contention::Contender;
+use crate::engine::conflict_queue::Contender;
 use crate::engine::frame::Frame;
 use crate::engine::lock;
 use crate::engine::plans::StatementPlan;

@@ -18,7 +18,7 @@ use crate::lease::Lease;
 use crate::workspace::{Size, is_row_key};
 
 #[derive(Default)]
-pub(super) struct Divided {
+pub(super) struct PartitionedWrites {
     /// Those of the commit itself, ascending.
     pub(super) writes: Vec<(Bytes, Version)>,
     /// Those of the loads that it publishes, and that of its layer.
@@ -54,7 +54,7 @@ fn large_tables(tables: &[(u32, Size)], room: Size) -> Vec<u32> {
     large
 }
 
-impl Divided {
+impl PartitionedWrites {
     pub(super) async fn of(workspace: &Workspace) -> SqlResult<Self> {
         let is_simple = !workspace.is_large() && workspace.state().loads.is_empty();
         match is_simple.then(|| workspace.buffer.few(usize::MAX)).flatten() {
@@ -68,11 +68,11 @@ impl Divided {
 
     /// Commits the loads, and stages the layer if it needs one.
     async fn with_commits(workspace: &Workspace) -> SqlResult<Self> {
-        let mut divided = Self::default();
+        let mut partitioned = Self::default();
         let loads = workspace.state().loads.clone();
         for (number, load) in &loads {
             if workspace.keeps(*number).await? {
-                divided.leases.push(load.lease.clone());
+                partitioned.leases.push(load.lease.clone());
             }
         }
         let (tables, done) = (layered_tables(workspace).await?, Arc::<AtomicU64>::default());
@@ -86,7 +86,11 @@ impl Divided {
         while let Some((key, version)) = writes.next().await? {
             let storage = keys::storage(&key).filter(|_| is_row_key(&key));
             if let Some(load) = storage.and_then(|storage| loads.get(&storage)) {
-                if divided.leases.iter().any(|kept| Arc::ptr_eq(kept, &load.lease)) {
+                if partitioned
+                    .leases
+                    .iter()
+                    .any(|kept| Arc::ptr_eq(kept, &load.lease))
+                {
                     workspace.write_chunk(&load.lease, key, version.value).await?;
                 }
             } else if let Some(storage) = storage.filter(|storage| tables.binary_search(storage).is_ok()) {
@@ -105,10 +109,10 @@ impl Divided {
                 .and_then(|number| loads.get(&number))
                 .is_some_and(|load| load.lease.is_renewed)
             {
-                divided.writes.push((key, version));
+                partitioned.writes.push((key, version));
             }
         }
-        if !divided.leases.is_empty() && !is_broken(Rule::RowsFirst) {
+        if !partitioned.leases.is_empty() && !is_broken(Rule::RowsFirst) {
             workspace.flush_loads().await?;
         }
         if let Some(stager) = stager {
@@ -117,15 +121,15 @@ impl Divided {
                 let (start, end) = (keys::lock_markers(storage).0, keys::table_contents(storage).1);
                 ((start, Some(end)), since)
             };
-            divided.leases.push(lease);
-            divided.staged = Some(Staged {
+            partitioned.leases.push(lease);
+            partitioned.staged = Some(Staged {
                 layer,
                 spans: earliest.into_iter().map(span).collect(),
                 keys: done.load(Relaxed) as usize,
                 bytes,
             });
         }
-        Ok(divided)
+        Ok(partitioned)
     }
 }
 

@@ -87,7 +87,7 @@ pub(super) struct Contender {
 }
 
 /// The rows on which a transaction has failed, and the text of its first statement.
-pub(super) struct Lost {
+pub(super) struct LastConflict {
     locks: Vec<Lock>,
     first: Arc<Statement>,
 }
@@ -217,7 +217,7 @@ impl Contender {
     }
 
     /// What the session remembers if the transaction fails.
-    pub(super) fn into_lost(self, open: &TransactionState) -> Option<Lost> {
+    pub(super) fn into_last_conflict(self, open: &TransactionState) -> Option<LastConflict> {
         let mut locks = self.wanted(open);
         locks.retain(|lock| self.lost.contains_key(&lock.key.0) && lock.mode >= LockMode::ForAddition);
         locks
@@ -230,7 +230,7 @@ impl Contender {
             .prepared
             .statement
             .clone();
-        (!locks.is_empty()).then_some(Lost { locks, first })
+        (!locks.is_empty()).then_some(LastConflict { locks, first })
     }
 }
 
@@ -284,7 +284,7 @@ impl TransactionState {
 impl EngineSession {
     /// A client that retries a failed transaction queues before it reads. Otherwise it could never
     /// win against transactions that the server replays, or against those of a nearer region.
-    pub(super) async fn queue_for_retry(&mut self, lost: Lost, statement: &Statement) {
+    pub(super) async fn queue_for_retry(&mut self, lost: LastConflict, statement: &Statement) {
         if self.open.is_some() || syntax::source(&lost.first) != syntax::source(statement) {
             return;
         }

@@ -6,7 +6,7 @@ use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
@@ -60,7 +60,7 @@ impl Run {
             Some(command) => command,
             None if self.is_repeated => {
                 let what = format!("a replay of the transaction would call {call}");
-                return Err(SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run it again."));
+                return Err(Refusal::Outdated.with_message(what).hint("Run it again."));
             }
             None => {
                 let mut held = self.memory.hold();

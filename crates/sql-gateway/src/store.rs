@@ -11,7 +11,7 @@ use futures::stream::BoxStream;
 use meridian_client::{
     Client, Error, Key, KvError, Lock, LockEntry, LockOutcome, LockRequest, Locker, LockerId, Timestamp,
 };
-use meridian_sql::error::{ErrorNames, state};
+use meridian_sql::error::{Refusal, state};
 use meridian_sql::store::{self, Begin, Committed, LogHold, Outcome, Store, Transaction};
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
@@ -151,8 +151,8 @@ impl store::Locker for ClientLocker {
             if self.0.confirm().await || is_broken(Rule::LostLock) {
                 return Ok(());
             }
-            let what = "could not serialize access because the transaction has lost a lock";
-            Err(SqlError::new(state::SERIALIZATION_FAILURE, what)
+            Err(Refusal::LostLock
+                .error()
                 .detail(
                     "The node that kept the lock has failed, was out of reach, or had no memory for it. \
                      Another session may have held the lock meanwhile.",
@@ -207,25 +207,12 @@ pub(crate) fn error(error: Error) -> SqlError {
         return SqlError::new(state::CONNECTION_FAILURE, shown);
     };
     match kv {
-        KvError::Conflict { key, with } => SqlError::new(
-            state::SERIALIZATION_FAILURE,
-            "could not serialize access due to concurrent update",
-        )
-        .hint("Run the transaction again.")
-        .names(ErrorNames {
-            key: Some(key.0.clone()),
-            written_at: Some(with.0),
-            ..ErrorNames::default()
-        }),
-        KvError::SnapshotTooOld { .. } | KvError::Aborted { .. } => SqlError::new(
-            state::SERIALIZATION_FAILURE,
-            "could not serialize access due to concurrent update",
-        )
-        .detail(shown)
-        .hint("Run the transaction again."),
-        KvError::TransactionNotFound { .. } => {
-            SqlError::new(state::SERIALIZATION_FAILURE, shown).hint("Run the transaction again.")
-        }
+        // The protocol reports a lock as a conflict without a timestamp.
+        KvError::Conflict { key, with } if with.0 == 0 => Refusal::Locked(key.0.clone()).error(),
+        KvError::Conflict { key, with } => Refusal::Conflict(key.0.clone(), with.0).error(),
+        KvError::SnapshotTooOld { .. } => Refusal::SnapshotTooOld.error().detail(shown),
+        KvError::Aborted { .. } => Refusal::Aborted.error().detail(shown),
+        KvError::TransactionNotFound { .. } => Refusal::Aborted.with_message(shown),
         KvError::LimitExceeded { .. } => SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, shown).hint(
             "This is a limit of the store. Use shorter values in keys and indexes, or split the statement.",
         ),

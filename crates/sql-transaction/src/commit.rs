@@ -1,18 +1,15 @@
 //! Commits a workspace (R29).
 //!
 //! A small, young transaction gives its writes and checks to the store's transaction that has read
-//! its snapshot. Any other *moves on* to a new snapshot first, and is checked from its own ones:
+//! its snapshot. Any other *advances* to a new snapshot first, and is checked from its own ones:
 //!
-//! | it moves on because | and also |
+//! | it advances because | and also |
 //! |---|---|
 //! | it is too large | has staged a [layer](crate::layer), and locks the fences of its tables |
 //! | one of its tables has a layer | waits for the fold |
 //! | the store's transaction has ended, or the owners have forgotten its snapshot | has storage validate its keys |
 //! | it is read-only, and sends notifications | |
 //! | it has a bulk load, or staged row events | sees that its [lease](crate::lease) still holds |
-//!
-//! A refusal that says nothing against the transaction is retried. The others are for the engine to
-//! handle.
 
 mod outbox;
 mod partition;
@@ -25,9 +22,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction, Validation};
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
@@ -41,13 +39,10 @@ use crate::checks::Checked;
 use crate::layer::{Layer, encode_list, fence_value, folded_by};
 use crate::lease::check_mark;
 use crate::pipeline::send;
+use crate::retry::Refusals;
 use crate::snapshot::Snapshot;
 use crate::workspace::{Growth, is_row_key};
 use crate::{Span, Workspace};
-
-/// How many refusals it tolerates that name a key, and how many that name none.
-const REFUSALS: u32 = 200;
-const DELAYS: u32 = 10;
 
 /// What a commit needs to know of its session.
 #[derive(Clone, Default)]
@@ -65,8 +60,8 @@ pub struct CommitSettings {
     pub is_committing: Option<Arc<AtomicBool>>,
 }
 
-struct Commit<'a> {
-    workspace: &'a Workspace,
+struct Commit {
+    workspace: Arc<Workspace>,
     settings: CommitSettings,
     options: CommitOptions,
     has_token: bool,
@@ -80,6 +75,9 @@ struct Commit<'a> {
     /// The owners cannot check its keys from their own snapshots.
     needs_storage: bool,
     waits: Waits,
+    refusals: Refusals,
+    /// The backoff before the next attempt.
+    pause_ms: Option<u64>,
 }
 
 pub(crate) fn validation(txn: &dyn Transaction) -> SqlResult<&dyn Validation> {
@@ -87,24 +85,43 @@ pub(crate) fn validation(txn: &dyn Transaction) -> SqlResult<&dyn Validation> {
         .ok_or_else(|| SqlError::internal("this store has one snapshot for each transaction"))
 }
 
-/// A query processor that has just started may not know the cluster version yet.
-pub(crate) fn unknown_version() -> SqlError {
-    SqlError::new(
-        state::SERIALIZATION_FAILURE,
-        "could not serialize access due to a restart of a server",
-    )
-    .hint("Run the transaction again.")
+/// The writes and checks of a workspace on their way to the store. After an *incidental* refusal,
+/// which says nothing against them, it keeps its layer and its fences, and can be sent again.
+#[derive(Default)]
+pub struct Submission(Option<Box<Commit>>);
+
+impl Submission {
+    /// Makes one attempt to commit.
+    pub fn send<'a>(&'a mut self, workspace: &'a Arc<Workspace>) -> BoxFuture<'a, SqlResult<()>> {
+        Box::pin(async move {
+            let commit = match self.0.take() {
+                Some(refused) => Some(*refused),
+                None => Commit::stage(workspace).await?,
+            };
+            match commit {
+                Some(commit) => commit.attempt(self).await?,
+                None => commit_reads(workspace).await?,
+            }
+            workspace.end().await;
+            Ok(())
+        })
+    }
+
+    /// Its refusals, if the last one was incidental.
+    pub fn incidental(&self) -> Option<Refusals> {
+        self.0.as_ref().map(|commit| commit.refusals)
+    }
+
+    /// Gives up its layer and its fences.
+    pub async fn withdraw(self) {
+        if let Some(mut commit) = self.0 {
+            commit.waits.end().await;
+        }
+    }
 }
 
-pub(crate) async fn commit(workspace: &Workspace) -> SqlResult<()> {
-    let mut partitioned = PartitionedWrites::of(workspace).await?;
-    if workspace.has_events.load(Relaxed) {
-        Box::pin(partitioned.pack_events(workspace)).await?;
-    }
-    if !partitioned.writes.is_empty() || partitioned.staged.is_some() || !partitioned.leases.is_empty() {
-        return Commit::new(workspace, partitioned).run().await;
-    }
-    // It has read one snapshot, and is serializable at that point.
+/// A transaction without writes has read one snapshot, and is serializable at that point.
+async fn commit_reads(workspace: &Workspace) -> SqlResult<()> {
     let txn = {
         let state = workspace.state();
         let is_open = !state.snapshot.is_suspended();
@@ -124,9 +141,20 @@ pub(crate) async fn commit(workspace: &Workspace) -> SqlResult<()> {
     }
 }
 
-impl<'a> Commit<'a> {
-    fn new(workspace: &'a Workspace, partitioned: PartitionedWrites) -> Self {
+impl Commit {
+    /// Collects the writes and checks, and stages a layer if they need one. `None`: it has no writes.
+    async fn stage(workspace: &Arc<Workspace>) -> SqlResult<Option<Self>> {
+        let mut partitioned = PartitionedWrites::of(workspace).await?;
+        if workspace.has_events.load(Relaxed) {
+            Box::pin(partitioned.pack_events(workspace)).await?;
+        }
+        if partitioned.writes.is_empty() && partitioned.staged.is_none() && partitioned.leases.is_empty() {
+            return Ok(None);
+        }
         let state = &mut *workspace.state();
+        if state.snapshot.timestamp.is_none() && !state.snapshot.layers.is_empty() {
+            return Err(Refusal::UnknownVersion.error());
+        }
         let checks: Vec<_> = state
             .checks
             .iter()
@@ -134,8 +162,8 @@ impl<'a> Commit<'a> {
             .collect();
         let mut horizon = Horizon::new(state.snapshot.timestamp, state.floors.clone());
         horizon.catalog.clone_from(&state.settings.catalog);
-        Self {
-            workspace,
+        Ok(Some(Self {
+            workspace: workspace.clone(),
             settings: state.settings.clone(),
             options: std::mem::take(&mut state.options),
             has_token: state.has_token,
@@ -147,11 +175,36 @@ impl<'a> Commit<'a> {
             has_advanced: false,
             needs_storage: false,
             waits: Waits::default(),
-        }
+            refusals: Refusals::default(),
+            pause_ms: None,
+        }))
     }
 
-    async fn run(mut self) -> SqlResult<()> {
-        let committed = self.attempts().await;
+    /// After an incidental refusal, the commit stays in `submission`.
+    async fn attempt(mut self, submission: &mut Submission) -> SqlResult<()> {
+        if let Some(pause_ms) = self.pause_ms.take() {
+            self.workspace.shared.store().sleep(pause_ms).await;
+        }
+        let mut committed = Ok(());
+        if self.refusals.total > 0 || self.must_advance() {
+            committed = Box::pin(self.advance_snapshot()).await;
+        }
+        // Staging and waiting can outlast the engine's last look at the locks (R23a).
+        if let Some(locker) = self.options.locker.as_ref().filter(|locker| !locker.is_certain()) {
+            committed = locker.confirm().await.and(committed);
+        }
+        let is_sent = committed.is_ok();
+        if is_sent {
+            committed = self.send().await;
+        }
+        if let Some(refusal) = committed.as_ref().err().and_then(SqlError::refusal)
+            && self.prepare_resubmission(refusal, is_sent)
+        {
+            self.refusals.add(refusal);
+            self.waits.was_refused = true;
+            submission.0 = Some(Box::new(self));
+            return committed;
+        }
         self.waits.end().await;
         committed?;
         if is_broken(Rule::RowsFirst) {
@@ -161,46 +214,6 @@ impl<'a> Commit<'a> {
             Box::pin(self.fold_own()).await;
         }
         Ok(())
-    }
-
-    async fn attempts(&mut self) -> SqlResult<()> {
-        let (mut must_advance, mut refusals, mut delays) = (self.must_advance(), 0, 0);
-        if self.snapshot.timestamp.is_none() && !self.snapshot.layers.is_empty() {
-            return Err(unknown_version());
-        }
-        loop {
-            let moved = match must_advance {
-                true => Box::pin(self.advance_snapshot()).await,
-                false => Ok(()),
-            };
-            // Staging and waiting can outlast the engine's last look at the locks (R23a).
-            if let Some(locker) = self.options.locker.as_ref().filter(|locker| !locker.is_certain()) {
-                locker.confirm().await?;
-            }
-            let (error, is_validation) = match moved {
-                Ok(()) => match self.attempt().await {
-                    Ok(()) => return Ok(()),
-                    Err(error) => (error, false),
-                },
-                Err(error) => (error, true),
-            };
-            if error.code != state::SERIALIZATION_FAILURE || self.has_token || !self.snapshot.has_layers {
-                return Err(error);
-            }
-            let written_at = error.names.as_ref().and_then(|names| names.written_at);
-            match error.names.as_ref().and_then(|names| names.key.as_ref()) {
-                Some(key) if !is_validation && refusals < REFUSALS && self.may_pass(key, written_at) => {
-                    refusals += 1
-                }
-                // An owner was replaced, or the store's transaction has ended.
-                None if delays < DELAYS => {
-                    self.workspace.shared.store().sleep((1 << delays) - 1).await;
-                    (self.needs_storage, delays) = (true, delays + 1);
-                }
-                _ => return Err(error),
-            }
-            (must_advance, self.waits.was_refused) = (true, true);
-        }
     }
 
     fn must_advance(&self) -> bool {
@@ -217,15 +230,28 @@ impl<'a> Commit<'a> {
                 || self.is_old())
     }
 
-    /// Whether a retry may pass after a refusal that names this key, and prepares it.
-    fn may_pass(&mut self, key: &Bytes, written_at: Option<u64>) -> bool {
+    /// Returns whether a refusal is incidental, and notes what the next attempt must do about it.
+    fn prepare_resubmission(&mut self, refusal: &Refusal, is_sent: bool) -> bool {
+        if self.has_token || !self.snapshot.has_layers {
+            return false;
+        }
+        let Some(key) = refusal.key() else {
+            self.pause_ms = Some((1 << self.refusals.keyless) - 1);
+            self.needs_storage = true;
+            return true;
+        };
+        // A conflict that storage has found is exact.
+        if !is_sent {
+            return false;
+        }
         // Garbage collection has emptied that part of the outbox since its snapshot.
         if keys::is_outbox(key) {
             return true;
         }
         let storage = keys::storage(key);
-        // A lock has the timestamp 0. An earlier write lies in a range that it has read.
-        let is_recent = written_at.is_none_or(|at| at == 0 || Some(at) > self.snapshot.timestamp);
+        let written_at = refusal.written_at();
+        // An earlier write lies in a range that it has read.
+        let is_recent = written_at.is_none_or(|at| Some(at) > self.snapshot.timestamp);
         if is_recent && storage.is_some_and(|storage| *key == keys::fence(storage)) {
             self.waits.needs_fences = true;
             return true;
@@ -233,7 +259,7 @@ impl<'a> Commit<'a> {
         // Its tables were checked as a whole. Only storage knows whether its own keys have changed.
         let is_coarse =
             |layer: &Layer| storage.is_some_and(|storage| layer.covers(storage)) && is_row_key(key);
-        if written_at != Some(0)
+        if written_at.is_some()
             && self
                 .partitioned
                 .staged
@@ -308,7 +334,7 @@ impl<'a> Commit<'a> {
         let snapshot = Snapshot::read(txn, Vec::new()).await?;
         match snapshot.timestamp.is_some() && snapshot.has_layers >= self.snapshot.has_layers {
             true => Ok(snapshot),
-            false => Err(unknown_version()),
+            false => Err(Refusal::UnknownVersion.error()),
         }
     }
 
@@ -334,7 +360,17 @@ impl<'a> Commit<'a> {
         Ok(())
     }
 
-    async fn attempt(&mut self) -> SqlResult<()> {
+    async fn send(&mut self) -> SqlResult<()> {
+        let meets_layer = self
+            .snapshot
+            .layers
+            .iter()
+            .any(|layer| self.footprint.meets(layer));
+        assert!(!meets_layer, "the owners cannot check the keys of a layer (R29)");
+        assert!(
+            !self.has_token || self.refusals.total == 0,
+            "a token names one attempt to commit"
+        );
         let txn = self.snapshot.txn.clone();
         self.workspace.state().committer = Some(txn.clone());
         for (key, version) in &self.partitioned.writes {
@@ -354,7 +390,7 @@ impl<'a> Commit<'a> {
         let committed = txn.commit().await;
         if committed
             .as_ref()
-            .is_err_and(|error| [state::SERIALIZATION_FAILURE, state::DISK_FULL].contains(&error.code))
+            .is_err_and(|error| error.is_refusal() || error.code == state::DISK_FULL)
         {
             self.set_may_be_committed(false);
         }

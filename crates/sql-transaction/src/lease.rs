@@ -142,7 +142,7 @@ impl Lease {
         }
         match txn.commit().await {
             // The transaction has committed meanwhile, or the next call tries again.
-            Err(error) if error.code == state::SERIALIZATION_FAILURE => Ok(()),
+            Err(error) if error.is_refusal() => Ok(()),
             committed => committed.map(|()| self.expires.store(expires, Relaxed)),
         }
     }

@@ -17,6 +17,7 @@
 //! | `overlay` | merges writes into the scans of the store |
 //! | `snapshot` | a snapshot of the store with its layers |
 //! | `commit` | validates and commits, also after the store's transaction has ended |
+//! | `retry` | decides the next step after a refused commit |
 //! | `layer` | stages a large write set, and folds it into its tables |
 //! | `load` | bulk loads, whose rows no other transaction sees |
 //! | `lease` | numbers for keys that are garbage unless a commit keeps them |
@@ -33,6 +34,7 @@ mod load;
 mod merge;
 mod overlay;
 mod pipeline;
+pub mod retry;
 mod run;
 mod snapshot;
 mod workspace;
@@ -48,7 +50,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Budget;
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 
-pub use self::commit::{CommitPhase, CommitProgress, CommitSettings};
+pub use self::commit::{CommitPhase, CommitProgress, CommitSettings, Submission};
 pub use self::layer::{covers_any, listed_layers};
 pub use self::workspace::{Usage, Workspace};
 
@@ -170,6 +172,13 @@ impl Transactions {
     fn store(&self) -> &Arc<dyn Store> {
         &self.resources.store
     }
+}
+
+/// Logs the failure of work that a transaction can do without.
+pub fn logged<T>(result: SqlResult<T>, work: &str) -> Option<T> {
+    result
+        .inspect_err(|error| tracing::warn!(%error, "could not {work}"))
+        .ok()
 }
 
 /// The least key after this one.

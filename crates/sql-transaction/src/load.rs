@@ -112,7 +112,7 @@ impl Chunks {
     /// Waits for the chunk that is in flight, and drops the next one.
     pub(crate) async fn abandon(mut self) {
         // Its rows are garbage either way.
-        let _ = self.committing.finish().await;
+        crate::logged(self.committing.finish().await, "finish an abandoned load");
     }
 
     /// A transaction that sees all chunks that were sent.

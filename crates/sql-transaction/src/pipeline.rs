@@ -21,14 +21,13 @@ pub(crate) fn send(txn: &dyn Transaction, key: Bytes, value: Option<Bytes>) -> B
 }
 
 fn may_pass(error: &SqlError) -> bool {
-    [
-        state::SERIALIZATION_FAILURE,
+    let outages = [
         state::TRANSACTION_RESOLUTION_UNKNOWN,
         state::CONNECTION_FAILURE,
         state::CANNOT_CONNECT_NOW,
         state::INSUFFICIENT_RESOURCES,
-    ]
-    .contains(&error.code)
+    ];
+    error.is_refusal() || outages.contains(&error.code)
 }
 
 /// Runs and commits a transaction until it succeeds. The work must be idempotent: an attempt whose

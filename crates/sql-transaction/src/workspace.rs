@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::Addition;
@@ -28,7 +29,7 @@ use crate::commit::{CommitProgress, CommitSettings, Progress};
 use crate::layer::Layer;
 use crate::load::Chunks;
 use crate::snapshot::Snapshot;
-use crate::{Span, Transactions, lock};
+use crate::{Span, Transactions, lock, logged};
 
 /// Stands for the last snapshot, whichever that will be.
 pub(crate) const LAST: u64 = u64::MAX;
@@ -227,7 +228,7 @@ impl Workspace {
         let snapshot = Snapshot::read(txn, Vec::new()).await?;
         let state = &mut *self.state();
         if snapshot.timestamp < state.snapshot.timestamp {
-            return Err(crate::commit::unknown_version());
+            return Err(Refusal::UnknownVersion.error());
         }
         state.snapshot = snapshot;
         state.note_layers();
@@ -241,6 +242,7 @@ impl Workspace {
     /// After a refused commit: undoes what that has added, and moves to a new transaction of the
     /// store. Returns `false` if it cannot commit from there.
     pub async fn rebase(&self, min_start: Option<u64>) -> SqlResult<bool> {
+        assert!(!self.state().has_token, "a token names one attempt to commit");
         let begin = Begin {
             min_start: min_start.max(self.state().next_start()),
             is_traced: self.begin.is_traced,
@@ -456,7 +458,8 @@ impl Workspace {
                 chunks.abandon().await;
             }
             // Otherwise they are deleted when their leases expire.
-            let _ = Box::pin(self.shared.leases.end_dropped(&self.shared.resources)).await;
+            let ended = Box::pin(self.shared.leases.end_dropped(&self.shared.resources)).await;
+            logged(ended, "end the leases of a transaction");
         }
     }
 }

@@ -1,8 +1,11 @@
 //! Errors with PostgreSQL's SQLSTATE codes.
 
+mod refusal;
 pub mod state;
 
 use std::fmt;
+
+pub use self::refusal::Refusal;
 
 /// Shorthand for results of the engine.
 pub type SqlResult<T> = Result<T, SqlError>;
@@ -45,10 +48,8 @@ pub struct ErrorNames {
     /// The internal query: the statement within a routine in which it was found, and the position
     /// there.
     pub internal_query: Option<(String, u32)>,
-    /// The key of the store that two transactions have changed. The engine says which row it is.
-    pub key: Option<bytes::Bytes>,
-    /// The store's timestamp of the other write in a conflict. Clients do not get it.
-    pub written_at: Option<u64>,
+    /// The cause of a serialization failure. Clients do not get it.
+    pub refusal: Option<Refusal>,
 }
 
 impl SqlError {

@@ -14,7 +14,7 @@ pub use self::role::{
     CHECKPOINT, MONITOR, PREDEFINED, READ_ALL_DATA, READ_ALL_SETTINGS, READ_ALL_STATS, Role, SIGNAL_BACKEND,
     Verifier, WRITE_ALL_DATA, is_predefined,
 };
-use crate::error::state;
+use crate::error::Refusal;
 use crate::{Context, SqlError, SqlResult};
 
 /// All users and roles at one moment. The default belongs to a cluster without users, where every
@@ -80,7 +80,7 @@ impl Roles {
             None => Ok(()),
             Some(name) => {
                 let what = format!("role \"{name}\" was concurrently changed");
-                Err(SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run the transaction again."))
+                Err(Refusal::Outdated.with_message(what))
             }
         }
     }

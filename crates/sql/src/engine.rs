@@ -14,7 +14,7 @@
 //! | `copy`, `cursor`, `explain`, `lock_table`, `maintenance`, `set` | those statements |
 //! | `transaction`, `modes` | the state of a transaction; its isolation level and access mode |
 //! | `block` | transaction blocks and savepoints |
-//! | `commit`, `replay` | commits a transaction, and retries it after a conflict |
+//! | `commit`, `retry`, `replay` | commits a transaction, and retries it after a conflict |
 //! | `locks` | makes holders of locks conflict |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `snapshots` | newer snapshots, and restarts of statements |
@@ -81,6 +81,7 @@ mod removals;
 mod replay;
 mod replication;
 mod retained;
+mod retry;
 mod role_sessions;
 pub(crate) mod routines;
 mod schema_change;

@@ -146,7 +146,7 @@ fn lease(now: i64) -> Bytes {
 /// Returns `false` after a conflict.
 async fn commit(txn: &dyn Transaction) -> SqlResult<bool> {
     match txn.commit().await {
-        Err(error) if error.code == state::SERIALIZATION_FAILURE => Ok(false),
+        Err(error) if error.is_refusal() => Ok(false),
         result => result.map(|()| true),
     }
 }

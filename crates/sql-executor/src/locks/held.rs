@@ -10,7 +10,7 @@ use futures::future::{Either, select};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{CommitOptions, LockWatch, Locker, Observer, Store, Transaction, likeliest_key};
 use meridian_sql_types::context::backend_pid;
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::{Grant, KeyRange, Lock, LockOutcome, LockRequest, LockWait, LockerId};
 
@@ -278,12 +278,7 @@ impl HeldLocks {
             LockOutcome::Granted(grant) => grant,
             LockOutcome::Deadlock { cycle } => return Err(deadlock(&cycle)),
             // The transaction has seen a cluster version with locks.
-            LockOutcome::Unsupported if is_promised => {
-                let what = "could not serialize access due to a restart of a server";
-                return Err(
-                    SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run the transaction again.")
-                );
-            }
+            LockOutcome::Unsupported if is_promised => return Err(Refusal::UnknownVersion.error()),
             LockOutcome::Unsupported => return Ok(None),
         };
         if may_skip {

@@ -17,7 +17,7 @@ use super::position::{Position, damaged};
 use super::transaction_ids;
 use meridian_sql_ir::catalog::{Object, Sequence, keys};
 use meridian_sql_ir::store::{Begin, CommitOptions, Locker, Store, Transaction};
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Oid, SqlError, SqlResult, random};
 use meridian_types::{Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
 
@@ -115,9 +115,7 @@ impl Record {
             // The commit ends the lock.
             let written_at = match txn.commit().await {
                 Ok(()) => return Ok(result),
-                Err(error) if error.code == state::SERIALIZATION_FAILURE => {
-                    error.names.and_then(|names| names.written_at)
-                }
+                Err(error) if error.is_refusal() => error.refusal().and_then(Refusal::written_at),
                 Err(error) => return Err(error),
             };
             begin.min_start = begin.min_start.max(written_at);
@@ -207,11 +205,8 @@ pub(super) async fn delete(store: &dyn Store, dropped: &[Oid]) -> SqlResult<()> 
 
 /// The error for a sequence that only an older snapshot still has.
 pub(super) fn dropped(sequence: &Sequence) -> SqlError {
-    let what = "could not serialize access due to concurrent update";
-    SqlError::new(state::SERIALIZATION_FAILURE, what)
-        .detail(format!(
-            "Another transaction has dropped the sequence \"{}\".",
-            sequence.name
-        ))
-        .hint("Run the transaction again.")
+    Refusal::Outdated.error().detail(format!(
+        "Another transaction has dropped the sequence \"{}\".",
+        sequence.name
+    ))
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::expr::Row;
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -52,7 +52,7 @@ impl Run {
             None if !self.is_repeated => Ok(None),
             _ => {
                 let what = "after a conflict, the statement would consume other changes of replication slots";
-                Err(SqlError::new(state::SERIALIZATION_FAILURE, what).hint(
+                Err(Refusal::Outdated.with_message(what).hint(
                     "Use pg_logical_slot_peek_binary_changes, and pg_replication_slot_advance after the commit.",
                 ))
             }

@@ -60,7 +60,7 @@ pub(super) async fn change_key(
             None => txn.delete(key.clone()).await?,
         }
         match txn.commit().await {
-            Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => attempts += 1,
+            Err(error) if error.is_refusal() && attempts < ATTEMPTS => attempts += 1,
             result => return result.map(|()| new),
         }
     }
@@ -93,7 +93,7 @@ pub(super) async fn insert(
         let slot = decide(listing.slots.iter().find(|slot| slot.name == name), anchor)?;
         txn.put(keys::slot(name), slot.encode()).await?;
         match txn.commit().await {
-            Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => attempts += 1,
+            Err(error) if error.is_refusal() && attempts < ATTEMPTS => attempts += 1,
             result => return result.map(|()| slot),
         }
     }

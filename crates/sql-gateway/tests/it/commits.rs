@@ -104,6 +104,66 @@ async fn an_unknown_outcome_comes_with_the_question() {
 }
 
 #[tokio::test]
+async fn a_conflict_says_why_there_was_no_replay() {
+    let server = Server::open().await;
+    let (a, b) = (server.connect().await, server.connect().await);
+    let create = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0);
+        CREATE SEQUENCE s; PREPARE p(bigint) AS SELECT $1";
+    a.batch_execute(create).await.unwrap();
+    let many = "SELECT 1;".repeat(1_000);
+    for (statements, reason) in [
+        ("SELECT n FROM t", "would be different now"),
+        ("SELECT 1 / (n - 1) FROM t", "has failed: division by zero"),
+        (&many, "too many or too large statements"),
+        ("DECLARE c CURSOR FOR SELECT 1", "not read a result"),
+        (
+            "SAVEPOINT x; ROLLBACK TO x; DISCARD SEQUENCES",
+            "used ROLLBACK TO",
+        ),
+        ("DISCARD SEQUENCES", "used DISCARD SEQUENCES"),
+        ("SHOW meridian.commit_token", "used meridian.commit_token"),
+        ("EXPLAIN ANALYZE SELECT 1", "used EXPLAIN ANALYZE"),
+        ("CREATE TEMP TABLE u ()", "used CREATE TEMP"),
+        ("SELECT 1; SET CONSTRAINTS ALL IMMEDIATE", "used SET CONSTRAINTS"),
+        ("EXECUTE p(nextval('s'))", "arguments of EXECUTE"),
+        ("CREATE TABLE u AS EXECUTE p(1)", "used CREATE TABLE AS EXECUTE"),
+    ] {
+        rows(&b, "UPDATE t SET n = 0").await;
+        rows(&a, &format!("BEGIN; {statements}; UPDATE t SET n = 2")).await;
+        rows(&b, "UPDATE t SET n = 1").await;
+        let conflict = error(&a, "COMMIT").await;
+        assert_eq!(conflict.code(), &SqlState::T_R_SERIALIZATION_FAILURE);
+        let hint = conflict.hint().unwrap();
+        assert!(hint.starts_with("Run the transaction again."), "{hint}");
+        assert!(hint.contains(reason), "{reason}: {hint}");
+        assert_eq!(rows(&a, "SELECT max(n) FROM t").await, ["1"]);
+    }
+}
+
+#[tokio::test]
+async fn explain_analyze_restarts_after_a_conflict_and_writes_once() {
+    let server = Server::open().await;
+    let (a, b) = (server.connect().await, server.connect().await);
+    rows(
+        &a,
+        "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1)",
+    )
+    .await;
+    rows(&b, "BEGIN; SELECT FROM t FOR UPDATE; UPDATE t SET n = 5").await;
+    let winner = async {
+        let observer = server.connect().await;
+        while rows(&observer, "SELECT 1 FROM pg_locks WHERE NOT granted")
+            .await
+            .is_empty()
+        {}
+        rows(&b, "COMMIT").await;
+    };
+    let (plan, ()) = tokio::join!(rows(&a, "EXPLAIN ANALYZE UPDATE t SET n = n * 2"), winner);
+    assert!(plan[0].starts_with("Update on t"), "{plan:?}");
+    assert_eq!(rows(&b, "SELECT n FROM t").await, ["10"]);
+}
+
+#[tokio::test]
 async fn conflicts_name_the_row() {
     let server = Server::open().await;
     let (a, b) = (server.connect().await, server.connect().await);

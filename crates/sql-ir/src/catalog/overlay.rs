@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::roles::{READ_ALL_DATA, Roles};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -143,13 +143,11 @@ impl Catalog {
             return Ok(());
         }
         let what = "could not serialize access due to concurrent update (OC001)";
-        Err(SqlError::new(state::SERIALIZATION_FAILURE, what)
-            .detail(format!(
-                "Another transaction has dropped {} {}, or changed both its definition and its privileges.",
-                object.kind(),
-                object.name()
-            ))
-            .hint("Run the transaction again."))
+        Err(Refusal::Outdated.with_message(what).detail(format!(
+            "Another transaction has dropped {} {}, or changed both its definition and its privileges.",
+            object.kind(),
+            object.name()
+        )))
     }
 
     /// Replaces a descriptor by one with the same names.

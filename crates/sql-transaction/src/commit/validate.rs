@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::Validation;
-use meridian_sql_types::error::{ErrorNames, state};
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::Refusal;
 use meridian_types::limits::MAX_TXN_READ_BYTES;
 use meridian_types::mutation::{Rule, is_broken};
 
@@ -187,7 +187,9 @@ impl Batch {
             };
             let (keys, spans) = in_order(part);
             match storage.first_change(earliest, keys, spans).await? {
-                Some((key, at)) if at > latest || earliest == latest => return Err(conflict(key, at)),
+                Some((key, at)) if at > latest || earliest == latest => {
+                    return Err(Refusal::Conflict(key, at).error());
+                }
                 Some(_) => {
                     let middle = part[(part.len() - 1) / 2].0.min(latest - 1);
                     let (early, late) = part.split_at(part.partition_point(|(since, _)| *since <= middle));
@@ -216,20 +218,7 @@ fn in_order(items: &[(u64, Checked)]) -> (Vec<Bytes>, Vec<Span>) {
     (keys, spans)
 }
 
-fn conflict(key: Bytes, written_at: u64) -> SqlError {
-    SqlError::new(
-        state::SERIALIZATION_FAILURE,
-        "could not serialize access due to concurrent update",
-    )
-    .hint("Run the transaction again.")
-    .names(ErrorNames {
-        key: Some(key),
-        written_at: Some(written_at),
-        ..ErrorNames::default()
-    })
-}
-
-impl Commit<'_> {
+impl Commit {
     /// Whether the owners have probably forgotten one of its snapshots, or cannot be sent all keys
     /// of the earlier ones.
     pub(super) fn is_old(&self) -> bool {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{LockWatch, Locker};
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{
@@ -20,6 +20,7 @@ use meridian_types::{
 
 use super::{Commit, CommitPhase};
 use crate::layer::{Fold, Layer};
+use crate::logged;
 use crate::workspace::is_row_key;
 
 /// After so many waits for the holders of its rows, a large commit sees whether it has lost anyway.
@@ -67,7 +68,7 @@ impl Waits {
     }
 }
 
-impl Commit<'_> {
+impl Commit {
     /// Waits, but no longer than `lock_timeout`.
     async fn within_timeout<T>(&self, work: impl Future<Output = SqlResult<T>>) -> SqlResult<T> {
         self.workspace.enter(CommitPhase::Waiting, &Arc::default(), 0);
@@ -102,7 +103,8 @@ impl Commit<'_> {
         let observer = self.options.observer.clone();
         let watch = LockWatch::new(observer.as_deref());
         let asked = watch.lock(&*locker, request, is_promised, self.settings.lock_timeout_ms);
-        match self.within_timeout(async { Ok(asked.await.ok()) }).await? {
+        let outcome = self.within_timeout(async { Ok(asked.await) }).await?;
+        match logged(outcome, "take the locks of a commit") {
             Some(LockOutcome::Granted(grant)) => self.waits.newest = self.waits.newest.max(grant.newest.0),
             // A brief wait deadlocks only with firm locks on rows, which the commit must not pass.
             Some(LockOutcome::Deadlock { .. }) if self.settings.is_patient || wait == LockWait::Briefly => {
@@ -175,7 +177,7 @@ impl Commit<'_> {
             self.workspace
                 .enter(CommitPhase::Folding, &fold.done, staged.keys);
             // The next writer or a background task goes on with it.
-            let _ = fold.ended.await;
+            logged(fold.ended.await, "fold a committed layer");
         }
     }
 
@@ -197,11 +199,11 @@ impl Commit<'_> {
             }
         }
         if let Some(locker) = self.waits.locker.clone().filter(|locker| !locker.is_certain())
-            && let Err(lost) = locker.confirm().await
+            && logged(locker.confirm().await, "keep the locks of a commit").is_none()
         {
             // The next attempt takes all of them anew.
             self.waits.end().await;
-            return Err(lost);
+            return Err(Refusal::LocksUnavailable.error());
         }
         Ok(false)
     }
@@ -222,7 +224,7 @@ impl Commit<'_> {
     /// Waits for the present holders of its rows. Returns whether there may have been any.
     async fn wait_for_listed(&mut self, layer: &Layer) -> SqlResult<bool> {
         let shared = &self.workspace.shared;
-        let listed = shared.store().locks().await.ok();
+        let listed = logged(shared.store().locks().await, "list the locks");
         let may_lock_rows = self.waits.row_lock_rounds < ROW_LOCK_ROUNDS;
         let Some(entries) = listed.filter(|entries| may_lock_rows && is_whole(entries)) else {
             let tables = locks_on(layer, keys::table_version, LockMode::Exclusive);
@@ -279,8 +281,7 @@ impl Commit<'_> {
         if self.lock(request, true).await? {
             return Ok(());
         }
-        let what = "could not serialize access because the locks on changed rows are out of reach";
-        Err(SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run the transaction again."))
+        Err(Refusal::LocksUnavailable.error())
     }
 }
 

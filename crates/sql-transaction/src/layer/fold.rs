@@ -20,7 +20,7 @@ use meridian_types::{Key, Lock, LockMode, LockRequest, LockWait, LockerId};
 use super::{Layer, block_keys, decode_list, encode_list, fence_value, joined};
 use crate::block::{Block, BlockInfo};
 use crate::pipeline::{Pipeline, persist, send};
-use crate::{CHUNK_BYTES, Transactions, lock};
+use crate::{CHUNK_BYTES, Transactions, lock, logged};
 
 /// Enough to hide a round trip between regions. More would delay the commits of others.
 const IN_FLIGHT: usize = 3;
@@ -97,7 +97,7 @@ async fn fold(shared: &Arc<Transactions>, layer: &Layer, done: &Arc<AtomicU64>) 
             is_firm: true,
         };
         // The fold is right without it.
-        let _ = locker.lock(request).await;
+        logged(locker.lock(request).await, "lock the fence of a fold");
     }
     let folded = fold_blocks(shared, layer, done).await;
     if let Some(locker) = locker {

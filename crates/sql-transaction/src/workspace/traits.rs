@@ -14,7 +14,8 @@ use meridian_types::ClusterVersion;
 use super::reads::{Sight, View};
 use super::{Size, Workspace};
 use crate::Span;
-use crate::commit::{commit, validation};
+use crate::commit::{Submission, validation};
+use crate::retry::{Facts, Next, decide};
 
 #[deny(clippy::missing_trait_methods)]
 impl Transaction for Workspace {
@@ -103,10 +104,21 @@ impl Transaction for Workspace {
         has_it.then_some(self)
     }
 
+    /// For a transaction without a session, which has no statements to run again.
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
         async move {
-            commit(self).await?;
-            self.end().await;
+            let this = self.this.upgrade().expect("a workspace lives in an Arc");
+            let mut submission = Submission::default();
+            while let Err(error) = submission.send(&this).await {
+                let facts = Facts {
+                    incidental: submission.incidental(),
+                    ..Facts::default()
+                };
+                if error.refusal().map(|refusal| decide(refusal, &facts)) != Some(Next::Resubmit) {
+                    submission.withdraw().await;
+                    return Err(error);
+                }
+            }
             Ok(())
         }
         .boxed()

@@ -43,7 +43,27 @@ async fn sum(transactions: &Arc<Transactions>) -> i64 {
 fn lost_on(committed: SqlResult<()>) -> Option<bytes::Bytes> {
     let error = committed.unwrap_err();
     assert_eq!(error.code, state::SERIALIZATION_FAILURE);
-    error.names?.key
+    error.refusal()?.key().cloned()
+}
+
+/// Its client has locked nothing, so it must hear of no deadlock.
+#[tokio::test(start_paused = true)]
+async fn a_large_commit_is_resubmitted_after_a_deadlock_over_fences() {
+    let (store, transactions) = filled().await;
+    let txn = large(&transactions).await;
+    store.state().fence_deadlocks = 2;
+    txn.commit().await.unwrap();
+    assert_eq!(store.state().fence_deadlocks, 0);
+    assert_eq!(sum(&transactions).await, 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_commit_never_passes_without_its_fences() {
+    let (store, transactions) = filled().await;
+    let txn = large(&transactions).await;
+    store.state().fence_deadlocks = usize::MAX;
+    assert_eq!(lost_on(txn.commit().await), None);
+    assert_eq!(sum(&transactions).await, 30);
 }
 
 /// Commits the large transaction in a process that dies with its commit of this number. Returns

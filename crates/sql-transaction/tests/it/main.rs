@@ -4,6 +4,7 @@
 mod concurrent;
 mod layers;
 mod model;
+mod retry;
 mod store;
 
 use std::sync::Arc;

@@ -8,10 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use meridian_sql_ir::store::{Begin, CommitOptions, KeyValue, Pages, Scan, Store, Transaction, Validation};
-use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_ir::store::{
+    Begin, CommitOptions, KeyValue, Locker, Pages, Scan, Store, Transaction, Validation,
+};
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::ClusterVersion;
+use meridian_types::{ClusterVersion, Grant, Lock, LockMode, LockOutcome, LockRequest, LockerId};
 use tokio::task::yield_now;
 
 type Span = (Bytes, Bytes);
@@ -41,6 +43,8 @@ pub struct State {
     pub largest_commit: usize,
     pub commits: usize,
     pub has_old_version: bool,
+    /// So many of the next upgrades of fences end in a deadlock.
+    pub fence_deadlocks: usize,
 }
 
 impl State {
@@ -93,12 +97,58 @@ impl Store for TestStore {
         ready(Ok(Box::new(Txn { store, own }) as _)).boxed()
     }
 
+    fn locker(&self, _: LockerId) -> Option<Arc<dyn Locker>> {
+        (self.state().fence_deadlocks > 0).then(|| Arc::new(self.clone()) as _)
+    }
+
     fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
         tokio::spawn(work).map(Result::unwrap).boxed()
     }
 
     fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
         tokio::time::sleep(Duration::from_millis(millis)).boxed()
+    }
+}
+
+/// Its locks exclude nobody.
+impl Locker for TestStore {
+    fn lock(&self, request: LockRequest) -> BoxFuture<'_, SqlResult<LockOutcome>> {
+        let deadlocks = &mut self.state().fence_deadlocks;
+        if *deadlocks > 0 && request.locks[0].mode == LockMode::AccessExclusive {
+            *deadlocks -= 1;
+            return ready(Ok(LockOutcome::Deadlock { cycle: vec![1, 2] })).boxed();
+        }
+        ready(Ok(LockOutcome::Granted(Grant::default()))).boxed()
+    }
+
+    fn lock_reporting<'a>(
+        &'a self,
+        request: LockRequest,
+        _: bool,
+        _: Option<Duration>,
+        _: &'a (dyn Fn(Bytes, Duration) + Sync),
+    ) -> BoxFuture<'a, SqlResult<LockOutcome>> {
+        self.lock(request)
+    }
+
+    fn is_certain(&self) -> bool {
+        true
+    }
+
+    fn confirm(&self) -> BoxFuture<'_, SqlResult<()>> {
+        ready(Ok(())).boxed()
+    }
+
+    fn unlock(&self, _: Vec<Lock>) -> BoxFuture<'_, ()> {
+        ready(()).boxed()
+    }
+
+    fn unlock_all(&self) -> BoxFuture<'_, ()> {
+        ready(()).boxed()
+    }
+
+    fn handle(&self) -> &dyn std::any::Any {
+        self
     }
 }
 
@@ -116,15 +166,6 @@ struct Own {
 
 fn point(key: &Bytes) -> Span {
     (key.clone(), [&key[..], &[0]].concat().into())
-}
-
-fn refusal(change: Option<(Bytes, u64)>) -> SqlError {
-    let (key, written_at) = change.unzip();
-    SqlError::new(state::SERIALIZATION_FAILURE, "refused").names(ErrorNames {
-        key,
-        written_at,
-        ..ErrorNames::default()
-    })
 }
 
 impl Txn {
@@ -149,11 +190,14 @@ impl Txn {
         }
         let fault = state.faults.pop_front().flatten();
         for (span, since) in own.writes.keys().map(|key| (point(key), start)).chain(own.checks) {
-            if since < state.forgotten || fault == Some(Fault::Aborted) {
-                return Err(refusal(None));
+            if fault == Some(Fault::Aborted) {
+                return Err(Refusal::Aborted.error());
             }
-            if let Some(change) = state.change(span, since, u64::MAX) {
-                return Err(refusal(Some(change)));
+            if since < state.forgotten {
+                return Err(Refusal::SnapshotTooOld.error());
+            }
+            if let Some((key, at)) = state.change(span, since, u64::MAX) {
+                return Err(Refusal::Conflict(key, at).error());
             }
         }
         if fault != Some(Fault::Died) {

@@ -11,7 +11,7 @@ use std::ops::Range;
 use futures::lock::Mutex;
 use meridian_sql_ir::catalog;
 use meridian_sql_ir::store::{Begin, Store};
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Oid, SqlResult, random};
 
 use super::Ddl;
@@ -53,14 +53,11 @@ async fn reserve(store: &dyn Store, least: u32) -> SqlResult<(Range<u32>, bool)>
             return Ok(taken);
         };
         // If it was committed after all, a block stays unused.
-        let may_repeat = [
-            state::SERIALIZATION_FAILURE,
-            state::TRANSACTION_RESOLUTION_UNKNOWN,
-        ];
-        if attempt >= ATTEMPTS || !may_repeat.contains(&error.code) {
+        let may_repeat = error.is_refusal() || error.code == state::TRANSACTION_RESOLUTION_UNKNOWN;
+        if attempt >= ATTEMPTS || !may_repeat {
             return Err(error);
         }
-        begin.min_start = error.names.and_then(|names| names.written_at);
+        begin.min_start = error.refusal().and_then(Refusal::written_at);
         store.sleep(random::identifier() % attempt).await;
     }
 }

@@ -159,9 +159,7 @@ impl Engine {
         let mut attempts = 1;
         loop {
             match self.count_once(published, prefix, own, limit).await {
-                Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => {
-                    attempts += 1
-                }
+                Err(error) if error.is_refusal() && attempts < ATTEMPTS => attempts += 1,
                 result => return result,
             }
         }

@@ -17,6 +17,7 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::lock;
 use super::locks::changed_tables;
+use super::replay::NoReplay;
 use super::routines::{CursorMark, Host};
 use super::transaction::TransactionState;
 
@@ -232,7 +233,7 @@ impl EngineSession {
             name,
             mark,
             catalog: open.catalog.clone(),
-            steps: open.steps.len(),
+            steps: open.log.steps.len(),
             next_portal,
             next_lock: open.scope.held.mark(),
             context,
@@ -256,7 +257,7 @@ impl EngineSession {
 
     async fn roll_back_to(&mut self, index: usize) -> SqlResult<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
-        open.is_replayable = false;
+        open.log.forbid_replay(NoReplay::Used("ROLLBACK TO"));
         open.savepoints.truncate(index + 1);
         let Some(mut savepoint) = open.savepoints.last().cloned() else {
             return Ok(());

@@ -125,7 +125,7 @@ impl Engine {
                     takes_over = polls >= POLLS;
                     self.store.wait().await;
                 }
-                Err(error) if error.code == state::SERIALIZATION_FAILURE => pace = pace.refused(),
+                Err(error) if error.is_refusal() => pace = pace.refused(),
                 Err(error) if error.code == state::DISK_FULL => {
                     self.end_building(index, Some(&error)).await?
                 }
@@ -188,7 +188,7 @@ impl Engine {
             };
             let mut result = match forgotten.await {
                 // Another process has done it.
-                Err(error) if error.code == state::SERIALIZATION_FAILURE => Ok(()),
+                Err(error) if error.is_refusal() => Ok(()),
                 result => result,
             };
             let running = jobs.into_iter().filter(|job| job.state == JobState::Running);

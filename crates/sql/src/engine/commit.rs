@@ -1,238 +1,132 @@
-//! Commits a transaction, and decides how it goes on after a conflict.
-//!
-//! | the refusal | next |
-//! |---|---|
-//! | meets a transaction that has lost a lock that its client has asked for | fail (R23a) |
-//! | says nothing against what the transaction has done: a lock, an unrelated schema change, a check that can be repeated | redo its writes in a new transaction of the store |
-//! | is a real conflict of an autocommit statement | run the statement again |
-//! | is a real conflict of any other transaction | [replay](super::replay) its statements, and compare their results |
+//! Commits a transaction: the last checks and writes, the submission, and what follows a success.
 
 use std::sync::{Arc, Mutex};
 
+use bytes::Bytes;
 use meridian_sql_executor::{SequenceState, Waiting};
-use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::store::CommitOptions;
-use meridian_sql_transaction::CommitSettings;
+use meridian_sql_transaction::retry::{Next, Rerun};
+use meridian_sql_transaction::{CommitSettings, Submission};
 use meridian_sql_types::backends::WaitEvent;
-use meridian_sql_types::error::state;
-use meridian_sql_types::interrupt;
+use meridian_sql_types::error::Refusal;
+use meridian_sql_types::progress::Shown;
 use meridian_sql_types::session::TransactionStatus;
-use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_sql_types::{Context, SqlError, SqlResult, interrupt};
 use meridian_types::LockWait;
 
 use super::client::EngineSession;
-use super::conflict::explained;
-use super::conflict_queue::{Conflict, Contender};
-use super::contended::{Phase, Recorder};
+use super::conflict_queue::Contender;
+use super::contended::Phase;
 use super::notifications::{Lane, Listener};
-use super::transaction::TransactionState;
+use super::transaction::{Redo, TransactionState, no_transaction};
 use super::{Engine, lock};
 
-/// How often a commit may be refused. With locks, it is rarely more than twice.
-const REFUSALS: usize = 1_000;
-/// The same for refusals that name no key, as after a takeover.
-const DELAYS: usize = 100;
-/// The same for a load that lost against no other transaction, but took too long to be checked.
-const LOAD_DELAYS: usize = 4;
-/// Transactions with more statements are not replayed.
-const MAX_STEPS: usize = 1_000;
-
-impl TransactionState {
-    pub(super) fn can_run_again(&self) -> bool {
-        self.is_replayable && self.steps.len() <= MAX_STEPS
-    }
-
-    fn can_redo(&self) -> bool {
-        self.is_redoable && self.workspace.snapshot().is_some()
-    }
-
-    /// Whether a deferred constraint may be violated only because writes of an old snapshot were
-    /// redone on a newer one.
-    fn may_be_stale(&self, error: &SqlError) -> bool {
-        self.is_redone && !self.is_read_committed && error.code.starts_with("23")
-    }
-
-    /// Whether a redone commit may pass where this one was refused. `newest`: the newest write of
-    /// the keys that it has queued for.
-    fn is_worth_redoing(&self, conflict: &Conflict, newest: u64) -> bool {
-        let Some(key) = conflict.key.as_ref().filter(|_| self.can_redo()) else {
-            return false;
-        };
-        let is_exempt =
-            *key == keys::catalog_version() || self.is_derived_key(key) && conflict.usage.is_written;
-        let written_at = conflict.written_at.unwrap_or(newest);
-        is_exempt || conflict.usage.since.is_none_or(|since| written_at <= since)
-    }
+/// How a commit ends, unless it fails.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Committed {
+    Yes,
+    /// The statement must run again, in the transaction that is open now.
+    MustRestart,
 }
 
-impl Contender {
-    fn is_exhausted(&self, is_load: bool) -> bool {
-        self.refusals >= REFUSALS || self.delays >= if is_load { LOAD_DELAYS } else { DELAYS }
-    }
+/// A commit whose last checks and writes are made.
+pub(super) struct Attempt {
+    pub(super) submission: Submission,
+    lane: Option<Lane>,
+    /// The record of the roles, if the transaction has changed them.
+    roles: Option<Bytes>,
+    began: Option<i64>,
+    _shown: Option<Shown>,
 }
 
 impl EngineSession {
-    /// Commits the open transaction, if there is one. After a conflict it retries as long as the
-    /// client cannot notice.
-    pub(super) async fn commit_open(&mut self) -> SqlResult<()> {
-        let (mut contender, is_block) = (Contender::default(), self.status == TransactionStatus::Open);
-        self.contention.begin_trace(&self.context);
-        loop {
-            let error = match self.try_commit(is_block).await {
-                Ok(None) => return Ok(()),
-                Ok(Some(error)) => error,
-                Err(error) if self.open.as_ref().is_some_and(|open| open.may_be_stale(&error)) => {
-                    let what = "could not serialize access due to concurrent update";
-                    SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run the transaction again.")
-                }
-                Err(error) => return Err(error),
-            };
-            let Err(error) = Box::pin(self.prepare_retry(error, &mut contender, is_block)).await else {
-                continue;
-            };
-            let Some(open) = self
-                .open
-                .as_ref()
-                .filter(|_| error.code == state::SERIALIZATION_FAILURE)
-            else {
-                return Err(error);
-            };
-            self.last_conflict = contender.into_last_conflict(open);
-            return Err(explained(error, open, &self.context));
+    /// Commits the open transaction, and retries as long as the client cannot notice.
+    pub(super) async fn commit_open(
+        &mut self,
+        rerun: Rerun,
+        contender: &mut Contender,
+    ) -> SqlResult<Committed> {
+        let mut attempt = None;
+        while let Some(refused) = self.try_commit(&mut attempt).await? {
+            match Box::pin(self.prepare_retry(refused, &mut attempt, rerun, contender)).await {
+                Ok(Next::Rerun(Rerun::Restart)) => return Ok(Committed::MustRestart),
+                Ok(_) => {}
+                Err(error) => return Err(self.give_up(error, contender)),
+            }
         }
+        Ok(Committed::Yes)
     }
 
-    /// Prepares the retry after a conflict, or returns the error for the client.
-    async fn prepare_retry(
-        &mut self,
-        error: SqlError,
-        contender: &mut Contender,
-        is_block: bool,
-    ) -> SqlResult<()> {
-        let Some(open) = &mut self.open else {
-            return Err(error);
-        };
-        let (engine, conflict) = (&self.engine, Conflict::within(&error, open).await?);
-        let recorder = &self.contention;
-        let is_load = open.steps.iter().any(|step| step.is_load);
-        if contender.is_exhausted(is_load) || !open.can_redo() && !open.can_run_again() {
-            return Err(error);
-        }
-        if !open.can_run_again() && !conflict.is_locked() && !open.is_worth_redoing(&conflict, 0) {
-            contender.note(&conflict);
-            return Err(error);
-        }
-        let began = recorder.begin_step();
-        let newest = contender.wait(engine, open, &conflict, &self.context).await?;
-        recorder.end_step(Phase::Queue, began);
-        // The winner may have a timestamp in the future. Until then every run would lose.
-        open.begin.min_start = open
-            .begin
-            .min_start
-            .max(Some(newest).filter(|newest| *newest > 0));
-        let is_worth_redoing = open.is_worth_redoing(&conflict, newest);
-        if is_worth_redoing && engine.redo(open, recorder).await? {
-            return Ok(());
-        }
-        let failure = loop {
-            if !open.can_run_again() || contender.is_exhausted(is_load) {
-                break error;
-            }
-            let began = recorder.retries();
-            let replayed = engine.replay(open, &self.sequences).await;
-            recorder.end_step(Phase::Replay, began);
-            match replayed {
-                Ok(Some(again)) => {
-                    // Deletes the rows of bulk loads, unless the next run has them now.
-                    std::mem::replace(open, again).txn.rollback().await;
-                    return Ok(());
-                }
-                Ok(None) => {
-                    break error.hint(
-                        "Run the transaction again. The server could not do so, because a result that \
-                         it has sent would be different now.",
-                    );
-                }
-                Err(failed) if failed.code == state::SERIALIZATION_FAILURE => contender.delays += 1,
-                // Running it again would give the client this error.
-                Err(failed) if failed.code.starts_with("23") && (!is_block || open.is_read_committed) => {
-                    break failed;
-                }
-                Err(failed) if failed.code == state::DEADLOCK_DETECTED && open.is_read_committed => {
-                    break failed;
-                }
-                Err(failed) => {
-                    break error.hint(format!(
-                        "Run the transaction again. The server has tried to, and could not finish: {failed}"
-                    ));
-                }
-            }
-        };
-        // Only the store knows whether the holder of the lock has changed what matters here.
-        match conflict.is_locked()
-            && !is_worth_redoing
-            && open.can_redo()
-            && engine.redo(open, recorder).await?
-        {
-            true => Ok(()),
-            false => Err(failure),
-        }
-    }
-
-    /// Commits an autocommit statement whose result the client has not seen. Returns `false` after
-    /// a conflict: the statement must then run again, in the transaction that is open now.
-    pub(super) async fn commit_statement(
-        &mut self,
-        contender: &mut Contender,
-        is_load: bool,
-    ) -> SqlResult<bool> {
+    /// Commits an autocommit statement whose result the client has not seen.
+    pub(super) async fn commit_statement(&mut self, contender: &mut Contender) -> SqlResult<Committed> {
         let context = self.context.clone();
         self.apply_requested_settings()?;
         self.before_commit().await?;
         self.contention.executed(&context);
-        let Some(error) = self.try_commit(false).await? else {
-            return self.after_commit().map(|()| true);
-        };
-        let Some(open) = &mut self.open else {
-            return Err(error);
-        };
-        if contender.is_exhausted(is_load) {
-            return Err(explained(error, open, &self.context));
+        let committed = self.commit_open(Rerun::Restart, contender).await?;
+        match committed {
+            Committed::Yes => self.after_commit()?,
+            Committed::MustRestart => self.context = context,
         }
-        let conflict = Conflict::within(&error, open).await?;
-        let began = self.contention.begin_step();
-        let newest = match contender.wait(&self.engine, open, &conflict, &context).await {
-            Err(error) if error.code == state::LOCK_NOT_AVAILABLE => return Err(error),
-            Ok(newest) => newest,
-            // A deadlock. The client knows of none of its locks, so they can be released.
-            Err(_) => {
-                open.release_locks().await;
-                0
-            }
-        };
-        self.contention.end_step(Phase::Queue, began);
-        self.contention.reruns();
-        open.scope.held.note_outdated(newest);
-        let again = self.engine.reopen(open).await?;
-        if let Some(before) = open.sequences_before.get() {
-            lock(&self.sequences).clone_from(before);
-        }
-        std::mem::replace(open, again).txn.rollback().await;
-        self.context = context;
-        Ok(false)
+        Ok(committed)
     }
 
-    /// Makes one attempt to commit, and returns its conflict. After a success no transaction is
-    /// open.
-    async fn try_commit(&mut self, is_block: bool) -> SqlResult<Option<SqlError>> {
+    /// Sends the attempt in `kept`, or a new one. If it is refused, it stays there, and the error
+    /// is returned. After a success no transaction is open.
+    async fn try_commit(&mut self, kept: &mut Option<Attempt>) -> SqlResult<Option<SqlError>> {
+        let attempt = match kept.take() {
+            Some(attempt) => Ok(attempt),
+            None => self.begin_attempt().await,
+        };
+        let Some(open) = &self.open else {
+            return attempt.and(Err(no_transaction()));
+        };
+        let mut attempt = match attempt {
+            // A deferred constraint may be violated only because old writes are on a new snapshot.
+            Err(error)
+                if error.code.starts_with("23") && open.redo == Redo::Done && !open.is_read_committed() =>
+            {
+                return Ok(Some(Refusal::Outdated.error()));
+            }
+            attempt => attempt?,
+        };
+        assert!(!open.is_refreshing, "the catalog of a commit fits its snapshot");
+        let committed = {
+            let _wait = self.context.backend.show_wait(WaitEvent::Commit);
+            let sent = attempt.submission.send(&open.workspace);
+            super::audit::recorded(&self.context, &open.changes, sent).await
+        };
+        match committed {
+            Ok(()) => {
+                self.finish_commit(attempt).await;
+                Ok(None)
+            }
+            Err(error) if error.is_refusal() => {
+                *kept = Some(attempt);
+                Ok(Some(error))
+            }
+            Err(error) => {
+                // It may be committed, so it must not be rolled back.
+                if let Some(open) = self.take_ended() {
+                    open.release_locks().await;
+                }
+                Err(error)
+            }
+        }
+    }
+
+    async fn begin_attempt(&mut self) -> SqlResult<Attempt> {
+        assert!(
+            self.status != TransactionStatus::Failed,
+            "a failed block never commits"
+        );
+        let is_block = self.status == TransactionStatus::Open;
         // A replay queues them again. Their writes stay out of the attempt, which a redo undoes.
         if self.has_deferred_triggers() {
             Box::pin(self.fire_deferred_triggers(None)).await?;
         }
         self.check_locks().await?;
-        let Some(open) = &mut self.open else {
-            return Ok(None);
-        };
+        let open = self.open.as_mut().ok_or_else(no_transaction)?;
         let began = self.contention.begin_step();
         open.savepoints.clear();
         let _shown = super::presence::show_commit(&open.workspace, &self.context);
@@ -253,31 +147,32 @@ impl EngineSession {
         let roles = open.written_roles(&self.context).await?;
         // The writes may be wrong if some function has dropped the error of an interruption.
         interrupt::repeat_failure()?;
-        let committed = {
-            let _wait = self.context.backend.show_wait(WaitEvent::Commit);
-            super::audit::recorded(&self.context, &open.changes, open.txn.commit()).await
-        };
-        match committed {
-            Ok(()) => self.engine.queue.release(lane),
-            Err(error) if error.code == state::SERIALIZATION_FAILURE => {
-                self.engine.queue.release(lane);
-                self.contention.end_step(Phase::Refused, began);
-                Box::pin(self.contention.refused(&error, open, &self.context)).await;
-                // The winner may have passed a lock that an owner has just lost.
-                open.scope.held.confirm().await?;
-                return Ok(Some(error));
-            }
-            Err(error) => {
-                // It may be committed, so it must not be rolled back.
-                if let Some(open) = self.take_ended() {
-                    open.release_locks().await;
-                }
-                return Err(error);
-            }
-        }
+        Ok(Attempt {
+            submission: Submission::default(),
+            lane,
+            roles,
+            began,
+            _shown,
+        })
+    }
+
+    /// Ends a refused attempt that is not sent again.
+    pub(super) async fn withdraw(&mut self, attempt: Attempt, refusal: &Refusal) -> SqlResult<()> {
+        let open = self.open.as_ref().ok_or_else(no_transaction)?;
+        attempt.submission.withdraw().await;
+        self.engine.queue.release(attempt.lane);
+        self.contention.end_step(Phase::Refused, attempt.began);
+        self.contention.refused(refusal, open, &self.context).await;
+        // The winner may have passed a lock that an owner has just lost.
+        open.scope.held.confirm().await
+    }
+
+    /// The transaction is committed, so nothing here may fail.
+    async fn finish_commit(&mut self, attempt: Attempt) {
+        self.engine.queue.release(attempt.lane);
         let announcement = self.open.as_ref().and_then(|open| self.announcement(open));
         if let Some(open) = self.take_ended() {
-            self.contention.committed(&open, &self.context, began);
+            self.contention.committed(&open, &self.context, attempt.began);
             self.commit_listening(&open);
             open.release_locks().await;
             let has_samples = open.statistics.count_committed(&open.scope);
@@ -288,54 +183,16 @@ impl EngineSession {
                 Box::pin(self.engine.adopt_catalog(open)).await;
             }
         }
-        if let Some(stored) = roles {
+        if let Some(stored) = attempt.roles {
             Box::pin(self.adopt_roles(stored)).await;
         }
         if let Some(announcement) = announcement {
             Box::pin(self.announce(announcement)).await;
         }
-        Ok(None)
     }
 }
 
 impl Engine {
-    /// Replaces the store's transaction by one with the same writes and a newer snapshot. Returns
-    /// `false` if only a replay can go on.
-    async fn redo(&self, open: &mut TransactionState, recorder: &Recorder) -> SqlResult<bool> {
-        let began = recorder.retries();
-        let is_redone = self.rebase(open).await;
-        recorder.end_step(Phase::Redo, began);
-        is_redone
-    }
-
-    async fn rebase(&self, open: &mut TransactionState) -> SqlResult<bool> {
-        let locked = open.locks.all();
-        if !open.workspace.rebase(open.begin.min_start).await? {
-            return Ok(false);
-        }
-        let latest = self
-            .load_catalog(&open.workspace.committed(), &open.before)
-            .await?;
-        // A serializable transaction has read the rows under the old storage id of such a table.
-        let has_moved = |table: &Table| {
-            open.scope.locks.has_read(table.storage)
-                && latest
-                    .table(table.oid)
-                    .is_none_or(|now| now.storage != table.storage)
-        };
-        if open.begin.serializable && open.before.tables().any(has_moved) {
-            open.is_redoable = false;
-            return Ok(false);
-        }
-        (open.locked, open.is_redone) = (locked, true);
-        if !open.changes_schema() || open.follow_catalog(latest).await? {
-            return Ok(true);
-        }
-        // Its next commit would overwrite the other change.
-        open.is_redoable = false;
-        Ok(false)
-    }
-
     /// The last checks and writes of a transaction. Returns the lane of its notifications.
     async fn prepare_commit(
         &self,
@@ -371,7 +228,7 @@ impl Engine {
             additions.retain(|added| !open.scope.locks.has_row(&added.key.0) && !open.changes_schema());
             validation.set_commit_options(CommitOptions {
                 // The client knows the token, so only the store can retry.
-                fails_if_locked: open.is_redoable || !open.takes_locks,
+                fails_if_locked: open.is_redoable() || !open.takes_locks(),
                 addition_reads: open.workspace.independent(&mut additions),
                 additions,
                 ..open.scope.held.commit_options()

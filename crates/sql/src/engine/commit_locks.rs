@@ -21,7 +21,7 @@ use super::transaction::TransactionState;
 impl TransactionState {
     /// Whether there may be such locks. Under READ COMMITTED, the statements have taken them.
     pub(super) fn needs_commit_locks(&self) -> bool {
-        !self.is_read_committed
+        !self.is_read_committed()
             && (self.scope.held.count() > 0 || !self.scope.locks.schema_locks().is_empty())
             && self.locking_snapshot().is_some()
     }
@@ -68,7 +68,7 @@ impl TransactionState {
     /// Whether it has a token, and must not wait in its commit: that has one attempt, which stands
     /// in no queue. It finds no deadlock, ignores `lock_timeout`, and fails at once if it is large.
     pub(super) fn needs_write_locks(&self, context: &Context) -> bool {
-        !self.is_redoable
+        !self.is_redoable()
             && self.locking_snapshot().is_some()
             && (self.scope.held.count() > 0
                 || !self.locks.all().is_empty()

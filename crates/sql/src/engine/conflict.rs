@@ -8,14 +8,14 @@ use meridian_sql_executor::{add_labels, has_firm_locks, may_read, shown};
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::encoding::key::take;
-use meridian_sql_types::error::ErrorNames;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, SqlError};
 
 use super::transaction::TransactionState;
 
 /// The error of a conflict, with the table and the row that another transaction has changed.
 pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &Arc<Context>) -> SqlError {
-    if open.takes_locks && !has_firm_locks(context) {
+    if open.takes_locks() && !has_firm_locks(context) {
         let hint = error.hint.take().unwrap_or_default();
         error.hint = Some(format!(
             "{hint} To wait for other transactions instead, as PostgreSQL does: ALTER DATABASE {} SET \
@@ -23,7 +23,7 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
             crate::syntax::quoted(&context.database)
         ));
     }
-    let key = error.names.as_deref().and_then(|names| names.key.clone());
+    let key = error.refusal().and_then(Refusal::key).cloned();
     error.message.push_str(match &key {
         Some(key) if is_schema(key) => " (OC001)",
         _ => " (OC000)",
@@ -38,7 +38,6 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
         Some((catalog, table))
     });
     let Some((catalog, table)) = table else {
-        error.names = None;
         return error.detail(match storage {
             Some(_) => "Another transaction has changed a table that was dropped or emptied meanwhile.",
             None if keys::is_advisory(&key) => "Another transaction has had the same advisory lock.",
@@ -79,11 +78,10 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
         };
         changed_row(table, &key, did, &env)
     };
-    error.detail(detail).names(ErrorNames {
-        schema: Some(catalog.schema_name(table.schema).to_owned()),
-        table: Some(name.clone()),
-        ..ErrorNames::default()
-    })
+    let names = error.names.get_or_insert_default();
+    names.schema = Some(catalog.schema_name(table.schema).to_owned());
+    names.table = Some(name.clone());
+    error.detail(detail)
 }
 
 fn changed_row(table: &Table, key: &[u8], did: &str, env: &Env) -> String {

@@ -15,8 +15,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_executor::{Tenure, Waiting, has_firm_locks, lock_on, share_gate, table_lock, wait_event};
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_transaction::Usage;
-use meridian_sql_types::error::state;
+use meridian_sql_transaction::retry::Refusals;
+use meridian_sql_transaction::{Usage, logged};
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::session::Statement;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::{Key, KeyRange, Lock, LockMode, LockWait};
@@ -37,48 +38,14 @@ const RETRY_WAIT_MS: u64 = 10_000;
 /// Without locks, the exponential backoff with jitter grows up to 2 to this power.
 const MAX_BACKOFF_SHIFT: usize = 7;
 
-/// What a refused commit says about its cause.
-pub(super) struct Conflict {
-    pub(super) key: Option<Bytes>,
-    /// The timestamp of the other write. `None`: the key was locked, or there is none.
-    pub(super) written_at: Option<u64>,
-    /// What the transaction has done with the key.
-    pub(super) usage: Usage,
-}
-
-impl Conflict {
-    pub(super) fn of(error: &SqlError) -> Self {
-        let names = error.names.as_deref();
-        Self {
-            key: names.and_then(|names| names.key.clone()),
-            written_at: names.and_then(|names| names.written_at).filter(|at| *at > 0),
-            usage: Usage::default(),
-        }
-    }
-
-    /// The same, for the transaction that was refused.
-    pub(super) async fn within(error: &SqlError, open: &TransactionState) -> SqlResult<Self> {
-        let mut conflict = Self::of(error);
-        if let Some(key) = &conflict.key {
-            conflict.usage = open.workspace.usage(key).await?;
-        }
-        Ok(conflict)
-    }
-
-    pub(super) fn is_locked(&self) -> bool {
-        self.key.is_some() && self.written_at.is_none()
-    }
-}
-
 /// The conflicts of one transaction, and the locks that it has taken because of them.
 #[derive(Default)]
 pub(super) struct Contender {
-    /// How often its commit was refused.
-    pub(super) refusals: usize,
-    /// How often that was for a committed write.
+    pub(super) refusals: Refusals,
+    /// How many refusals were for a committed write.
     losses: usize,
-    /// How often it had taken too long to be checked.
-    pub(super) delays: usize,
+    /// Its autocommit statement runs as a bulk load.
+    pub(super) is_load: bool,
     /// The keys of the conflicts, and whether it has written them.
     lost: BTreeMap<Bytes, bool>,
     locks: Vec<Lock>,
@@ -93,12 +60,11 @@ pub(super) struct LastConflict {
 }
 
 impl Contender {
-    pub(super) fn note(&mut self, conflict: &Conflict) {
-        self.refusals += 1;
-        self.losses += usize::from(conflict.written_at.is_some());
-        self.delays += usize::from(conflict.key.is_none());
+    pub(super) fn note(&mut self, refusal: &Refusal, usage: Usage) {
+        self.refusals.add(refusal);
+        self.losses += usize::from(refusal.written_at().is_some());
         self.lost
-            .extend(conflict.key.clone().map(|key| (key, conflict.usage.is_written)));
+            .extend(refusal.key().map(|key| (key.clone(), usage.is_written)));
     }
 
     /// Waits until the next run can win. Returns the newest write that this run must see.
@@ -106,19 +72,19 @@ impl Contender {
         &mut self,
         engine: &Engine,
         open: &TransactionState,
-        conflict: &Conflict,
+        refusal: &Refusal,
+        usage: Usage,
         context: &Context,
     ) -> SqlResult<u64> {
-        let written_at = conflict.written_at.unwrap_or_default();
+        let written_at = refusal.written_at().unwrap_or_default();
         // Locks on keys that only the commit reads would add waits that PostgreSQL does not have.
-        let Usage { is_written, since } = conflict.usage;
-        let is_only_rechecked = open.is_read_committed && !is_written && since.is_none();
-        if written_at > 0 && self.refusals < RECHECKS && is_only_rechecked {
-            self.refusals += 1;
+        let is_only_rechecked = open.is_read_committed() && !usage.is_written && usage.since.is_none();
+        if matches!(refusal, Refusal::Conflict(..)) && self.refusals.total < RECHECKS && is_only_rechecked {
+            self.refusals.add(refusal);
             return Ok(written_at);
         }
-        self.note(conflict);
-        if conflict.key.is_none() {
+        self.note(refusal, usage);
+        if refusal.key().is_none() {
             return Ok(written_at);
         }
         if open.locking_snapshot().is_none() {
@@ -128,14 +94,13 @@ impl Contender {
         let held = &open.scope.held;
         let wanted = self.wanted(open);
         if wanted.iter().all(|lock| held.has(lock)) {
-            if !conflict.is_locked() {
+            let Refusal::Locked(key) = refusal else {
                 return Ok(written_at);
-            }
+            };
             // The owner has lost the lock on this key, and given it to another session. That one
             // may wait for this one, and only a wait in the queue shows such a deadlock.
             self.back_off(engine).await;
-            let is_lost = |lock: &&Lock| conflict.key.as_ref() == Some(&lock.key.0);
-            let lost: Vec<Lock> = wanted.iter().filter(is_lost).cloned().collect();
+            let lost: Vec<Lock> = wanted.iter().filter(|lock| lock.key.0 == *key).cloned().collect();
             held.release_unpromised(&lost, 0).await;
         }
         // Holding some of them while it waits for the others could deadlock.
@@ -152,10 +117,10 @@ impl Contender {
         let _shown = context.backend.show_wait(wait_event(&self.locks));
         match held.take(self.locks.clone(), watched(&self.locks), waiting).await {
             Ok(Some(grant)) => Ok(written_at.max(grant.newest.0)),
-            Err(error) if error.code == state::LOCK_NOT_AVAILABLE => Err(error),
-            Err(error) if error.code == state::DEADLOCK_DETECTED => Err(deadlock_as_conflict(error, context)),
+            Err(error) if has_ended_wait(&error) => Err(error),
             // The commit decides without the locks.
-            Ok(None) | Err(_) => {
+            ungranted => {
+                logged(ungranted, "queue for the keys of a conflict");
                 self.back_off(engine).await;
                 Ok(written_at)
             }
@@ -163,7 +128,7 @@ impl Contender {
     }
 
     async fn back_off(&self, engine: &Engine) {
-        let longest = 1 << self.refusals.min(MAX_BACKOFF_SHIFT);
+        let longest = 1 << self.refusals.total.min(MAX_BACKOFF_SHIFT);
         engine
             .store
             .sleep(meridian_sql_types::random::identifier() % longest)
@@ -217,16 +182,17 @@ impl Contender {
     }
 
     /// What the session remembers if the transaction fails.
-    pub(super) fn into_last_conflict(self, open: &TransactionState) -> Option<LastConflict> {
+    pub(super) fn last_conflict(&self, open: &TransactionState) -> Option<LastConflict> {
         let mut locks = self.wanted(open);
         locks.retain(|lock| self.lost.contains_key(&lock.key.0) && lock.mode >= LockMode::ForAddition);
         locks
             .iter_mut()
             .for_each(|lock| lock.mode = LockMode::ForNoKeyUpdate);
         let first = open
+            .log
             .steps
             .first()
-            .filter(|_| open.takes_locks)?
+            .filter(|_| open.takes_locks())?
             .prepared
             .statement
             .clone();
@@ -234,10 +200,16 @@ impl Contender {
     }
 }
 
+/// Whether an error is the end of a wait for a lock, which a newer snapshot would not avoid.
+pub(super) fn has_ended_wait(error: &SqlError) -> bool {
+    [state::DEADLOCK_DETECTED, state::LOCK_NOT_AVAILABLE].contains(&error.code)
+}
+
 /// Programs that have not chosen PostgreSQL's locks know only conflicts, and no deadlocks.
 pub(super) fn deadlock_as_conflict(mut error: SqlError, context: &Context) -> SqlError {
     if error.code == state::DEADLOCK_DETECTED && !has_firm_locks(context) {
         error.code = state::SERIALIZATION_FAILURE;
+        error.names.get_or_insert_default().refusal = Some(Refusal::LocksUnavailable);
     }
     error
 }
@@ -299,7 +271,8 @@ impl EngineSession {
         };
         // Without the locks it runs as any other transaction.
         let watched = watched(&lost.locks);
-        if let Ok(Some(grant)) = held.take(lost.locks, watched, waiting).await {
+        let taken = held.take(lost.locks, watched, waiting).await;
+        if let Some(Some(grant)) = logged(taken, "queue for the keys of the last conflict") {
             held.note_outdated(grant.newest.0);
         }
     }

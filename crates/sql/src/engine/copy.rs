@@ -31,6 +31,7 @@ use super::frame::Frame;
 use super::loaded::Loaded;
 use super::modes::read_only;
 use super::plans::{Destination, Plannable};
+use super::replay::NoReplay;
 use super::statement::Command;
 use super::transaction::TransactionState;
 use crate::syntax::quoted;
@@ -202,7 +203,7 @@ impl EngineSession {
     /// READ COMMITTED: locks the table first, because the data is sent only once. Returns whether
     /// the transaction has moved to a snapshot with its new definition.
     async fn locks_outdated_table(&mut self, frame: &Frame, name: &ast::QualifiedName) -> SqlResult<bool> {
-        if !self.open.as_ref().is_some_and(|open| open.is_read_committed) {
+        if !self.open.as_ref().is_some_and(|open| open.is_read_committed()) {
             return Ok(false);
         }
         let table = frame.binder("").copied_table(name)?;
@@ -254,7 +255,7 @@ impl EngineSession {
         if nested.properties.writes {
             self.read_ahead_of_write().await;
         }
-        self.transaction().await?.is_replayable = false;
+        self.forbid_replay(NoReplay::Used("COPY TO"));
         let (portal, columns) = (self.next_portal, types.len());
         self.next_portal += 1;
         self.copies.insert(
@@ -312,7 +313,8 @@ impl EngineSession {
         self.read_ahead_of_write().await;
         let open = self.transaction().await?;
         let refusal = check_freeze(open, &table).err().filter(|_| format.freeze);
-        let was_replayable = std::mem::replace(&mut open.is_replayable, false);
+        let was_replayable = open.log.is_complete();
+        open.log.forbid_replay(NoReplay::Used("COPY FROM"));
         let shown = show(&frame, "COPY FROM", table.oid, "writing");
         let has_triggers = !table.triggers.is_empty();
         let target = CopyTable {
@@ -446,12 +448,11 @@ impl EngineSession {
         if let Some(writes) = open.workspace.load_writes(table.storage).await?
             && !takes_numbers
         {
-            open.loaded.push(Loaded {
-                position: open.steps.len(),
+            open.log.add_load(Loaded {
+                position: open.log.steps.len(),
                 table: table.clone(),
                 writes,
             });
-            open.is_replayable = true;
         }
         Ok(())
     }

@@ -274,7 +274,7 @@ impl Engine {
             }
             Removals::check(&*txn, &*txn, context, 0, |_| false).await?;
             match recorded(context, &[redacted(statement)], txn.commit()).await {
-                Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => {}
+                Err(error) if error.is_refusal() && attempts < ATTEMPTS => {}
                 result => return result.map(|()| true),
             }
         }

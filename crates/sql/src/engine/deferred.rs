@@ -31,7 +31,7 @@ impl EngineSession {
         let mut earlier = Effects::default();
         // Otherwise the commit finds the conflict. A restart could replay the transaction, whose
         // log does not have an autocommit statement yet.
-        let may_restart = self.open.as_ref().is_some_and(|open| open.locks_writes);
+        let may_restart = self.open.as_ref().is_some_and(|open| open.locks_writes());
         for attempt in 0.. {
             let start = match may_restart {
                 true => Some(self.statement_start().await?),

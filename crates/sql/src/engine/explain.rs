@@ -7,13 +7,13 @@ mod titles;
 mod tree;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use meridian_sql_executor::{Effects, Run};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::ast;
-use meridian_sql_types::error::state;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::settings::{Effect, SETTINGS, Settings};
 use meridian_sql_types::stack::with_stack;
@@ -22,10 +22,11 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use self::options::Options;
 use self::output::Explained;
 use super::client::EngineSession;
+use super::commit::Committed;
+use super::conflict_queue::Contender;
 use super::frame::{Frame, Nested};
+use super::replay::NoReplay;
 
-/// How often a statement with a transaction of its own is retried after a conflict.
-const CONFLICTS: usize = 100;
 /// Larger plans are not described unless the client asks for it, and longer texts are truncated.
 const PLAIN_OPERATORS: usize = 300;
 const PLAIN_BYTES: usize = 8 << 10;
@@ -53,71 +54,43 @@ impl EngineSession {
         let ast::Explain { options, statement } = explain;
         let options = Options::new(options)?;
         let is_alone = options.is_analyzed && !self.is_in_block() && self.open.is_none();
-        let (mut earlier, mut conflicts) = (Effects::default(), 0);
+        self.begin.is_traced = is_alone;
+        if is_alone {
+            self.contention.begin_trace(&self.context);
+        }
+        let mut earlier = Effects::default();
+        let mut contender = Contender::default();
         loop {
-            self.begin.is_traced = is_alone;
-            match self
-                .explain_once(statement, options, prepared, &params, &mut earlier)
-                .await
-            {
-                Ok(Some(rows)) => return Ok(rows),
-                Ok(None) => {}
-                Err(error)
-                    if error.code == state::SERIALIZATION_FAILURE
-                        && is_alone
-                        && self.open.is_none()
-                        && conflicts < CONFLICTS =>
-                {
-                    conflicts += 1
-                }
-                Err(error) => return Err(error),
+            self.transaction().await?;
+            let frame = self.frame_after(prepared, params.clone(), earlier, 0)?;
+            let (mut explained, mut nested) = timed_plan(&frame, statement, options).await?;
+            if !options.is_analyzed {
+                return Ok(rows(explained, &nested, options));
             }
-            self.context.take_requests();
-        }
-    }
-
-    /// `None`: the statement was outdated, and must run again with the effects in `earlier`.
-    async fn explain_once(
-        &mut self,
-        statement: &ast::Statement,
-        options: Options,
-        prepared: &Arc<Prepared>,
-        params: &[Datum],
-        earlier: &mut Effects,
-    ) -> SqlResult<Option<Vec<Row>>> {
-        let is_alone = self.begin.is_traced;
-        let clock = self.engine.clock.clone();
-        self.transaction().await?;
-        let frame = self.frame_after(prepared, params.to_vec(), std::mem::take(earlier), 0)?;
-        let began = clock();
-        let mut nested = plan(&frame, &prepared.statement.text, statement, options).await?;
-        let mut explained = Explained {
-            planning_micros: (clock() - began).max(0),
-            ..Explained::default()
-        };
-        if options.has_settings {
-            explained.settings = changed_settings(&frame.env.context.settings);
-        }
-        if options.is_analyzed {
             self.read_ahead().await;
-            self.transaction().await?.is_replayable = false;
+            self.forbid_replay(NoReplay::Used("EXPLAIN ANALYZE"));
             let start = self.statement_start().await?;
-            let began = clock();
+            let began = (self.engine.clock)();
             nested.measure();
             Run::drain(nested.rows()?).await?;
             self.lock_writes(&nested.frame).await?;
-            if !is_alone && self.restarts(start).await? {
-                *earlier = frame.run.take_effects();
-                return Ok(None);
+            let must_restart = if is_alone {
+                self.commit_statement(&mut contender).await? == Committed::MustRestart
+            } else {
+                self.restarts(start).await?
+            };
+            if !must_restart {
+                self.apply_requested_settings()?;
+                if is_alone {
+                    self.is_committing.store(false, Ordering::Relaxed);
+                    explained.hops = frame.run.txn.hops();
+                }
+                explained.execution_micros = Some(((self.engine.clock)() - began).max(0));
+                return Ok(rows(explained, &nested, options));
             }
-            self.apply_requested_settings()?;
-            if is_alone {
-                self.commit().await?;
-                explained.hops = frame.run.txn.hops();
-            }
-            explained.execution_micros = Some((clock() - began).max(0));
+            earlier = frame.run.take_effects();
+            self.context.take_requests();
         }
-        Ok(Some(rows(explained, &nested, options)))
     }
 }
 
@@ -125,15 +98,7 @@ impl EngineSession {
 pub(super) async fn within(frame: &Frame, explain: &ast::Explain) -> SqlResult<Vec<Row>> {
     let ast::Explain { options, statement } = explain;
     let (options, clock) = (Options::new(options)?, &frame.run.session.clock);
-    let began = clock();
-    let mut nested = plan(frame, &frame.prepared.statement.text, statement, options).await?;
-    let mut explained = Explained {
-        planning_micros: (clock() - began).max(0),
-        ..Explained::default()
-    };
-    if options.has_settings {
-        explained.settings = changed_settings(&frame.env.context.settings);
-    }
+    let (mut explained, mut nested) = timed_plan(frame, statement, options).await?;
     if options.is_analyzed {
         let began = clock();
         nested.measure();
@@ -141,6 +106,25 @@ pub(super) async fn within(frame: &Frame, explain: &ast::Explain) -> SqlResult<V
         explained.execution_micros = Some((clock() - began).max(0));
     }
     Ok(rows(explained, &nested, options))
+}
+
+/// Plans a statement, and notes the time and the settings of that.
+async fn timed_plan(
+    frame: &Frame,
+    statement: &ast::Statement,
+    options: Options,
+) -> SqlResult<(Explained, Nested)> {
+    let clock = &frame.run.session.clock;
+    let began = clock();
+    let nested = plan(frame, &frame.prepared.statement.text, statement, options).await?;
+    let mut explained = Explained {
+        planning_micros: (clock() - began).max(0),
+        ..Explained::default()
+    };
+    if options.has_settings {
+        explained.settings = changed_settings(&frame.env.context.settings);
+    }
+    Ok((explained, nested))
 }
 
 /// What EXPLAIN without options shows. That has no expressions, and so none of their constants.

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, CommitOptions, KeyValue, Scan, Transaction};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Engine;
+use super::replay::NoReplay;
 
 /// How many entries one transaction deletes, and how many marks are read in one batch.
 const CHUNK: u64 = 1_000;
@@ -50,7 +50,8 @@ impl Engine {
             if let Some(heartbeat) = heartbeat {
                 let open = session.transaction().await?;
                 // A replay would not repeat the check.
-                open.is_replayable = false;
+                open.log
+                    .forbid_replay(NoReplay::Used("another session's temporary tables"));
                 if open.txn.get(vec![keys::heartbeat(schema)], true).await? != [heartbeat] {
                     return Ok(());
                 }
@@ -105,7 +106,7 @@ impl Engine {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
                 // Another process is at it, or a transaction still has a lock there.
-                Err(error) if error.code == state::SERIALIZATION_FAILURE => return Ok(()),
+                Err(error) if error.is_refusal() => return Ok(()),
                 Err(error) => return Err(error),
             }
         }

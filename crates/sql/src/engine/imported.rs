@@ -6,6 +6,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::lock_table::lock_of;
+use super::replay::NoReplay;
 
 impl EngineSession {
     /// Begins the transaction in a snapshot that another one has exported. It then needs nothing of
@@ -50,8 +51,10 @@ impl EngineSession {
     /// Whether the transaction can no longer choose its snapshot.
     pub(super) fn has_used_snapshot(&self) -> bool {
         let is_used = self.open.as_ref().is_some_and(|open| {
-            let has_token = !open.is_redoable && !self.has_limits();
-            has_token || !open.savepoints.is_empty() || !open.steps.iter().all(|step| lock_of(step).is_some())
+            let has_token = !open.is_redoable() && !self.has_limits();
+            has_token
+                || !open.savepoints.is_empty()
+                || !open.log.steps.iter().all(|step| lock_of(step).is_some())
         });
         self.has_snapshot || is_used
     }
@@ -59,13 +62,14 @@ impl EngineSession {
     /// Begins the transaction in the snapshot with this timestamp, which it never leaves.
     pub(super) async fn begin_at(&mut self, at: u64) -> SqlResult<()> {
         if let Some(open) = self.open.take() {
-            self.pending_locks.clone_from(&open.steps);
+            self.pending_locks.clone_from(&open.log.steps);
             self.held = Some(open.scope.held.clone());
         }
         // The process may not have heard of the privileges that have changed since the snapshot.
         self.engine.read_newest_catalog().await?;
         (self.begin.at, self.has_snapshot) = (Some(at), true);
-        self.transaction().await?.is_replayable = false;
+        self.transaction().await?;
+        self.forbid_replay(NoReplay::Used("SET TRANSACTION SNAPSHOT"));
         Ok(())
     }
 }

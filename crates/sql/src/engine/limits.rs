@@ -16,7 +16,8 @@ use meridian_sql_types::{SqlError, SqlResult};
 use self::counted::Counted;
 use super::client::EngineSession;
 use super::modes::level_name;
-use super::transaction::TransactionState;
+use super::replay::NoReplay;
+use super::transaction::{Concurrency, Redo, TransactionState};
 
 const AGE_MICROS: i64 = 300_000_000;
 
@@ -85,7 +86,10 @@ impl TransactionState {
     /// Lets the limits hold for this transaction.
     pub(super) fn limit(&mut self) {
         self.txn = Arc::new(Counted::new(self.txn.clone(), self.catalog.clone()));
-        (self.is_replayable, self.is_redoable, self.takes_locks) = (false, false, false);
+        self.log
+            .forbid_replay(NoReplay::Used("the limits of Aurora DSQL"));
+        self.redo = Redo::Forbidden;
+        self.concurrency = Concurrency::Lockless;
     }
 }
 

@@ -30,7 +30,7 @@ impl EngineSession {
             let open = self.transaction().await?;
             open.lock_tables(&frame).await?;
             if !self.restarts(start).await? {
-                self.transaction().await?.steps.push(Step::of(&frame));
+                self.transaction().await?.log.steps.push(Step::of(&frame));
                 return Ok(TAG);
             }
         }

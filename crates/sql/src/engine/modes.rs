@@ -133,6 +133,7 @@ impl EngineSession {
             && (open.begin.serializable != begin.serializable || open.begin.read_only && !begin.read_only)
         {
             if !open
+                .log
                 .steps
                 .iter()
                 .all(|step| lock_of(step).is_some() || is_signal(step))
@@ -140,7 +141,7 @@ impl EngineSession {
                 return too_late(LEVEL_AFTER_QUERY);
             }
             // Nothing was read yet, so the transaction can begin again.
-            self.pending_locks.clone_from(&open.steps);
+            self.pending_locks.clone_from(&open.log.steps);
             self.held = Some(open.scope.held.clone());
             self.open = None;
         }

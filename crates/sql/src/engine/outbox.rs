@@ -8,7 +8,6 @@ use bytes::{Buf, Bytes};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction, Validation};
 use meridian_sql_types::SqlResult;
-use meridian_sql_types::error::state;
 
 use super::Engine;
 
@@ -91,7 +90,7 @@ async fn first_keys(txn: &dyn Transaction, start: Bytes, end: Bytes, limit: u64)
 async fn commit(txn: &dyn Transaction) -> SqlResult<()> {
     match txn.commit().await {
         // Another process is at it.
-        Err(error) if error.code == state::SERIALIZATION_FAILURE => Ok(()),
+        Err(error) if error.is_refusal() => Ok(()),
         result => result,
     }
 }

@@ -11,7 +11,7 @@ use meridian_sql_ir::logical;
 use meridian_sql_ir::plan::{Plan, QueryColumn, TableRules};
 use meridian_sql_optimizer::{self as optimizer, optimize_expr, optimize_with};
 use meridian_sql_parser::ast;
-use meridian_sql_types::error::{ErrorNames, state};
+use meridian_sql_types::error::{ErrorNames, Refusal, state};
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::settings::Settings;
@@ -278,9 +278,9 @@ pub(super) fn changed_meanwhile(error: SqlError) -> SqlError {
         return error;
     }
     let what = "could not serialize access due to concurrent update (OC001)";
-    SqlError::new(state::SERIALIZATION_FAILURE, what)
+    Refusal::Outdated
+        .with_message(what)
         .detail("Another transaction has changed the columns that the statement returns.")
-        .hint("Run the transaction again.")
 }
 
 /// Refuses columns other than those that were described to the client.

@@ -12,7 +12,7 @@ use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
-use super::replay::Checksum;
+use super::replay::{Checksum, NoReplay};
 use super::statement::Command;
 
 /// The prefetch limit of a session.
@@ -117,6 +117,11 @@ impl EngineSession {
         Execution::Rows(Portal(number))
     }
 
+    /// Whether a logged result is not read to its end, so that a replay could not compare it.
+    pub(super) fn has_unread_result(&self) -> bool {
+        self.portals.values().any(|portal| portal.step.is_some())
+    }
+
     /// The result of a utility statement.
     pub(super) fn rows(&mut self, rows: Vec<Vec<Datum>>, tag: &'static str) -> Execution {
         self.add_portal(OpenPortal::of_rows(rows, Command::Utility(tag)))
@@ -156,7 +161,8 @@ impl EngineSession {
             let is_left = is_write && open.is_volatile && open.is_reading();
             if let Some(transaction) = self.open.as_mut().filter(|_| is_left) {
                 // A replay reads the whole cursor where it was declared.
-                transaction.is_replayable = false;
+                let reason = NoReplay::Used("a volatile cursor across a write");
+                transaction.log.forbid_replay(reason);
             }
             while !is_left && !open.has_ended && open.failure.is_none() && bytes < limit {
                 match open.next().await {

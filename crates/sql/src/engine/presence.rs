@@ -14,7 +14,6 @@ use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{self, keys};
 use meridian_sql_ir::store::{Begin, KeyValue, Transaction, read_range};
 use meridian_sql_transaction::{CommitPhase, Workspace};
-use meridian_sql_types::error::state;
 use meridian_sql_types::progress::{self, Activity, Progress, Sessions, Shown, Source};
 use meridian_sql_types::{Context, Oid, SqlResult};
 use meridian_types::ClusterVersion;
@@ -190,7 +189,7 @@ impl Engine {
                 }
             }
             match txn.commit().await {
-                Err(error) if error.code == state::SERIALIZATION_FAILURE => return Ok(false),
+                Err(error) if error.is_refusal() => return Ok(false),
                 result => result?,
             }
         }

@@ -23,7 +23,7 @@ use meridian_sql_ir::catalog::databases::FIRST;
 use meridian_sql_ir::catalog::owned::{Owned, REMOVED_SUFFIX};
 use meridian_sql_ir::catalog::{self, Database, Object, keys};
 use meridian_sql_ir::store::{Begin, Store, Transaction, read_range};
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
@@ -92,7 +92,7 @@ impl Removals {
         let mut conflicts = 0;
         while roles.last_removal() > self.applied() {
             match self.apply_some(roles).await {
-                Err(error) if error.code == state::SERIALIZATION_FAILURE && conflicts < CONFLICTS => {
+                Err(error) if error.is_refusal() && conflicts < CONFLICTS => {
                     conflicts += 1;
                 }
                 result => result?,
@@ -170,7 +170,7 @@ impl Removals {
             None => Ok(()),
             Some(name) => {
                 let what = format!("role \"{name}\" was concurrently dropped");
-                Err(SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run the transaction again."))
+                Err(Refusal::Outdated.with_message(what))
             }
         }
     }

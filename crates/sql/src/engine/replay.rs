@@ -4,6 +4,8 @@
 //! snapshot. If every result is what the client has received already, the client cannot tell the
 //! difference, and the transaction commits. Otherwise the client gets the conflict.
 
+mod log;
+
 use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, Weak};
@@ -17,10 +19,12 @@ use meridian_sql_types::types::order;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
+pub(super) use self::log::{NoReplay, ReplayLog};
+use super::client::EngineSession;
 use super::frame::Frame;
 use super::plans::{Plannable, StatementPlan};
 use super::statement::Outcome;
-use super::transaction::TransactionState;
+use super::transaction::{TransactionState, no_transaction};
 use super::{Engine, lock, lock_table};
 use crate::syntax;
 
@@ -66,37 +70,51 @@ impl Step {
     }
 }
 
-impl Engine {
-    /// Runs the statements of a transaction again. `None`: a result differs.
-    pub(super) async fn replay(
-        self: &Arc<Self>,
-        old: &TransactionState,
-        sequences: &Arc<Mutex<SequenceState>>,
-    ) -> SqlResult<Option<TransactionState>> {
+impl EngineSession {
+    /// Notes why the open transaction, if there is one, cannot be replayed.
+    pub(super) fn forbid_replay(&mut self, reason: NoReplay) {
+        if let Some(open) = &mut self.open {
+            open.log.forbid_replay(reason);
+        }
+    }
+
+    /// Runs the statements of the transaction again on a new snapshot. If all results are the same,
+    /// that run replaces the open one.
+    pub(super) async fn replay(&mut self) -> Result<(), NoReplay> {
+        let old = self.open.as_ref().ok_or_else(no_transaction)?;
+        assert!(old.log.is_complete(), "a replay would lose what the log lacks");
         // The session keeps its own values unless this run replaces the old one.
-        let rewound = old.sequences_before.get().map_or_else(
-            || sequences.clone(),
+        let rewound = old.log.sequences_before.get().map_or_else(
+            || self.sequences.clone(),
             |before| Arc::new(Mutex::new(before.clone())),
         );
-        let mut open = self.reopen(old).await?;
-        let repeated = self.repeat_steps(old, &mut open, &rewound).await;
+        let mut open = self.engine.reopen(old).await?;
+        let repeated = self.engine.repeat_steps(old, &mut open, &rewound).await;
         // The commit finds out whether a row has changed that this run has locked.
         open.scope.held.take_outdated();
         if !matches!(repeated, Ok(true)) {
             open.txn.rollback().await;
-            return repeated.map(|_| None);
+            return Err(repeated.err().map_or(NoReplay::DifferentResult, NoReplay::from));
         }
         if is_broken(Rule::ReplayTriggers) {
             *lock(&open.scope.deferred) = Checks::default();
         }
         open.statistics.restore(old.statistics.own_samples());
         open.discardable.clone_from(&old.discardable);
-        open.loaded.clone_from(&old.loaded);
+        open.log.loaded.clone_from(&old.log.loaded);
         let reached = lock(&rewound).clone();
-        *lock(sequences) = reached;
-        Ok(Some(open))
+        *lock(&self.sequences) = reached;
+        open.set_constraint_modes(&self.constraints);
+        open.workspace.set_read_only(self.refuses_all_writes());
+        if let Some(old) = self.open.replace(open) {
+            // Deletes the rows of bulk loads, unless the new run has them now.
+            old.txn.rollback().await;
+        }
+        Ok(())
     }
+}
 
+impl Engine {
     /// Returns whether all results are the same.
     async fn repeat_steps(
         &self,
@@ -104,8 +122,9 @@ impl Engine {
         open: &mut TransactionState,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<bool> {
-        let (mut loaded, mut savepoints) = (old.loaded.iter().peekable(), old.savepoints.iter().peekable());
-        for index in 0..=old.steps.len() {
+        let (mut loaded, mut savepoints) =
+            (old.log.loaded.iter().peekable(), old.savepoints.iter().peekable());
+        for index in 0..=old.log.steps.len() {
             while let Some(load) = loaded.next_if(|load| load.position == index) {
                 if !matches!(load.publish(old, open).await, Ok(true)) {
                     return Ok(false);
@@ -117,7 +136,9 @@ impl Engine {
                 savepoint.catalog = open.catalog.clone();
                 open.savepoints.push(savepoint);
             }
-            let Some(step) = old.steps.get(index) else { break };
+            let Some(step) = old.log.steps.get(index) else {
+                break;
+            };
             if step.is_load
                 && let Some(table) = step.body().and_then(Plannable::inserted_table)
                 && !open
@@ -135,7 +156,7 @@ impl Engine {
             if checksum? != step.checksum && !is_broken(Rule::SameResults) {
                 return Ok(false);
             }
-            open.steps.push(step.clone());
+            open.log.steps.push(step.clone());
         }
         if let Some(discardable) = &old.discardable {
             discardable.check(open).await?;

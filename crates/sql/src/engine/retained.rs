@@ -1,5 +1,4 @@
-//! Accounts for the memory that a session keeps between its statements: syntax trees, and the steps
-//! from which a transaction can be replayed.
+//! Accounts for the memory that a session keeps between its statements, such as syntax trees.
 
 use std::sync::Arc;
 
@@ -11,9 +10,6 @@ use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Engine;
-use super::lock_table::lock_of;
-use super::replay::Step;
-use super::transaction::TransactionState;
 use crate::syntax;
 
 /// Shorter texts count only when a name or a transaction keeps them.
@@ -22,9 +18,7 @@ const COUNTED_TEXT: usize = 512;
 const PARSING_BYTES: usize = 600;
 const TREE_BYTES: usize = 250;
 /// The memory of a short statement.
-const STATEMENT_BYTES: usize = 3 << 10;
-/// A transaction whose steps take more is not replayed.
-const MAX_STEP_BYTES: usize = 64 << 20;
+pub(super) const STATEMENT_BYTES: usize = 3 << 10;
 
 impl Engine {
     /// Memory that counts against the budget of the process, like that of one statement.
@@ -133,50 +127,5 @@ impl CountingParser {
                 _ => Ok(found),
             }
         })
-    }
-}
-
-/// The memory of the steps of a transaction.
-pub(super) struct StepMemory {
-    held: Held,
-    /// Of their syntax trees, which count by themselves.
-    trees: usize,
-}
-
-impl StepMemory {
-    pub(super) fn new(memory: &Memory) -> Self {
-        Self {
-            held: memory.hold(),
-            trees: 0,
-        }
-    }
-}
-
-impl TransactionState {
-    /// Remembers a statement, and returns its index. `None`: the transaction cannot be replayed, so
-    /// it needs only a step besides LOCK TABLE, which shows that it has read or written.
-    pub(super) fn add_step(&mut self, step: Step) -> Option<usize> {
-        let statement = &step.prepared.statement;
-        let last = self.steps.last().map(|last| &last.prepared.statement);
-        let mut bytes = size::slot::<Step>() + size_of::<meridian_sql_types::Context>();
-        if last.is_none_or(|last| !Arc::ptr_eq(&last.text, &statement.text)) {
-            match &statement.memory {
-                Some(held) => self.step_memory.trees += held.bytes(),
-                None => bytes += STATEMENT_BYTES,
-            }
-        }
-        let StepMemory { held, trees } = &mut self.step_memory;
-        let bytes = step
-            .params
-            .iter()
-            .map(size::heap)
-            .fold(bytes, usize::saturating_add);
-        self.is_replayable &= held.add(bytes).is_ok() && held.bytes() + *trees <= MAX_STEP_BYTES;
-        if !self.is_replayable && self.steps.last().is_some_and(|last| lock_of(last).is_none()) {
-            held.release(bytes);
-            return None;
-        }
-        self.steps.push(step);
-        Some(self.steps.len() - 1)
     }
 }

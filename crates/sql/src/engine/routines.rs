@@ -55,6 +55,7 @@ pub(crate) use self::subtransaction::Subtransaction;
 pub(super) use self::transactions::Progress;
 use super::client::EngineSession;
 use super::lock;
+use super::replay::NoReplay;
 use super::statistics::TransactionStatistics;
 use super::transaction::TransactionState;
 use crate::ddl::Numbers;
@@ -263,7 +264,8 @@ impl EngineSession {
         };
         if let Some(constraints) = constraints {
             // A replay would have these modes from the beginning of the statement.
-            open.is_replayable = false;
+            open.log
+                .forbid_replay(NoReplay::Used("SET CONSTRAINTS in a routine"));
             self.constraints = constraints;
         }
         self.add_temporary(&temporary);

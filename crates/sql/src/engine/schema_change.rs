@@ -16,7 +16,7 @@ use super::client::EngineSession;
 use super::frame::Frame;
 use super::lock;
 use super::modes::read_only;
-use super::replay::{Step, checksum_of};
+use super::replay::{NoReplay, Step, checksum_of};
 use super::transaction::TransactionState;
 use crate::ddl::{Ddl, Done};
 use crate::syntax::{self, quoted};
@@ -50,7 +50,8 @@ impl EngineSession {
                 ));
             }
             // By the time of a replay, the name may stand for another statement.
-            self.transaction().await?.is_replayable = false;
+            self.transaction().await?;
+            self.forbid_replay(NoReplay::Used("CREATE TABLE AS EXECUTE"));
         }
         let needs_unused_table = matches!(
             ddl,
@@ -96,7 +97,7 @@ impl EngineSession {
         self.record(Step::of(&frame), checksum_of(&done.tag), &frame.run);
         if let Some(job) = done.completed_job {
             // The job would get another number.
-            self.transaction().await?.is_replayable = false;
+            self.forbid_replay(NoReplay::Used("ALTER TABLE ASYNC"));
             return Ok(self.rows(vec![vec![Datum::text(job.to_string())]], "ALTER TABLE"));
         }
         match done.building.is_empty() {
@@ -132,7 +133,7 @@ impl EngineSession {
                     return Err(error);
                 }
             };
-            if open.is_read_committed {
+            if open.is_read_committed() {
                 open.lock_changed_tables(&frame, &before).await?;
                 self.lock_writes(&frame).await?;
             }
@@ -162,7 +163,7 @@ impl EngineSession {
             self.notices.truncate(notices);
             let open = self.transaction().await?;
             open.changes.truncate(recorded);
-            if let Some(step) = open.steps.last_mut() {
+            if let Some(step) = open.log.steps.last_mut() {
                 step.is_internal |= Arc::ptr_eq(&step.prepared, &prepared);
             }
         }
@@ -175,7 +176,7 @@ impl EngineSession {
             return;
         };
         // Their schema has another OID in a replay.
-        open.is_replayable = false;
+        open.log.forbid_replay(NoReplay::Used("CREATE TEMP"));
         let schema = tables
             .iter()
             .find_map(|(oid, _)| Some(open.catalog.object(*oid)?.schema()));

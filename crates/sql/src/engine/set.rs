@@ -14,6 +14,8 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::frame::bind_argument;
 use super::modes::{mode_of_setting, setting_of_mode};
+use super::replay::NoReplay;
+use super::transaction::Redo;
 use crate::syntax::quoted;
 
 /// The reason, if a session accepts this value of a setting and will not do what it asks for.
@@ -87,7 +89,8 @@ impl EngineSession {
         let open = self.transaction().await?;
         // A replay would be another transaction, and the client would be told that this one is not
         // committed.
-        (open.is_replayable, open.is_redoable) = (false, false);
+        open.log.forbid_replay(NoReplay::Used("meridian.commit_token"));
+        open.redo = Redo::Forbidden;
         open.workspace
             .commit_token()
             .await?

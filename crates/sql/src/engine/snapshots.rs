@@ -12,15 +12,17 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{self, Catalog, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::Engine;
 use super::block::Mark;
 use super::client::EngineSession;
+use super::conflict_queue::has_ended_wait;
 use super::portal::OpenPortal;
-use super::transaction::TransactionState;
+use super::replay::NoReplay;
+use super::transaction::{Concurrency, TransactionState};
 
 /// The state of a transaction before a statement, if it can return there without a replay.
 pub(super) struct StatementStart(Option<(Mark, Arc<Catalog>)>);
@@ -80,11 +82,14 @@ impl EngineSession {
     /// READ COMMITTED: gives the next statement its snapshot.
     pub(super) async fn next_snapshot(&mut self) -> SqlResult<()> {
         let is_read_committed = self.is_read_committed();
-        let locks_writes = is_read_committed && !self.is_autocommit;
+        let locks_writes = !self.is_autocommit;
         let Some(open) = &mut self.open else { return Ok(()) };
-        open.is_read_committed = is_read_committed && open.locking_snapshot().is_some();
-        open.locks_writes = locks_writes && open.is_read_committed;
-        if !open.is_refreshing && (!open.is_read_committed || is_broken(Rule::StatementSnapshot)) {
+        if is_read_committed && open.locking_snapshot().is_some() {
+            open.concurrency = Concurrency::ReadCommitted { locks_writes };
+        } else if open.is_read_committed() {
+            open.concurrency = Concurrency::Optimistic;
+        }
+        if !open.is_refreshing && (!open.is_read_committed() || is_broken(Rule::StatementSnapshot)) {
             return Ok(());
         }
         Box::pin(self.refresh()).await.map(drop)
@@ -101,49 +106,40 @@ impl EngineSession {
         let Some(open) = &mut self.open else {
             return Ok(false);
         };
-        if self.engine.refresh(open).await? || self.advance().await? {
+        if self.engine.refresh(open).await? {
             return Ok(true);
         }
+        let Err(reason) = self.advance().await? else {
+            return Ok(true);
+        };
         // Its catalog no longer fits its snapshot, so not even a savepoint helps.
         if let Some(open) = self.take_ended() {
             open.txn.rollback().await;
             open.release_locks().await;
         }
         let what = "could not serialize access due to concurrent update (OC001)";
-        Err(SqlError::new(state::SERIALIZATION_FAILURE, what)
+        Err(Refusal::Outdated
+            .with_message(what)
             .detail("Another transaction has changed the same parts of the schema.")
-            .hint("Run the transaction again."))
+            .hint(reason.hint()))
     }
 
-    /// Replays the transaction on a newer snapshot. Returns whether all results were the same.
-    async fn advance(&mut self) -> SqlResult<bool> {
-        let has_unread = self.portals.values().any(|portal| portal.step.is_some());
-        let Some(open) = self
-            .open
-            .as_ref()
-            .filter(|open| open.can_run_again() && !has_unread)
-        else {
-            return Ok(false);
-        };
-        let again = match Box::pin(self.engine.replay(open, &self.sequences)).await {
-            Ok(Some(again)) => again,
-            Err(error) if [state::DEADLOCK_DETECTED, state::LOCK_NOT_AVAILABLE].contains(&error.code) => {
-                return Err(error);
-            }
-            Ok(None) | Err(_) => return Ok(false),
-        };
-        again.set_constraint_modes(&self.constraints);
-        again.workspace.set_read_only(self.refuses_all_writes());
-        if let Some(old) = self.open.replace(again) {
-            old.txn.rollback().await;
+    /// Replays the transaction on a newer snapshot. After the inner error it can go on in its old one.
+    async fn advance(&mut self) -> SqlResult<Result<(), NoReplay>> {
+        let obstacle = self.open.as_ref().and_then(|open| open.log.obstacle());
+        if let Some(reason) = obstacle.or(self.has_unread_result().then_some(NoReplay::UnreadResult)) {
+            return Ok(Err(reason));
         }
-        Ok(true)
+        match Box::pin(self.replay()).await {
+            Err(NoReplay::Failed(error)) if has_ended_wait(&error) => Err(*error),
+            replayed => Ok(replayed),
+        }
     }
 
     /// Comes before a statement that may lock.
     pub(super) async fn statement_start(&mut self) -> SqlResult<StatementStart> {
         self.next_portal += 1;
-        let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed) else {
+        let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed()) else {
             return Ok(StatementStart(None));
         };
         // Without earlier statements a replay only begins the transaction again.
@@ -164,7 +160,7 @@ impl EngineSession {
         let outdated = open.scope.held.take_outdated().filter(|_| !is_reading);
         outdated.inspect(|newest| open.scope.held.note_outdated(*newest));
         let Some((mark, catalog)) = start.0 else {
-            let has_advanced = outdated.is_some() && Box::pin(self.advance()).await?;
+            let has_advanced = outdated.is_some() && Box::pin(self.advance()).await?.is_ok();
             self.open
                 .iter()
                 .for_each(|open| _ = open.scope.held.take_outdated());
@@ -195,12 +191,10 @@ impl EngineSession {
             state::UNDEFINED_OBJECT,
             state::UNDEFINED_FUNCTION,
             state::INVALID_SCHEMA_NAME,
-            // The newest privileges of an object need its newest definition.
-            state::SERIALIZATION_FAILURE,
         ];
-        let may_be_old = |open: &&TransactionState| {
-            missing.contains(&error.code) && !open.is_read_committed && open.takes_locks
-        };
+        // A refusal says that the newest privileges of an object need its newest definition.
+        let is_missing = missing.contains(&error.code) || error.is_refusal();
+        let may_be_old = |open: &&TransactionState| is_missing && open.concurrency == Concurrency::Optimistic;
         let Some(open) = self.open.as_ref().filter(may_be_old) else {
             return Ok(false);
         };
@@ -208,7 +202,7 @@ impl EngineSession {
         if latest.version <= open.before.version {
             return Ok(false);
         }
-        if self.advance().await? {
+        if self.advance().await?.is_ok() {
             return Ok(true);
         }
         // Their rows stay invisible. Only a redone commit can pass their creation.
@@ -227,6 +221,7 @@ impl EngineSession {
 impl TransactionState {
     /// Whether no statement has run in it.
     pub(super) fn is_unused(&self) -> bool {
-        self.is_replayable && self.steps.is_empty() && self.loaded.is_empty() && self.savepoints.is_empty()
+        let log = &self.log;
+        log.is_complete() && log.steps.is_empty() && log.loaded.is_empty() && self.savepoints.is_empty()
     }
 }

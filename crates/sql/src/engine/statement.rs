@@ -6,19 +6,20 @@ use std::sync::atomic::Ordering;
 use meridian_sql_executor::{Effects, Rows, Run};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::session::{Execution, Prepared, Statement, TransactionStatus};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
-use super::client::EngineSession;
-use super::conflict_queue::Contender;
+use super::client::{EngineSession, search_path_of};
+use super::commit::Committed;
+use super::conflict_queue::{Contender, has_ended_wait};
 use super::frame::Frame;
 use super::modes::takes_snapshot;
 use super::plans::{Plannable, StatementPlan, changed_meanwhile};
 use super::portal::{OpenPortal, sendable};
-use super::replay::{Step, checksum_of};
+use super::replay::{NoReplay, Step, checksum_of};
 use super::routines::Progress;
-use super::transaction::TransactionState;
+use super::transaction::{TransactionState, no_transaction};
 use crate::syntax;
 
 /// What a statement returns.
@@ -26,6 +27,14 @@ pub(super) enum Outcome {
     /// A command tag.
     Done(String),
     Rows(Rows<'static>, Command),
+}
+
+/// How one run of a statement that writes or locks has ended.
+enum Attempted {
+    Done(Execution),
+    Restart,
+    /// It has too many rows for a cluster without layers.
+    RestartAsLoad,
 }
 
 /// What the command tag of a statement says.
@@ -131,13 +140,10 @@ impl EngineSession {
         earlier: Effects,
         attempt: usize,
     ) -> SqlResult<Frame> {
-        let open = self
-            .open
-            .as_ref()
-            .ok_or_else(|| SqlError::internal("no transaction"))?;
+        let open = self.open.as_ref().ok_or_else(no_transaction)?;
         // Such a statement commits before it ends, so no other can be meant.
         let is_dml = || matches!(syntax::tree(&prepared.statement), Some(ast::Statement::Dml(_)));
-        if !(self.is_autocommit && open.is_redoable && is_dml()) {
+        if !(self.is_autocommit && open.is_redoable() && is_dml()) {
             open.note_origin(&prepared.statement, &self.context.user);
         }
         open.workspace
@@ -222,96 +228,85 @@ impl EngineSession {
                 let execution = self.finish_plan(&frame, &plan, outcome, false)?;
                 return Ok((plan, execution));
             }
-            let attempted = Box::pin(self.attempt(frame, plan, body, &mut earlier, &mut contender));
-            match (attempted.await?, &held) {
-                (Some(done), Some((held, _))) if attempt > 0 => {
-                    held.release_spare().await;
-                    return Ok(done);
+            match Box::pin(self.attempt(&frame, &plan, body, &mut contender)).await? {
+                Attempted::Done(execution) => {
+                    if let Some((held, _)) = held.filter(|_| attempt > 0) {
+                        held.release_spare().await;
+                    }
+                    return Ok((plan, execution));
                 }
-                (Some(done), _) => return Ok(done),
-                (None, Some((held, mark))) => held.restart_statement(*mark),
-                (None, None) => {}
+                restart => contender.is_load = matches!(restart, Attempted::RestartAsLoad),
             }
+            if let Some((held, mark)) = &held {
+                held.restart_statement(*mark);
+            }
+            earlier = frame.run.take_effects();
             self.context.take_requests();
             self.context.objects.take_notices();
             attempt += 1;
         }
     }
 
-    /// Runs a statement that writes or locks. `None`: it must run again, with the effects that are
-    /// in `earlier` then.
+    /// Runs a statement that writes or locks once.
     async fn attempt(
         &mut self,
-        mut frame: Frame,
-        mut plan: Arc<StatementPlan>,
+        frame: &Frame,
+        plan: &Arc<StatementPlan>,
         body: Plannable<'_>,
-        earlier: &mut Effects,
         contender: &mut Contender,
-    ) -> SqlResult<Option<(Arc<StatementPlan>, Execution)>> {
+    ) -> SqlResult<Attempted> {
+        let is_load = contender.is_load;
         if self.is_autocommit && frame.run.attempt == 0 {
             self.contention.begin_trace(&self.context);
         }
         if plan.properties.writes && !self.portals.is_empty() {
             self.read_ahead_of_write().await;
         }
-        let start = self.statement_start().await?;
+        // The rows of a bulk load cannot be undone.
+        let start = if is_load {
+            None
+        } else {
+            Some(self.statement_start().await?)
+        };
         let is_procedure = matches!(plan.properties.command, Command::Utility(_));
         let started = if is_procedure && self.is_autocommit && self.portals.is_empty() {
-            match Box::pin(self.run_procedure(&frame, &plan, contender)).await? {
+            match Box::pin(self.run_procedure(frame, plan, contender)).await? {
                 Progress::Atomic(started) => started,
                 Progress::Divided(outcome) => {
-                    let execution = self.finish_plan(&frame, &plan, outcome, false)?;
-                    return Ok(Some((plan, execution)));
+                    return self.finish_plan(frame, plan, outcome, false).map(Attempted::Done);
                 }
-                Progress::Refused => {
-                    *earlier = frame.run.take_effects();
-                    return Ok(None);
-                }
+                Progress::Refused => return Ok(Attempted::Restart),
             }
         } else {
-            frame.start(&plan).await
+            frame.start(plan).await
         };
-        let (mut result, mut is_load) = (self.lock_changes(&frame, started).await, false);
-        if matches!(&result, Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED)
-            && let Some(again) = Box::pin(self.retry_as_bulk_load(&frame, body)).await?
-        {
-            // Frees the memory of the first attempt.
-            frame = again;
-            plan = self.plan(&frame, body).await?;
-            let started = frame.start(&plan).await;
-            (result, is_load) = (self.lock_changes(&frame, started).await, true);
-        }
-        // An error may be due to an outdated row, unless it has ended a wait.
-        let may_restart = result.as_ref().err().is_none_or(|error| {
-            ![
-                state::DEADLOCK_DETECTED,
-                state::LOCK_NOT_AVAILABLE,
-                state::PROGRAM_LIMIT_EXCEEDED,
-            ]
-            .contains(&error.code)
-        });
-        if may_restart && !is_load && self.restarts(start).await? {
-            frame.run.release_unreported().await?;
-            *earlier = frame.run.take_effects();
-            return Ok(None);
-        }
+        let result = self.lock_changes(frame, started).await;
+        let restart = match (&result, start) {
+            (_, None) => None,
+            (Err(error), _) if has_ended_wait(error) => None,
+            (Err(error), _) if error.code == state::PROGRAM_LIMIT_EXCEEDED => {
+                let can_load = Box::pin(self.prepare_bulk_insert(body)).await?;
+                can_load.then_some(Attempted::RestartAsLoad)
+            }
+            // Any other error may be due to an outdated row.
+            (_, Some(start)) => self.restarts(start).await?.then_some(Attempted::Restart),
+        };
         frame.run.release_unreported().await?;
-        let outcome = result?;
-        let may_commit = |open: &TransactionState| open.can_run_again() && open.is_redoable;
-        if !(self.is_autocommit && plan.properties.writes && self.open.as_ref().is_some_and(may_commit)) {
-            let execution = self.finish_plan(&frame, &plan, outcome, is_load)?;
-            return Ok(Some((plan, execution)));
+        if let Some(restart) = restart {
+            return Ok(restart);
         }
-        let outcome = match outcome {
-            Outcome::Rows(rows, command) => Outcome::Rows(sendable(rows, &frame).await?, command),
-            done => done,
-        };
-        if !self.commit_statement(contender, is_load).await? {
-            *earlier = frame.run.take_effects();
-            return Ok(None);
+        let mut outcome = result?;
+        let may_restart = |open: &TransactionState| open.log.is_complete();
+        if self.is_autocommit && plan.properties.writes && self.open.as_ref().is_some_and(may_restart) {
+            if let Outcome::Rows(rows, command) = outcome {
+                outcome = Outcome::Rows(sendable(rows, frame).await?, command);
+            }
+            if self.commit_statement(contender).await? == Committed::MustRestart {
+                return Ok(Attempted::Restart);
+            }
         }
-        let execution = self.finish_plan(&frame, &plan, outcome, is_load)?;
-        Ok(Some((plan, execution)))
+        self.finish_plan(frame, plan, outcome, is_load)
+            .map(Attempted::Done)
     }
 
     /// Takes the locks for what a plan has written.
@@ -320,7 +315,7 @@ impl EngineSession {
         if let Some(open) = &mut self.open
             && let Some(before) = open.take_nested_changes()
         {
-            if open.is_read_committed {
+            if open.is_read_committed() {
                 Box::pin(open.lock_changed_tables(frame, &before)).await?;
             }
             if self.status == TransactionStatus::Open {
@@ -332,7 +327,7 @@ impl EngineSession {
 
     /// READ COMMITTED: waits for the locks on what a statement has written.
     pub(super) async fn lock_writes(&mut self, frame: &Frame) -> SqlResult<()> {
-        let Some(open) = self.open.as_ref().filter(|open| open.locks_writes) else {
+        let Some(open) = self.open.as_ref().filter(|open| open.locks_writes()) else {
             return Ok(());
         };
         let is_shared = |storage| open.is_open_to_others(storage);
@@ -372,48 +367,38 @@ impl EngineSession {
     }
 
     /// Replays the transaction up to an INSERT that has too many rows for a cluster without layers,
-    /// and returns the frame in which that is a bulk load. `None`: this is not possible.
-    async fn retry_as_bulk_load(&mut self, failed: &Frame, body: Plannable<'_>) -> SqlResult<Option<Frame>> {
-        let open = self.open.as_ref().filter(|open| {
-            open.is_replayable && open.savepoints.is_empty() && !open.workspace.is_unlimited()
+    /// and lets its next run be a bulk load. Returns whether that is possible.
+    async fn prepare_bulk_insert(&mut self, body: Plannable<'_>) -> SqlResult<bool> {
+        let may_load = self.open.as_ref().is_some_and(|open| {
+            open.log.is_complete() && open.savepoints.is_empty() && !open.workspace.is_unlimited()
         });
-        let (Some(open), Some(table)) = (open, body.inserted_table()) else {
-            return Ok(None);
+        let Some(table) = body.inserted_table().filter(|_| may_load) else {
+            return Ok(false);
         };
         self.context.take_requests();
-        let mut again = match self.engine.replay(open, &self.sequences).await {
-            Ok(Some(again)) => again,
-            Err(error) if error.code == state::OBJECT_IN_USE => {
-                let conflict = SqlError::new(state::SERIALIZATION_FAILURE, error.message);
-                return Err(conflict.hint("Run the transaction again."));
+        match (self.replay().await, &mut self.open) {
+            (Ok(()), Some(open)) => {
+                let path = search_path_of(&self.context, &open.catalog);
+                open.begin_bulk_insert(table, &self.context, &path).await
             }
-            Ok(None) | Err(_) => return Ok(None),
-        };
-        let path = self.search_path(&again.catalog);
-        if !again.begin_bulk_insert(table, &self.context, &path).await? {
-            again.txn.rollback().await;
-            return Ok(None);
+            (Err(NoReplay::Failed(error)), _) if error.code == state::OBJECT_IN_USE => {
+                Err(Refusal::Outdated.with_message(error.message))
+            }
+            _ => Ok(false),
         }
-        again.set_constraint_modes(&self.constraints);
-        if let Some(old) = self.open.replace(again) {
-            old.txn.rollback().await;
-        }
-        let mut frame = self.frame_after(&failed.prepared, Vec::new(), failed.run.take_effects(), 0)?;
-        Arc::make_mut(&mut frame.env).params = failed.env.params.clone();
-        Ok(Some(frame))
     }
 
     /// Logs a statement of the transaction, and returns its index.
     pub(super) fn record(&mut self, mut step: Step, checksum: u64, run: &Run) -> Option<usize> {
         step.constraints.clone_from(&self.constraints);
-        let index = self.open.as_mut()?.add_step(step)?;
+        let index = self.open.as_mut()?.log.add_step(step)?;
         self.complete(index, checksum, run);
         Some(index)
     }
 
     /// Logs the result of a statement of the transaction.
     pub(super) fn complete(&mut self, index: usize, checksum: u64, run: &Run) {
-        let steps = self.open.as_mut().map(|open| &mut open.steps);
+        let steps = self.open.as_mut().map(|open| &mut open.log.steps);
         if let Some(step) = steps.and_then(|steps| steps.get_mut(index)) {
             step.checksum = checksum;
             step.effects.append(run.take_effects());

@@ -87,7 +87,7 @@ impl Engines {
                 txn.rollback().await;
             } else if let Err(error) = txn.commit().await
                 // Otherwise another process has done the same.
-                && error.code != state::SERIALIZATION_FAILURE
+                && !error.is_refusal()
             {
                 return Err(error);
             }

@@ -1,6 +1,6 @@
 //! The state of an open transaction.
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use meridian_sql_executor::{
@@ -12,19 +12,42 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::memory::Budget;
-use meridian_sql_types::{Context, Oid, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::block::Savepoint;
 use super::contended::Origins;
 use super::discards::Discardable;
-use super::loaded::Loaded;
 use super::newest_privileges::Followed;
 use super::plans::StoredDefinitions;
-use super::replay::Step;
-use super::retained::StepMemory;
+use super::replay::ReplayLog;
 use super::routines::Host;
 use super::statistics::TransactionStatistics;
 use super::{Engine, lock};
+
+/// The concurrency control of a transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Concurrency {
+    /// One snapshot and no locks, as in DSQL.
+    Lockless,
+    /// One snapshot, and locks on request or after a conflict, if the cluster has them.
+    Optimistic,
+    /// A snapshot for each statement. An autocommit statement does not lock what it writes.
+    ReadCommitted { locks_writes: bool },
+}
+
+/// Whether another transaction of the store may commit the writes of the statements.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Redo {
+    Allowed,
+    /// The store's transaction already is another one.
+    Done,
+    /// The client knows the token, or expects the conflicts of DSQL.
+    Forbidden,
+}
+
+pub(super) fn no_transaction() -> SqlError {
+    SqlError::internal("no transaction")
+}
 
 /// An open transaction.
 pub(super) struct TransactionState {
@@ -32,7 +55,7 @@ pub(super) struct TransactionState {
     /// The same, for its snapshots, savepoints and bulk loads.
     pub(super) workspace: Arc<Workspace>,
     pub(super) begin: Begin,
-    /// That of its session.
+    /// The memory budget of its session.
     budget: Arc<Budget>,
     pub(super) catalog: Arc<Catalog>,
     /// The committed catalog of its snapshot.
@@ -46,27 +69,13 @@ pub(super) struct TransactionState {
     pub(super) host: Arc<Host>,
     /// For a transaction block that drops or empties tables.
     pub(super) discardable: Option<Arc<Discardable>>,
-    pub(super) steps: Vec<Step>,
-    pub(super) step_memory: StepMemory,
+    pub(super) log: ReplayLog,
     /// Which of its statements has done what.
     pub(super) origins: Mutex<Origins>,
-    /// What COPY has loaded between these steps.
-    pub(super) loaded: Vec<Loaded>,
-    /// Whether the steps are everything that has happened.
-    pub(super) is_replayable: bool,
-    /// Whether another transaction of the store may commit its writes. Not so if the client knows
-    /// its token, or expects the conflicts of DSQL.
-    pub(super) is_redoable: bool,
-    /// Whether the store's transaction is not the one in which its statements ran.
-    pub(super) is_redone: bool,
-    /// It takes locks at the owners, if the cluster has them.
-    pub(super) takes_locks: bool,
-    /// Its statements take their own snapshots.
-    pub(super) is_read_committed: bool,
+    pub(super) redo: Redo,
+    pub(super) concurrency: Concurrency,
     /// It has left a snapshot without reaching the next, because a statement was cancelled.
     pub(super) is_refreshing: bool,
-    /// Its statements lock what they write.
-    pub(super) locks_writes: bool,
     /// It is that of the worker of a subscription.
     pub(super) is_subscriber: bool,
     pub(super) savepoints: Vec<Savepoint>,
@@ -78,8 +87,6 @@ pub(super) struct TransactionState {
     pub(super) locks: Arc<SessionLocks>,
     /// Those that it held when the snapshot was taken.
     pub(super) locked: Vec<SessionLock>,
-    /// What `currval` and `lastval` knew before its first statement.
-    pub(super) sequences_before: OnceLock<SequenceState>,
 }
 
 impl TransactionState {
@@ -94,14 +101,23 @@ impl TransactionState {
 
     /// The snapshot with which its statements compare what they lock.
     pub(super) fn locking_snapshot(&self) -> Option<u64> {
-        self.workspace.snapshot().filter(|_| self.takes_locks)
+        self.workspace.snapshot().filter(|_| self.takes_locks())
     }
 
-    /// Gives a further run of a transaction the modes of the last one.
-    pub(super) fn inherit_modes(&mut self, old: &Self) {
-        self.takes_locks = old.takes_locks;
-        self.is_read_committed = old.is_read_committed;
-        self.locks_writes = old.locks_writes;
+    pub(super) fn takes_locks(&self) -> bool {
+        self.concurrency != Concurrency::Lockless
+    }
+
+    pub(super) fn is_read_committed(&self) -> bool {
+        matches!(self.concurrency, Concurrency::ReadCommitted { .. })
+    }
+
+    pub(super) fn locks_writes(&self) -> bool {
+        self.concurrency == Concurrency::ReadCommitted { locks_writes: true }
+    }
+
+    pub(super) fn is_redoable(&self) -> bool {
+        self.redo != Redo::Forbidden
     }
 }
 
@@ -130,7 +146,10 @@ impl Engine {
         let mut open = self
             .open_for(begin, &old.locks, held, old.budget.clone(), expected)
             .await?;
-        open.inherit_modes(old);
+        open.concurrency = old.concurrency;
+        if !open.takes_locks() {
+            open.limit();
+        }
         open.scope.held.prepare_commit(&*open.txn);
         Ok(open)
     }
@@ -174,25 +193,18 @@ impl Engine {
             statistics,
             host: Arc::new(host),
             discardable: None,
-            steps: Vec::new(),
-            step_memory: StepMemory::new(&self.memory_in(&budget)),
+            log: ReplayLog::new(self.memory_in(&budget).hold()),
             budget,
             origins: Mutex::default(),
-            loaded: Vec::new(),
-            is_replayable: true,
-            is_redoable: true,
-            is_redone: false,
-            takes_locks: true,
-            is_read_committed: false,
+            redo: Redo::Allowed,
+            concurrency: Concurrency::Optimistic,
             is_refreshing: false,
-            locks_writes: false,
             is_subscriber: false,
             savepoints: Vec::new(),
             changes: Vec::new(),
             dropped_on_commit: Vec::new(),
             locks: locks.clone(),
             locked,
-            sequences_before: OnceLock::new(),
         })
     }
 
@@ -203,7 +215,7 @@ impl Engine {
         state: &Arc<Mutex<SequenceState>>,
         earlier: Effects,
     ) -> Run {
-        open.sequences_before.get_or_init(|| lock(state).clone());
+        open.log.sequences_before.get_or_init(|| lock(state).clone());
         open.show_catalogs();
         let session = SessionScope {
             store: self.store.clone(),
@@ -229,7 +241,7 @@ impl Engine {
         run.locking = Locking {
             snapshot: open.locking_snapshot(),
             since: open.workspace.snapshot().unwrap_or_default(),
-            locks_writes: open.locks_writes,
+            locks_writes: open.locks_writes(),
             has_new_parents: open.changes_schema()
                 && !super::locks::new_parents(&open.before, &open.catalog).is_empty(),
         };

@@ -15,6 +15,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use super::client::{EngineSession, search_path_of};
 use super::modes::read_only;
 use super::plans::{Plannable, check_result_type};
+use super::replay::NoReplay;
 
 /// The only built-in procedure.
 pub(super) const WAIT_FOR_JOB: &str = "sys.wait_for_job";
@@ -145,7 +146,9 @@ impl EngineSession {
         check_result_type(outer, columns.map(|column| (&column.name, column.ty)))?;
         // A replay would leave `currval` without the calls in the arguments.
         let has_called_sequence = !frame.run.sequence_calls().made.is_empty();
-        self.transaction().await?.is_replayable &= !has_called_sequence;
+        if has_called_sequence {
+            self.forbid_replay(NoReplay::Used("a sequence in the arguments of EXECUTE"));
+        }
         self.apply_requested_settings()?;
         self.is_alone = self.is_autocommit && !has_called_sequence;
         let mut running = pin!(self.run_statement(inner.prepared, inner.env.params.to_vec(), inner.depth));
@@ -183,7 +186,7 @@ impl EngineSession {
         if matches!(what, All | Sequences) {
             self.sequences = Arc::default();
             // A replay would bring the values back.
-            self.open.iter_mut().for_each(|open| open.is_replayable = false);
+            self.forbid_replay(NoReplay::Used("DISCARD SEQUENCES"));
         }
         if matches!(what, All | Temporary)
             && let Some(schema) = self.context.temporary_schema
@@ -218,9 +221,10 @@ impl EngineSession {
         }
         if let Some(open) = &mut self.open {
             open.set_constraint_modes(&self.constraints);
-            if !is_deferred {
+            if !is_deferred && !open.log.steps.is_empty() {
                 // A replay would not run the checks at this moment.
-                open.is_replayable &= open.steps.is_empty();
+                open.log
+                    .forbid_replay(NoReplay::Used("SET CONSTRAINTS IMMEDIATE"));
             }
         }
         if !is_deferred && self.has_deferred_triggers() {

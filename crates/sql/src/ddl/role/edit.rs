@@ -2,7 +2,7 @@
 
 use meridian_sql_ir::privileges::{DATABASE_OWNER, refusal};
 use meridian_sql_parser::ast;
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::roles::{Record, Role, Roles, is_predefined};
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Context, SqlError, SqlResult};
@@ -263,5 +263,5 @@ fn required(name: &str) -> SqlError {
 
 fn pending_removal() -> SqlError {
     let what = "the privileges of a removed role have not been taken away yet";
-    SqlError::new(state::SERIALIZATION_FAILURE, what).hint("Run the transaction again.")
+    Refusal::Outdated.with_message(what)
 }

@@ -12,6 +12,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::super::client::EngineSession;
+use crate::engine::replay::NoReplay;
 use crate::session::{Execution, Prepared, Statement};
 
 impl EngineSession {
@@ -29,7 +30,7 @@ impl EngineSession {
             },
             _ => false,
         };
-        let is_first = self.open.as_ref().is_none_or(|open| open.steps.is_empty());
+        let is_first = self.open.as_ref().is_none_or(|open| open.log.steps.is_empty());
         adds_index && !self.is_in_block() && is_first && self.portals.is_empty()
     }
 
@@ -40,14 +41,12 @@ impl EngineSession {
         indexes: Vec<Oid>,
         tag: String,
     ) -> SqlResult<Execution> {
-        if let Some(open) = &mut self.open {
-            // Its indexes would get other numbers.
-            open.is_replayable = false;
-        }
+        // Its indexes would get other numbers.
+        self.forbid_replay(NoReplay::Used("an online index build"));
         match self.commit().await {
             Ok(()) => {}
             // Another change of the schema came first.
-            Err(error) if error.code == state::SERIALIZATION_FAILURE => {
+            Err(error) if error.is_refusal() => {
                 return Box::pin(self.run_change(prepared)).await;
             }
             Err(error) => return Err(error),

@@ -7,12 +7,11 @@ use futures::future::{Either, select};
 use meridian_sql_executor::{Tenure, Waiting, lock_on};
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use meridian_types::{LockMode, LockWait};
 
 use super::super::Engine;
-use super::super::conflict_queue::Conflict;
 use super::super::transaction::TransactionState;
 use super::Pace;
 use super::entries::{next_rows, put_all};
@@ -227,10 +226,10 @@ impl Engine {
 
 /// Lets the next snapshot show the winner of a conflict. Returns any other error.
 fn note_conflict(open: &TransactionState, error: SqlError) -> SqlResult<()> {
-    if error.code != state::SERIALIZATION_FAILURE {
+    if !error.is_refusal() {
         return Err(error);
     }
-    if let Some(written_at) = Conflict::of(&error).written_at {
+    if let Some(written_at) = error.refusal().and_then(Refusal::written_at) {
         open.scope.held.note_outdated(written_at);
     }
     Ok(())

@@ -8,7 +8,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::EngineSession;
-use crate::engine::transaction::TransactionState;
+use crate::engine::transaction::{Concurrency, TransactionState, no_transaction};
 
 /// How often READ COMMITTED asks again whether the cluster has locks, and after how long. A node
 /// that has just started does not know the cluster version yet.
@@ -34,9 +34,7 @@ impl EngineSession {
         if self.open.is_none() {
             Box::pin(self.begin_transaction(Vec::new())).await?;
         }
-        self.open
-            .as_mut()
-            .ok_or_else(|| SqlError::internal("no transaction"))
+        self.open.as_mut().ok_or_else(no_transaction)
     }
 
     /// Begins a transaction, while there is none.
@@ -65,7 +63,8 @@ impl EngineSession {
             if open.workspace.snapshot().is_none() {
                 open = Box::pin(self.wait_for_version(open)).await?;
             }
-            (open.is_read_committed, open.locks_writes) = (true, !self.is_autocommit);
+            let locks_writes = !self.is_autocommit;
+            open.concurrency = Concurrency::ReadCommitted { locks_writes };
         }
         open.workspace.set_read_only(begin.read_only);
         open.set_constraint_modes(&self.constraints);
@@ -76,7 +75,7 @@ impl EngineSession {
             let frame = self.engine.frame_of(&step, &open, &self.sequences);
             Box::pin(open.lock_tables(&frame)).await?;
             frame.own_signal()?;
-            open.steps.push(step);
+            open.log.steps.push(step);
         }
         self.open = Some(open);
         Ok(())

@@ -19,6 +19,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, interrupt};
 
 use super::EngineSession;
 use crate::engine::notifications::Listener;
+use crate::engine::replay::NoReplay;
 use crate::engine::replication;
 
 const KEPT_QUERY_BYTES: usize = 16 << 10;
@@ -167,10 +168,8 @@ impl Session for EngineSession {
 
     fn discard_cursor(&mut self, name: &str) {
         // A replay repeats only statements, so it would leave the cursor open.
-        if self.close_cursor(Some(&Ident::new(name))).is_ok()
-            && let Some(open) = &mut self.open
-        {
-            open.is_replayable = false;
+        if self.close_cursor(Some(&Ident::new(name))).is_ok() {
+            self.forbid_replay(NoReplay::Used("a Close message for a cursor"));
         }
     }
 
@@ -180,9 +179,8 @@ impl Session for EngineSession {
         self.copies.remove(&portal.0);
         if let Some(closed) = self.portals.remove(&portal.0)
             && closed.step.is_some()
-            && let Some(open) = &mut self.open
         {
-            open.is_replayable = false;
+            self.forbid_replay(NoReplay::UnreadResult);
         }
     }
 

@@ -4,11 +4,14 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use meridian_sql_executor::ConstraintModes;
+use meridian_sql_transaction::retry::Rerun;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::session::TransactionStatus;
 
 use super::EngineSession;
+use crate::engine::conflict_queue::Contender;
 use crate::engine::notifications::is_signal;
+use crate::engine::replay::NoReplay;
 use crate::engine::transaction::TransactionState;
 use crate::engine::{limits, lock};
 
@@ -52,11 +55,8 @@ impl EngineSession {
             return self.abandon();
         }
         self.status = TransactionStatus::Failed;
-        if let Some(open) = &mut self.open {
-            open.is_replayable = false;
-            if open.savepoints.is_empty() {
-                open.scope.held.abandon();
-            }
+        if let Some(open) = self.open.as_ref().filter(|open| open.savepoints.is_empty()) {
+            open.scope.held.abandon();
         }
         None
     }
@@ -141,14 +141,12 @@ impl EngineSession {
     /// Commits.
     pub(in crate::engine) async fn commit(&mut self) -> SqlResult<()> {
         self.is_ending = true;
-        let committed = async {
-            self.before_commit().await?;
-            match self.open.is_some() {
-                true => Box::pin(self.commit_open()).await,
-                false => Ok(()),
-            }
-        };
-        let committed = committed.await;
+        let mut committed = self.before_commit().await;
+        if committed.is_ok() && self.open.is_some() {
+            self.contention.begin_trace(&self.context);
+            let retried = async { self.commit_open(Rerun::Replay, &mut Contender::default()).await };
+            committed = Box::pin(retried).await.map(drop);
+        }
         // What the statement does next, such as building an index, can be cancelled.
         self.is_committing.store(false, Ordering::Relaxed);
         if let Err(error) = committed {
@@ -167,18 +165,18 @@ impl EngineSession {
         if !self.cursors.is_empty() {
             Box::pin(self.read_held_cursors()).await?;
         }
-        // Rows that were not read to their end cannot be compared later.
-        let has_unread = self.portals.values().any(|portal| portal.step.is_some());
+        if self.has_unread_result() {
+            self.forbid_replay(NoReplay::UnreadResult);
+        }
         self.portals.clear();
         self.copies.clear();
         let Some(open) = &mut self.open else { return Ok(()) };
-        open.is_replayable &= !has_unread;
         // What the commit itself writes is not refused.
         open.workspace.set_read_only(false);
         self.begin.read_only = open.begin.read_only;
         let has_checks = !lock(&open.scope.deferred).is_empty() || !lock(&open.scope.rechecks).is_empty();
         // The checks must see what was committed since the last statement.
-        if open.locks_writes && has_checks || open.is_refreshing {
+        if open.locks_writes() && has_checks || open.is_refreshing {
             Box::pin(self.refresh()).await?;
         }
         // Sync commits without beginning a statement.
@@ -194,6 +192,7 @@ impl EngineSession {
 
     /// Ends a transaction that is committed.
     pub(in crate::engine) fn after_commit(&mut self) -> SqlResult<()> {
+        assert!(self.open.is_none(), "only a finished commit is acknowledged");
         self.count_ending(true);
         self.end_cursors(true);
         self.context_before = None;

@@ -6,16 +6,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::{Hop, Observer, Wait};
-use meridian_sql_types::error::state;
+use meridian_sql_types::Context;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::session::Statement;
 use meridian_sql_types::tally::Tally;
-use meridian_sql_types::{Context, SqlError};
 
 use super::objects::{Kind, object_key};
 use super::origins::Culprit;
 use super::timeline::{Phase, Timeline};
 use super::{ContendedRow, ContendedStatement, Counts};
-use crate::engine::conflict_queue::Conflict;
 use crate::engine::monitor::Monitor;
 use crate::engine::transaction::TransactionState;
 use crate::engine::{Engine, lock};
@@ -143,11 +142,11 @@ impl Recorder {
     /// A commit was refused. That is no conflict if it names no key, as after a takeover.
     pub(in crate::engine) async fn refused(
         &self,
-        error: &SqlError,
+        refusal: &Refusal,
         open: &TransactionState,
         context: &Context,
     ) {
-        let key = Conflict::of(error).key;
+        let key = refusal.key().cloned();
         if let Some(key) = &key {
             // Statistics must not fail a transaction that can still be replayed.
             self.blame(open.culprit_of(key).await.ok().flatten(), context);

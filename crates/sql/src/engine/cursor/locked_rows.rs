@@ -15,6 +15,7 @@ use meridian_sql_types::{Datum, SqlResult};
 
 use super::current::KeyedTable;
 use crate::engine::EngineSession;
+use crate::engine::replay::NoReplay;
 
 /// How many rows are read in one batch.
 const CHUNK: usize = 64;
@@ -107,7 +108,10 @@ impl EngineSession {
             let is_same = |key: &Bytes| before.get(key).is_none_or(|hash| now.get(key) == Some(hash));
             rows.retain(|row| cursor.locked.keys(row).iter().all(is_same));
             // A replay reads the whole cursor where it was declared.
-            open.is_replayable &= rows.len() == count;
+            if rows.len() < count {
+                open.log
+                    .forbid_replay(NoReplay::Used("a locking cursor whose rows it has changed"));
+            }
         }
         Ok(rows)
     }

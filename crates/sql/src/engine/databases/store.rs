@@ -14,6 +14,7 @@ use meridian_sql_ir::store::{
     Begin, CommitOptions, Committed, Hop, KeyValue, Locker, LogHold, Outcome, Pages, ProgramPage,
     ProgramPages, ProgramScan, Scan, Store, Transaction, Validation,
 };
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, Key, KeyRange, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
 
@@ -94,7 +95,8 @@ impl DatabaseTransaction {
 
     /// Lets an error name the key as the engine knows it.
     fn inner_error(&self, mut error: SqlError) -> SqlError {
-        if let Some(key) = error.names.as_mut().and_then(|names| names.key.as_mut()) {
+        let refusal = error.names.as_mut().and_then(|names| names.refusal.as_mut());
+        if let Some(Refusal::Conflict(key, _) | Refusal::Locked(key)) = refusal {
             *key = keys::inner(self.database.number, key);
         }
         error

@@ -132,7 +132,7 @@ async fn delete(store: &dyn Store, look: &Look) -> SqlResult<()> {
     txn.put(keys::notifications(), through).await?;
     match txn.commit().await {
         // Another process is at it.
-        Err(error) if error.code == state::SERIALIZATION_FAILURE => Ok(()),
+        Err(error) if error.is_refusal() => Ok(()),
         result => result,
     }
 }

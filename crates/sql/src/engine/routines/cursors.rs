@@ -26,6 +26,7 @@ use crate::engine::cursor::{Moves, RowKeys, position, unknown};
 use crate::engine::lock;
 use crate::engine::plans::check_result_type;
 use crate::engine::portal::OpenPortal;
+use crate::engine::replay::NoReplay;
 use crate::engine::statement::Command;
 
 /// The open cursors of a transaction.
@@ -381,7 +382,9 @@ impl EngineSession {
     pub(in crate::engine) fn close_routine_cursor(&mut self, name: Option<&str>) -> bool {
         let Some(open) = &mut self.open else { return false };
         let was_open = lock(&open.host.cursors).close(name);
-        open.is_replayable &= !was_open;
+        if was_open {
+            self.forbid_replay(NoReplay::Used("CLOSE on a refcursor"));
+        }
         was_open
     }
 
@@ -397,7 +400,8 @@ impl EngineSession {
         check_result_type(prepared, columns.iter().map(|column| (&column.name, column.ty)))?;
         let (frame, open) = (self.frame(prepared, Vec::new()).await?, self.transaction().await?);
         // No checksum covers these rows.
-        open.is_replayable = false;
+        open.log
+            .forbid_replay(NoReplay::Used("FETCH or MOVE on a refcursor"));
         let passed = lock(&open.host.cursors).step(name, direction);
         let (results, numbers) = passed.unwrap_or_else(|| Err(unknown(name)))?;
         if is_move {

@@ -24,11 +24,14 @@ use meridian_sql_types::{SqlError, SqlResult};
 
 use super::{Host, Spi};
 use crate::engine::client::EngineSession;
+use crate::engine::commit::Committed;
 use crate::engine::conflict_queue::Contender;
 use crate::engine::frame::Frame;
 use crate::engine::lock;
 use crate::engine::plans::StatementPlan;
+use crate::engine::replay::NoReplay;
 use crate::engine::statement::Outcome;
+use crate::engine::transaction::Concurrency;
 
 /// Connects the procedures of one client's statement with the session.
 pub(super) struct Control {
@@ -132,11 +135,11 @@ impl EngineSession {
                 }
             };
             let ((modes, _), open) = (self.chained_modes(), self.transaction().await?);
-            let (old, may_run_again) = (open.host.clone(), open.can_run_again() && open.is_redoable);
+            let (old, may_run_again) = (open.host.clone(), open.log.is_complete());
             if !is_commit {
                 self.undo().await;
             } else if may_run_again {
-                if !Box::pin(self.commit_statement(contender, false)).await? {
+                if Box::pin(self.commit_statement(contender)).await? == Committed::MustRestart {
                     return Ok(Progress::Refused);
                 }
                 self.is_committing.store(false, Ordering::Relaxed);
@@ -151,7 +154,11 @@ impl EngineSession {
             self.begin_statement().await?;
             self.has_snapshot = true;
             let open = self.transaction().await?;
-            (open.is_replayable, open.locks_writes) = (false, false);
+            open.log
+                .forbid_replay(NoReplay::Used("a procedure's COMMIT or ROLLBACK"));
+            if open.is_read_committed() {
+                open.concurrency = Concurrency::ReadCommitted { locks_writes: false };
+            }
             let host = open.host.clone();
             // FOR loops go on with their cursors.
             std::mem::swap(&mut *lock(&old.cursors), &mut *lock(&host.cursors));

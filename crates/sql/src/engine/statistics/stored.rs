@@ -6,7 +6,6 @@ use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
 use meridian_sql_ir::statistics::{Changes, TableStatistics};
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
 use meridian_sql_types::SqlResult;
-use meridian_sql_types::error::state;
 
 use super::Statistics;
 use super::record::{Summary, decode_distributions, encode_distributions};
@@ -121,7 +120,7 @@ impl Statistics {
                 break;
             };
             match commit(&*txn, table, &summary, statistics).await {
-                Err(error) if error.code == state::SERIALIZATION_FAILURE => {}
+                Err(error) if error.is_refusal() => {}
                 result => return result.map(|()| Some(summary)),
             }
         }

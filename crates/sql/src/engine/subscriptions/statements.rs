@@ -22,6 +22,7 @@ use super::pgoutput::lsn_text;
 use super::source::Source;
 use crate::engine::client::EngineSession;
 use crate::engine::modes::read_only;
+use crate::engine::replay::NoReplay;
 use crate::syntax::redacted;
 
 /// The OIDs of subscriptions are random from here on, so that creating two does not conflict.
@@ -99,7 +100,7 @@ impl EngineSession {
     async fn subscription_named(&mut self, name: &str) -> SqlResult<Option<Subscription>> {
         let open = self.transaction().await?;
         // A replay knows only DML and DDL.
-        open.is_replayable = false;
+        open.log.forbid_replay(NoReplay::Used("a subscription"));
         let (txn, key) = (
             open.txn.clone(),
             keys::subscription(open.catalog.database.number, name),

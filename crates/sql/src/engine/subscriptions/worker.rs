@@ -11,7 +11,7 @@ use meridian_sql_ir::catalog::subscriptions::{
 };
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -19,6 +19,7 @@ use super::pgoutput::lsn_text;
 use super::source::Source;
 use super::{copy, stream};
 use crate::engine::client::EngineSession;
+use crate::engine::replay::NoReplay;
 use crate::engine::startup::Startup;
 use crate::engine::{Engine, lock};
 
@@ -105,7 +106,7 @@ impl Worker {
         (status.worker, status.until, status.copying) = (id, now + LEASE_MICROS, None);
         txn.put(key, encode(&status)?).await?;
         match txn.commit().await {
-            Err(error) if error.code == state::SERIALIZATION_FAILURE => return Ok(None),
+            Err(error) if error.is_refusal() => return Ok(None),
             committed => committed?,
         }
         Ok(Some(Self {
@@ -314,7 +315,8 @@ impl Worker {
         // The publisher's statements are not known, and between their rows a key may be duplicated.
         session.constraints.set_all(true);
         let open = session.transaction().await?;
-        (open.is_replayable, open.is_subscriber) = (false, true);
+        open.log.forbid_replay(NoReplay::Used("a subscription"));
+        open.is_subscriber = true;
         let txn = open.txn.clone();
         match self.is_current(&*txn).await? {
             true => Ok(txn),
@@ -328,8 +330,5 @@ impl Worker {
 
 /// The error for a worker that finds the work of another one.
 pub(super) fn overtaken() -> SqlError {
-    SqlError::new(
-        state::SERIALIZATION_FAILURE,
-        "another worker of the subscription has committed",
-    )
+    Refusal::Outdated.with_message("another worker of the subscription has committed")
 }

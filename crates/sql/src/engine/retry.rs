@@ -1,0 +1,166 @@
+//! Takes the steps that [`decide`] chooses after a refused commit.
+
+use meridian_sql_ir::catalog::{Table, keys};
+use meridian_sql_transaction::Usage;
+use meridian_sql_transaction::retry::{Facts, Next, Rerun, decide};
+use meridian_sql_types::error::{Refusal, state};
+use meridian_sql_types::session::TransactionStatus;
+use meridian_sql_types::{SqlError, SqlResult};
+
+use super::client::EngineSession;
+use super::commit::Attempt;
+use super::conflict::explained;
+use super::conflict_queue::{Contender, deadlock_as_conflict};
+use super::contended::Phase;
+use super::replay::NoReplay;
+use super::transaction::{Redo, TransactionState, no_transaction};
+use super::{Engine, lock};
+
+impl EngineSession {
+    /// Returns the step that has made the transaction ready for another commit.
+    pub(super) async fn prepare_retry(
+        &mut self,
+        error: SqlError,
+        attempt: &mut Option<Attempt>,
+        rerun: Rerun,
+        contender: &mut Contender,
+    ) -> SqlResult<Next> {
+        let (Some(open), Some(refusal)) = (&self.open, error.refusal()) else {
+            return Err(error);
+        };
+        let usage = match refusal.key() {
+            Some(key) => open.workspace.usage(key).await?,
+            None => Usage::default(),
+        };
+        // A redo compares the catalog itself, and rows protect their derived keys.
+        let is_exempt = refusal.key().is_some_and(|key| {
+            *key == keys::catalog_version() || usage.is_written && open.is_derived_key(key)
+        });
+        let mut no_replay = open.log.obstacle().filter(|_| rerun == Rerun::Replay);
+        let mut facts = Facts {
+            incidental: attempt
+                .as_ref()
+                .and_then(|attempt| attempt.submission.incidental()),
+            needs_key_since: usage.since.filter(|_| !is_exempt),
+            can_redo: open.is_redoable() && open.workspace.snapshot().is_some(),
+            is_load: contender.is_load || open.log.steps.iter().any(|step| step.is_load),
+            ..Facts::default()
+        };
+        loop {
+            facts.refusals = contender.refusals;
+            facts.rerun = no_replay.is_none().then_some(rerun);
+            let next = decide(refusal, &facts);
+            if let Some(attempt) = attempt.take_if(|_| next != Next::Resubmit) {
+                self.withdraw(attempt, refusal).await?;
+            }
+            let open = self.open.as_mut().ok_or_else(no_transaction)?;
+            match next {
+                Next::Resubmit => return Ok(next),
+                Next::Wait => {
+                    let began = self.contention.begin_step();
+                    let newest = match contender
+                        .wait(&self.engine, open, refusal, usage, &self.context)
+                        .await
+                    {
+                        // The client knows of none of its locks, so they can be released.
+                        Err(error) if error.code == state::DEADLOCK_DETECTED && rerun == Rerun::Restart => {
+                            open.release_locks().await;
+                            0
+                        }
+                        waited => waited.map_err(|error| deadlock_as_conflict(error, &self.context))?,
+                    };
+                    self.contention.end_step(Phase::Queue, began);
+                    // The winner may have a timestamp in the future. Until then every run would lose.
+                    open.begin.min_start = open.begin.min_start.max((newest > 0).then_some(newest));
+                    facts.waited = Some(newest);
+                }
+                Next::Redo => {
+                    let began = self.contention.retries();
+                    facts.can_redo = self.engine.redo(open).await?;
+                    self.contention.end_step(Phase::Redo, began);
+                    if facts.can_redo {
+                        return Ok(next);
+                    }
+                }
+                Next::Rerun(Rerun::Restart) => {
+                    self.contention.reruns();
+                    let again = self.engine.reopen(open).await?;
+                    if let Some(before) = open.log.sequences_before.get() {
+                        lock(&self.sequences).clone_from(before);
+                    }
+                    std::mem::replace(open, again).txn.rollback().await;
+                    return Ok(next);
+                }
+                Next::Rerun(Rerun::Replay) => {
+                    let began = self.contention.retries();
+                    let replayed = self.replay().await;
+                    self.contention.end_step(Phase::Replay, began);
+                    match replayed {
+                        Ok(()) => return Ok(next),
+                        Err(NoReplay::Failed(failed)) if failed.is_refusal() => {
+                            contender.refusals.keyless += 1
+                        }
+                        Err(reason) => no_replay = Some(reason),
+                    }
+                }
+                Next::Fail => {
+                    if facts.can_redo && facts.waited.is_none() {
+                        contender.note(refusal, usage);
+                    }
+                    let is_block = self.status == TransactionStatus::Open;
+                    return Err(failure(error, no_replay, is_block, open.is_read_committed()));
+                }
+            }
+        }
+    }
+
+    /// Names the row of a conflict for the client, whose own retry will queue for it.
+    pub(super) fn give_up(&mut self, error: SqlError, contender: &Contender) -> SqlError {
+        match (&self.open, error.refusal()) {
+            (Some(open), Some(refusal)) if *refusal != Refusal::LostLock => {
+                self.last_conflict = contender.last_conflict(open);
+                explained(error, open, &self.context)
+            }
+            _ => error,
+        }
+    }
+}
+
+/// The error of a commit that is not retried any further.
+fn failure(refused: SqlError, reason: Option<NoReplay>, is_block: bool, is_read_committed: bool) -> SqlError {
+    match reason.unwrap_or(NoReplay::Exhausted) {
+        _ if refused.refusal() == Some(&Refusal::LostLock) => refused,
+        // Running it again would give the client this error.
+        NoReplay::Failed(error) if error.code.starts_with("23") && (!is_block || is_read_committed) => *error,
+        NoReplay::Failed(error) if error.code == state::DEADLOCK_DETECTED && is_read_committed => *error,
+        reason => refused.hint(reason.hint()),
+    }
+}
+
+impl Engine {
+    /// Replaces the store's transaction by one with the same writes and a newer snapshot. Returns
+    /// `false` if only a replay can go on.
+    async fn redo(&self, open: &mut TransactionState) -> SqlResult<bool> {
+        let locked = open.locks.all();
+        if !open.workspace.rebase(open.begin.min_start).await? {
+            return Ok(false);
+        }
+        let latest = self
+            .load_catalog(&open.workspace.committed(), &open.before)
+            .await?;
+        // A serializable transaction has read the rows under the old storage id of such a table.
+        let has_moved = |table: &Table| {
+            open.scope.locks.has_read(table.storage)
+                && latest
+                    .table(table.oid)
+                    .is_none_or(|now| now.storage != table.storage)
+        };
+        if open.begin.serializable && open.before.tables().any(has_moved) {
+            return Ok(false);
+        }
+        open.locked = locked;
+        open.redo = Redo::Done;
+        // Its schema changes must not overwrite those of others.
+        Ok(!open.changes_schema() || open.follow_catalog(latest).await?)
+    }
+}

@@ -3,27 +3,114 @@
 //! Without BEGIN, a transaction lasts until Sync or the end of a simple query, or until COMMIT or
 //! ROLLBACK ends it with a warning. The statements of one simple query form an implicit block.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use meridian_sql_executor::{ChangesMark, ConstraintModes, TransactionScope};
+use meridian_sql_executor::{ChangesMark, ConstraintModes, HeldLocks, TransactionScope};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::store;
 use meridian_sql_parser::ast::{Transaction, TransactionMode};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
-use meridian_sql_types::session::TransactionStatus;
+use meridian_sql_types::session::{Prepared, TransactionStatus};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::client::EngineSession;
-use super::lock;
 use super::locks::changed_tables;
-use super::replay::NoReplay;
+use super::replay::{NoReplay, Step};
 use super::routines::{CursorMark, Host};
 use super::transaction::TransactionState;
+use super::{limits, lock};
 
 /// The memory of a savepoint without its settings. That of the first ones is not counted.
 const SAVEPOINT_BYTES: usize = 1 << 10;
 const FREE_SAVEPOINTS: usize = 16;
+
+/// The state of a transaction block. A commit or a rollback leads back to `Idle`.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum BlockState {
+    /// There was no BEGIN, so the transaction ends with Sync.
+    #[default]
+    Idle,
+    /// There was no BEGIN, and the running statement is the only one of its transaction.
+    Autocommit,
+    Open,
+    /// After an error. Only ROLLBACK TO leads back to `Open`.
+    Failed,
+    /// COMMIT is running. An error or a cancellation ends the block.
+    Committing,
+}
+
+/// How the client has sent the next statement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Arrival {
+    Pipelined,
+    /// As the only statement of its transaction.
+    Alone,
+    /// In a simple query with several statements.
+    ImplicitBlock,
+}
+
+impl Arrival {
+    /// Whether the next statement is alone. That holds for one statement only.
+    pub(super) fn take_alone(&mut self) -> bool {
+        let is_alone = *self == Self::Alone;
+        if is_alone {
+            *self = Self::Pipelined;
+        }
+        is_alone
+    }
+}
+
+/// A transaction as its client sees it. Unlike a [`TransactionState`], it outlasts a replay.
+#[derive(Default)]
+pub(super) struct Block {
+    pub(super) state: BlockState,
+    /// It has run its first statement, whose time is that of `now()`.
+    pub(super) has_begun: bool,
+    /// It has run a statement after which PostgreSQL's snapshot is fixed.
+    pub(super) has_snapshot: bool,
+    pub(super) constraints: ConstraintModes,
+    /// What the limits of DSQL depend on.
+    pub(super) done: limits::Done,
+    /// The statement that it has described, if it has executed no other since.
+    pub(super) described: Weak<Prepared>,
+    /// LOCK TABLE, LISTEN and NOTIFY of a transaction that begins again with other modes.
+    pub(super) pending_locks: Vec<Step>,
+    /// The locks of a transaction that has yet to begin.
+    pub(super) held: Option<Arc<HeldLocks>>,
+}
+
+impl Block {
+    pub(super) fn status(&self) -> TransactionStatus {
+        match self.state {
+            BlockState::Idle | BlockState::Autocommit => TransactionStatus::Idle,
+            BlockState::Open | BlockState::Committing => TransactionStatus::Open,
+            BlockState::Failed => TransactionStatus::Failed,
+        }
+    }
+
+    /// Whether BEGIN has opened it.
+    pub(super) fn is_explicit(&self) -> bool {
+        self.status() != TransactionStatus::Idle
+    }
+
+    pub(super) fn is_autocommit(&self) -> bool {
+        self.state == BlockState::Autocommit
+    }
+
+    pub(super) fn set_autocommit(&mut self, is_alone: bool) {
+        match self.state {
+            BlockState::Idle if is_alone => self.state = BlockState::Autocommit,
+            BlockState::Autocommit if !is_alone => self.state = BlockState::Idle,
+            _ => {}
+        }
+    }
+
+    /// Whether PostgreSQL would be in a transaction now.
+    pub(super) fn has_transaction(&self) -> bool {
+        self.has_begun || self.has_snapshot || self.is_explicit()
+    }
+}
 
 /// What a savepoint remembers.
 #[derive(Clone)]
@@ -174,14 +261,14 @@ impl EngineSession {
 
     /// What has run since the last Sync, or in this message, becomes part of the block.
     fn begin_block(&mut self, modes: &[TransactionMode]) -> SqlResult<()> {
-        if self.status == TransactionStatus::Open {
+        if self.block.is_explicit() {
             self.warn(
                 state::ACTIVE_SQL_TRANSACTION,
                 "there is already a transaction in progress",
             );
         }
         self.transaction_modes(modes)?;
-        self.status = TransactionStatus::Open;
+        self.block.state = BlockState::Open;
         Ok(())
     }
 
@@ -189,22 +276,22 @@ impl EngineSession {
         if chain {
             self.needs_explicit_block(&format!("{command} AND CHAIN"))?;
         }
-        if self.status == TransactionStatus::Idle {
+        if !self.block.is_explicit() {
             self.warn(
                 state::NO_ACTIVE_SQL_TRANSACTION,
                 "there is no transaction in progress",
             );
         }
         let (modes, has_named_level) = self.chained_modes();
-        let is_committed = command == "COMMIT" && self.status != TransactionStatus::Failed;
+        let is_committed = command == "COMMIT" && self.block.state != BlockState::Failed;
         match is_committed {
             true => self.commit().await?,
             false => self.undo().await,
         }
         if chain {
             self.transaction_modes(&modes)?;
-            self.isolation_before = self.isolation.take_if(|_| !has_named_level);
-            self.status = TransactionStatus::Open;
+            self.modes.isolation_before = self.modes.isolation.take_if(|_| !has_named_level);
+            self.block.state = BlockState::Open;
         }
         Ok(if is_committed { "COMMIT" } else { "ROLLBACK" })
     }
@@ -213,8 +300,8 @@ impl EngineSession {
         self.transaction().await?;
         // Portals and savepoints are numbered together, so that their order is known.
         self.next_portal += 1;
-        let (next_portal, is_read_only) = (self.next_portal, self.begin.read_only);
-        let (context, constraints) = (self.context.clone(), self.constraints.clone());
+        let (next_portal, is_read_only) = (self.next_portal, self.modes.begin.read_only);
+        let (context, constraints) = (self.context.clone(), self.block.constraints.clone());
         let open = self.transaction().await?;
         let held = match open.savepoints.last() {
             Some(last) if open.savepoints.len() >= FREE_SAVEPOINTS => {
@@ -272,11 +359,11 @@ impl EngineSession {
             open.scope.held.release_since(savepoint.next_lock).await;
         }
         open.set_constraint_modes(&savepoint.constraints);
-        self.constraints = savepoint.constraints;
+        self.block.constraints = savepoint.constraints;
         self.restore(savepoint.context);
         self.set_read_only(savepoint.is_read_only);
         self.end_portals_since(savepoint.next_portal);
-        self.status = TransactionStatus::Open;
+        self.block.state = BlockState::Open;
         Ok(())
     }
 
@@ -292,7 +379,7 @@ impl EngineSession {
 
     /// Whether a block is open, also an implicit one.
     pub(super) fn is_in_block(&self) -> bool {
-        self.status != TransactionStatus::Idle || self.is_implicit_block
+        self.block.is_explicit() || self.arrival == Arrival::ImplicitBlock
     }
 
     /// Refuses a statement whose effect would end with it.
@@ -322,7 +409,7 @@ impl EngineSession {
     }
 
     fn needs_explicit_block(&self, what: &str) -> SqlResult<()> {
-        match self.status {
+        match self.block.status() {
             TransactionStatus::Idle => Err(outside_block(what)),
             _ => Ok(()),
         }

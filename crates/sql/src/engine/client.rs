@@ -14,29 +14,28 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-use meridian_sql_executor::{ConstraintModes, HeldLocks, SequenceState, SessionLocks};
+use meridian_sql_executor::{SequenceState, SessionLocks};
 use meridian_sql_ir::catalog::{Catalog, Database};
-use meridian_sql_ir::store::Begin;
-use meridian_sql_parser::ast::IsolationLevel;
 use meridian_sql_types::backends::Listed;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::roles::Login;
-use meridian_sql_types::session::{Notice, Portal, Prepared, TransactionStatus};
+use meridian_sql_types::session::{Notice, Portal, Prepared};
 use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
+use super::Engine;
+use super::block::{Arrival, Block};
 use super::conflict_queue::LastConflict;
 use super::contended::Recorder;
 use super::copy::{CopyIn, CopyOut};
 use super::cursor::Cursor;
+use super::modes::Modes;
 use super::notifications::Listener;
 use super::portal::OpenPortal;
-use super::replay::Step;
 use super::replication::Export;
 use super::startup::{Startup, initial_context};
 use super::tracking::Tracker;
 use super::transaction::TransactionState;
-use super::{Engine, limits};
 
 /// A session of a client.
 pub struct EngineSession {
@@ -51,26 +50,9 @@ pub struct EngineSession {
     /// The settings as they were last reported to the client.
     pub(super) reported: Option<Settings>,
     pub(super) open: Option<TransactionState>,
-    /// LOCK TABLE, LISTEN and NOTIFY of a transaction that begins again with other modes.
-    pub(super) pending_locks: Vec<Step>,
-    /// The locks of a transaction that has yet to begin.
-    pub(super) held: Option<Arc<HeldLocks>>,
-    pub(super) begin: Begin,
-    /// The isolation level that the client has named for the transaction.
-    pub(super) isolation: Option<IsolationLevel>,
-    /// The default level when the transaction began, if it has changed settings since.
-    pub(super) isolation_before: Option<IsolationLevel>,
-    pub(super) is_deferrable: bool,
-    pub(super) status: TransactionStatus,
-    /// The running simple query has several statements.
-    pub(super) is_implicit_block: bool,
-    /// The transaction has run its first statement, whose time is that of `now()`.
-    has_begun: bool,
-    /// The transaction has run a statement after which PostgreSQL's snapshot is fixed.
-    pub(super) has_snapshot: bool,
-    pub(super) constraints: ConstraintModes,
-    /// What the limits of DSQL depend on.
-    pub(super) done: limits::Done,
+    pub(super) block: Block,
+    pub(super) modes: Modes,
+    pub(super) arrival: Arrival,
     pub(super) portals: BTreeMap<u64, OpenPortal>,
     pub(super) next_portal: u64,
     /// The portal whose rows are being read. An error or a cancellation ends it.
@@ -90,8 +72,6 @@ pub struct EngineSession {
     pub(super) contention: Arc<Recorder>,
     /// See [`Session::commit_flag`].
     pub(super) is_committing: Arc<AtomicBool>,
-    /// A commit has begun. If it is cancelled, the transaction is rolled back.
-    is_ending: bool,
     /// The indexes that the running statement builds.
     pub(super) building: Vec<Oid>,
     pub(super) locks: Arc<SessionLocks>,
@@ -102,12 +82,6 @@ pub struct EngineSession {
     /// The statements that have a cached plan.
     pub(super) planned: Vec<Weak<Prepared>>,
     pub(super) tracker: Tracker,
-    /// The statement that this transaction has described, if it has executed no other since.
-    pub(super) described: Weak<Prepared>,
-    /// The next statement is the only one of its transaction.
-    pub(super) is_alone: bool,
-    /// The running one is.
-    pub(super) is_autocommit: bool,
 }
 
 impl EngineSession {
@@ -121,7 +95,8 @@ impl EngineSession {
         let (context, notices) = initial_context(&engine, database, user, address, given)?;
         engine.sessions.fetch_add(1, Ordering::Relaxed);
         let contention = Recorder::new(&engine, context.tally.clone());
-        let mut session = Self {
+        Ok(Self {
+            modes: Modes::default_of(&context),
             locks: engine.session_locks(&context, contention.clone()),
             tracker: Tracker::new(&engine.monitor.statements, database.oid(), &context),
             sending: engine.memory_in(&context.memory).hold(),
@@ -133,18 +108,8 @@ impl EngineSession {
             context_before: None,
             reported: None,
             open: None,
-            pending_locks: Vec::new(),
-            held: None,
-            begin: Begin::default(),
-            isolation: None,
-            isolation_before: None,
-            is_deferrable: false,
-            status: TransactionStatus::Idle,
-            is_implicit_block: false,
-            has_begun: false,
-            has_snapshot: false,
-            constraints: ConstraintModes::default(),
-            done: limits::Done::default(),
+            block: Block::default(),
+            arrival: Arrival::Pipelined,
             portals: BTreeMap::new(),
             next_portal: 1,
             reading: None,
@@ -157,18 +122,12 @@ impl EngineSession {
             last_conflict: None,
             contention,
             is_committing: Arc::default(),
-            is_ending: false,
             building: Vec::new(),
             listener: None,
             is_replication: false,
             export: None,
             planned: Vec::new(),
-            described: Weak::new(),
-            is_alone: false,
-            is_autocommit: false,
-        };
-        session.reset_modes();
-        Ok(session)
+        })
     }
 
     /// The schemas in which unqualified names are looked up.
@@ -178,7 +137,7 @@ impl EngineSession {
 
     /// Whether only other transactions can have changed its columns since it was described.
     pub(super) fn was_just_described(&self, prepared: &Arc<Prepared>) -> bool {
-        std::ptr::eq(self.described.as_ptr(), Arc::as_ptr(prepared))
+        std::ptr::eq(self.block.described.as_ptr(), Arc::as_ptr(prepared))
     }
 }
 

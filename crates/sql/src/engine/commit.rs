@@ -10,7 +10,6 @@ use meridian_sql_transaction::{CommitSettings, Submission};
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::progress::Shown;
-use meridian_sql_types::session::TransactionStatus;
 use meridian_sql_types::{Context, SqlError, SqlResult, interrupt};
 use meridian_types::LockWait;
 
@@ -116,11 +115,7 @@ impl EngineSession {
     }
 
     async fn begin_attempt(&mut self) -> SqlResult<Attempt> {
-        assert!(
-            self.status != TransactionStatus::Failed,
-            "a failed block never commits"
-        );
-        let is_block = self.status == TransactionStatus::Open;
+        let is_block = self.block.is_explicit();
         // A replay queues them again. Their writes stay out of the attempt, which a redo undoes.
         if self.has_deferred_triggers() {
             Box::pin(self.fire_deferred_triggers(None)).await?;

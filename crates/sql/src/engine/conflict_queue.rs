@@ -261,6 +261,7 @@ impl EngineSession {
             return;
         }
         let held = self
+            .block
             .held
             .get_or_insert_with(|| Arc::new(self.locks.new_holder()))
             .clone();

@@ -289,7 +289,7 @@ impl EngineSession {
         refuse_materialized(&table, "to")?;
         let positions = positions(&frame.binder(""), &table, columns)?;
         frame.binder("").require_copy_into(&table, &positions)?;
-        if self.begin.read_only && Some(table.schema) != self.context.temporary_schema {
+        if self.modes.begin.read_only && Some(table.schema) != self.context.temporary_schema {
             return Err(read_only("COPY FROM"));
         }
         let copied = positions

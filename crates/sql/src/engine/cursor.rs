@@ -202,7 +202,7 @@ impl EngineSession {
             self.needs_block("DECLARE CURSOR")?;
         }
         self.context.memory.check_room()?;
-        self.is_autocommit = false;
+        self.block.set_autocommit(false);
         let (planned, execution) = self
             .run_planned(prepared, Plannable::Cursor(declare), params)
             .await?;

@@ -22,7 +22,7 @@ use super::client::EngineSession;
 use super::removals::Removals;
 use super::{Engine, Options};
 use crate::ddl::{check_template, new_database, require_createdb};
-use crate::session::{Notice, Statement, TransactionStatus};
+use crate::session::{Notice, Statement};
 use crate::syntax::redacted;
 
 /// How often a change is tried while others change databases, too.
@@ -248,7 +248,7 @@ impl EngineSession {
     }
 
     fn check_database_change(&self, what: &str) -> SqlResult<()> {
-        if self.status != TransactionStatus::Idle {
+        if self.block.is_explicit() {
             let what = format!("{what} cannot run inside a transaction block");
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
         }

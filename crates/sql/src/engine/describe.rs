@@ -66,7 +66,7 @@ impl EngineSession {
             return Ok(prepared);
         }
         self.follow_roles().await?;
-        self.has_snapshot = true;
+        self.block.has_snapshot = true;
         self.before_statement(statement).await?;
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);

@@ -54,7 +54,7 @@ impl EngineSession {
         let ast::Explain { options, statement } = explain;
         let options = Options::new(options)?;
         let is_alone = options.is_analyzed && !self.is_in_block() && self.open.is_none();
-        self.begin.is_traced = is_alone;
+        self.modes.begin.is_traced = is_alone;
         if is_alone {
             self.contention.begin_trace(&self.context);
         }

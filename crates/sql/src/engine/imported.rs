@@ -29,12 +29,12 @@ impl EngineSession {
             );
         }
         let exported = ExportedSnapshot::find(&*self.engine.store, identifier).await?;
-        if self.begin.serializable && !exported.is_serializable {
+        if self.modes.begin.serializable && !exported.is_serializable {
             return refuse(
                 "a serializable transaction cannot import a snapshot from a non-serializable transaction",
             );
         }
-        if self.begin.serializable && exported.is_read_only && !self.begin.read_only {
+        if self.modes.begin.serializable && exported.is_read_only && !self.modes.begin.read_only {
             return refuse(
                 "a non-read-only serializable transaction cannot import a snapshot from a read-only transaction",
             );
@@ -42,7 +42,7 @@ impl EngineSession {
         if exported.database != self.engine.known_catalog().database.number {
             return refuse("cannot import a snapshot from a different database");
         }
-        if self.begin.serializable && self.begin.read_only && self.is_deferrable {
+        if self.modes.begin.serializable && self.modes.begin.read_only && self.modes.is_deferrable {
             return refuse("a snapshot-importing transaction must not be READ ONLY DEFERRABLE");
         }
         self.begin_at(exported.at).await
@@ -56,18 +56,18 @@ impl EngineSession {
                 || !open.savepoints.is_empty()
                 || !open.log.steps.iter().all(|step| lock_of(step).is_some())
         });
-        self.has_snapshot || is_used
+        self.block.has_snapshot || is_used
     }
 
     /// Begins the transaction in the snapshot with this timestamp, which it never leaves.
     pub(super) async fn begin_at(&mut self, at: u64) -> SqlResult<()> {
         if let Some(open) = self.open.take() {
-            self.pending_locks.clone_from(&open.log.steps);
-            self.held = Some(open.scope.held.clone());
+            self.block.pending_locks.clone_from(&open.log.steps);
+            self.block.held = Some(open.scope.held.clone());
         }
         // The process may not have heard of the privileges that have changed since the snapshot.
         self.engine.read_newest_catalog().await?;
-        (self.begin.at, self.has_snapshot) = (Some(at), true);
+        (self.modes.begin.at, self.block.has_snapshot) = (Some(at), true);
         self.transaction().await?;
         self.forbid_replay(NoReplay::Used("SET TRANSACTION SNAPSHOT"));
         Ok(())

@@ -63,7 +63,7 @@ impl EngineSession {
         ) {
             self.check_age()?;
         }
-        self.done = follow(self.done, Done::by(tree))?;
+        self.block.done = follow(self.block.done, Done::by(tree))?;
         Ok(())
     }
 

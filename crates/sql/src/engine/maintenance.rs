@@ -64,7 +64,7 @@ impl EngineSession {
             .map_or(Ok(()), |object| require_owner(&self.context, object))?;
         wait_until_free(&frame, table.oid, LockMode::AccessExclusive, false).await?;
         match index {
-            Some(_) if self.begin.read_only => return Err(super::modes::read_only(TAG)),
+            Some(_) if self.modes.begin.read_only => return Err(super::modes::read_only(TAG)),
             Some(index) => {
                 self.run_text(&format!("ALTER TABLE {name} CLUSTER ON {index}"))
                     .await?

@@ -16,25 +16,38 @@ use super::notifications::is_signal;
 
 const LEVEL_AFTER_QUERY: &str = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
 
-impl EngineSession {
-    /// Takes the modes of transactions that name none, also those of single statements.
-    pub(super) fn reset_modes(&mut self) {
-        let settings = &self.context.settings;
-        self.begin = Begin {
-            serializable: default_level(&self.context) == IsolationLevel::Serializable,
-            read_only: settings.is_on("default_transaction_read_only"),
-            ..Begin::default()
-        };
-        self.is_deferrable = settings.is_on("default_transaction_deferrable");
-        (self.isolation, self.isolation_before) = (None, None);
-    }
+/// The modes of the running transaction, or of the next one.
+pub(super) struct Modes {
+    pub(super) begin: Begin,
+    /// The isolation level that the client has named.
+    pub(super) isolation: Option<IsolationLevel>,
+    /// The default level when the transaction began, if it has changed settings since.
+    pub(super) isolation_before: Option<IsolationLevel>,
+    pub(super) is_deferrable: bool,
+}
 
+impl Modes {
+    /// The modes of transactions that name none, also those of single statements.
+    pub(super) fn default_of(context: &Context) -> Self {
+        Self {
+            begin: Begin {
+                serializable: default_level(context) == IsolationLevel::Serializable,
+                read_only: context.settings.is_on("default_transaction_read_only"),
+                ..Begin::default()
+            },
+            isolation: None,
+            isolation_before: None,
+            is_deferrable: context.settings.is_on("default_transaction_deferrable"),
+        }
+    }
+}
+
+impl EngineSession {
     /// The isolation level. As in PostgreSQL, it is what the client has named, even if the
     /// transaction has stronger isolation.
     fn level(&self) -> IsolationLevel {
-        self.isolation
-            .or(self.isolation_before)
-            .unwrap_or_else(|| default_level(&self.context))
+        let known = self.modes.isolation.or(self.modes.isolation_before);
+        known.unwrap_or_else(|| default_level(&self.context))
     }
 
     /// Whether statements take their own snapshots. Otherwise READ COMMITTED is only a name.
@@ -50,27 +63,27 @@ impl EngineSession {
     /// READ ONLY still allows writes to temporary tables. Without those, the store can enforce it,
     /// besides the check of each statement.
     pub(super) fn refuses_all_writes(&self) -> bool {
-        self.begin.read_only && self.context.temporary_schema.is_none()
+        self.modes.begin.read_only && self.context.temporary_schema.is_none()
     }
 
     pub(super) fn set_read_only(&mut self, is_read_only: bool) {
-        self.begin.read_only = is_read_only;
+        self.modes.begin.read_only = is_read_only;
         if let Some(open) = &self.open {
             open.workspace.set_read_only(self.refuses_all_writes());
         }
     }
 
-    fn modes(&self, is_read_only: bool) -> [TransactionMode; 3] {
+    fn mode_list(&self, is_read_only: bool) -> [TransactionMode; 3] {
         [
             TransactionMode::Isolation(self.level()),
             TransactionMode::ReadOnly(is_read_only),
-            TransactionMode::Deferrable(self.is_deferrable),
+            TransactionMode::Deferrable(self.modes.is_deferrable),
         ]
     }
 
     /// Shows the modes of the transaction in the settings.
     pub(super) fn publish_modes(&mut self) {
-        for (name, value) in self.modes(self.begin.read_only).map(setting_of_mode) {
+        for (name, value) in self.mode_list(self.modes.begin.read_only).map(setting_of_mode) {
             if self.context.settings.text(name) != value {
                 Arc::make_mut(&mut self.context).settings.publish(name, value);
             }
@@ -82,23 +95,24 @@ impl EngineSession {
     pub(super) fn chained_modes(&self) -> ([TransactionMode; 3], bool) {
         // The access mode of subtransactions ends with them.
         let outermost = self.open.as_ref().and_then(|open| open.savepoints.first());
-        let modes = self.modes(outermost.map_or(self.begin.read_only, |savepoint| savepoint.is_read_only));
-        (modes, self.isolation.is_some())
+        let modes =
+            self.mode_list(outermost.map_or(self.modes.begin.read_only, |savepoint| savepoint.is_read_only));
+        (modes, self.modes.isolation.is_some())
     }
 
     /// Changes the modes of the running transaction, as far as PostgreSQL allows it.
     pub(super) fn transaction_modes(&mut self, modes: &[TransactionMode]) -> SqlResult<()> {
         let is_nested = self.open.as_ref().is_some_and(|open| !open.savepoints.is_empty());
         let too_late = |what: &str| Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
-        let (mut begin, mut isolation) = (self.begin, self.isolation);
+        let (mut begin, mut isolation) = (self.modes.begin, self.modes.isolation);
         for mode in modes {
             match *mode {
-                TransactionMode::Deferrable(_) if is_nested || self.has_snapshot => {
+                TransactionMode::Deferrable(_) if is_nested || self.block.has_snapshot => {
                     return too_late(
                         "SET TRANSACTION [NOT] DEFERRABLE must come before any query or savepoint",
                     );
                 }
-                TransactionMode::Deferrable(is_deferrable) => self.is_deferrable = is_deferrable,
+                TransactionMode::Deferrable(is_deferrable) => self.modes.is_deferrable = is_deferrable,
                 TransactionMode::ReadOnly(true) => begin.read_only = true,
                 TransactionMode::ReadOnly(false) => {
                     if begin.read_only && is_nested {
@@ -106,7 +120,7 @@ impl EngineSession {
                             "cannot set transaction read-write mode inside a read-only transaction",
                         );
                     }
-                    if begin.read_only && self.has_snapshot {
+                    if begin.read_only && self.block.has_snapshot {
                         return too_late("transaction read-write mode must be set before any query");
                     }
                     begin.read_only = false;
@@ -116,7 +130,7 @@ impl EngineSession {
                     let is_default =
                         new == IsolationLevel::ReadCommitted && isolation.is_none() && !begin.serializable;
                     let is_change = new != isolation.unwrap_or_else(|| self.level()) && !is_default;
-                    if is_change && self.has_snapshot {
+                    if is_change && self.block.has_snapshot {
                         return too_late(LEVEL_AFTER_QUERY);
                     }
                     if is_change && is_nested {
@@ -141,11 +155,11 @@ impl EngineSession {
                 return too_late(LEVEL_AFTER_QUERY);
             }
             // Nothing was read yet, so the transaction can begin again.
-            self.pending_locks.clone_from(&open.log.steps);
-            self.held = Some(open.scope.held.clone());
+            self.block.pending_locks.clone_from(&open.log.steps);
+            self.block.held = Some(open.scope.held.clone());
             self.open = None;
         }
-        (self.begin, self.isolation) = (begin, isolation);
+        (self.modes.begin, self.modes.isolation) = (begin, isolation);
         self.set_read_only(begin.read_only);
         Ok(())
     }

@@ -64,7 +64,11 @@ impl EngineSession {
     pub(super) async fn signal(&mut self, prepared: &Arc<Prepared>) -> SqlResult<&'static str> {
         // Pools send it whenever they take a connection back.
         let is_unlisten = matches!(syntax::tree(&prepared.statement), Some(Statement::Unlisten(_)));
-        if is_unlisten && self.listener.is_none() && self.open.is_none() && self.pending_locks.is_empty() {
+        if is_unlisten
+            && self.listener.is_none()
+            && self.open.is_none()
+            && self.block.pending_locks.is_empty()
+        {
             return Ok("UNLISTEN");
         }
         let frame = self.frame(prepared, Vec::new()).await?;

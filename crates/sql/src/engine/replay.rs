@@ -104,7 +104,7 @@ impl EngineSession {
         open.log.loaded.clone_from(&old.log.loaded);
         let reached = lock(&rewound).clone();
         *lock(&self.sequences) = reached;
-        open.set_constraint_modes(&self.constraints);
+        open.set_constraint_modes(&self.block.constraints);
         open.workspace.set_read_only(self.refuses_all_writes());
         if let Some(old) = self.open.replace(open) {
             // Deletes the rows of bulk loads, unless the new run has them now.

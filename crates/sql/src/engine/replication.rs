@@ -25,7 +25,7 @@ use meridian_sql_executor::slots::{self, NewSlot, PLUGIN, require_walsender};
 use meridian_sql_ir::store::{Locker, Transaction};
 use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{Reply, ResultColumn, TransactionStatus};
+use meridian_sql_types::session::{Reply, ResultColumn};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, random};
 use meridian_types::{LockRequest, LockWait, LockerId};
 
@@ -35,6 +35,7 @@ use self::options::Output;
 pub(crate) use self::polling::slot_functions;
 use self::sender::Sender;
 pub use self::upkeep::SlotHold;
+use super::block::BlockState;
 use super::client::EngineSession;
 
 /// Keeps a snapshot that CREATE_REPLICATION_SLOT has exported, and the proof of that.
@@ -68,7 +69,7 @@ fn misplaced(snapshot: &str, rule: &str) -> SqlError {
 impl EngineSession {
     /// Runs a text that [`is_command`].
     pub(super) async fn run_replication(&mut self, text: &str) -> SqlResult<Reply> {
-        if self.status == TransactionStatus::Failed {
+        if self.block.state == BlockState::Failed {
             let what = "current transaction is aborted, commands ignored until end of transaction block";
             return Err(SqlError::new(state::IN_FAILED_SQL_TRANSACTION, what));
         }
@@ -116,7 +117,7 @@ impl EngineSession {
     }
 
     fn check_snapshot(&self, snapshot: Snapshot) -> SqlResult<()> {
-        let is_in_block = self.status == TransactionStatus::Open;
+        let is_in_block = self.block.is_explicit();
         let level = self.context.settings.text("transaction_isolation");
         let rule = match snapshot {
             Snapshot::Export if is_in_block => {
@@ -192,7 +193,7 @@ impl EngineSession {
     }
 
     async fn start_replication(&mut self, name: &str, from: u64, output: Output) -> SqlResult<Reply> {
-        if self.status != TransactionStatus::Idle {
+        if self.block.is_explicit() {
             let what = "START_REPLICATION cannot run inside a transaction block";
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
         }

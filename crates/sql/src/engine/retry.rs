@@ -4,7 +4,6 @@ use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_transaction::Usage;
 use meridian_sql_transaction::retry::{Facts, Next, Rerun, decide};
 use meridian_sql_types::error::{Refusal, state};
-use meridian_sql_types::session::TransactionStatus;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::client::EngineSession;
@@ -107,7 +106,7 @@ impl EngineSession {
                     if facts.can_redo && facts.waited.is_none() {
                         contender.note(refusal, usage);
                     }
-                    let is_block = self.status == TransactionStatus::Open;
+                    let is_block = self.block.is_explicit();
                     return Err(failure(error, no_replay, is_block, open.is_read_committed()));
                 }
             }

@@ -266,7 +266,7 @@ impl EngineSession {
             // A replay would have these modes from the beginning of the statement.
             open.log
                 .forbid_replay(NoReplay::Used("SET CONSTRAINTS in a routine"));
-            self.constraints = constraints;
+            self.block.constraints = constraints;
         }
         self.add_temporary(&temporary);
         if let Some(roles) = roles {

@@ -9,7 +9,7 @@ use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::progress::Activity;
-use meridian_sql_types::session::{Execution, Prepared, Statement, TransactionStatus};
+use meridian_sql_types::session::{Execution, Prepared, Statement};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
@@ -30,7 +30,7 @@ impl EngineSession {
         params: Vec<Datum>,
     ) -> SqlResult<Execution> {
         let tag = &command_name(ddl);
-        if self.begin.read_only {
+        if self.modes.begin.read_only {
             return Err(read_only(tag));
         }
         if let Some(command) = nontransactional(ddl)? {
@@ -79,12 +79,12 @@ impl EngineSession {
         prepared: &Arc<Prepared>,
         params: Vec<Datum>,
     ) -> SqlResult<Execution> {
-        self.has_snapshot = true;
+        self.block.has_snapshot = true;
         self.refresh_roles().await?;
         self.read_ahead().await;
         let may_build = self.may_build(&prepared.statement);
         let (frame, done) = self.change_schema(prepared, params, may_build).await?;
-        if self.status == TransactionStatus::Open {
+        if self.block.is_explicit() {
             let engine = self.engine.clone();
             engine.note_discards(self.transaction().await?).await?;
         }

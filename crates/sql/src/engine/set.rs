@@ -41,7 +41,8 @@ impl EngineSession {
     fn changing_settings(&mut self) -> &mut Context {
         self.keep_settings();
         // A new default is for later transactions.
-        self.isolation_before
+        self.modes
+            .isolation_before
             .get_or_insert(super::modes::default_level(&self.context));
         Arc::make_mut(&mut self.context)
     }

@@ -82,7 +82,7 @@ impl EngineSession {
     /// READ COMMITTED: gives the next statement its snapshot.
     pub(super) async fn next_snapshot(&mut self) -> SqlResult<()> {
         let is_read_committed = self.is_read_committed();
-        let locks_writes = !self.is_autocommit;
+        let locks_writes = !self.block.is_autocommit();
         let Some(open) = &mut self.open else { return Ok(()) };
         if is_read_committed && open.locking_snapshot().is_some() {
             open.concurrency = Concurrency::ReadCommitted { locks_writes };

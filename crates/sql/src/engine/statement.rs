@@ -7,9 +7,10 @@ use meridian_sql_executor::{Effects, Rows, Run};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::{Refusal, state};
-use meridian_sql_types::session::{Execution, Prepared, Statement, TransactionStatus};
+use meridian_sql_types::session::{Execution, Prepared, Statement};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
+use super::block::BlockState;
 use super::client::{EngineSession, search_path_of};
 use super::commit::Committed;
 use super::conflict_queue::{Contender, has_ended_wait};
@@ -86,7 +87,7 @@ impl EngineSession {
         params: Vec<Datum>,
         depth: usize,
     ) -> SqlResult<Execution> {
-        self.is_autocommit = std::mem::take(&mut self.is_alone);
+        self.block.set_autocommit(self.arrival.take_alone());
         let Some(tree) = syntax::tree(&prepared.statement) else {
             return Ok(Execution::Done(String::new()));
         };
@@ -95,7 +96,7 @@ impl EngineSession {
         self.begin_statement().await?;
         self.check_identity(tree)?;
         self.check_limits(tree)?;
-        self.has_snapshot |= takes_snapshot(tree);
+        self.block.has_snapshot |= takes_snapshot(tree);
         if takes_snapshot(tree) || matches!(tree, ast::Statement::Lock(_)) {
             self.before_statement(&prepared.statement).await?;
         } else if matches!(tree, ast::Statement::Fetch { .. }) {
@@ -119,7 +120,7 @@ impl EngineSession {
     }
 
     pub(super) fn check_not_failed(&self, statement: &Statement) -> SqlResult<()> {
-        if self.status != TransactionStatus::Failed || statement.runs_after_failure() {
+        if self.block.state != BlockState::Failed || statement.runs_after_failure() {
             return Ok(());
         }
         let what = "current transaction is aborted, commands ignored until end of transaction block";
@@ -143,7 +144,7 @@ impl EngineSession {
         let open = self.open.as_ref().ok_or_else(no_transaction)?;
         // Such a statement commits before it ends, so no other can be meant.
         let is_dml = || matches!(syntax::tree(&prepared.statement), Some(ast::Statement::Dml(_)));
-        if !(self.is_autocommit && open.is_redoable() && is_dml()) {
+        if !(self.block.is_autocommit() && open.is_redoable() && is_dml()) {
             open.note_origin(&prepared.statement, &self.context.user);
         }
         open.workspace
@@ -157,7 +158,7 @@ impl EngineSession {
             outer: Vec::new(),
         };
         let mut run = self.engine.new_run(open, &self.sequences, earlier);
-        (run.is_read_only, run.attempt) = (self.begin.read_only, attempt);
+        (run.is_read_only, run.attempt) = (self.modes.begin.read_only, attempt);
         Ok(Frame {
             run: Arc::new(run),
             env: Arc::new(env),
@@ -179,7 +180,7 @@ impl EngineSession {
             // Many small results that stay open must not use up what is kept for other sessions.
             self.context.memory.check_room()?;
         }
-        if self.is_autocommit
+        if self.block.is_autocommit()
             && self.open.is_none()
             && matches!(dml, ast::Dml::Query(_))
             && let Some(execution) = self.run_point_query(prepared, &params).await?
@@ -197,7 +198,7 @@ impl EngineSession {
         body: Plannable<'_>,
         params: Vec<Datum>,
     ) -> SqlResult<(Arc<StatementPlan>, Execution)> {
-        let has_fresh_snapshot = self.open.is_none() && !self.begin.serializable;
+        let has_fresh_snapshot = self.open.is_none() && !self.modes.begin.serializable;
         let mut may_be_old = self.open.is_some();
         if self.open.is_none() {
             let mut expected = self.expected(prepared, &params).unwrap_or_default();
@@ -208,7 +209,7 @@ impl EngineSession {
         }
         let (mut earlier, mut attempt, mut contender) = (Effects::default(), 0, Contender::default());
         // The locks of an autocommit statement end with it anyway.
-        let open = self.open.as_ref().filter(|_| !self.is_autocommit);
+        let open = self.open.as_ref().filter(|_| !self.block.is_autocommit());
         let held = open.map(|open| (open.scope.held.clone(), open.scope.held.mark()));
         loop {
             let frame = self.frame_after(prepared, params.clone(), earlier.clone(), attempt)?;
@@ -256,7 +257,7 @@ impl EngineSession {
         contender: &mut Contender,
     ) -> SqlResult<Attempted> {
         let is_load = contender.is_load;
-        if self.is_autocommit && frame.run.attempt == 0 {
+        if self.block.is_autocommit() && frame.run.attempt == 0 {
             self.contention.begin_trace(&self.context);
         }
         if plan.properties.writes && !self.portals.is_empty() {
@@ -269,7 +270,7 @@ impl EngineSession {
             Some(self.statement_start().await?)
         };
         let is_procedure = matches!(plan.properties.command, Command::Utility(_));
-        let started = if is_procedure && self.is_autocommit && self.portals.is_empty() {
+        let started = if is_procedure && self.block.is_autocommit() && self.portals.is_empty() {
             match Box::pin(self.run_procedure(frame, plan, contender)).await? {
                 Progress::Atomic(started) => started,
                 Progress::Divided(outcome) => {
@@ -297,7 +298,8 @@ impl EngineSession {
         }
         let mut outcome = result?;
         let may_restart = |open: &TransactionState| open.log.is_complete();
-        if self.is_autocommit && plan.properties.writes && self.open.as_ref().is_some_and(may_restart) {
+        if self.block.is_autocommit() && plan.properties.writes && self.open.as_ref().is_some_and(may_restart)
+        {
             if let Outcome::Rows(rows, command) = outcome {
                 outcome = Outcome::Rows(sendable(rows, frame).await?, command);
             }
@@ -318,7 +320,7 @@ impl EngineSession {
             if open.is_read_committed() {
                 Box::pin(open.lock_changed_tables(frame, &before)).await?;
             }
-            if self.status == TransactionStatus::Open {
+            if self.block.is_explicit() {
                 Box::pin(self.engine.note_discards(open)).await?;
             }
         }
@@ -390,7 +392,7 @@ impl EngineSession {
 
     /// Logs a statement of the transaction, and returns its index.
     pub(super) fn record(&mut self, mut step: Step, checksum: u64, run: &Run) -> Option<usize> {
-        step.constraints.clone_from(&self.constraints);
+        step.constraints.clone_from(&self.block.constraints);
         let index = self.open.as_mut()?.log.add_step(step)?;
         self.complete(index, checksum, run);
         Some(index)

@@ -12,6 +12,7 @@ use meridian_sql_types::session::{Execution, NamedStatement, Notice, Prepared};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
+use super::block::Arrival;
 use super::client::{EngineSession, search_path_of};
 use super::modes::read_only;
 use super::plans::{Plannable, check_result_type};
@@ -32,8 +33,10 @@ impl EngineSession {
         let tag = match tree {
             Tree::Dml(dml) => return Box::pin(self.run_dml(prepared, dml, params)).await,
             Tree::Ddl(ddl) => return Box::pin(self.run_ddl(prepared, ddl, params)).await,
-            Tree::CreateDatabase(_) if self.begin.read_only => return Err(read_only("CREATE DATABASE")),
-            Tree::DropDatabase(_) if self.begin.read_only => return Err(read_only("DROP DATABASE")),
+            Tree::CreateDatabase(_) if self.modes.begin.read_only => {
+                return Err(read_only("CREATE DATABASE"));
+            }
+            Tree::DropDatabase(_) if self.modes.begin.read_only => return Err(read_only("DROP DATABASE")),
             Tree::CreateDatabase(create) => {
                 Box::pin(self.create_database(create, statement)).await?;
                 "CREATE DATABASE"
@@ -150,7 +153,9 @@ impl EngineSession {
             self.forbid_replay(NoReplay::Used("a sequence in the arguments of EXECUTE"));
         }
         self.apply_requested_settings()?;
-        self.is_alone = self.is_autocommit && !has_called_sequence;
+        if self.block.is_autocommit() && !has_called_sequence {
+            self.arrival = Arrival::Alone;
+        }
         let mut running = pin!(self.run_statement(inner.prepared, inner.env.params.to_vec(), inner.depth));
         // A statement of the protocol may be an EXECUTE itself.
         poll_fn(|task| with_stack(|| running.as_mut().poll(task))).await
@@ -212,15 +217,15 @@ impl EngineSession {
         self.wants_block("SET CONSTRAINTS");
         let catalog = self.transaction().await?.catalog.clone();
         if names.is_empty() {
-            self.constraints.set_all(is_deferred);
+            self.block.constraints.set_all(is_deferred);
         }
         for name in names {
             for constraint in constraints_named(&catalog, &self.context, name, is_deferred)? {
-                self.constraints.set(constraint, is_deferred);
+                self.block.constraints.set(constraint, is_deferred);
             }
         }
         if let Some(open) = &mut self.open {
-            open.set_constraint_modes(&self.constraints);
+            open.set_constraint_modes(&self.block.constraints);
             if !is_deferred && !open.log.steps.is_empty() {
                 // A replay would not run the checks at this moment.
                 open.log
@@ -228,12 +233,17 @@ impl EngineSession {
             }
         }
         if !is_deferred && self.has_deferred_triggers() {
-            let modes = self.constraints.clone();
+            let modes = self.block.constraints.clone();
             Box::pin(self.fire_deferred_triggers(Some(&modes))).await?;
         }
         if let Some(open) = self.open.as_ref().filter(|_| !is_deferred) {
             self.engine
-                .check_deferred(open, Some(&self.constraints), &self.context, &self.sequences)
+                .check_deferred(
+                    open,
+                    Some(&self.block.constraints),
+                    &self.context,
+                    &self.sequences,
+                )
                 .await?;
         }
         Ok("SET CONSTRAINTS")
@@ -274,7 +284,7 @@ impl EngineSession {
             ));
         }
         let (tag, error) = unsupported.outcome()?;
-        if self.begin.read_only {
+        if self.modes.begin.read_only {
             return Err(read_only(&tag));
         }
         self.notices.push(Notice {

@@ -20,7 +20,7 @@ impl EngineSession {
     pub(in crate::engine) async fn begin_statement(&mut self) -> SqlResult<()> {
         let context = Arc::make_mut(&mut self.context);
         context.statement_time = self.tracker.take_time().unwrap_or_else(&*self.engine.clock);
-        if !std::mem::replace(&mut self.has_begun, true) {
+        if !std::mem::replace(&mut self.block.has_begun, true) {
             context.transaction_time = context.statement_time;
         }
         // A suspended portal may have left some.
@@ -39,20 +39,21 @@ impl EngineSession {
 
     /// Begins a transaction, while there is none.
     pub(in crate::engine) async fn begin_transaction(&mut self, expected: Vec<Bytes>) -> SqlResult<()> {
-        if !self.has_begun {
+        if !self.block.has_begun {
             let context = Arc::make_mut(&mut self.context);
             context.statement_time = (self.engine.clock)();
             context.transaction_time = context.statement_time;
         }
         self.keep_settings();
         let held = self
+            .block
             .held
             .take()
             .unwrap_or_else(|| Arc::new(self.locks.new_holder()));
         let begin = Begin {
             read_only: self.refuses_all_writes(),
             min_start: held.take_outdated(),
-            ..self.begin
+            ..self.modes.begin
         };
         let budget = self.context.memory.clone();
         let mut open = self
@@ -63,15 +64,15 @@ impl EngineSession {
             if open.workspace.snapshot().is_none() {
                 open = Box::pin(self.wait_for_version(open)).await?;
             }
-            let locks_writes = !self.is_autocommit;
+            let locks_writes = !self.block.is_autocommit();
             open.concurrency = Concurrency::ReadCommitted { locks_writes };
         }
         open.workspace.set_read_only(begin.read_only);
-        open.set_constraint_modes(&self.constraints);
+        open.set_constraint_modes(&self.block.constraints);
         if self.has_limits() {
             open.limit();
         }
-        for step in std::mem::take(&mut self.pending_locks) {
+        for step in std::mem::take(&mut self.block.pending_locks) {
             let frame = self.engine.frame_of(&step, &open, &self.sequences);
             Box::pin(open.lock_tables(&frame)).await?;
             frame.own_signal()?;

@@ -18,6 +18,7 @@ use meridian_sql_types::session::{
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, interrupt};
 
 use super::EngineSession;
+use crate::engine::block::Arrival;
 use crate::engine::notifications::Listener;
 use crate::engine::replay::NoReplay;
 use crate::engine::replication;
@@ -27,15 +28,15 @@ const KEPT_QUERY_BYTES: usize = 16 << 10;
 impl EngineSession {
     fn show_waiting(&self) {
         let (context, now) = (&self.context, (self.engine.clock)());
-        context.backend.wait(context, self.status, now);
-        context.tally.enter(Some(self.status), now);
+        context.backend.wait(context, self.block.status(), now);
+        context.tally.enter(Some(self.block.status()), now);
     }
 
     /// Fails if the session or its transaction has lost a lock that the client has asked for.
     pub(in crate::engine) async fn check_locks(&mut self) -> SqlResult<()> {
         self.locks.check_leases(|| (self.engine.clock)())?;
         let held = self.open.as_ref().map(|open| &open.scope.held);
-        match held.or(self.held.as_ref()) {
+        match held.or(self.block.held.as_ref()) {
             Some(held) => held.check().await,
             None => Ok(()),
         }
@@ -67,7 +68,7 @@ impl Session for EngineSession {
             &mut self.notices,
         );
         self.filter_notices();
-        if parsed.is_err() && !self.has_transaction() {
+        if parsed.is_err() && !self.block.has_transaction() {
             // PostgreSQL begins one before it parses.
             self.context.tally.count(|counts| counts.rollbacks += 1);
         }
@@ -75,7 +76,7 @@ impl Session for EngineSession {
     }
 
     fn begin_implicit_block(&mut self) {
-        self.is_implicit_block = true;
+        self.arrival = Arrival::ImplicitBlock;
     }
 
     fn reparse(&self, statement: &Arc<Statement>) -> Reparse {
@@ -94,7 +95,7 @@ impl Session for EngineSession {
             let began = (self.engine.clock)();
             let result = self.describe(statement, parameters).await;
             self.note_description(statement, began, result.is_err());
-            self.described = result.as_ref().map(Arc::downgrade).unwrap_or_default();
+            self.block.described = result.as_ref().map(Arc::downgrade).unwrap_or_default();
             self.finish(result).await
         }
         .boxed()
@@ -110,7 +111,7 @@ impl Session for EngineSession {
             self.begin_call(&prepared, now);
             let context = Arc::make_mut(&mut self.context);
             context.query = Some(prepared.statement.text.clone());
-            let began = if self.has_begun {
+            let began = if self.block.has_begun {
                 context.transaction_time
             } else {
                 now
@@ -123,7 +124,7 @@ impl Session for EngineSession {
             context.backend.begin(context, query, began, now);
             context.tally.enter(None, now);
             if !self.was_just_described(&prepared) {
-                self.described = Weak::new();
+                self.block.described = Weak::new();
             }
             let mut result = self.run_statement(prepared, parameters, 0).await;
             if result.is_ok() {
@@ -139,7 +140,9 @@ impl Session for EngineSession {
 
     fn expect_sync(&mut self) {
         // Describing the statement may have opened the transaction.
-        self.is_alone = !self.is_in_block() && (self.open.is_none() || !self.has_begun);
+        if !self.is_in_block() && (self.open.is_none() || !self.block.has_begun) {
+            self.arrival = Arrival::Alone;
+        }
     }
 
     fn commit_flag(&self) -> Arc<AtomicBool> {
@@ -216,10 +219,10 @@ impl Session for EngineSession {
 
     fn sync(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         async move {
-            self.is_implicit_block = false;
+            self.arrival = Arrival::Pipelined;
             self.sending.clear();
             let mut result = Ok(());
-            if self.status == TransactionStatus::Idle {
+            if !self.block.is_explicit() {
                 if !self.building.is_empty() {
                     Box::pin(self.cancel_building()).await;
                 }
@@ -287,7 +290,7 @@ impl Session for EngineSession {
     }
 
     fn status(&self) -> TransactionStatus {
-        self.status
+        self.block.status()
     }
 
     fn context(&self) -> &Context {

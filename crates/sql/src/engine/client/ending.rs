@@ -1,19 +1,20 @@
 //! Ends the transaction of a session: with a commit, a rollback or an error.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 
-use meridian_sql_executor::ConstraintModes;
 use meridian_sql_transaction::retry::Rerun;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::session::TransactionStatus;
 
 use super::EngineSession;
+use crate::engine::block::{Block, BlockState};
 use crate::engine::conflict_queue::Contender;
+use crate::engine::lock;
+use crate::engine::modes::Modes;
 use crate::engine::notifications::is_signal;
 use crate::engine::replay::NoReplay;
 use crate::engine::transaction::TransactionState;
-use crate::engine::{limits, lock};
 
 impl EngineSession {
     /// Ends the transaction after an error.
@@ -22,7 +23,7 @@ impl EngineSession {
         if let Some(open) = self
             .open
             .as_ref()
-            .filter(|_| self.status == TransactionStatus::Open)
+            .filter(|_| self.block.status() == TransactionStatus::Open)
         {
             match open.savepoints.last() {
                 Some(savepoint) if self.portals.is_empty() => {
@@ -45,16 +46,16 @@ impl EngineSession {
         self.locks.slots.end_temporary();
         self.copy = None;
         self.copies.clear();
-        self.is_alone = false;
+        self.arrival.take_alone();
         self.sending.clear();
         self.context.take_requests();
         if let Some(portal) = self.reading.take() {
             self.portals.remove(&portal.0);
         }
-        if self.status == TransactionStatus::Idle || self.is_ending {
+        if !matches!(self.block.state, BlockState::Open | BlockState::Failed) {
             return self.abandon();
         }
-        self.status = TransactionStatus::Failed;
+        self.block.state = BlockState::Failed;
         if let Some(open) = self.open.as_ref().filter(|open| open.savepoints.is_empty()) {
             open.scope.held.abandon();
         }
@@ -90,14 +91,9 @@ impl EngineSession {
         Some(open)
     }
 
-    /// Whether PostgreSQL would be in a transaction now.
-    pub(super) fn has_transaction(&self) -> bool {
-        self.has_begun || self.has_snapshot || self.status != TransactionStatus::Idle
-    }
-
     /// Counts the transaction that ends for `pg_stat_database`, if there is one.
     fn count_transaction(&self, is_committed: bool) {
-        if self.has_transaction() {
+        if self.block.has_transaction() {
             self.context.tally.count(|counts| match is_committed {
                 true => counts.commits += 1,
                 false => counts.rollbacks += 1,
@@ -116,7 +112,7 @@ impl EngineSession {
 
     /// Counts the transaction of a client for the metrics of the node, if it has run a statement.
     pub(super) fn count_ending(&self, is_committed: bool) {
-        if self.has_begun && self._listed.is_some() && !self.tracker.is_console() {
+        if self.block.has_begun && self._listed.is_some() && !self.tracker.is_console() {
             let metrics = &self.engine.monitor.metrics;
             metrics.transaction(self.context.session_id, is_committed);
         }
@@ -125,22 +121,20 @@ impl EngineSession {
     /// Forgets what belonged to the transaction that has ended.
     fn become_idle(&mut self) {
         self.context.take_requests();
-        self.pending_locks.clear();
         self.settle_listening();
-        self.held = None;
-        self.described = Weak::new();
-        (self.is_autocommit, self.is_ending) = (false, false);
-        self.reset_modes();
-        self.has_begun = false;
-        self.has_snapshot = false;
-        self.constraints = ConstraintModes::default();
-        self.done = limits::Done::default();
-        self.status = TransactionStatus::Idle;
+        self.block = Block::default();
+        self.modes = Modes::default_of(&self.context);
     }
 
     /// Commits.
     pub(in crate::engine) async fn commit(&mut self) -> SqlResult<()> {
-        self.is_ending = true;
+        assert!(
+            self.block.state != BlockState::Failed,
+            "a failed block never commits"
+        );
+        if self.block.state == BlockState::Open {
+            self.block.state = BlockState::Committing;
+        }
         let mut committed = self.before_commit().await;
         if committed.is_ok() && self.open.is_some() {
             self.contention.begin_trace(&self.context);
@@ -159,7 +153,7 @@ impl EngineSession {
     /// Does what must precede the first attempt to commit.
     pub(in crate::engine) async fn before_commit(&mut self) -> SqlResult<()> {
         self.check_age()?;
-        if self.open.is_none() && self.pending_locks.iter().any(is_signal) {
+        if self.open.is_none() && self.block.pending_locks.iter().any(is_signal) {
             self.transaction().await?;
         }
         if !self.cursors.is_empty() {
@@ -173,7 +167,7 @@ impl EngineSession {
         let Some(open) = &mut self.open else { return Ok(()) };
         // What the commit itself writes is not refused.
         open.workspace.set_read_only(false);
-        self.begin.read_only = open.begin.read_only;
+        self.modes.begin.read_only = open.begin.read_only;
         let has_checks = !lock(&open.scope.deferred).is_empty() || !lock(&open.scope.rechecks).is_empty();
         // The checks must see what was committed since the last statement.
         if open.locks_writes() && has_checks || open.is_refreshing {

@@ -152,7 +152,7 @@ impl EngineSession {
                 self.transaction_modes(&modes)?;
             }
             self.begin_statement().await?;
-            self.has_snapshot = true;
+            self.block.has_snapshot = true;
             let open = self.transaction().await?;
             open.log
                 .forbid_replay(NoReplay::Used("a procedure's COMMIT or ROLLBACK"));

@@ -40,7 +40,7 @@ impl EngineSession {
     ) -> SqlResult<&'static str> {
         let SubscriptionStatement { name, action } = tree;
         let (name, tag) = (name.value.as_str(), action.tag());
-        if self.begin.read_only {
+        if self.modes.begin.read_only {
             return Err(read_only(tag));
         }
         self.refresh_roles().await?;
@@ -83,7 +83,7 @@ impl EngineSession {
             }
             (_, None) => {}
         }
-        if self.is_autocommit {
+        if self.block.is_autocommit() {
             self.commit().await?;
         }
         subscriber.wake();

@@ -313,7 +313,7 @@ impl Worker {
         session.begin_statement().await?;
         self.check_owner(session)?;
         // The publisher's statements are not known, and between their rows a key may be duplicated.
-        session.constraints.set_all(true);
+        session.block.constraints.set_all(true);
         let open = session.transaction().await?;
         open.log.forbid_replay(NoReplay::Used("a subscription"));
         open.is_subscriber = true;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Held;
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_sql_types::{Datum, SqlResult};
 
 use crate::Run;
 use crate::run::lock;

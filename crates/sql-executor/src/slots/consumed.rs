@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::expr::Row;
+use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Held;
-use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::Run;
 use crate::run::lock;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::roles::{READ_ALL_DATA, Roles};
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlResult};
 
 use super::merge::is_served_by;
 use super::{Catalog, Database, Mentioned, Object, Routine, Table, parts};

@@ -53,7 +53,8 @@ impl EngineSession {
     ) -> SqlResult<Vec<Row>> {
         let ast::Explain { options, statement } = explain;
         let options = Options::new(options)?;
-        let is_alone = options.is_analyzed && !self.is_in_block() && self.open.is_none();
+        let is_first = self.open.is_none() && self.block.pending_locks.is_empty();
+        let is_alone = options.is_analyzed && !self.is_in_block() && is_first;
         self.modes.begin.is_traced = is_alone;
         if is_alone {
             self.contention.begin_trace(&self.context);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_sql_parser::{Options, ast, count_tokens, parse_with};
 use meridian_sql_types::error::state;
-use meridian_sql_types::memory::{Budget, Held, Memory, size};
+use meridian_sql_types::memory::{Budget, Held, Memory};
 use meridian_sql_types::session::{Notice, Reparse, Statement};
 use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{SqlError, SqlResult};

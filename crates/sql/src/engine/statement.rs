@@ -282,10 +282,10 @@ impl EngineSession {
             frame.start(plan).await
         };
         let result = self.lock_changes(frame, started).await;
-        let restart = match (&result, start) {
+        let restart = match (result.as_ref().err(), start) {
             (_, None) => None,
-            (Err(error), _) if has_ended_wait(error) => None,
-            (Err(error), _) if error.code == state::PROGRAM_LIMIT_EXCEEDED => {
+            (Some(error), _) if has_ended_wait(error) => None,
+            (Some(error), _) if error.code == state::PROGRAM_LIMIT_EXCEEDED => {
                 let can_load = Box::pin(self.prepare_bulk_insert(body)).await?;
                 can_load.then_some(Attempted::RestartAsLoad)
             }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::{Hop, Observer, Wait};
+use meridian_sql_transaction::logged;
 use meridian_sql_types::Context;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::session::Statement;
@@ -149,7 +150,8 @@ impl Recorder {
         let key = refusal.key().cloned();
         if let Some(key) = &key {
             // Statistics must not fail a transaction that can still be replayed.
-            self.blame(open.culprit_of(key).await.ok().flatten(), context);
+            let culprit = logged(open.culprit_of(key).await, "find the statement of a conflict");
+            self.blame(culprit.flatten(), context);
             self.count(Some(key), one(|counts| &mut counts.conflicts));
         }
         self.met().lost = key;

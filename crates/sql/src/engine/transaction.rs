@@ -62,7 +62,7 @@ pub(super) struct TransactionState {
     pub(super) before: Arc<Catalog>,
     pub(super) followed: Followed,
     /// The OIDs for new objects, which the transactions of the process share.
-    pub(super) numbers: Arc<crate::ddl::Numbers>,
+    pub(super) numbers: Arc<meridian_sql_ddl::Numbers>,
     /// What its statements share: locks, deferred checks, written tables.
     pub(super) scope: Arc<TransactionScope>,
     pub(super) statistics: Arc<TransactionStatistics>,
@@ -227,7 +227,7 @@ impl Engine {
             temp_space: self.options.temp_space.clone(),
             definitions: &StoredDefinitions,
             routines: open.host.clone(),
-            functions: super::monitor::FUNCTIONS,
+            functions: meridian_sql_monitor::WAITING_FUNCTIONS,
             monitor: self.monitor.clone(),
         };
         let mut run = Run::new(

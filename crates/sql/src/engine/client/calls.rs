@@ -8,6 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_sql_executor::slots::require_walsender;
 use meridian_sql_parser::ast::Ident;
+use meridian_sql_replication::walsender::command::is_command;
 use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Login;
@@ -21,7 +22,6 @@ use super::EngineSession;
 use crate::engine::block::Arrival;
 use crate::engine::notifications::Listener;
 use crate::engine::replay::NoReplay;
-use crate::engine::replication;
 
 const KEPT_QUERY_BYTES: usize = 16 << 10;
 
@@ -283,7 +283,7 @@ impl Session for EngineSession {
 
     fn replicate<'a>(&'a mut self, text: &'a str) -> Option<BoxFuture<'a, SqlResult<Reply>>> {
         drop(self.export.take());
-        if !self.is_replication || !replication::is_command(text) {
+        if !self.is_replication || !is_command(text) {
             return None;
         }
         Some(self.run_replication(text).boxed())

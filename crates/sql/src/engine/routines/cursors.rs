@@ -13,8 +13,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use meridian_sql_binder::Variables;
-use meridian_sql_ir::expr::{Env, Expr, Fields, Row, eval_all};
+use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_parser::ast::Direction;
+use meridian_sql_plpgsql::Fetched;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{CursorDeclaration, CursorName, Execution, Prepared, ResultColumn};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
@@ -110,13 +111,6 @@ struct Cursor {
     is_scrollable: bool,
     /// The mark of the moves when it was opened.
     moves: usize,
-}
-
-/// What a cursor has passed.
-pub(crate) struct Fetched {
-    pub(crate) count: u64,
-    pub(crate) last: Option<Row>,
-    pub(crate) columns: Fields,
 }
 
 impl Cursors {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::statistics::{Changes, ColumnStatistics, TableStatistics};
+use meridian_sql_monitor::database::Commit;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::{Datum, Oid};
 
@@ -19,9 +20,6 @@ const TOLERANCE: f64 = 0.05;
 
 /// How many unreported commits of a table are told apart.
 const MAX_COMMITS: usize = 16;
-
-/// The time of a commit, and how many rows of a table it has added and changed.
-pub(in crate::engine) type Commit = (i64, i64, i64);
 
 /// By the storage ids of the tables.
 #[derive(Default)]

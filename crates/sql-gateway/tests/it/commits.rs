@@ -120,7 +120,7 @@ async fn a_conflict_says_why_there_was_no_replay() {
             "SAVEPOINT x; ROLLBACK TO x; DISCARD SEQUENCES",
             "used ROLLBACK TO",
         ),
-        ("DISCARD SEQUENCES", "used DISCARD SEQUENCES"),
+        ("SELECT 1; DISCARD SEQUENCES", "used DISCARD SEQUENCES"),
         ("SHOW meridian.commit_token", "used meridian.commit_token"),
         ("EXPLAIN ANALYZE SELECT 1", "used EXPLAIN ANALYZE"),
         ("CREATE TEMP TABLE u ()", "used CREATE TEMP"),
@@ -131,7 +131,8 @@ async fn a_conflict_says_why_there_was_no_replay() {
         rows(&b, "UPDATE t SET n = 0").await;
         rows(&a, &format!("BEGIN; {statements}; UPDATE t SET n = 2")).await;
         rows(&b, "UPDATE t SET n = 1").await;
-        let conflict = error(&a, "COMMIT").await;
+        let failed = a.batch_execute("COMMIT").await.expect_err(reason);
+        let conflict = failed.as_db_error().unwrap();
         assert_eq!(conflict.code(), &SqlState::T_R_SERIALIZATION_FAILURE);
         let hint = conflict.hint().unwrap();
         assert!(hint.starts_with("Run the transaction again."), "{hint}");

@@ -1,21 +1,18 @@
 //! Commits a workspace (R29).
 //!
 //! A small, young transaction gives its writes and checks to the store's transaction that has read
-//! its snapshot. Any other *moves on* to a new snapshot first, and is checked from its own ones:
+//! its snapshot. Any other *advances* to a new snapshot first, and is checked from its own ones:
 //!
-//! | it moves on because | and also |
+//! | it advances because | and also |
 //! |---|---|
 //! | it is too large | has staged a [layer](crate::layer), and locks the fences of its tables |
 //! | one of its tables has a layer | waits for the fold |
 //! | the store's transaction has ended, or the owners have forgotten its snapshot | has storage validate its keys |
 //! | it is read-only, and sends notifications | |
 //! | it has a bulk load, or staged row events | sees that its [lease](crate::lease) still holds |
-//!
-//! A refusal that says nothing against the transaction is retried. The others are for the engine to
-//! handle.
 
-mod divide;
 mod outbox;
+mod partition;
 mod progress;
 mod validate;
 mod waits;
@@ -25,14 +22,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction, Validation};
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
-use self::divide::Divided;
 pub(crate) use self::outbox::OUTBOX;
+use self::partition::PartitionedWrites;
 pub(crate) use self::progress::Progress;
 pub use self::progress::{CommitPhase, CommitProgress};
 use self::validate::{Footprint, Horizon};
@@ -41,13 +39,10 @@ use crate::checks::Checked;
 use crate::layer::{Layer, encode_list, fence_value, folded_by};
 use crate::lease::check_mark;
 use crate::pipeline::send;
+use crate::retry::Refusals;
 use crate::snapshot::Snapshot;
 use crate::workspace::{Growth, is_row_key};
 use crate::{Span, Workspace};
-
-/// How many refusals it tolerates that name a key, and how many that name none.
-const REFUSALS: u32 = 200;
-const DELAYS: u32 = 10;
 
 /// What a commit needs to know of its session.
 #[derive(Clone, Default)]
@@ -65,21 +60,24 @@ pub struct CommitSettings {
     pub is_committing: Option<Arc<AtomicBool>>,
 }
 
-struct Commit<'a> {
-    workspace: &'a Workspace,
+struct Commit {
+    workspace: Arc<Workspace>,
     settings: CommitSettings,
     options: CommitOptions,
     has_token: bool,
-    divided: Divided,
+    partitioned: PartitionedWrites,
     checks: Vec<(Checked, u64)>,
     footprint: Footprint,
     horizon: Horizon,
     /// That of the next attempt.
     snapshot: Arc<Snapshot>,
-    has_moved: bool,
+    has_advanced: bool,
     /// The owners cannot check its keys from their own snapshots.
     needs_storage: bool,
     waits: Waits,
+    refusals: Refusals,
+    /// The backoff before the next attempt.
+    pause_ms: Option<u64>,
 }
 
 pub(crate) fn validation(txn: &dyn Transaction) -> SqlResult<&dyn Validation> {
@@ -87,24 +85,43 @@ pub(crate) fn validation(txn: &dyn Transaction) -> SqlResult<&dyn Validation> {
         .ok_or_else(|| SqlError::internal("this store has one snapshot for each transaction"))
 }
 
-/// A query processor that has just started may not know the cluster version yet.
-pub(crate) fn unknown_version() -> SqlError {
-    SqlError::new(
-        state::SERIALIZATION_FAILURE,
-        "could not serialize access due to a restart of a server",
-    )
-    .hint("Run the transaction again.")
+/// The writes and checks of a workspace on their way to the store. After an *incidental* refusal,
+/// which says nothing against them, it keeps its layer and its fences, and can be sent again.
+#[derive(Default)]
+pub struct Submission(Option<Box<Commit>>);
+
+impl Submission {
+    /// Makes one attempt to commit.
+    pub fn send<'a>(&'a mut self, workspace: &'a Arc<Workspace>) -> BoxFuture<'a, SqlResult<()>> {
+        Box::pin(async move {
+            let commit = match self.0.take() {
+                Some(refused) => Some(*refused),
+                None => Commit::stage(workspace).await?,
+            };
+            match commit {
+                Some(commit) => commit.attempt(self).await?,
+                None => commit_reads(workspace).await?,
+            }
+            workspace.end().await;
+            Ok(())
+        })
+    }
+
+    /// Its refusals, if the last one was incidental.
+    pub fn incidental(&self) -> Option<Refusals> {
+        self.0.as_ref().map(|commit| commit.refusals)
+    }
+
+    /// Gives up its layer and its fences.
+    pub async fn withdraw(self) {
+        if let Some(mut commit) = self.0 {
+            commit.waits.end().await;
+        }
+    }
 }
 
-pub(crate) async fn commit(workspace: &Workspace) -> SqlResult<()> {
-    let mut divided = Divided::of(workspace).await?;
-    if workspace.has_events.load(Relaxed) {
-        Box::pin(divided.pack_events(workspace)).await?;
-    }
-    if !divided.writes.is_empty() || divided.staged.is_some() || !divided.leases.is_empty() {
-        return Commit::new(workspace, divided).run().await;
-    }
-    // It has read one snapshot, and is serializable at that point.
+/// A transaction without writes has read one snapshot, and is serializable at that point.
+async fn commit_reads(workspace: &Workspace) -> SqlResult<()> {
     let txn = {
         let state = workspace.state();
         let is_open = !state.snapshot.is_suspended();
@@ -124,9 +141,20 @@ pub(crate) async fn commit(workspace: &Workspace) -> SqlResult<()> {
     }
 }
 
-impl<'a> Commit<'a> {
-    fn new(workspace: &'a Workspace, divided: Divided) -> Self {
+impl Commit {
+    /// Collects the writes and checks, and stages a layer if they need one. `None`: it has no writes.
+    async fn stage(workspace: &Arc<Workspace>) -> SqlResult<Option<Self>> {
+        let mut partitioned = PartitionedWrites::of(workspace).await?;
+        if workspace.has_events.load(Relaxed) {
+            Box::pin(partitioned.pack_events(workspace)).await?;
+        }
+        if partitioned.writes.is_empty() && partitioned.staged.is_none() && partitioned.leases.is_empty() {
+            return Ok(None);
+        }
         let state = &mut *workspace.state();
+        if state.snapshot.timestamp.is_none() && !state.snapshot.layers.is_empty() {
+            return Err(Refusal::UnknownVersion.error());
+        }
         let checks: Vec<_> = state
             .checks
             .iter()
@@ -134,81 +162,66 @@ impl<'a> Commit<'a> {
             .collect();
         let mut horizon = Horizon::new(state.snapshot.timestamp, state.floors.clone());
         horizon.catalog.clone_from(&state.settings.catalog);
-        Self {
-            workspace,
+        Ok(Some(Self {
+            workspace: workspace.clone(),
             settings: state.settings.clone(),
             options: std::mem::take(&mut state.options),
             has_token: state.has_token,
-            footprint: Footprint::of(&divided, &checks),
-            divided,
+            footprint: Footprint::of(&partitioned, &checks),
+            partitioned,
             checks,
             horizon,
             snapshot: state.snapshot.clone(),
-            has_moved: false,
+            has_advanced: false,
             needs_storage: false,
             waits: Waits::default(),
-        }
+            refusals: Refusals::default(),
+            pause_ms: None,
+        }))
     }
 
-    async fn run(mut self) -> SqlResult<()> {
-        let committed = self.attempts().await;
+    /// After an incidental refusal, the commit stays in `submission`.
+    async fn attempt(mut self, submission: &mut Submission) -> SqlResult<()> {
+        if let Some(pause_ms) = self.pause_ms.take() {
+            self.workspace.shared.store().sleep(pause_ms).await;
+        }
+        let mut committed = Ok(());
+        if self.refusals.total > 0 || self.must_advance() {
+            committed = Box::pin(self.advance_snapshot()).await;
+        }
+        // Staging and waiting can outlast the engine's last look at the locks (R23a).
+        if let Some(locker) = self.options.locker.as_ref().filter(|locker| !locker.is_certain()) {
+            committed = locker.confirm().await.and(committed);
+        }
+        let is_sent = committed.is_ok();
+        if is_sent {
+            committed = self.send().await;
+        }
+        if let Some(refusal) = committed.as_ref().err().and_then(SqlError::refusal)
+            && self.prepare_resubmission(refusal, is_sent)
+        {
+            self.refusals.add(refusal);
+            self.waits.was_refused = true;
+            submission.0 = Some(Box::new(self));
+            return committed;
+        }
         self.waits.end().await;
         committed?;
         if is_broken(Rule::RowsFirst) {
             self.workspace.flush_loads().await?;
         }
-        if self.divided.staged.is_some() {
+        if self.partitioned.staged.is_some() {
             Box::pin(self.fold_own()).await;
         }
         Ok(())
     }
 
-    async fn attempts(&mut self) -> SqlResult<()> {
-        let (mut must_move, mut refusals, mut delays) = (self.must_move(), 0, 0);
-        if self.snapshot.timestamp.is_none() && !self.snapshot.layers.is_empty() {
-            return Err(unknown_version());
-        }
-        loop {
-            let moved = match must_move {
-                true => Box::pin(self.move_on()).await,
-                false => Ok(()),
-            };
-            // Staging and waiting can outlast the engine's last look at the locks (R23a).
-            if let Some(locker) = self.options.locker.as_ref().filter(|locker| !locker.is_certain()) {
-                locker.confirm().await?;
-            }
-            let (error, is_validation) = match moved {
-                Ok(()) => match self.attempt().await {
-                    Ok(()) => return Ok(()),
-                    Err(error) => (error, false),
-                },
-                Err(error) => (error, true),
-            };
-            if error.code != state::SERIALIZATION_FAILURE || self.has_token || !self.snapshot.has_layers {
-                return Err(error);
-            }
-            let written_at = error.names.as_ref().and_then(|names| names.written_at);
-            match error.names.as_ref().and_then(|names| names.key.as_ref()) {
-                Some(key) if !is_validation && refusals < REFUSALS && self.may_pass(key, written_at) => {
-                    refusals += 1
-                }
-                // An owner was replaced, or the store's transaction has ended.
-                None if delays < DELAYS => {
-                    self.workspace.shared.store().sleep((1 << delays) - 1).await;
-                    (self.needs_storage, delays) = (true, delays + 1);
-                }
-                _ => return Err(error),
-            }
-            (must_move, self.waits.was_refused) = (true, true);
-        }
-    }
-
-    fn must_move(&self) -> bool {
+    fn must_advance(&self) -> bool {
         let state = self.workspace.state();
         let is_elsewhere = |txn: &Arc<dyn Transaction>| !Arc::ptr_eq(txn, &self.snapshot.txn);
         self.snapshot.timestamp.is_some()
-            && (self.divided.staged.is_some()
-                || self.divided.leases.iter().any(|lease| lease.is_renewed)
+            && (self.partitioned.staged.is_some()
+                || self.partitioned.leases.iter().any(|lease| lease.is_renewed)
                 || state.seen.iter().any(|(layer, _)| self.footprint.meets(layer))
                 || state.committer.as_ref().is_some_and(is_elsewhere)
                 || self.workspace.begin.at.is_some()
@@ -217,15 +230,28 @@ impl<'a> Commit<'a> {
                 || self.is_old())
     }
 
-    /// Whether a retry may pass after a refusal that names this key, and prepares it.
-    fn may_pass(&mut self, key: &Bytes, written_at: Option<u64>) -> bool {
+    /// Returns whether a refusal is incidental, and notes what the next attempt must do about it.
+    fn prepare_resubmission(&mut self, refusal: &Refusal, is_sent: bool) -> bool {
+        if self.has_token || !self.snapshot.has_layers {
+            return false;
+        }
+        let Some(key) = refusal.key() else {
+            self.pause_ms = Some((1 << self.refusals.keyless) - 1);
+            self.needs_storage = true;
+            return true;
+        };
+        // A conflict that storage has found is exact.
+        if !is_sent {
+            return false;
+        }
         // Garbage collection has emptied that part of the outbox since its snapshot.
         if keys::is_outbox(key) {
             return true;
         }
         let storage = keys::storage(key);
-        // A lock has the timestamp 0. An earlier write lies in a range that it has read.
-        let is_recent = written_at.is_none_or(|at| at == 0 || Some(at) > self.snapshot.timestamp);
+        let written_at = refusal.written_at();
+        // An earlier write lies in a range that it has read.
+        let is_recent = written_at.is_none_or(|at| Some(at) > self.snapshot.timestamp);
         if is_recent && storage.is_some_and(|storage| *key == keys::fence(storage)) {
             self.waits.needs_fences = true;
             return true;
@@ -233,9 +259,9 @@ impl<'a> Commit<'a> {
         // Its tables were checked as a whole. Only storage knows whether its own keys have changed.
         let is_coarse =
             |layer: &Layer| storage.is_some_and(|storage| layer.covers(storage)) && is_row_key(key);
-        if written_at != Some(0)
+        if written_at.is_some()
             && self
-                .divided
+                .partitioned
                 .staged
                 .as_ref()
                 .is_some_and(|staged| is_coarse(&staged.layer))
@@ -243,16 +269,16 @@ impl<'a> Commit<'a> {
             self.needs_storage = true;
             return true;
         }
-        let is_mark = |number| self.divided.leases.iter().any(|lease| lease.number == number);
+        let is_mark = |number| self.partitioned.leases.iter().any(|lease| lease.number == number);
         is_recent && (*key == keys::layers() || keys::garbage_storage(key).is_some_and(is_mark))
     }
 
     /// Takes a snapshot in which none of its tables has a layer, and validates up to there.
-    async fn move_on(&mut self) -> SqlResult<()> {
+    async fn advance_snapshot(&mut self) -> SqlResult<()> {
         loop {
             self.lock_fences().await?;
             self.snapshot = self.next_snapshot().await?;
-            self.has_moved = true;
+            self.has_advanced = true;
             let blocking = self
                 .snapshot
                 .layers
@@ -264,7 +290,7 @@ impl<'a> Commit<'a> {
             }
             self.read_marks_and_fences().await?;
             // With a token it has one attempt, which must not fail for a coarse check.
-            self.needs_storage |= self.is_old() || self.has_token && self.divided.staged.is_some();
+            self.needs_storage |= self.is_old() || self.has_token && self.partitioned.staged.is_some();
             if std::mem::take(&mut self.needs_storage) && self.snapshot.has_layers {
                 self.validate().await?;
                 if self.snapshot.is_suspended() && !self.has_token {
@@ -273,7 +299,7 @@ impl<'a> Commit<'a> {
                 }
             }
             if !self.wait_for_row_locks().await? {
-                if self.has_token && self.divided.staged.is_none() {
+                if self.has_token && self.partitioned.staged.is_none() {
                     // Its only attempt must be able to wait for locks.
                     self.waits.unlock_fences().await;
                 }
@@ -308,14 +334,14 @@ impl<'a> Commit<'a> {
         let snapshot = Snapshot::read(txn, Vec::new()).await?;
         match snapshot.timestamp.is_some() && snapshot.has_layers >= self.snapshot.has_layers {
             true => Ok(snapshot),
-            false => Err(unknown_version()),
+            false => Err(Refusal::UnknownVersion.error()),
         }
     }
 
     /// Sees that its leases hold, and learns which writes of its tables were only those of folds.
     async fn read_marks_and_fences(&mut self) -> SqlResult<()> {
         let txn = &*self.snapshot.txn;
-        let renewed = self.divided.leases.iter().filter(|lease| lease.is_renewed);
+        let renewed = self.partitioned.leases.iter().filter(|lease| lease.is_renewed);
         let marks: Vec<Bytes> = renewed.map(|lease| keys::garbage(lease.number)).collect();
         if !marks.is_empty() && !is_broken(Rule::LayerLease) {
             (txn.get(marks, false).await?.iter()).try_for_each(|mark| check_mark(mark.as_ref()))?;
@@ -334,13 +360,23 @@ impl<'a> Commit<'a> {
         Ok(())
     }
 
-    async fn attempt(&mut self) -> SqlResult<()> {
+    async fn send(&mut self) -> SqlResult<()> {
+        let meets_layer = self
+            .snapshot
+            .layers
+            .iter()
+            .any(|layer| self.footprint.meets(layer));
+        assert!(!meets_layer, "the owners cannot check the keys of a layer (R29)");
+        assert!(
+            !self.has_token || self.refusals.total == 0,
+            "a token names one attempt to commit"
+        );
         let txn = self.snapshot.txn.clone();
         self.workspace.state().committer = Some(txn.clone());
-        for (key, version) in &self.divided.writes {
+        for (key, version) in &self.partitioned.writes {
             send(&*txn, key.clone(), version.value.clone()).await?;
         }
-        if !self.divided.leases.is_empty() {
+        if !self.partitioned.leases.is_empty() {
             Box::pin(self.publish(&*txn)).await?;
         }
         match self.snapshot.timestamp {
@@ -354,7 +390,7 @@ impl<'a> Commit<'a> {
         let committed = txn.commit().await;
         if committed
             .as_ref()
-            .is_err_and(|error| [state::SERIALIZATION_FAILURE, state::DISK_FULL].contains(&error.code))
+            .is_err_and(|error| error.is_refusal() || error.code == state::DISK_FULL)
         {
             self.set_may_be_committed(false);
         }
@@ -362,7 +398,7 @@ impl<'a> Commit<'a> {
     }
 
     fn set_may_be_committed(&self, may_be: bool) {
-        self.divided
+        self.partitioned
             .leases
             .iter()
             .for_each(|lease| lease.set_may_be_published(may_be));
@@ -376,12 +412,12 @@ impl<'a> Commit<'a> {
         // Only the first attempt has the snapshot from which the additions were computed.
         let additions = std::mem::take(&mut self.options.additions);
         let addition_reads = std::mem::take(&mut self.options.addition_reads);
-        let (additions, addition_reads) = if self.has_moved {
+        let (additions, addition_reads) = if self.has_advanced {
             Default::default()
         } else {
             (additions, addition_reads)
         };
-        let staged = self.divided.staged.as_ref();
+        let staged = self.partitioned.staged.as_ref();
         let growth = self.workspace.state().sizes.growth;
         CommitOptions {
             // The store recognizes other deletions by their writes.
@@ -399,13 +435,13 @@ impl<'a> Commit<'a> {
 
     /// The writes that keep its leased keys, and show its layer to all.
     async fn publish(&self, txn: &dyn Transaction) -> SqlResult<()> {
-        for lease in &self.divided.leases {
+        for lease in &self.partitioned.leases {
             match lease.is_renewed {
                 true => txn.delete(keys::garbage(lease.number)).await?,
                 false => lease.check_time((self.workspace.shared.resources.clock)())?,
             }
         }
-        let Some(staged) = &self.divided.staged else {
+        let Some(staged) = &self.partitioned.staged else {
             return Ok(());
         };
         let layers = [&self.snapshot.layers[..], std::slice::from_ref(&staged.layer)].concat();
@@ -427,7 +463,7 @@ impl<'a> Commit<'a> {
                 None => keys.push(start),
             }
         };
-        for (key, version) in &self.divided.writes {
+        for (key, version) in &self.partitioned.writes {
             if let Some(since) = self.horizon.of_write(key, version.since, now) {
                 add((key.clone(), None), since);
             }
@@ -435,7 +471,7 @@ impl<'a> Commit<'a> {
         for (checked, since) in &self.checks {
             add(checked.clone(), self.horizon.of_check(checked, *since));
         }
-        for (checked, since) in self.divided.staged.iter().flat_map(|staged| &staged.spans) {
+        for (checked, since) in self.partitioned.staged.iter().flat_map(|staged| &staged.spans) {
             if !is_broken(Rule::LayerSpan) {
                 add(checked.clone(), self.horizon.of_check(checked, *since));
             }

@@ -14,11 +14,11 @@
 //! | `copy`, `cursor`, `explain`, `lock_table`, `maintenance`, `set` | those statements |
 //! | `transaction`, `modes` | the state of a transaction; its isolation level and access mode |
 //! | `block` | transaction blocks and savepoints |
-//! | `commit`, `replay` | commits a transaction, and retries it after a conflict |
+//! | `commit`, `retry`, `replay` | commits a transaction, and retries it after a conflict |
 //! | `locks` | makes holders of locks conflict |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `snapshots` | newer snapshots, and restarts of statements |
-//! | `contention` | queues the losers of conflicts |
+//! | `conflict_queue` | queues the losers of conflicts |
 //! | `conflict` | names the row of a conflict |
 //! | `contended` | counts conflicts and waits by row and statement; traces commits |
 //! | `loaded` | bulk loads into empty tables; keeps their rows during a replay |
@@ -49,8 +49,8 @@ mod client;
 mod commit;
 mod commit_locks;
 mod conflict;
+mod conflict_queue;
 mod contended;
-mod contention;
 mod copy;
 mod cursor;
 mod databases;
@@ -79,6 +79,7 @@ mod removals;
 mod replay;
 mod replication;
 mod retained;
+mod retry;
 mod role_sessions;
 pub(crate) mod routines;
 mod schema_change;

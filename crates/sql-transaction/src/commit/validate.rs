@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::Validation;
-use meridian_sql_types::error::{ErrorNames, state};
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::Refusal;
 use meridian_types::limits::MAX_TXN_READ_BYTES;
 use meridian_types::mutation::{Rule, is_broken};
 
-use super::divide::Divided;
+use super::partition::PartitionedWrites;
 use super::{Commit, CommitPhase, validation};
 use crate::Span;
 use crate::checks::Checked;
@@ -38,19 +38,19 @@ fn table_of((start, end): &Checked) -> Option<u32> {
 }
 
 impl Footprint {
-    pub(super) fn of(divided: &Divided, checks: &[(Checked, u64)]) -> Self {
+    pub(super) fn of(partitioned: &PartitionedWrites, checks: &[(Checked, u64)]) -> Self {
         let mut tables = Vec::new();
         let mut add = |storage: u32| {
             if tables.last() != Some(&storage) {
                 tables.push(storage);
             }
         };
-        divided
+        partitioned
             .writes
             .iter()
             .filter_map(|(key, _)| keys::storage(key))
             .for_each(&mut add);
-        divided
+        partitioned
             .staged
             .iter()
             .flat_map(|staged| &staged.layer.tables)
@@ -187,7 +187,9 @@ impl Batch {
             };
             let (keys, spans) = in_order(part);
             match storage.first_change(earliest, keys, spans).await? {
-                Some((key, at)) if at > latest || earliest == latest => return Err(conflict(key, at)),
+                Some((key, at)) if at > latest || earliest == latest => {
+                    return Err(Refusal::Conflict(key, at).error());
+                }
                 Some(_) => {
                     let middle = part[(part.len() - 1) / 2].0.min(latest - 1);
                     let (early, late) = part.split_at(part.partition_point(|(since, _)| *since <= middle));
@@ -216,20 +218,7 @@ fn in_order(items: &[(u64, Checked)]) -> (Vec<Bytes>, Vec<Span>) {
     (keys, spans)
 }
 
-fn conflict(key: Bytes, written_at: u64) -> SqlError {
-    SqlError::new(
-        state::SERIALIZATION_FAILURE,
-        "could not serialize access due to concurrent update",
-    )
-    .hint("Run the transaction again.")
-    .names(ErrorNames {
-        key: Some(key),
-        written_at: Some(written_at),
-        ..ErrorNames::default()
-    })
-}
-
-impl Commit<'_> {
+impl Commit {
     /// Whether the owners have probably forgotten one of its snapshots, or cannot be sent all keys
     /// of the earlier ones.
     pub(super) fn is_old(&self) -> bool {
@@ -241,11 +230,11 @@ impl Commit<'_> {
             return false;
         };
         let writes = self
-            .divided
+            .partitioned
             .writes
             .iter()
             .map(|(key, version)| (key.len(), version.since));
-        let spans = self.divided.staged.iter().flat_map(|staged| &staged.spans);
+        let spans = self.partitioned.staged.iter().flat_map(|staged| &staged.spans);
         let checks = self.checks.iter().chain(spans).map(|(_, since)| (0, *since));
         let (mut earliest, mut bytes) = (now, 0);
         for (key_bytes, since) in writes.chain(checks) {
@@ -269,7 +258,7 @@ impl Commit<'_> {
     async fn ask_storage(&self) -> SqlResult<()> {
         let (storage, mut batch) = (validation(&*self.snapshot.txn)?, Batch::default());
         let now = self.snapshot.timestamp.unwrap_or_default();
-        for (key, version) in &self.divided.writes {
+        for (key, version) in &self.partitioned.writes {
             if let Some(since) = self.horizon.of_write(key, version.since, now) {
                 batch.add(storage, (key.clone(), None), since).await?;
             }
@@ -281,7 +270,7 @@ impl Commit<'_> {
             }
         }
         batch.ask(storage).await?;
-        let Some(staged) = &self.divided.staged else {
+        let Some(staged) = &self.partitioned.staged else {
             return Ok(());
         };
         let (done, mut writes) = (Arc::<AtomicU64>::default(), self.workspace.write_set());

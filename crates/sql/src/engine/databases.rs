@@ -22,7 +22,7 @@ use super::audit::recorded;
 use super::client::EngineSession;
 use super::removals::Removals;
 use super::{Engine, Options};
-use crate::session::{Notice, Statement, TransactionStatus};
+use crate::session::{Notice, Statement};
 use crate::syntax::redacted;
 
 /// How often a change is tried while others change databases, too.
@@ -252,7 +252,7 @@ impl EngineSession {
     }
 
     fn check_database_change(&self, what: &str) -> SqlResult<()> {
-        if self.status != TransactionStatus::Idle {
+        if self.block.is_explicit() {
             let what = format!("{what} cannot run inside a transaction block");
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
         }
@@ -278,7 +278,7 @@ impl Engine {
             }
             Removals::check(&*txn, &*txn, context, 0, |_| false).await?;
             match recorded(context, &[redacted(statement)], txn.commit()).await {
-                Err(error) if error.code == state::SERIALIZATION_FAILURE && attempts < ATTEMPTS => {}
+                Err(error) if error.is_refusal() && attempts < ATTEMPTS => {}
                 result => return result.map(|()| true),
             }
         }

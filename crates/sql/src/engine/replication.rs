@@ -15,12 +15,13 @@ use meridian_sql_replication::walsender::command::{self, Command, Snapshot};
 use meridian_sql_replication::walsender::{Output, Sender};
 use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{Reply, ResultColumn, TransactionStatus};
+use meridian_sql_types::session::{Reply, ResultColumn};
 use meridian_sql_types::types::opaque::lsn::lsn_text;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, random};
 use meridian_types::{LockRequest, LockWait, LockerId};
 
 pub use self::upkeep::SlotHold;
+use super::block::BlockState;
 use super::client::EngineSession;
 
 /// Keeps a snapshot that CREATE_REPLICATION_SLOT has exported, and the proof of that.
@@ -50,7 +51,7 @@ fn misplaced(snapshot: &str, rule: &str) -> SqlError {
 impl EngineSession {
     /// Runs a text that [`command::is_command`].
     pub(super) async fn run_replication(&mut self, text: &str) -> SqlResult<Reply> {
-        if self.status == TransactionStatus::Failed {
+        if self.block.state == BlockState::Failed {
             let what = "current transaction is aborted, commands ignored until end of transaction block";
             return Err(SqlError::new(state::IN_FAILED_SQL_TRANSACTION, what));
         }
@@ -98,7 +99,7 @@ impl EngineSession {
     }
 
     fn check_snapshot(&self, snapshot: Snapshot) -> SqlResult<()> {
-        let is_in_block = self.status == TransactionStatus::Open;
+        let is_in_block = self.block.is_explicit();
         let level = self.context.settings.text("transaction_isolation");
         let rule = match snapshot {
             Snapshot::Export if is_in_block => {
@@ -174,7 +175,7 @@ impl EngineSession {
     }
 
     async fn start_replication(&mut self, name: &str, from: u64, output: Output) -> SqlResult<Reply> {
-        if self.status != TransactionStatus::Idle {
+        if self.block.is_explicit() {
             let what = "START_REPLICATION cannot run inside a transaction block";
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
         }

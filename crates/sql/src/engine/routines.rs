@@ -59,6 +59,7 @@ pub(crate) use self::subtransaction::Subtransaction;
 pub(super) use self::transactions::Progress;
 use super::client::EngineSession;
 use super::lock;
+use super::replay::NoReplay;
 use super::statistics::TransactionStatistics;
 use super::transaction::TransactionState;
 
@@ -265,8 +266,9 @@ impl EngineSession {
         };
         if let Some(constraints) = constraints {
             // A replay would have these modes from the beginning of the statement.
-            open.is_replayable = false;
-            self.constraints = constraints;
+            open.log
+                .forbid_replay(NoReplay::Used("SET CONSTRAINTS in a routine"));
+            self.block.constraints = constraints;
         }
         self.add_temporary(&temporary);
         if let Some(roles) = roles {

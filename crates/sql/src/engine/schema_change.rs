@@ -10,14 +10,14 @@ use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::progress::Activity;
-use meridian_sql_types::session::{Execution, Prepared, Statement, TransactionStatus};
+use meridian_sql_types::session::{Execution, Prepared, Statement};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
 use super::lock;
 use super::modes::read_only;
-use super::replay::{Step, checksum_of};
+use super::replay::{NoReplay, Step, checksum_of};
 use super::transaction::TransactionState;
 use crate::syntax::{self, quoted};
 
@@ -30,7 +30,7 @@ impl EngineSession {
         params: Vec<Datum>,
     ) -> SqlResult<Execution> {
         let tag = &command_name(ddl);
-        if self.begin.read_only {
+        if self.modes.begin.read_only {
             return Err(read_only(tag));
         }
         if let Some(command) = nontransactional(ddl)? {
@@ -50,7 +50,8 @@ impl EngineSession {
                 ));
             }
             // By the time of a replay, the name may stand for another statement.
-            self.transaction().await?.is_replayable = false;
+            self.transaction().await?;
+            self.forbid_replay(NoReplay::Used("CREATE TABLE AS EXECUTE"));
         }
         let needs_unused_table = matches!(
             ddl,
@@ -78,12 +79,12 @@ impl EngineSession {
         prepared: &Arc<Prepared>,
         params: Vec<Datum>,
     ) -> SqlResult<Execution> {
-        self.has_snapshot = true;
+        self.block.has_snapshot = true;
         self.refresh_roles().await?;
         self.read_ahead().await;
         let may_build = self.may_build(&prepared.statement);
         let (frame, done) = self.change_schema(prepared, params, may_build).await?;
-        if self.status == TransactionStatus::Open {
+        if self.block.is_explicit() {
             let engine = self.engine.clone();
             engine.note_discards(self.transaction().await?).await?;
         }
@@ -96,7 +97,7 @@ impl EngineSession {
         self.record(Step::of(&frame), checksum_of(&done.tag), &frame.run);
         if let Some(job) = done.completed_job {
             // The job would get another number.
-            self.transaction().await?.is_replayable = false;
+            self.forbid_replay(NoReplay::Used("ALTER TABLE ASYNC"));
             return Ok(self.rows(vec![vec![Datum::text(job.to_string())]], "ALTER TABLE"));
         }
         match done.building.is_empty() {
@@ -132,7 +133,7 @@ impl EngineSession {
                     return Err(error);
                 }
             };
-            if open.is_read_committed {
+            if open.is_read_committed() {
                 open.lock_changed_tables(&frame, &before).await?;
                 self.lock_writes(&frame).await?;
             }
@@ -162,7 +163,7 @@ impl EngineSession {
             self.notices.truncate(notices);
             let open = self.transaction().await?;
             open.changes.truncate(recorded);
-            if let Some(step) = open.steps.last_mut() {
+            if let Some(step) = open.log.steps.last_mut() {
                 step.is_internal |= Arc::ptr_eq(&step.prepared, &prepared);
             }
         }
@@ -175,7 +176,7 @@ impl EngineSession {
             return;
         };
         // Their schema has another OID in a replay.
-        open.is_replayable = false;
+        open.log.forbid_replay(NoReplay::Used("CREATE TEMP"));
         let schema = tables
             .iter()
             .find_map(|(oid, _)| Some(open.catalog.object(*oid)?.schema()));

@@ -11,6 +11,8 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::modes::{mode_of_setting, setting_of_mode};
+use super::replay::NoReplay;
+use super::transaction::Redo;
 
 /// The reason, if a session accepts this value of a setting and will not do what it asks for.
 fn why_without_effect(name: &str, value: &str) -> Option<&'static str> {
@@ -35,7 +37,8 @@ impl EngineSession {
     fn changing_settings(&mut self) -> &mut Context {
         self.keep_settings();
         // A new default is for later transactions.
-        self.isolation_before
+        self.modes
+            .isolation_before
             .get_or_insert(super::modes::default_level(&self.context));
         Arc::make_mut(&mut self.context)
     }
@@ -83,7 +86,8 @@ impl EngineSession {
         let open = self.transaction().await?;
         // A replay would be another transaction, and the client would be told that this one is not
         // committed.
-        (open.is_replayable, open.is_redoable) = (false, false);
+        open.log.forbid_replay(NoReplay::Used("meridian.commit_token"));
+        open.redo = Redo::Forbidden;
         open.workspace
             .commit_token()
             .await?

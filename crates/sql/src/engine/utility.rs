@@ -12,9 +12,11 @@ use meridian_sql_types::session::{Execution, NamedStatement, Notice, Prepared};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
+use super::block::Arrival;
 use super::client::{EngineSession, search_path_of};
 use super::modes::read_only;
 use super::plans::{Plannable, check_result_type};
+use super::replay::NoReplay;
 
 /// The only built-in procedure.
 pub(super) const WAIT_FOR_JOB: &str = "sys.wait_for_job";
@@ -31,8 +33,10 @@ impl EngineSession {
         let tag = match tree {
             Tree::Dml(dml) => return Box::pin(self.run_dml(prepared, dml, params)).await,
             Tree::Ddl(ddl) => return Box::pin(self.run_ddl(prepared, ddl, params)).await,
-            Tree::CreateDatabase(_) if self.begin.read_only => return Err(read_only("CREATE DATABASE")),
-            Tree::DropDatabase(_) if self.begin.read_only => return Err(read_only("DROP DATABASE")),
+            Tree::CreateDatabase(_) if self.modes.begin.read_only => {
+                return Err(read_only("CREATE DATABASE"));
+            }
+            Tree::DropDatabase(_) if self.modes.begin.read_only => return Err(read_only("DROP DATABASE")),
             Tree::CreateDatabase(create) => {
                 Box::pin(self.create_database(create, statement)).await?;
                 "CREATE DATABASE"
@@ -145,9 +149,13 @@ impl EngineSession {
         check_result_type(outer, columns.map(|column| (&column.name, column.ty)))?;
         // A replay would leave `currval` without the calls in the arguments.
         let has_called_sequence = !frame.run.sequence_calls().made.is_empty();
-        self.transaction().await?.is_replayable &= !has_called_sequence;
+        if has_called_sequence {
+            self.forbid_replay(NoReplay::Used("a sequence in the arguments of EXECUTE"));
+        }
         self.apply_requested_settings()?;
-        self.is_alone = self.is_autocommit && !has_called_sequence;
+        if self.block.is_autocommit() && !has_called_sequence {
+            self.arrival = Arrival::Alone;
+        }
         let mut running = pin!(self.run_statement(inner.prepared, inner.env.params.to_vec(), inner.depth));
         // A statement of the protocol may be an EXECUTE itself.
         poll_fn(|task| with_stack(|| running.as_mut().poll(task))).await
@@ -183,7 +191,7 @@ impl EngineSession {
         if matches!(what, All | Sequences) {
             self.sequences = Arc::default();
             // A replay would bring the values back.
-            self.open.iter_mut().for_each(|open| open.is_replayable = false);
+            self.forbid_replay(NoReplay::Used("DISCARD SEQUENCES"));
         }
         if matches!(what, All | Temporary)
             && let Some(schema) = self.context.temporary_schema
@@ -209,27 +217,33 @@ impl EngineSession {
         self.wants_block("SET CONSTRAINTS");
         let catalog = self.transaction().await?.catalog.clone();
         if names.is_empty() {
-            self.constraints.set_all(is_deferred);
+            self.block.constraints.set_all(is_deferred);
         }
         for name in names {
             for constraint in constraints_named(&catalog, &self.context, name, is_deferred)? {
-                self.constraints.set(constraint, is_deferred);
+                self.block.constraints.set(constraint, is_deferred);
             }
         }
         if let Some(open) = &mut self.open {
-            open.set_constraint_modes(&self.constraints);
-            if !is_deferred {
+            open.set_constraint_modes(&self.block.constraints);
+            if !is_deferred && !open.log.steps.is_empty() {
                 // A replay would not run the checks at this moment.
-                open.is_replayable &= open.steps.is_empty();
+                open.log
+                    .forbid_replay(NoReplay::Used("SET CONSTRAINTS IMMEDIATE"));
             }
         }
         if !is_deferred && self.has_deferred_triggers() {
-            let modes = self.constraints.clone();
+            let modes = self.block.constraints.clone();
             Box::pin(self.fire_deferred_triggers(Some(&modes))).await?;
         }
         if let Some(open) = self.open.as_ref().filter(|_| !is_deferred) {
             self.engine
-                .check_deferred(open, Some(&self.constraints), &self.context, &self.sequences)
+                .check_deferred(
+                    open,
+                    Some(&self.block.constraints),
+                    &self.context,
+                    &self.sequences,
+                )
                 .await?;
         }
         Ok("SET CONSTRAINTS")
@@ -270,7 +284,7 @@ impl EngineSession {
             ));
         }
         let (tag, error) = unsupported.outcome()?;
-        if self.begin.read_only {
+        if self.modes.begin.read_only {
             return Err(read_only(&tag));
         }
         self.notices.push(Notice {

@@ -8,7 +8,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::EngineSession;
-use crate::engine::transaction::TransactionState;
+use crate::engine::transaction::{Concurrency, TransactionState, no_transaction};
 
 /// How often READ COMMITTED asks again whether the cluster has locks, and after how long. A node
 /// that has just started does not know the cluster version yet.
@@ -20,7 +20,7 @@ impl EngineSession {
     pub(in crate::engine) async fn begin_statement(&mut self) -> SqlResult<()> {
         let context = Arc::make_mut(&mut self.context);
         context.statement_time = self.tracker.take_time().unwrap_or_else(&*self.engine.clock);
-        if !std::mem::replace(&mut self.has_begun, true) {
+        if !std::mem::replace(&mut self.block.has_begun, true) {
             context.transaction_time = context.statement_time;
         }
         // A suspended portal may have left some.
@@ -34,27 +34,26 @@ impl EngineSession {
         if self.open.is_none() {
             Box::pin(self.begin_transaction(Vec::new())).await?;
         }
-        self.open
-            .as_mut()
-            .ok_or_else(|| SqlError::internal("no transaction"))
+        self.open.as_mut().ok_or_else(no_transaction)
     }
 
     /// Begins a transaction, while there is none.
     pub(in crate::engine) async fn begin_transaction(&mut self, expected: Vec<Bytes>) -> SqlResult<()> {
-        if !self.has_begun {
+        if !self.block.has_begun {
             let context = Arc::make_mut(&mut self.context);
             context.statement_time = (self.engine.clock)();
             context.transaction_time = context.statement_time;
         }
         self.keep_settings();
         let held = self
+            .block
             .held
             .take()
             .unwrap_or_else(|| Arc::new(self.locks.new_holder()));
         let begin = Begin {
             read_only: self.refuses_all_writes(),
             min_start: held.take_outdated(),
-            ..self.begin
+            ..self.modes.begin
         };
         let budget = self.context.memory.clone();
         let mut open = self
@@ -65,18 +64,19 @@ impl EngineSession {
             if open.workspace.snapshot().is_none() {
                 open = Box::pin(self.wait_for_version(open)).await?;
             }
-            (open.is_read_committed, open.locks_writes) = (true, !self.is_autocommit);
+            let locks_writes = !self.block.is_autocommit();
+            open.concurrency = Concurrency::ReadCommitted { locks_writes };
         }
         open.workspace.set_read_only(begin.read_only);
-        open.set_constraint_modes(&self.constraints);
+        open.set_constraint_modes(&self.block.constraints);
         if self.has_limits() {
             open.limit();
         }
-        for step in std::mem::take(&mut self.pending_locks) {
+        for step in std::mem::take(&mut self.block.pending_locks) {
             let frame = self.engine.frame_of(&step, &open, &self.sequences);
             Box::pin(open.lock_tables(&frame)).await?;
             frame.own_signal()?;
-            open.steps.push(step);
+            open.log.steps.push(step);
         }
         self.open = Some(open);
         Ok(())

@@ -8,14 +8,14 @@ use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::{Hop, Observer, Wait};
 use meridian_sql_monitor::Monitor;
 use meridian_sql_monitor::contended::{ContendedStatement, Counts};
-use meridian_sql_types::error::state;
+use meridian_sql_transaction::logged;
+use meridian_sql_types::Context;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::session::Statement;
 use meridian_sql_types::tally::Tally;
-use meridian_sql_types::{Context, SqlError};
 
 use super::origins::Culprit;
 use super::timeline::{Phase, Timeline};
-use crate::engine::contention::Conflict;
 use crate::engine::transaction::TransactionState;
 use crate::engine::{Engine, lock};
 use crate::syntax;
@@ -133,14 +133,15 @@ impl Recorder {
     /// A commit was refused. That is no conflict if it names no key, as after a takeover.
     pub(in crate::engine) async fn refused(
         &self,
-        error: &SqlError,
+        refusal: &Refusal,
         open: &TransactionState,
         context: &Context,
     ) {
-        let key = Conflict::of(error).key;
+        let key = refusal.key().cloned();
         if let Some(key) = &key {
             // Statistics must not fail a transaction that can still be replayed.
-            self.blame(open.culprit_of(key).await.ok().flatten(), context);
+            let culprit = logged(open.culprit_of(key).await, "find the statement of a conflict");
+            self.blame(culprit.flatten(), context);
             self.count(Some(key), one(|counts| &mut counts.conflicts));
         }
         self.met().lost = key;

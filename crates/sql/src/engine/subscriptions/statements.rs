@@ -22,6 +22,7 @@ use super::batch::target_table;
 use super::options::{self, Options};
 use crate::engine::client::EngineSession;
 use crate::engine::modes::read_only;
+use crate::engine::replay::NoReplay;
 use crate::syntax::redacted;
 
 /// The OIDs of subscriptions are random from here on, so that creating two does not conflict.
@@ -39,7 +40,7 @@ impl EngineSession {
     ) -> SqlResult<&'static str> {
         let SubscriptionStatement { name, action } = tree;
         let (name, tag) = (name.value.as_str(), action.tag());
-        if self.begin.read_only {
+        if self.modes.begin.read_only {
             return Err(read_only(tag));
         }
         self.refresh_roles().await?;
@@ -82,7 +83,7 @@ impl EngineSession {
             }
             (_, None) => {}
         }
-        if self.is_autocommit {
+        if self.block.is_autocommit() {
             self.commit().await?;
         }
         subscriber.wake();
@@ -99,7 +100,7 @@ impl EngineSession {
     async fn subscription_named(&mut self, name: &str) -> SqlResult<Option<Subscription>> {
         let open = self.transaction().await?;
         // A replay knows only DML and DDL.
-        open.is_replayable = false;
+        open.log.forbid_replay(NoReplay::Used("a subscription"));
         let (txn, key) = (
             open.txn.clone(),
             keys::subscription(open.catalog.database.number, name),

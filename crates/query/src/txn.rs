@@ -409,10 +409,11 @@ impl Txn {
     /// Rolls the transaction back. Idempotent. Fails if the commit was
     /// requested.
     pub(crate) fn rollback(&self) -> KvResult<()> {
-        let phase = self.lock().phase;
-        match phase {
+        let state = self.lock();
+        match state.phase {
             Phase::Open => {
-                self.abort("its client requested it");
+                let why = "its client requested it".to_owned();
+                self.end_locked(state, Err(KvError::Aborted { why }));
                 Ok(())
             }
             Phase::Committing => Err(KvError::invalid("the transaction's commit was already requested")),
@@ -423,26 +424,30 @@ impl Txn {
 
     /// Rolls the transaction back if it is open.
     pub(crate) fn abort(&self, why: &str) {
-        let is_open = self.lock().phase == Phase::Open;
-        if is_open {
-            self.end(Err(KvError::Aborted { why: why.to_owned() }));
+        let state = self.lock();
+        if state.phase == Phase::Open {
+            self.end_locked(state, Err(KvError::Aborted { why: why.to_owned() }));
         }
     }
 
     /// Ends the transaction and releases its memory. Only the first call has an effect.
     pub(crate) fn end(&self, ending: Ending) {
-        let released = {
-            let mut state = self.lock();
-            if state.phase == Phase::Ended {
-                return;
-            }
-            state.phase = Phase::Ended;
-            let _ = state.held.resize(0);
-            let buffer = std::mem::take(&mut state.buffer);
-            let reads = std::mem::take(&mut state.reads);
-            let repeatable = std::mem::take(&mut state.repeatable);
-            (buffer, reads, repeatable, state.earlier.take(), state.slot.take())
-        };
+        self.end_locked(self.lock(), ending);
+    }
+
+    /// A rollback keeps the lock under which it has found the transaction open. Otherwise another
+    /// thread could begin the commit in between, and its client would be told that it has aborted.
+    fn end_locked(&self, mut state: MutexGuard<'_, TxnState>, ending: Ending) {
+        if state.phase == Phase::Ended {
+            return;
+        }
+        state.phase = Phase::Ended;
+        let _ = state.held.resize(0);
+        let buffer = std::mem::take(&mut state.buffer);
+        let reads = std::mem::take(&mut state.reads);
+        let repeatable = std::mem::take(&mut state.repeatable);
+        let released = (buffer, reads, repeatable, state.earlier.take(), state.slot.take());
+        drop(state);
         tracing::debug!(txn = %self.id, ending = ?ending, "transaction ended");
         self.log_ended(&ending);
         let _ = self.ending.set(ending);

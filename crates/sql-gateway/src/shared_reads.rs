@@ -22,6 +22,9 @@ const MAX_KEYS: usize = 8;
 const GROUP_TIMEOUT: Duration = Duration::from_millis(50);
 /// How long all read alone after a group has timed out.
 const SUSPENSION: Duration = Duration::from_secs(1);
+/// After so many lone readers, only one in so many opens a group, because its yield costs a system
+/// call.
+const LONE_READERS: u64 = 16;
 
 type Values = Vec<Option<Bytes>>;
 
@@ -36,6 +39,8 @@ struct State {
     /// The members of the open group. Invariant: its request is not sent yet.
     group: Option<Vec<Member>>,
     suspended_until: Option<Instant>,
+    /// The readers since one has last joined a group.
+    lone_readers: u64,
 }
 
 struct Member {
@@ -90,13 +95,17 @@ impl SharedReads {
     }
 
     fn join(&self, keys: &[Bytes]) -> Role<'_> {
-        let mut state = self.state();
+        let state = &mut *self.state();
         state.suspended_until.take_if(|until| *until <= Instant::now());
         if keys.len() > MAX_KEYS || state.suspended_until.is_some() {
             return Role::Alone;
         }
         match &mut state.group {
             None => {
+                state.lone_readers += 1;
+                if state.lone_readers > LONE_READERS && !state.lone_readers.is_multiple_of(LONE_READERS) {
+                    return Role::Alone;
+                }
                 state.group = Some(Vec::new());
                 Role::First(OpenGroup(Some(self)))
             }
@@ -104,6 +113,7 @@ impl SharedReads {
                 let (answer, answered) = oneshot::channel();
                 let keys = keys.to_vec();
                 members.push(Member { keys, answer });
+                state.lone_readers = 0;
                 Role::Member(answered)
             }
             Some(_) => Role::Alone,
@@ -175,6 +185,16 @@ mod tests {
         let found = join_all(["b", "c", "a", "b"].map(|key| read(&reads, key))).await;
         assert_eq!(found, ["b", "none", "a", "b"]);
         assert_eq!(cluster.counters().commits - before, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lone_readers_rarely_open_a_group_until_one_is_joined() {
+        let (_cluster, reads) = cluster().await;
+        let opens = |_: &u64| matches!(reads.join(&[]), Role::First(_));
+        let groups = || (0..LONE_READERS).filter(opens).count() as u64;
+        assert_eq!([groups(), groups()], [LONE_READERS, 1]);
+        join_all((0..=LONE_READERS).map(|_| read(&reads, "a"))).await;
+        assert_eq!(groups(), LONE_READERS);
     }
 
     #[tokio::test(start_paused = true)]

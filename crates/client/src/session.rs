@@ -4,6 +4,9 @@
 //! Writes are pipelined: the client does not wait for one before it sends the next. What an
 //! operation waits for before it is sent is in [`admission`].
 //!
+//! A query processor of the same process is called directly, and its stream only tells when the
+//! session ends.
+//!
 //! Invariant: an operation gets its number and its position in the queue under one lock, so numbers
 //! rise on the wire.
 
@@ -18,7 +21,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use meridian_rpc::batch::Batches;
 use meridian_rpc::carry;
-use meridian_rpc::direct::{self, Messages};
+use meridian_rpc::direct::{self, Inbox, Messages};
 use meridian_rpc::network::links::SLOW_SESSION;
 use meridian_rpc::v1::kv_client::KvClient;
 use meridian_rpc::v1::session_op::Op;
@@ -29,6 +32,7 @@ use meridian_rpc::v1::{
 use meridian_rpc::{FORMAT_VERSION, KvError};
 use meridian_types::{Timestamp, TxnId, limits};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -94,14 +98,17 @@ pub(crate) struct Session {
     pub(crate) is_slow: bool,
     opened: Instant,
     queue: mpsc::Sender<Outgoing>,
+    /// Takes the operations instead of `queue`, if the query processor is in this process.
+    local: Option<Inbox<(SessionOp, OwnedSemaphorePermit)>>,
     room: Arc<Semaphore>,
+    /// Limits the operations in flight.
+    slots: Arc<Slots>,
     shared: Arc<Shared>,
 }
 
+#[derive(Default)]
 struct Shared {
     state: Mutex<SessionState>,
-    /// Limits the operations in flight.
-    slots: Arc<Slots>,
     lost: CancellationToken,
     /// The server has asked the client to open another session.
     closing: CancellationToken,
@@ -145,19 +152,24 @@ impl Session {
                 }
             });
         let cork = Arc::<Cork>::default();
-        let request = direct::request(cork.clone().on(requests).boxed());
+        let mut request = direct::request(cork.clone().on(requests).boxed());
+        let shared = Arc::<Shared>::default();
+        let receiver = shared.clone();
+        let inbox: Inbox<SessionReply> = Arc::new(move |reply| receiver.dispatch(reply));
+        request.extensions_mut().insert(inbox);
         let mut kv = KvClient::new(target.transport())
             .max_decoding_message_size(limits::MAX_MESSAGE_BYTES)
             .max_encoding_message_size(limits::MAX_MESSAGE_BYTES);
         let greeted = async {
             let response = kv.session(request).await?;
             let is_slow = response.metadata().contains_key(SLOW_SESSION);
+            let local = response.extensions().get().cloned();
             let mut replies = direct::replies(response);
             let first = replies.try_next().await?;
-            Ok::<_, Status>((replies, first, is_slow))
+            Ok::<_, Status>((replies, first, is_slow, local))
         };
         let name = &target.name;
-        let (replies, first, is_slow) = timeout(HELLO_TIMEOUT, greeted)
+        let (replies, first, is_slow, local) = timeout(HELLO_TIMEOUT, greeted)
             .await
             .map_err(|_| KvError::unavailable(format!("{name} does not answer")))?
             .map_err(|status| {
@@ -169,20 +181,17 @@ impl Session {
             Ok(slots) if slots > 0 => slots,
             _ => usize::MAX,
         };
-        let shared = Arc::new(Shared {
-            state: Mutex::default(),
-            slots: Slots::new(slots, patience),
-            lost: CancellationToken::new(),
-            closing: CancellationToken::new(),
-        });
+        let slots = Slots::new(slots, patience);
         rest.into_iter().for_each(|reply| shared.dispatch(reply));
-        carry::spawn(read(replies, shared.clone(), cork));
+        carry::spawn(read(replies, shared.clone(), slots.clone(), cork));
         Ok(Self {
             hello,
             endpoint: name.clone(),
             is_slow,
             opened: Instant::now(),
             queue,
+            local,
+            slots,
             room: Arc::new(Semaphore::new(QUEUE_BYTES as usize)),
             shared,
         })
@@ -239,7 +248,7 @@ impl Session {
 
     /// Fails all pending operations, as if the stream had broken.
     pub(crate) fn abandon(&self, why: &str) {
-        self.shared.lose(why.to_owned());
+        self.shared.lose(why.to_owned(), &self.slots);
     }
 
     /// Sends an operation and waits for its only reply.
@@ -269,14 +278,14 @@ impl Session {
     /// Sends an admitted operation; the result waits for its only reply.
     pub(crate) fn call_admitted(
         &self,
-        admitted: Admitted<'_>,
+        admitted: Admitted,
         txn: u64,
         deadline: Instant,
         op: Op,
     ) -> Result<PendingReply<'_>, Failure> {
         let (sender, answer) = oneshot::channel();
         let reply_to = Some(ReplyTo::Once(sender));
-        let id = self.shared.enqueue(admitted, txn, Some(deadline), op, reply_to)?;
+        let id = self.submit(admitted, txn, Some(deadline), op, reply_to)?;
         let shared = &self.shared;
         Ok(PendingReply { shared, id, answer })
     }
@@ -317,7 +326,7 @@ impl Session {
     /// Sends an operation that has no reply, if the queue has room; returns false if not.
     pub(crate) fn try_post(&self, txn: u64, op: Op) -> bool {
         let admitted = self.try_admit(Need::of(&op, false));
-        admitted.is_some_and(|admitted| self.shared.enqueue(admitted, txn, None, op, None).is_ok())
+        admitted.is_some_and(|admitted| self.submit(admitted, txn, None, op, None).is_ok())
     }
 
     /// Drops all further replies to this operation.
@@ -332,20 +341,18 @@ impl Session {
         op: Op,
         reply_to: Option<ReplyTo>,
     ) -> Result<u64, Failure> {
+        if self.local.is_some() {
+            // Local writes fill no queue, so a loop of them would never yield.
+            consume_budget().await;
+        }
         let admitted = self.admit(Need::of(&op, reply_to.is_some()), deadline).await?;
-        self.shared.enqueue(admitted, txn, Some(deadline), op, reply_to)
-    }
-}
-
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, SessionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.submit(admitted, txn, Some(deadline), op, reply_to)
     }
 
-    /// Numbers an operation and puts it into the queue.
-    fn enqueue(
+    /// Numbers an operation, and gives it to the query processor or the queue.
+    fn submit(
         &self,
-        admitted: Admitted<'_>,
+        admitted: Admitted,
         txn: u64,
         deadline: Option<Instant>,
         op: Op,
@@ -353,7 +360,7 @@ impl Shared {
     ) -> Result<u64, Failure> {
         let now = Instant::now();
         let left = |deadline: Instant| millis(deadline.saturating_duration_since(now)).max(1);
-        let mut state = self.lock();
+        let mut state = self.shared.lock();
         if let Some(why) = &state.lost {
             return Err(Failure::Lost(why.clone()));
         }
@@ -367,17 +374,36 @@ impl Shared {
             };
             state.pending.insert(id, pending);
         }
-        admitted.queue.send(Outgoing {
-            op: SessionOp {
-                id,
-                txn,
-                timeout_ms: deadline.map_or(0, left),
-                op: Some(op),
-            },
+        let op = SessionOp {
+            id,
+            txn,
+            timeout_ms: deadline.map_or(0, left),
+            op: Some(op),
+        };
+        if let Some(local) = &self.local {
+            // The reply may arrive during the call, and needs the lock.
+            drop(state);
+            local((op, admitted.room));
+            return Ok(id);
+        }
+        let outgoing = Outgoing {
+            op,
             bytes: admitted.bytes,
             _room: admitted.room,
-        });
+        };
+        // An admitted operation has room, so only a closed queue refuses it.
+        if self.queue.try_send(outgoing).is_err() {
+            state.pending.remove(&id);
+            drop(state);
+            return Err(self.shared.failure());
+        }
         Ok(id)
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, SessionState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Passes a reply to the call that waits for it. A reply without a waiting call is dropped.
@@ -412,14 +438,14 @@ impl Shared {
     }
 
     /// The stream has ended: fails all pending operations.
-    fn lose(&self, why: String) {
+    fn lose(&self, why: String, slots: &Slots) {
         let pending = {
             let mut state = self.lock();
             state.lost.get_or_insert_with(|| why.clone());
             std::mem::take(&mut state.pending)
         };
         self.lost.cancel();
-        self.slots.close();
+        slots.close();
         for op in pending.into_values() {
             let failure = Err(Failure::Lost(why.clone()));
             match op.reply_to {
@@ -463,7 +489,12 @@ impl Drop for PendingReply<'_> {
 
 /// Reads replies until the stream ends. That also happens after the session is dropped, because the
 /// server closes its side when ours is closed.
-async fn read(mut replies: Messages<SessionResponse>, shared: Arc<Shared>, cork: Arc<Cork>) {
+async fn read(
+    mut replies: Messages<SessionResponse>,
+    shared: Arc<Shared>,
+    slots: Arc<Slots>,
+    cork: Arc<Cork>,
+) {
     let why = loop {
         match replies.try_next().await {
             Ok(Some(SessionResponse { replies })) => {
@@ -479,7 +510,7 @@ async fn read(mut replies: Messages<SessionResponse>, shared: Arc<Shared>, cork:
         }
     };
     tracing::debug!(%why, "session ended");
-    shared.lose(why);
+    shared.lose(why, &slots);
 }
 
 fn split_hello(

@@ -1,16 +1,18 @@
-//! A session: many transactions of one client over one stream.
+//! A session: many transactions of one client.
 //!
-//! One task reads the stream and runs the operations. Operations of one transaction take effect in
-//! the order in which they arrive. Its reads run concurrently. A commit or range deletion waits for
-//! earlier reads, and later operations wait for it. Transactions do not wait for each other.
+//! Operations of one transaction take effect in the order in which they arrive. Its reads run
+//! concurrently. A commit or range deletion waits for earlier reads, and later operations wait for
+//! it. Transactions do not wait for each other.
 //!
 //! ```text
 //! input ─> backlog ─> dispatch ──writes──> the transaction, at once
-//!             ^           ├──reads───> running ──reply──> output
+//!             ^           ├──reads───> work ──reply──> output
 //!             │           └──behind a commit──> the transaction's queue
-//!             └── reading stops while too many operations run or wait; the client's connection fills up
+//!             └── dispatch stops while too many operations run or wait; the client's queue fills up
 //! ```
+//! [`Session`] never waits. [`driver`] gives it the operations, and runs the work that it starts.
 
+mod driver;
 mod locks;
 mod ops;
 mod output;
@@ -24,24 +26,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::StreamExt;
 use meridian_rpc::batch::Batches;
 use meridian_rpc::carry;
-use meridian_rpc::direct::Messages;
-use meridian_rpc::dormant::Dormant;
-use meridian_rpc::error::KvResult;
-use meridian_rpc::running::Running;
+use meridian_rpc::direct::{self, Inbox, Messages};
 use meridian_rpc::v1::session_reply::Reply;
-use meridian_rpc::v1::{SessionClosing, SessionHello, SessionOp, SessionRequest, SessionResponse};
+use meridian_rpc::v1::{SessionHello, SessionOp, SessionReply, SessionRequest, SessionResponse};
 use meridian_rpc::{FORMAT_VERSION, KvError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
-use tonic::Status;
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::client::Client;
 use crate::processor::Processor;
+use driver::Driver;
 use locks::LockCalls;
+use ops::Work;
 use output::{Output, Queued};
 use piggyback::Piggyback;
 use table::{CompletedOp, ScanSlot, Table};
@@ -58,9 +58,12 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Opens a session and returns the stream of replies.
 pub(crate) fn open(
     processor: Arc<Processor>,
-    mut client: Client,
-    input: Messages<SessionRequest>,
-) -> KvResult<BoxStream<'static, Result<SessionResponse, Status>>> {
+    request: Request<Streaming<SessionRequest>>,
+) -> Result<Response<Messages<SessionResponse>>, Status> {
+    let mut client = Client::of(request.extensions());
+    let local: Option<Inbox<SessionReply>> = request.extensions().get().cloned();
+    let is_local = local.is_some();
+    let (input, responder) = direct::accept(request);
     processor.check_ready()?;
     let permit = processor.sessions.clone().try_acquire_owned().map_err(|_| {
         let what = format!(
@@ -83,21 +86,27 @@ pub(crate) fn open(
     let _ = sender.try_send(Queued::new(0, Reply::Hello(hello)));
     let waits = Semaphore::new(processor.config.session_operations / 2);
     client.session_waits = Some(Arc::new(waits));
-    let session = Session {
-        output: Arc::new(Output::new(sender, processor.clone())),
+    let driver = Driver::new(Session {
+        output: Arc::new(Output::new(sender, local, processor.clone())),
         lock_calls: LockCalls::new(processor.config.session_operations),
         processor,
         client,
         table: Table::default(),
         scans: BTreeMap::new(),
         backlog: VecDeque::new(),
-        running: Running::default(),
+        backlog_room: VecDeque::new(),
+        work: Vec::new(),
+        in_progress: 0,
         input_ended: false,
-    };
-    carry::spawn(session.run(input, permit));
+    });
     let batches = Batches::new(replies, OUTPUT_QUEUE, MESSAGE_BYTES, output::size);
-    let messages = Piggyback::new(batches, OUTPUT_QUEUE);
-    Ok(messages.map(|replies| Ok(SessionResponse { replies })).boxed())
+    let messages = Piggyback::new(batches, OUTPUT_QUEUE).map(|replies| Ok(SessionResponse { replies }));
+    let mut response = responder.respond(messages.boxed());
+    if is_local {
+        response.extensions_mut().insert(driver.inbox());
+    }
+    carry::spawn(driver.run(input, permit));
+    Ok(response)
 }
 
 struct Session {
@@ -107,82 +116,47 @@ struct Session {
     table: Table,
     /// Open scans by the id of the operation that opened them.
     scans: BTreeMap<u64, ScanSlot>,
-    /// Operations received but not started yet: at most those of one message.
+    /// Operations received but not started yet. From a stream, at most those of one message.
     backlog: VecDeque<SessionOp>,
-    running: Running<CompletedOp>,
+    /// For a local client, the room that each of them takes in its queue. This bounds the backlog.
+    backlog_room: VecDeque<OwnedSemaphorePermit>,
+    /// Started operations that nothing polls yet.
+    work: Vec<Work>,
+    /// How many started operations have not ended.
+    in_progress: usize,
     lock_calls: LockCalls,
     input_ended: bool,
 }
 
 impl Session {
-    async fn run(mut self, mut input: Messages<SessionRequest>, _permit: OwnedSemaphorePermit) {
-        let processor = self.processor.clone();
-        let output = self.output.clone();
-        let idle = Duration::from_millis(processor.config.session_idle_ms);
-        let mut closing_sent = false;
-        let mut closed = Dormant::new(processor.closed.cancelled());
-        let mut client_gone = Dormant::new(output.closed());
-        let mut draining = Dormant::new(processor.draining.cancelled());
-        loop {
-            let began = Instant::now();
-            self.dispatch_backlog();
-            self.processor.figures.busy.record(began.elapsed());
-            if self.input_ended && self.running.is_empty() {
-                break;
-            }
-            let reads_on = !self.input_ended && self.backlog.is_empty();
-            tokio::select! {
-                biased;
-                () = &mut closed => break,
-                () = &mut client_gone => break,
-                () = &mut draining, if !closing_sent => {
-                    closing_sent = true;
-                    if !output.send(Queued::new(0, Reply::Closing(SessionClosing {}))).await {
-                        break;
-                    }
-                }
-                done = self.running.next(), if !self.running.is_empty() => {
-                    // Operations often end together, so handle all that have ended.
-                    let mut takes_more = self.finish(done);
-                    while takes_more && let Some(done) = self.running.next().now_or_never() {
-                        takes_more = self.finish(done);
-                    }
-                    if !takes_more {
-                        break;
-                    }
-                }
-                message = input.try_next(), if reads_on => match message {
-                    Ok(Some(request)) => self.backlog = request.ops.into(),
-                    Ok(None) => self.input_ended = true,
-                    Err(status) => {
-                        tracing::debug!(code = ?status.code(), "the session's input broke");
-                        break;
-                    }
-                },
-                // In a block, so that a busy session creates no timer.
-                () = async { tokio::time::sleep(idle).await }, if self.running.is_empty() => {
-                    if !self.table.has_open() {
-                        break;
-                    }
-                }
-            }
-        }
-        // Commits that were sent continue; everything else is rolled back.
-        self.table.roll_back_all();
+    /// Leaves the rest of an operation to the driver.
+    fn schedule(&mut self, work: Work) {
+        self.in_progress += 1;
+        self.work.push(work);
+    }
+
+    /// Whether the last operation has ended.
+    fn is_over(&self) -> bool {
+        self.input_ended && self.in_progress == 0
     }
 
     /// Whether another operation may start or wait.
     fn has_room(&self) -> bool {
-        self.running.len() < self.processor.config.session_operations && self.table.waiting() < MAX_WAITING
+        self.in_progress < self.processor.config.session_operations && self.table.waiting() < MAX_WAITING
     }
 
     fn dispatch_backlog(&mut self) {
-        while self.has_room() {
-            let Some(op) = self.backlog.pop_front() else {
-                return;
-            };
+        if self.backlog.is_empty() {
+            return;
+        }
+        let began = Instant::now();
+        while self.has_room()
+            && let Some(op) = self.backlog.pop_front()
+        {
+            self.backlog_room.pop_front();
             self.dispatch(op);
         }
+        self.processor.figures.busy.record(began.elapsed());
     }
 
     /// Handles the end of an operation and starts those that waited for it. Returns `false` if the
@@ -193,6 +167,7 @@ impl Session {
             kind,
             answered,
         } = done;
+        self.in_progress -= 1;
         self.finish_page(place.txn, kind);
         self.table.on_done(place);
         self.start_waiting(place.txn);

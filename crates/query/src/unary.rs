@@ -151,10 +151,7 @@ impl Kv for KvService {
         &self,
         request: Request<Streaming<SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let client = Client::of(request.extensions());
-        let (requests, responder) = meridian_rpc::direct::accept(request);
-        let opened = crate::session::open(self.0.clone(), client, requests)?;
-        Ok(responder.respond(opened))
+        crate::session::open(self.0.clone(), request)
     }
 
     async fn begin(&self, request: Request<BeginRequest>) -> Result<Response<BeginResponse>, Status> {

@@ -5,7 +5,8 @@
 //! lies between the two. The service then takes that stream, and returns its replies in the same
 //! way. Otherwise the body of the call takes it.
 //!
-//! A service may also give such a caller a [`Shortcut`], which spares both ends their tasks.
+//! A service may also give such a caller a [`Shortcut`], which spares both ends their tasks. Or
+//! both ends exchange an [`Inbox`], and call each other instead of using the stream.
 //!
 //! Caveat: the limit on the size of a message does not apply to direct streams.
 
@@ -24,6 +25,10 @@ pub type Messages<T> = BoxStream<'static, Result<T, Status>>;
 /// Answers a request in the caller's task. `None`: the answer would have to wait, so the request
 /// must take the stream.
 pub type Shortcut<Q, R> = Arc<dyn Fn(&Q) -> Option<R> + Send + Sync>;
+
+/// Takes a message in the sender's task, without waiting. As an extension of a request or a
+/// response, it arrives only within a process.
+pub type Inbox<T> = Arc<dyn Fn(T) + Send + Sync>;
 
 /// A stream that can be taken once.
 struct Offer<T>(Arc<Mutex<Option<BoxStream<'static, T>>>>);

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::v1::KeySpan;
 use meridian_rpc::v1::session_op::Op;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Failure, Outgoing, QUEUE_BYTES, Session};
+use super::{Failure, QUEUE_BYTES, QUEUE_OPS, Session};
 use crate::slots::{NoSlot, Purpose, Slot};
 
 /// An upper bound of an operation's size on the wire besides keys and values.
@@ -51,37 +51,35 @@ impl Need {
 }
 
 /// The slot and the room in the queue that one operation needs.
-pub(crate) struct Admitted<'a> {
+pub(crate) struct Admitted {
     pub(super) slot: Option<Slot>,
     pub(super) room: OwnedSemaphorePermit,
-    pub(super) queue: mpsc::Permit<'a, Outgoing>,
     pub(super) bytes: usize,
 }
 
 impl Session {
     /// Waits until an operation may be sent. Waiting is rare and its future is as large as the rest
     /// of a call, so it is allocated only when it is needed.
-    pub(crate) async fn admit(&self, need: Need, deadline: Instant) -> Result<Admitted<'_>, Failure> {
+    pub(crate) async fn admit(&self, need: Need, deadline: Instant) -> Result<Admitted, Failure> {
         match self.try_admit(need) {
             Some(admitted) => Ok(admitted),
             None => Box::pin(self.wait_for(need, deadline)).await,
         }
     }
 
-    pub(super) fn try_admit(&self, need: Need) -> Option<Admitted<'_>> {
+    pub(super) fn try_admit(&self, need: Need) -> Option<Admitted> {
         let slot = match need.slot {
-            Some(_) => Some(self.shared.slots.try_take()?),
+            Some(_) => Some(self.slots.try_take()?),
             None => None,
         };
         Some(Admitted {
             slot,
             room: self.room.clone().try_acquire_many_owned(share(need.bytes)).ok()?,
-            queue: self.queue.try_reserve().ok()?,
             bytes: need.bytes,
         })
     }
 
-    async fn wait_for(&self, need: Need, deadline: Instant) -> Result<Admitted<'_>, Failure> {
+    async fn wait_for(&self, need: Need, deadline: Instant) -> Result<Admitted, Failure> {
         // A caller that is refused immediately and retries in a loop has to let other tasks run.
         // Otherwise no slot would ever come back.
         consume_budget().await;
@@ -89,26 +87,21 @@ impl Session {
             Some(purpose) => Some(self.take_slot(purpose, deadline).await?),
             None => None,
         };
-        let queued = timeout_at(deadline, async {
-            let room = self.room.clone().acquire_many_owned(share(need.bytes));
-            Some((room.await.ok()?, self.queue.reserve().await.ok()?))
-        });
-        let queued = tokio::select! {
+        let room = timeout_at(deadline, self.room.clone().acquire_many_owned(share(need.bytes)));
+        let room = tokio::select! {
             biased;
             () = self.shared.lost.cancelled() => None,
-            queued = queued => queued.map_err(|_| Failure::NotSent)?,
+            room = room => room.map_err(|_| Failure::NotSent)?.ok(),
         };
-        let (room, queue) = queued.ok_or_else(|| self.shared.failure())?;
         Ok(Admitted {
             slot,
-            room,
-            queue,
+            room: room.ok_or_else(|| self.shared.failure())?,
             bytes: need.bytes,
         })
     }
 
     async fn take_slot(&self, purpose: Purpose, deadline: Instant) -> Result<Slot, Failure> {
-        let slots = &self.shared.slots;
+        let slots = &self.slots;
         let reason = match slots.take(purpose, deadline).await {
             Ok(slot) => return Ok(slot),
             Err(NoSlot::Deadline) => return Err(Failure::NotSent),
@@ -173,7 +166,9 @@ fn spans_size(spans: &[KeySpan]) -> usize {
         .sum()
 }
 
-/// How much of the queue's bytes an operation takes. One operation of any size always fits.
+/// How much of the queue's bytes an operation takes. One operation of any size always fits, and
+/// never more than [`QUEUE_OPS`] do.
 fn share(bytes: usize) -> u32 {
+    let bytes = bytes.max(QUEUE_BYTES as usize / QUEUE_OPS);
     u32::try_from(bytes).unwrap_or(u32::MAX).min(QUEUE_BYTES)
 }

@@ -34,8 +34,8 @@ impl LockCalls {
 
 impl Session {
     /// A release interrupts the earlier requests of its locker, which are answered with WAITING.
-    /// They run in this task, so they send nothing more. What they have sent is ahead of the
-    /// release in the streams to the owners.
+    /// They run in the session's task, so they send nothing more. What they have sent is ahead of
+    /// the release in the streams to the owners.
     pub(super) fn lock(&mut self, id: u64, request: LockRequest, deadline: Instant) -> KvResult<Work> {
         check_request(&request, &self.client.rights)?;
         let is_release = request.action() == Action::Release;

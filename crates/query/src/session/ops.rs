@@ -108,14 +108,14 @@ impl Session {
     /// A reply that waits for room counts as an operation in progress.
     fn complete(&mut self, sending: Sending) {
         if let Either::Right(waiting) = sending {
-            self.running.push(waiting.map(CompletedOp::standalone).boxed());
+            self.schedule(waiting.map(CompletedOp::standalone).boxed());
         }
     }
 
     /// Runs an operation, or reports why it could not start.
     fn launch(&mut self, id: u64, work: KvResult<Work>) {
         match work {
-            Ok(work) => self.running.push(work),
+            Ok(work) => self.schedule(work),
             Err(error) => self.answer(id, Err(error)),
         }
     }
@@ -403,7 +403,7 @@ impl Session {
         slot.scan = None;
         let place = self.table.on_start(number, false);
         let op = self.started(id, place, Operation::ScanPage, Some(permit));
-        self.running.push(Box::pin(async move {
+        self.schedule(Box::pin(async move {
             let page = scan.next_page(op.processor(), deadline).await;
             let rest = page.as_ref().is_ok_and(|page| !page.last).then_some(scan);
             op.finish(CompletedKind::Page(id, rest), page.map(Reply::Page))

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, Ready, ready};
 use meridian_rpc::KvError;
+use meridian_rpc::direct::Inbox;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{GetResponse, SessionReply};
 use tokio::sync::mpsc;
@@ -40,6 +41,8 @@ pub(super) type Sending = Either<Ready<bool>, BoxFuture<'static, bool>>;
 /// The sender of replies.
 pub(super) struct Output {
     queue: ReplyQueue,
+    /// Takes the replies instead of `queue`, if the client is in this process.
+    local: Option<Inbox<SessionReply>>,
     pub(super) processor: Arc<Processor>,
 }
 
@@ -78,14 +81,26 @@ impl ReplyQueue {
 
 impl Output {
     /// Gives up on a client that reads nothing for `slow_client_ms`.
-    pub(super) fn new(sender: mpsc::Sender<Queued>, processor: Arc<Processor>) -> Self {
+    pub(super) fn new(
+        sender: mpsc::Sender<Queued>,
+        local: Option<Inbox<SessionReply>>,
+        processor: Arc<Processor>,
+    ) -> Self {
         let queue = ReplyQueue::new(sender, Duration::from_millis(processor.config.slow_client_ms));
-        Self { queue, processor }
+        Self {
+            queue,
+            local,
+            processor,
+        }
     }
 
     /// Sends a reply immediately if it can. Otherwise the result must be awaited.
     pub(super) fn send(&self, queued: Queued) -> Sending {
-        self.queue.send(queued)
+        let Some(local) = &self.local else {
+            return self.queue.send(queued);
+        };
+        local(queued.reply);
+        Either::Left(ready(true))
     }
 
     /// Sends the result of an operation.

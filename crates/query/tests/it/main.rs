@@ -7,6 +7,7 @@ mod atomics;
 mod cluster;
 mod commits;
 mod limits;
+mod local_sessions;
 mod locks;
 mod old_snapshots;
 mod programs;

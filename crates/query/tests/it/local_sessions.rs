@@ -1,0 +1,144 @@
+//! Tests sessions whose client is in the same process, and runs operations in its own tasks.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use futures::{FutureExt, poll};
+use meridian_client::{Client, KvError, TxnOptions};
+use meridian_query::Config;
+use tokio::task::unconstrained;
+use tonic::service::Routes;
+
+use crate::cluster::{Cluster, test_config};
+use crate::world::ReadScript;
+
+async fn connect(cluster: &Cluster) -> Client {
+    let mut routes = Routes::builder();
+    cluster.started.service.register(&mut routes);
+    let builder = Client::builder().sessions(1).transport("qp", routes.routes());
+    builder.connect().await.unwrap()
+}
+
+#[tokio::test]
+async fn operations_that_need_not_wait_need_no_other_task() {
+    let cluster = Cluster::start().await;
+    let client = connect(&cluster).await;
+    let work = async {
+        let txn = client.begin(TxnOptions::default()).await.unwrap();
+        txn.put("a", "1").await.unwrap();
+        assert_eq!(txn.get("a").await.unwrap().unwrap(), "1");
+        assert_eq!(cluster.figure("transactions_open"), 1);
+    };
+    assert!(work.now_or_never().is_some());
+    assert_eq!(cluster.figure("transactions_open"), 0);
+}
+
+#[tokio::test]
+async fn loops_of_ready_operations_yield() {
+    let cluster = Cluster::start().await;
+    let txn = connect(&cluster)
+        .await
+        .begin(TxnOptions::default())
+        .await
+        .unwrap();
+    for writes in [true, false] {
+        let other = tokio::spawn(async {});
+        for _ in 0..500 {
+            if writes {
+                txn.put("a", "1").await.unwrap();
+            } else {
+                txn.get("a").await.unwrap();
+            }
+        }
+        assert!(other.is_finished(), "writes: {writes}");
+    }
+}
+
+#[tokio::test]
+async fn a_read_that_its_caller_does_not_poll_ends_before_the_commit() {
+    let cluster = Cluster::start().await;
+    cluster.world.put("a", "old");
+    let txn = connect(&cluster)
+        .await
+        .begin(TxnOptions::default())
+        .await
+        .unwrap();
+    let reader = txn.clone();
+    let mut read = pin!(reader.get("a"));
+    assert!(poll!(&mut read).is_pending());
+    txn.put("a", "new").await.unwrap();
+    txn.commit().await.unwrap();
+    assert_eq!(read.now_or_never().unwrap().unwrap().unwrap(), "old");
+}
+
+#[tokio::test]
+async fn the_backlog_of_a_full_session_is_bounded_and_keeps_its_order() {
+    let config = Config {
+        session_operations: 1,
+        ..test_config()
+    };
+    let cluster = Cluster::with(config).await;
+    let txn = connect(&cluster)
+        .await
+        .begin(TxnOptions::default())
+        .await
+        .unwrap();
+    assert!(txn.get("a").now_or_never().is_none());
+    let is_queued = |number: &u32| {
+        unconstrained(txn.put("a", number.to_string()))
+            .now_or_never()
+            .is_some()
+    };
+    assert_eq!((1..5_000).take_while(is_queued).count(), 1_024);
+    assert_eq!(txn.get("a").await.unwrap().unwrap(), "1024");
+}
+
+#[tokio::test]
+async fn the_end_of_the_query_processor_fails_waiting_and_later_operations() {
+    let config = Config {
+        drain_ms: 0,
+        ..test_config()
+    };
+    let cluster = Cluster::with(config).await;
+    for node in ["st-1", "st-2"] {
+        let script = [ReadScript::Slow(Duration::from_secs(600))];
+        cluster.world.core().reads.insert(node, script.into());
+    }
+    let client = connect(&cluster).await;
+    let reader = client.begin(TxnOptions::default()).await.unwrap();
+    let writer = client.begin(TxnOptions::default()).await.unwrap();
+    writer.put("a", "1").await.unwrap();
+    cluster.shutdown.cancel();
+    for error in [
+        reader.get("a").await.unwrap_err(),
+        writer.commit().await.unwrap_err(),
+    ] {
+        assert!(matches!(error.kv(), Some(KvError::Aborted { .. })), "{error}");
+    }
+    assert_eq!(cluster.world.core().records, 0);
+}
+
+/// Each caller has a session of its own, whose task nothing else would wake.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn an_answer_that_arrives_during_the_handover_is_not_lost() {
+    let cluster = Cluster::start().await;
+    cluster.world.put("a", "1");
+    let mut callers = Vec::new();
+    for _ in 0..4 {
+        let txn = connect(&cluster)
+            .await
+            .begin(TxnOptions::default())
+            .await
+            .unwrap();
+        let reads = async move {
+            for _ in 0..300 {
+                assert_eq!(txn.get("a").await.unwrap().unwrap(), "1");
+            }
+        };
+        // A worker would keep the tasks that it wakes until the handover has ended.
+        let runtime = tokio::runtime::Handle::current();
+        callers.push(tokio::task::spawn_blocking(move || runtime.block_on(reads)));
+    }
+    try_join_all(callers).await.unwrap();
+}

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -19,6 +19,7 @@ use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{ExchangeBatch, ExchangeMessage};
 use meridian_rpc::{Backoff, Env};
 use meridian_types::{NodeName, StreamId, limits};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
@@ -54,7 +55,7 @@ impl Exchange {
     }
 
     fn queues(&self) -> MutexGuard<'_, BTreeMap<NodeName, mpsc::Sender<ExchangeMessage>>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock()
     }
 
     /// Sends a message to a node, which may be this one. The message may get lost; it does if the

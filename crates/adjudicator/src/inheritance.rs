@@ -2,10 +2,11 @@
 //! split or merge.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use meridian_protocol::adjudication::HandedOver;
 use meridian_types::{LOCK_LEASE, RangeMap, StreamId};
+use parking_lot::{Mutex, MutexGuard};
 
 /// By sealed stream. Like the range map, it keeps a small entry for each for ever.
 #[derive(Clone, Default)]
@@ -13,7 +14,7 @@ pub(crate) struct Inheritance(Arc<Mutex<BTreeMap<StreamId, Arc<HandedOver>>>>);
 
 impl Inheritance {
     fn all(&self) -> MutexGuard<'_, BTreeMap<StreamId, Arc<HandedOver>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Keeps the state of a sealed stream until the leases of its locks have ended.

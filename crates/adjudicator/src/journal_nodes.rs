@@ -5,11 +5,11 @@
 //! when a range map or a log names them.
 
 use std::collections::BTreeSet;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use meridian_protocol::quorum::Voters;
 use meridian_rpc::{Env, internal};
 use meridian_types::{NodeName, Position, RangeMap, Role, StreamId};
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
 /// The journal nodes by their numbers.
@@ -32,7 +32,7 @@ impl JournalNodes {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Vec<NodeName>> {
-        self.names.read().unwrap_or_else(PoisonError::into_inner)
+        self.names.read()
     }
 
     /// The voters of a log that names none.
@@ -53,7 +53,7 @@ impl JournalNodes {
         if let Some(number) = self.find(node) {
             return number;
         }
-        let mut names = self.names.write().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.write();
         names.iter().position(|name| name.0 == node).unwrap_or_else(|| {
             names.push(node.into());
             names.len() - 1

@@ -1,11 +1,11 @@
 //! Counts the commit requests of a stream, and keeps a reservoir sample of them.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use meridian_rpc::internal::{LoadSample, StreamLoad};
 use meridian_types::{Key, KeyRange, StreamId, TableKey};
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
@@ -44,7 +44,7 @@ impl Meter {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Counts a request from this region. Each has the same chance to be in the sample.

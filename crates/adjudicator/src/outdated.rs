@@ -4,10 +4,10 @@
 //! is upgraded. Refusing deletions until then keeps it useful.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use meridian_rpc::internal::StateResponse;
 use meridian_types::NodeName;
+use parking_lot::Mutex;
 
 /// The outdated nodes that each journal node has last reported.
 #[derive(Default)]
@@ -21,13 +21,13 @@ impl Outdated {
             true => answer.outdated.clone(),
             false => vec![journal.0.clone()],
         };
-        let mut reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.0.lock();
         reported.insert(journal.clone(), outdated);
     }
 
     /// The name of a node that has to be upgraded first.
     pub(crate) fn any(&self) -> Option<String> {
-        let reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let reported = self.0.lock();
         reported.values().flatten().next().cloned()
     }
 }

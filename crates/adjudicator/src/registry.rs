@@ -4,12 +4,13 @@
 //! stream.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_rpc::internal::{AppendReply, AppendRequest, Closure, Entry};
 use meridian_rpc::v1::OwnedRangeStatus;
 use meridian_types::{Epoch, LogBase, Position, StreamId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -116,7 +117,7 @@ impl Registry {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     pub(crate) fn stream(&self, stream: StreamId) -> Option<StreamHandle> {

@@ -2,8 +2,9 @@
 //! come from the check at the start, and from the empty appends of owners.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::journal_nodes::JournalNodes;
 
@@ -31,7 +32,7 @@ impl RoundTrips {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, Duration>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

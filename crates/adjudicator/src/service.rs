@@ -3,8 +3,8 @@
 mod range_map;
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -120,7 +120,7 @@ impl AdjudicatorService {
     /// The stream's owner as far as this process knows without asking others: itself, or the node
     /// to which it has just handed the stream over.
     fn locate_passively(&self, handle: &StreamHandle, stream: u64) -> LocateResponse {
-        let successor = handle.successor.lock().unwrap_or_else(PoisonError::into_inner);
+        let successor = handle.successor.lock();
         if let Some((successor, until)) = successor.as_ref()
             && Instant::now() < *until
         {
@@ -133,7 +133,7 @@ impl AdjudicatorService {
         // While this process reads the log for a takeover it counts as the owner: another candidate
         // would have to read as much, and could be interrupted in the same way.
         let fenced_epoch = handle.fenced_epoch.load(Ordering::Relaxed);
-        let status = handle.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let status = handle.status.lock();
         let owner = match status.role == OWNER || fenced_epoch > 0 {
             true => self.ctx.env.node.0.clone(),
             false => String::new(),
@@ -354,11 +354,7 @@ impl Service for AdjudicatorService {
         };
         let map = self.ctx.map.borrow().clone();
         let status_of = |(_, handle): &(StreamId, StreamHandle)| {
-            let status = handle
-                .status
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone();
+            let status = handle.status.lock().clone();
             OwnedRangeStatus {
                 load: handle.meter.by_region(),
                 pinned: map.balance.pinned.contains(&RangeId(status.range)),

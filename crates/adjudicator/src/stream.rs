@@ -24,10 +24,11 @@ mod replica_link;
 mod task;
 
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_rpc::v1::OwnedRangeStatus;
 use meridian_types::StreamId;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::context::Context;

@@ -1,13 +1,11 @@
 //! A short-lived cache of one value. Concurrent callers share one fetch (single flight).
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::lock;
 
 /// A value, and when it arrived.
 type Fetch<T> = Shared<BoxFuture<'static, (T, Instant)>>;
@@ -28,7 +26,7 @@ impl<T: Clone + Send + Sync + 'static> Cached<T> {
 
     /// The value. Calls `fetch` unless there is a recent one, or one in flight.
     pub(crate) fn get(&self, fetch: impl FnOnce() -> BoxFuture<'static, T>) -> BoxFuture<'static, T> {
-        let mut last = lock(&self.last);
+        let mut last = self.last.lock();
         let is_fresh = |last: &Fetch<T>| last.peek().is_none_or(|(_, at)| at.elapsed() < self.lifetime);
         let current = last.take().filter(is_fresh).unwrap_or_else(|| {
             let started = fetch().map(|value| (value, Instant::now())).boxed().shared();
@@ -42,7 +40,7 @@ impl<T: Clone + Send + Sync + 'static> Cached<T> {
 
     /// Invalidates the value, so that the next caller fetches it.
     pub(crate) fn forget(&self) {
-        *lock(&self.last) = None;
+        *self.last.lock() = None;
     }
 }
 

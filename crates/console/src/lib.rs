@@ -36,7 +36,7 @@ mod overview;
 mod server;
 mod sql;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use meridian_access::Access;
 use meridian_rpc::Transport;
@@ -79,8 +79,4 @@ pub struct SqlServer {
     pub region: String,
     /// Opens its sessions.
     pub entrance: Entrance,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::failure::{Failure, Kind};
-use crate::lock;
 
 /// The connection limit. It is above [`REQUESTS`], so there is always one that may be evicted.
 pub(crate) const CONNECTIONS: usize = 256;
@@ -88,7 +88,7 @@ pub(crate) struct Slot {
 
 impl Requests {
     pub(crate) fn begin(&self, user: &str, place: &Arc<Place>) -> Result<Slot, Failure> {
-        let mut counts = lock(&self.0);
+        let mut counts = self.0.lock();
         let busy = |what: String| Failure::new(Kind::Busy, what).hint("Try again when some have ended.");
         if counts.get(user).is_some_and(|count| *count >= REQUESTS_OF_A_USER) {
             return Err(busy(format!(
@@ -111,7 +111,7 @@ impl Requests {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut counts = lock(&self.requests.0);
+        let mut counts = self.requests.0.lock();
         match counts.get_mut(&self.user) {
             Some(count) if *count > 1 => *count -= 1,
             _ => {
@@ -150,6 +150,6 @@ mod tests {
         let slots = ["a", "b", "c", "d", "e", "f", "g"].map(fill);
         assert_eq!(slots.each_ref().map(Vec::len), [24, 24, 24, 24, 24, 8, 0]);
         drop(slots);
-        assert!(lock(&requests.0).is_empty());
+        assert!(requests.0.lock().is_empty());
     }
 }

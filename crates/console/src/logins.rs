@@ -6,19 +6,19 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use meridian_access::LoggedIn;
 use meridian_types::{Key, KeyRange, TABLES_PREFIX};
+use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::failure::{Failure, Kind};
-use crate::lock;
 use crate::sql::{Boxes, Pool};
 
 /// The limits of logins: of all users, and of one. Beyond that, the longest idle one of the user
@@ -81,11 +81,11 @@ impl Login {
     }
 
     fn touch(&self) {
-        *lock(&self.last_used) = Instant::now();
+        *self.last_used.lock() = Instant::now();
     }
 
     fn last_used(&self) -> Instant {
-        *lock(&self.last_used)
+        *self.last_used.lock()
     }
 
     /// Closes idle sessions, until the login itself has ended.
@@ -145,7 +145,7 @@ impl Logins {
         });
         let key = hash(&token);
         {
-            let mut table = lock(&self.table);
+            let mut table = self.table.lock();
             table.retain(|_, login| !login.ended.is_cancelled());
             if let Some(victim) = victim(&table, user) {
                 victim.ended.cancel();
@@ -155,7 +155,7 @@ impl Logins {
         let table = self.table.clone();
         tokio::spawn(async move {
             login.reap_idle().await;
-            lock(&table).remove(&key);
+            table.lock().remove(&key);
         });
         Ok(token)
     }
@@ -164,7 +164,7 @@ impl Logins {
     pub(crate) fn find(&self, token: Option<&str>) -> Result<Arc<Login>, Failure> {
         let token =
             token.ok_or_else(|| Failure::new(Kind::Login, "the request has no bearer token: log in"))?;
-        let login = lock(&self.table).get(&hash(token)).cloned();
+        let login = self.table.lock().get(&hash(token)).cloned();
         let login = login.filter(|login| !login.ended.is_cancelled());
         let login = login.ok_or_else(|| Failure::new(Kind::Login, "the login has ended: log in again"))?;
         login.check()?;
@@ -224,7 +224,7 @@ mod tests {
             assert!(holds(&logins, &used));
         }
         assert!(!holds(&logins, &unused) && !holds(&logins, ""));
-        assert_eq!(lock(&logins.table).len(), 1);
+        assert_eq!(logins.table.lock().len(), 1);
     }
 
     #[tokio::test(start_paused = true)]

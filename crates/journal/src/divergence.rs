@@ -16,7 +16,7 @@ mod peers;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use meridian_protocol::divergence::{self, History, Others, Verdict};
@@ -24,6 +24,7 @@ use meridian_rpc::internal::{Comparison, LostCommitsAlarm};
 use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::{Network, lost_commits};
 use meridian_types::{Lsn, NodeName, StreamId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
 pub use alarms::Alarms;
@@ -199,7 +200,7 @@ impl Divergence {
 
     /// Judges all logs by the fresh answers. Returns whether a verdict has changed.
     fn judge(&self) -> bool {
-        let _judging = self.judging.lock().unwrap_or_else(PoisonError::into_inner);
+        let _judging = self.judging.lock();
         let fresh = self.fresh_histories();
         let verdicts = self.journal.histories().into_iter().filter_map(|(id, own)| {
             let verdict = divergence::judge(self.network.node(), &own, &others(&fresh, id));
@@ -316,7 +317,7 @@ impl Divergence {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -12,13 +12,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_metrics::{Counter, names};
 use meridian_protocol::divergence::Verdict;
 use meridian_rpc::Env;
 use meridian_types::{LogBase, StreamId};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::config::Writer;
@@ -230,7 +231,7 @@ impl Trimmer {
 
     /// Verifies some of the segments that recovery did not read. Succeeds if none is left.
     fn verify_unread(&self) -> Result<(), TrimError> {
-        let mut unread = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unread = self.unread.lock();
         for _ in 0..VERIFIED_BYTES.div_ceil(self.journal.config().segment_bytes) {
             let Some(number) = unread.pop() else { break };
             self.check_serving()?;

@@ -9,7 +9,7 @@ use std::collections::btree_map::Entry;
 use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -18,12 +18,12 @@ use meridian_sql_types::SqlError;
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::Handler;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::causes::{Armed, Causes, Part, cancelled};
 use crate::channel::Channel;
-use crate::lock;
 use crate::scheduler::{Job, Scheduler};
 use crate::stop::Stop;
 
@@ -35,7 +35,7 @@ pub(crate) struct Cancels(Mutex<BTreeMap<(i32, i32), Arc<Job>>>);
 impl Cancels {
     /// Cancels the running statement of a connection, if the secret is its own.
     pub(crate) fn cancel(&self, process: i32, secret: i32) {
-        if let Some(job) = lock(&self.0).get(&(process, secret)) {
+        if let Some(job) = self.0.lock().get(&(process, secret)) {
             job.fail(cancelled("user request"));
         }
     }
@@ -64,7 +64,7 @@ pub(crate) struct Shutdown {
 
 impl Drop for Interrupts {
     fn drop(&mut self) {
-        lock(&self.cancels.0).remove(&self.key);
+        self.cancels.0.lock().remove(&self.key);
     }
 }
 
@@ -80,7 +80,7 @@ impl Interrupts {
         let job = scheduler.job(context.login_user());
         let secret = loop {
             let secret = getrandom::u32()?.cast_signed();
-            if let Entry::Vacant(free) = lock(&cancels.0).entry((process, secret)) {
+            if let Entry::Vacant(free) = cancels.0.lock().entry((process, secret)) {
                 free.insert(job.clone());
                 break secret;
             }

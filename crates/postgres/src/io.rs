@@ -7,7 +7,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use futures::FutureExt;
 use meridian_sql_types::backends::Ssl;
 use meridian_sql_types::memory::{Budget, Held};
 use meridian_tls::Negotiated;
+use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt, DuplexStream, Interest};
 use tokio::net::TcpStream;
 use tokio::task::unconstrained;
@@ -24,7 +25,6 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 use tokio_util::io::poll_read_buf;
 
-use crate::lock;
 use crate::stop::Stop;
 use crate::wire::opening::{self, Opening};
 use crate::wire::request::{self, Request};
@@ -65,7 +65,7 @@ impl Probe {
         let mut task = Context::from_waker(Waker::noop());
         self.0
             .upgrade()
-            .is_none_or(|socket| is_closed(&mut lock(&socket), &mut task))
+            .is_none_or(|socket| is_closed(&mut socket.lock(), &mut task))
     }
 }
 
@@ -121,7 +121,7 @@ impl Io {
 
     /// The port of the client, and how its connection is encrypted.
     pub(crate) fn client(&self) -> (Option<u16>, Option<Ssl>) {
-        let socket = lock(&self.socket);
+        let socket = self.socket.lock();
         let (stream, tls) = match &*socket {
             Either::Left(stream) => (stream, None),
             Either::Right(Either::Left(stream)) => (stream.get_ref().0, Negotiated::of(stream.get_ref().1)),
@@ -139,7 +139,7 @@ impl Io {
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
-        matches!(*lock(&self.socket), Either::Right(Either::Left(_)))
+        matches!(*self.socket.lock(), Either::Right(Either::Left(_)))
     }
 
     /// The next message of a client without a session.
@@ -264,7 +264,7 @@ impl Io {
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.input.reserve(READ_BYTES);
         match ready!(poll_read_buf(
-            Pin::new(&mut *lock(&self.socket)),
+            Pin::new(&mut *self.socket.lock()),
             cx,
             &mut self.input
         ))? {
@@ -287,7 +287,7 @@ impl Io {
         });
         loop {
             ready!(check.poll_tick(cx));
-            if is_closed(&mut lock(&self.socket), cx) {
+            if is_closed(&mut self.socket.lock(), cx) {
                 return Poll::Ready(());
             }
         }
@@ -320,14 +320,14 @@ impl Io {
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.responses.bytes.is_empty() {
-            let written = ready!(Pin::new(&mut *lock(&self.socket)).poll_write(cx, &self.responses.bytes))?;
+            let written = ready!(Pin::new(&mut *self.socket.lock()).poll_write(cx, &self.responses.bytes))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.responses.bytes.advance(written);
         }
         self.responses.shrink();
-        Pin::new(&mut *lock(&self.socket)).poll_flush(cx)
+        Pin::new(&mut *self.socket.lock()).poll_flush(cx)
     }
 
     /// Waits for the socket if many responses are ready.
@@ -342,7 +342,7 @@ impl Io {
     pub(crate) async fn close(mut self) {
         let close = async {
             self.flush().await?;
-            poll_fn(|cx| Pin::new(&mut *lock(&self.socket)).poll_shutdown(cx)).await
+            poll_fn(|cx| Pin::new(&mut *self.socket.lock()).poll_shutdown(cx)).await
         };
         if !matches!(timeout(CLOSE_TIMEOUT, close).await, Ok(Ok(()))) {
             tracing::debug!("a client did not take the end of its connection");

@@ -47,7 +47,7 @@ mod values;
 mod wire;
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -121,8 +121,4 @@ pub trait Gate: Send + Sync {
         let _ = verifier;
         self.open(user, address, database, settings)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 /// The connections that have not logged in yet, by their source, the oldest first.
@@ -41,7 +42,7 @@ impl Logins {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, VecDeque<CancellationToken>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     /// Adds a connection.

@@ -2,11 +2,11 @@
 //! take all of them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::tenant::Usage;
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The setting `superuser_reserved_connections`.
@@ -46,7 +46,7 @@ impl Slots {
     }
 
     fn lock(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.taken.lock()
     }
 
     /// A slot for a user who has logged in; 53300 if there is none for this one.

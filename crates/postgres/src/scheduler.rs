@@ -32,20 +32,20 @@ mod turns;
 
 use std::num::NonZero;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::thread::{Thread, available_parallelism};
 use std::time::Instant;
 
 use futures::future::BoxFuture;
 use meridian_sql_types::SqlResult;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 pub(crate) use self::job::Job;
 use self::resident::Watch;
 pub use self::threads::runtime;
 use self::turns::Turns;
-use crate::lock;
 
 /// All background work has the share of one user. No role has this name.
 const BACKGROUND: &str = "";
@@ -96,7 +96,7 @@ impl Scheduler {
     /// Counts a thread for a statement, if one is left. The last ones are for users who have few.
     fn take_thread(&self, user: &str) -> bool {
         let mut limit = self.max_threads.min(threads::limit());
-        if lock(&self.turns).sessions(user) >= self.processors {
+        if self.turns.lock().sessions(user) >= self.processors {
             limit -= limit / 8;
         }
         let add = |taken| (taken < limit).then_some(taken + 1);

@@ -2,7 +2,7 @@
 //! node; questions about outcomes are single calls.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -14,6 +14,7 @@ use meridian_rpc::internal::{
 };
 use meridian_rpc::{Network, Transport, direct};
 use meridian_types::{Attempt, CommitToken, NodeName, StreamId, Timestamp, limits};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -206,7 +207,7 @@ impl Adjudicators {
     }
 
     fn stream(&self, node: &NodeName) -> Arc<Mux<Decide>> {
-        let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut streams = self.streams.lock();
         if let Some(stream) = streams.get(node) {
             return stream.clone();
         }

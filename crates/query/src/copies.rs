@@ -15,7 +15,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -26,6 +25,7 @@ use meridian_rpc::error::KvResult;
 use meridian_types::limits::OUTCOME_RETENTION;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{CommitToken, KeyRange, RangeMap, RetiredStream, StreamId, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::commit::OutcomeReply;
@@ -52,7 +52,7 @@ pub(crate) struct RetiredStreams {
 
 impl RetiredStreams {
     fn newest_ids(&self) -> MutexGuard<'_, BTreeMap<StreamId, Timestamp>> {
-        self.newest_ids.lock().unwrap_or_else(PoisonError::into_inner)
+        self.newest_ids.lock()
     }
 
     /// The retired streams that may have committed an earlier copy of the transaction. `is_written`

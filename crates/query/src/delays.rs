@@ -1,10 +1,10 @@
 //! Measures the round trips to adjudicators. The choice of a commit's home depends on them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_types::NodeName;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How often an adjudicator in use is measured.
@@ -61,8 +61,8 @@ impl Delays {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<NodeName, Delay>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<NodeName, Delay>> {
+        self.nodes.lock()
     }
 }
 

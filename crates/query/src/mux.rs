@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -29,6 +29,7 @@ use meridian_rpc::carry;
 use meridian_rpc::direct::Shortcut;
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::{KvError, Transport};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -170,8 +171,8 @@ impl<R> Waiters<R> {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, WaitersInner<R>> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, WaitersInner<R>> {
+        self.inner.lock()
     }
 
     /// Marks a request as sent. Returns `false` if its caller is gone, so it need not be sent.
@@ -344,7 +345,7 @@ impl<P: Protocol> Mux<P> {
 
     /// The open connection or a new one. Fails if the last one broke a moment ago.
     fn connection(self: &Arc<Self>) -> Result<Arc<Connection<P>>, CallError> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if let Some(connection) = &state.connection {
             return Ok(connection.clone());
         }
@@ -377,10 +378,7 @@ impl<P: Protocol> Mux<P> {
         let route_changed = self.transport.route_changed();
         let drained = async {
             route_changed.await;
-            self.state
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .connection = None;
+            self.state.lock().connection = None;
             is_current = false;
             // Each call holds its connection.
             while Arc::strong_count(&connection) > 1 {
@@ -394,7 +392,7 @@ impl<P: Protocol> Mux<P> {
             () = Dormant::new(drained) => self.named("calls take another route"),
         };
         if is_current {
-            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
             state.connection = None;
             // Reconnect soon if the connection worked, and with exponential backoff if it never
             // did.

@@ -3,12 +3,13 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use meridian_rpc::error::KvResult;
 use meridian_rpc::{KvError, fair};
 use meridian_types::{CommitToken, TxnId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::client::ClientUsage;
 use crate::txn::Txn;
@@ -122,7 +123,7 @@ impl Registry {
     }
 
     fn lock(&self) -> MutexGuard<'_, RegistryState> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Adds a transaction created by `make`. Refused if too many are open, or if the id belongs to

@@ -1,10 +1,11 @@
 //! Backoff between retries, and deadlines.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::backoff;
 use meridian_types::limits;
+use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
@@ -40,13 +41,13 @@ impl Retry {
 
     /// A random duration between half and the whole of `duration`.
     pub(crate) fn jitter(&self, duration: Duration) -> Duration {
-        let mut rng = self.rng.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rng = self.rng.lock();
         duration.mul_f64(rng.random_range(0.5..=1.0))
     }
 
     /// Uses the node's random generator to create ids.
     pub(crate) fn with_rng<T>(&self, draw: impl FnOnce(&mut StdRng) -> T) -> T {
-        draw(&mut self.rng.lock().unwrap_or_else(PoisonError::into_inner))
+        draw(&mut self.rng.lock())
     }
 }
 

@@ -4,13 +4,14 @@
 //! remains of the time spent waiting for them is network time. The spans of transactions that are
 //! not traced do nothing.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::internal::{HomeTrace, ReadTrace, VoterTrace};
 use meridian_rpc::v1;
 use meridian_rpc::v1::Hop;
 use meridian_rpc::v1::hop::Kind;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Most hops reported for one transaction. The others are only counted.
@@ -36,7 +37,7 @@ struct Recorded {
 
 impl Recorder {
     fn lock(&self) -> MutexGuard<'_, Recorded> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn add(&self, began: Instant, mut hops: Vec<Hop>) {
@@ -110,7 +111,7 @@ impl Span {
     /// Adds parts that have ended. `parts` is called only if the transaction is traced.
     pub(crate) fn add(&self, parts: impl FnOnce() -> Vec<Hop>) {
         if let Some(running) = &self.0 {
-            let mut known = running.parts.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = running.parts.lock();
             if known.len() < MAX_HOPS * 2 {
                 known.extend(parts());
             }
@@ -120,7 +121,7 @@ impl Span {
     /// Whether it has a part of this kind.
     pub(crate) fn has(&self, kind: Kind) -> bool {
         self.0.as_ref().is_some_and(|running| {
-            let known = running.parts.lock().unwrap_or_else(PoisonError::into_inner);
+            let known = running.parts.lock();
             known.iter().any(|part| part.kind() == kind)
         })
     }
@@ -133,7 +134,7 @@ impl Drop for Span {
             operation: running.operation,
             ..hop(running.kind, 0, running.began.elapsed())
         }];
-        hops.extend(running.parts.into_inner().unwrap_or_else(PoisonError::into_inner));
+        hops.extend(running.parts.into_inner());
         running.recorder.add(running.began, hops);
     }
 }

@@ -16,7 +16,7 @@ mod refresh;
 mod start;
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use meridian_protocol::events;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::{KvError, v1};
 use meridian_types::{CommitToken, Key, KeyRange, LEASES_PREFIX, StreamId, Timestamp, TxnId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
 
@@ -174,7 +175,7 @@ impl Txn {
     }
 
     fn lock(&self) -> MutexGuard<'_, TxnState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Starts to measure an operation.

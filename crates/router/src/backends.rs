@@ -1,8 +1,8 @@
 //! Tracks which query processors are ready and how many sessions each has, and chooses among them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_rpc::network::links::Fitness;
@@ -10,6 +10,7 @@ use meridian_rpc::v1::NodeStatusRequest;
 use meridian_rpc::v1::node_client::NodeClient;
 use meridian_rpc::{Connection, Network, Transport};
 use meridian_types::{Members, NodeName, Role};
+use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
@@ -182,7 +183,7 @@ impl Backends {
     /// A random duration between one and two times `duration`, so that refused clients do not all
     /// retry simultaneously.
     pub(crate) fn jitter(&self, duration: Duration) -> Duration {
-        let mut rng = self.rng.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rng = self.rng.lock();
         duration.mul_f64(rng.random_range(1.0..=2.0))
     }
 

@@ -20,7 +20,6 @@ pub(crate) mod styles;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use meridian_sql_ir::catalog::{
     Catalog, DEFINITION_MARK, PG_CATALOG, PUBLIC, Routine, Table, View, is_legacy_definition,
@@ -31,6 +30,7 @@ use meridian_sql_parser::{ast, legacy, parse_expression, parse_query};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult, Type};
+use parking_lot::Mutex;
 
 use crate::deparse::{Deparser, Names, Style};
 use crate::mentions::Mentions;
@@ -305,7 +305,7 @@ impl<'a> Binder<'a> {
                 format!("there is no parameter ${}", self.params.len()),
             ));
         }
-        let mentions = mentions.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let mentions = mentions.into_inner();
         let (tree, bound) = bound?;
         let names = Names {
             builtins: self.builtins,

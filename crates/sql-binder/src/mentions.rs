@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::{Discriminant, discriminant};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Routine, stored_name};
 use meridian_sql_ir::expr::{Expr, Kind};
@@ -293,7 +293,7 @@ impl Binder<'_> {
     #[inline]
     fn note(&self, note: impl FnOnce(&mut Mentions)) {
         if let Some(mentions) = &self.definitions.mentions {
-            note(&mut mentions.lock().unwrap_or_else(PoisonError::into_inner));
+            note(&mut mentions.lock());
         }
     }
 

@@ -12,7 +12,6 @@ use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::{Context, Datum, SqlResult};
 
 use crate::Run;
-use crate::run::lock;
 
 /// An environment whose user was chosen for the code of a table. Whatever writes rows or evaluates
 /// stored expressions takes one, so that no call site can forget the choice.
@@ -84,7 +83,7 @@ impl Run {
         if let Some(snapshot) = &acting.snapshot {
             run.frozen.get_or_init(|| snapshot.clone());
         }
-        lock(&run.targets).clone_from(&lock(&self.targets));
+        run.targets.lock().clone_from(&self.targets.lock());
         run.eval(expr, row, acting).await
     }
 

@@ -17,7 +17,6 @@ use crate::eval::is_plain;
 use crate::large::LARGE_BYTES;
 use crate::point;
 use crate::rows::{encode, encode_value};
-use crate::run::lock;
 use crate::write::Writer;
 
 /// A transaction with more of them is not an update of a few hot rows.
@@ -35,7 +34,7 @@ impl Writer<'_> {
             && let [(position, value)] = set
             && let Some(addition) = self.addition(modify, *position, value, old, new)
         {
-            let mut additions = lock(&self.run.transaction.additions);
+            let mut additions = self.run.transaction.additions.lock();
             if additions.len() < MAX_ADDITIONS {
                 additions.push(addition);
             }

@@ -24,7 +24,6 @@ use meridian_types::{KeyRange, LockWait};
 pub use self::session::{LeftLock, SessionLock, SessionLocks, release_left};
 use super::Run;
 use super::locks::{Tenure, Waiting, lock_timeout, span};
-use super::run::lock;
 use super::waiting::{WaitingFunction, declare, void};
 
 /// How often a waiter polls a record whose holder has no lock at the owner.
@@ -123,7 +122,7 @@ impl AdvisoryCalls {
 impl Run {
     /// Whether an earlier run has made this change.
     fn repeats(&self, call: AdvisoryCall) -> bool {
-        let mut calls = lock(&self.statement.advisory_calls);
+        let mut calls = self.statement.advisory_calls.lock();
         let position = calls.earlier.iter().position(|earlier| *earlier == call);
         let repeated = position.map(|position| calls.earlier.remove(position));
         calls.made.extend(repeated);
@@ -131,13 +130,13 @@ impl Run {
     }
 
     fn note_call(&self, call: AdvisoryCall) {
-        lock(&self.statement.advisory_calls).made.push(call);
+        self.statement.advisory_calls.lock().made.push(call);
     }
 
     /// Releases the locks that an earlier attempt of the statement has taken and this one has not:
     /// the client does not know of them.
     pub async fn release_unreported(&self) -> SqlResult<()> {
-        let earlier = std::mem::take(&mut lock(&self.statement.advisory_calls).earlier);
+        let earlier = std::mem::take(&mut self.statement.advisory_calls.lock().earlier);
         for call in earlier {
             if let AdvisoryCall::Locked(taken) = call {
                 self.session.locks.release(taken, self.since()).await?;

@@ -2,13 +2,12 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::CacheKey;
 use meridian_sql_types::memory::Held;
-
-use crate::run::lock;
+use parking_lot::Mutex;
 
 /// The results, by the addresses of their keys. Each key always has the same type of result.
 #[derive(Default)]
@@ -29,7 +28,7 @@ fn outer<'a>(key: &CacheKey, env: &'a Env) -> Option<&'a Arc<Row>> {
 
 impl ResultCache {
     pub(crate) fn get<T: Any + Send + Sync>(&self, key: &CacheKey, env: &Env) -> Option<Arc<T>> {
-        let (mut entries, address) = (lock(&self.0), Arc::as_ptr(&key.identity).addr());
+        let (mut entries, address) = (self.0.lock(), Arc::as_ptr(&key.identity).addr());
         let entry = entries.get(&address)?;
         if entry.outer.as_ref().map(Arc::as_ptr) == outer(key, env).map(Arc::as_ptr) {
             return entry.result.clone().downcast().ok();
@@ -53,7 +52,7 @@ impl ResultCache {
             _identity: key.identity.clone(),
             _held: held,
         };
-        lock(&self.0).insert(Arc::as_ptr(&key.identity).addr(), entry);
+        self.0.lock().insert(Arc::as_ptr(&key.identity).addr(), entry);
         result
     }
 }

@@ -10,7 +10,6 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::memory::size;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use crate::run::lock;
 use crate::sort::HashKey;
 use crate::spill::{Tape, TapeWriter};
 use crate::triggers::EventLog;
@@ -231,19 +230,19 @@ pub(crate) struct PostponedChecks {
 impl Run {
     /// From now on, the checks of statements wait for [`Self::end_postponing`].
     pub fn begin_postponing(&self) {
-        *lock(&self.postponed) = Some(PostponedChecks::default());
+        *self.postponed.lock() = Some(PostponedChecks::default());
     }
 
     /// Runs the checks that were postponed, and the AFTER triggers.
     pub async fn end_postponing(&self, env: &Arc<Env>) -> SqlResult<()> {
-        let postponed = lock(&self.postponed).take().unwrap_or_default();
+        let postponed = self.postponed.lock().take().unwrap_or_default();
         self.check_all(postponed.checks, env).await?;
         Box::pin(self.fire_after(env)).await
     }
 
     /// Returns the checks that are due now.
     fn postpone(&self, checks: Vec<PendingCheck>, env: &Env) -> SqlResult<Vec<PendingCheck>> {
-        let Some(PostponedChecks { checks: kept, seen }) = &mut *lock(&self.postponed) else {
+        let Some(PostponedChecks { checks: kept, seen }) = &mut *self.postponed.lock() else {
             return Ok(checks);
         };
         if seen.len() > MAX_SEEN {
@@ -264,8 +263,8 @@ impl Run {
             env.context.progress.advance(usize::from(is_long) * checks.len());
             {
                 let (modes, mut deferred) = (
-                    lock(&self.transaction.constraints),
-                    lock(&self.transaction.deferred),
+                    self.transaction.constraints.lock(),
+                    self.transaction.deferred.lock(),
                 );
                 deferred.extend(checks.extract_if(.., |check| modes.defers(check, &env.catalog)));
                 deferred.limit(self, env)?;
@@ -284,10 +283,10 @@ impl Run {
         env: &Arc<Env>,
     ) -> SqlResult<()> {
         Box::pin(self.fire_deferred(modes, env)).await?;
-        let deferred = lock(&self.transaction.deferred).clone();
+        let deferred = self.transaction.deferred.lock().clone();
         let Some(modes) = modes else {
             self.check_all(deferred, env).await?;
-            let rechecks = lock(&self.transaction.rechecks).clone();
+            let rechecks = self.transaction.rechecks.lock().clone();
             return self.check_all(rechecks, env).await;
         };
         let (events, mut positions) = (deferred.events.clone(), 0..);
@@ -300,7 +299,7 @@ impl Run {
             self.check(checks, env).await?;
         }
         if !keeps_all {
-            *lock(&self.transaction.deferred) = waiting;
+            *self.transaction.deferred.lock() = waiting;
         }
         Ok(())
     }
@@ -317,7 +316,7 @@ impl Run {
 
     /// Shows many checks as a phase of their own, and returns whether they are so many.
     fn show_checking(&self, checks: &Checks, env: &Env) -> bool {
-        let is_long = !checks.spilled.is_empty() && lock(&self.postponed).is_none();
+        let is_long = !checks.spilled.is_empty() && self.postponed.lock().is_none();
         if is_long {
             let total = Some(checks.len() as u64);
             env.context

@@ -4,7 +4,6 @@
 //! first run, and its writes in the last one.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 use meridian_sql_ir::catalog::{Event, Table};
 use meridian_sql_ir::expr::Env;
@@ -12,9 +11,9 @@ use meridian_sql_ir::plan::TableScan;
 use meridian_sql_ir::statistics::Changes;
 use meridian_sql_types::tally::{RelationCounts, Tally};
 use meridian_sql_types::{Context, Oid};
+use parking_lot::Mutex;
 
 use crate::Run;
-use crate::run::lock;
 
 /// Counts reads. The default one does not.
 #[derive(Clone, Copy, Default)]
@@ -106,7 +105,7 @@ impl RowChanges {
         if changed == 0 {
             return;
         }
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let TableChanges { net, attempted } = all.0.entry((table.oid, table.storage)).or_default();
         let (added, count) = match event {
             Event::Insert => (changed, &mut attempted.inserted),
@@ -121,19 +120,19 @@ impl RowChanges {
 
     /// What the commit will change in a table.
     pub fn of(&self, table: &Table) -> Changes {
-        let all = lock(&self.0);
+        let all = self.0.lock();
         let found = all.0.get(&(table.oid, table.storage));
         found.map_or_else(Changes::default, |found| found.net)
     }
 
     /// Whether no row was written.
     pub fn is_empty(&self) -> bool {
-        lock(&self.0).0.is_empty()
+        self.0.lock().0.is_empty()
     }
 
     /// Calls `visit` with each table that the commit will change, its storage and the changes.
     pub fn for_each(&self, mut visit: impl FnMut(Oid, u32, Changes)) {
-        for ((table, storage), changes) in &lock(&self.0).0 {
+        for ((table, storage), changes) in &self.0.lock().0 {
             if changes.net.changed > 0 {
                 visit(*table, *storage, changes.net);
             }
@@ -142,33 +141,34 @@ impl RowChanges {
 
     /// The state to which a rollback or a restart can return.
     pub fn mark(&self) -> ChangesMark {
-        lock(&self.0).clone()
+        self.0.lock().clone()
     }
 
     /// After a rollback to a mark. As in PostgreSQL, the undone rows still count as written.
     pub fn roll_back_to(&self, mark: &ChangesMark) {
-        for (key, changes) in &mut lock(&self.0).0 {
+        for (key, changes) in &mut self.0.lock().0 {
             changes.net = mark.0.get(key).map_or_else(Changes::default, |then| then.net);
         }
     }
 
     /// Before the statements since a mark run again.
     pub fn restart_at(&self, mark: &ChangesMark) {
-        *lock(&self.0) = mark.clone();
+        *self.0.lock() = mark.clone();
     }
 
     /// Takes over the rows that an earlier run has bulk-loaded under a storage id.
     pub fn adopt_load(&self, earlier: &Self, table: Oid, storage: u32) {
-        let found = (lock(&earlier.0).0.iter())
+        let found = (earlier.0.lock().0.iter())
             .find_map(|((_, number), changes)| (*number == storage).then_some(*changes));
-        lock(&self.0)
+        self.0
+            .lock()
             .0
             .extend(found.map(|found| ((table, storage), found)));
     }
 
     /// Counts the written rows, when the transaction ends in any way.
     pub fn report(&self, tally: &Tally) {
-        for ((table, _), changes) in &lock(&self.0).0 {
+        for ((table, _), changes) in &self.0.lock().0 {
             tally.add(*table, changes.attempted);
         }
     }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures::{StreamExt, TryStreamExt};
@@ -14,8 +14,8 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::{CteId, Plan};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::Mutex;
 
-use crate::run::lock;
 use crate::set::Seen;
 use crate::spill::{Tape, TapeWriter};
 use crate::{BATCH, Rows, Run, produce};
@@ -98,12 +98,12 @@ struct With<'a> {
 impl With<'_> {
     fn poll_body(&mut self, context: &mut Context<'_>) -> Poll<SqlResult<Option<Vec<Row>>>> {
         loop {
-            if lock(&self.buffer).is_wanted {
+            if self.buffer.lock().is_wanted {
                 let batch = ready!(self.query.poll_next_unpin(context)).transpose()?;
                 self.add(batch)?;
             }
             let polled = self.body.poll_next_unpin(context);
-            if polled.is_ready() || !lock(&self.buffer).is_wanted {
+            if polled.is_ready() || !self.buffer.lock().is_wanted {
                 return polled.map(Option::transpose);
             }
         }
@@ -111,7 +111,7 @@ impl With<'_> {
 
     /// Buffers the next rows of the query. `None`: it has ended.
     fn add(&mut self, batch: Option<Vec<Row>>) -> SqlResult<()> {
-        let buffer = &mut *lock(&self.buffer);
+        let buffer = &mut *self.buffer.lock();
         (buffer.is_wanted, buffer.is_complete) = (false, batch.is_none());
         let Some(batch) = batch else { return Ok(()) };
         let spill = || self.run.spill(&self.env);
@@ -138,11 +138,11 @@ impl With<'_> {
 impl Run {
     /// Sets the rows that [`Plan::Input`] returns next.
     pub fn set_input(&self, rows: Vec<Row>) {
-        *lock(&self.ctes.input) = rows;
+        *self.ctes.input.lock() = rows;
     }
 
     pub(crate) fn input(&self) -> Rows<'_> {
-        let rows = std::mem::take(&mut *lock(&self.ctes.input));
+        let rows = std::mem::take(&mut *self.ctes.input.lock());
         produce(move |mut out| async move {
             out.send_all(rows).await;
             Ok(())
@@ -152,7 +152,7 @@ impl Run {
     /// Makes rows readable under an id, as long as the result lives.
     fn publish(&self, id: CteId, buffer: Buffer) -> Arc<Mutex<Buffer>> {
         let buffer = Arc::new(Mutex::new(buffer));
-        lock(&self.ctes.buffers).insert(id, Arc::downgrade(&buffer));
+        self.ctes.buffers.lock().insert(id, Arc::downgrade(&buffer));
         buffer
     }
 
@@ -165,7 +165,10 @@ impl Run {
         {
             return rows;
         }
-        let buffer = lock(&self.ctes.buffers)
+        let buffer = self
+            .ctes
+            .buffers
+            .lock()
             .get(&id)
             .and_then(std::sync::Weak::upgrade);
         produce(move |mut out| async move {
@@ -174,7 +177,7 @@ impl Run {
             let mut read = 0;
             loop {
                 self.flush_spilled().await?;
-                match poll_fn(|_| lock(&buffer).poll_rows(read)).await {
+                match poll_fn(|_| buffer.lock().poll_rows(read)).await {
                     Next::Rows(batch) if batch.is_empty() => return Ok(()),
                     Next::Rows(batch) => {
                         read += batch.len();
@@ -208,7 +211,7 @@ impl Run {
             while let Some(batch) = poll_fn(|context| with.poll_body(context)).await? {
                 out.send(batch).await;
             }
-            if query.writes() && !lock(&with.buffer).is_complete {
+            if query.writes() && !with.buffer.lock().is_complete {
                 Self::drain(with.query).await?;
             }
             Ok(())
@@ -250,7 +253,7 @@ impl Run {
                 if new.is_empty() {
                     return Ok(());
                 }
-                lock(&working_table).rows = new;
+                working_table.lock().rows = new;
                 rows = self.rows(step, Arc::new(env.inside(Arc::new(Row::new()))));
             }
         })

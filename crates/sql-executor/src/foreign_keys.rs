@@ -186,7 +186,7 @@ impl Run {
             }
             check => Some(check),
         }));
-        crate::run::lock(&self.transaction.rechecks).limit(self, env)?;
+        self.transaction.rechecks.lock().limit(self, env)?;
         self.flush_spilled().await?;
         if checks
             .iter()
@@ -224,7 +224,7 @@ impl Run {
     /// Leaves checks for the commit to repeat, if this statement's ranges are not validated.
     pub(crate) fn recheck(&self, checks: impl Iterator<Item = PendingCheck>) {
         if self.locking.locks_writes {
-            crate::run::lock(&self.transaction.rechecks).extend(checks);
+            self.transaction.rechecks.lock().extend(checks);
         }
     }
 

@@ -1,12 +1,11 @@
 //! Measures the operators of a plan, for EXPLAIN ANALYZE.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Mutex;
 
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 
 use super::{Rows, Run};
-use crate::run::lock;
 
 /// What an operator has done so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,13 +37,13 @@ pub fn key<T>(operator: &T) -> usize {
 impl Measures {
     /// What an operator has done; `None` if it has not run.
     pub fn of(&self, key: usize) -> Option<Measure> {
-        let operators = lock(&self.operators);
+        let operators = self.operators.lock();
         operators.get(&key).copied()
     }
 
     /// The triggers that have fired, each with the names of its relation and of itself.
     pub fn triggers(&self) -> BTreeMap<(String, String), Measure> {
-        lock(&self.triggers).clone()
+        self.triggers.lock().clone()
     }
 
     /// Counts rows of a part of an operator.
@@ -53,7 +52,7 @@ impl Measures {
     }
 
     fn change(&self, key: usize, change: impl FnOnce(&mut Measure)) {
-        let mut operators = lock(&self.operators);
+        let mut operators = self.operators.lock();
         change(operators.entry(key).or_default());
     }
 }
@@ -78,7 +77,7 @@ impl Run {
         };
         let began = self.now();
         let result = call.await;
-        let mut triggers = lock(&measures.triggers);
+        let mut triggers = measures.triggers.lock();
         let measure = triggers.entry((names.0.into(), names.1.into())).or_default();
         measure.loops += 1;
         measure.total_micros += (self.now() - began).max(0);

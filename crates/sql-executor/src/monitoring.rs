@@ -2,16 +2,16 @@
 
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::{Datum, SqlResult};
+use parking_lot::MutexGuard;
 
 use crate::Run;
-use crate::run::lock;
 
 /// What the nodes have answered. It stays the same for a client's statement and those inside it.
 #[derive(Default)]
@@ -45,14 +45,14 @@ pub(crate) struct Commands {
 impl Run {
     /// The statistics that the client's statement has read so far.
     pub fn statistics_snapshot(&self) -> MutexGuard<'_, StatisticsSnapshot> {
-        lock(&self.statement.statistics)
+        self.statement.statistics.lock()
     }
 
     /// Does what no rollback undoes, such as a signal or a reset, unless an earlier run of the
     /// statement has done it. `call`: the function with its arguments.
     pub async fn once(&self, call: String, work: BoxFuture<'_, SqlResult<Datum>>) -> SqlResult<Datum> {
         let known = {
-            let earlier = &mut lock(&self.statement.commands).earlier;
+            let earlier = &mut self.statement.commands.lock().earlier;
             let position = earlier.iter().position(|made| made.call == call);
             position.and_then(|position| earlier.remove(position))
         };
@@ -74,7 +74,7 @@ impl Run {
             }
         };
         let result = command.result.clone();
-        lock(&self.statement.commands).made.push(command);
+        self.statement.commands.lock().made.push(command);
         Ok(result)
     }
 }

@@ -13,7 +13,6 @@ use super::Run;
 use super::foreign_keys::{PendingCheck, resolve};
 use super::key_types::KeyTypes;
 use super::rows::{append, as_stored, row_key_of};
-use super::run::lock;
 use super::sort::HashKey;
 use super::write::Writer;
 
@@ -32,7 +31,7 @@ impl Writer<'_> {
         self.queued += self.checks.recent.len() - known;
         if self.queued > MAX_EARLY
             || self.run.snapshot.is_active()
-            || lock(&self.run.postponed).is_some()
+            || self.run.postponed.lock().is_some()
             || self.before_rows().is_some()
             || self.is_row_by_row
         {

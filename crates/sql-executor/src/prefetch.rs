@@ -5,7 +5,7 @@
 //! They stay valid: a statement that reads after it has written reads from a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -14,10 +14,10 @@ use meridian_sql_ir::plan::{Plan, TableScan};
 use meridian_sql_ir::store::KeyValue;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::{Held, size};
+use parking_lot::Mutex;
 
 use crate::eval::is_plain;
 use crate::measure::key;
-use crate::run::lock;
 use crate::scan::{Span, first_page, merged, spans};
 use crate::{Rows, Run};
 
@@ -43,7 +43,7 @@ impl Prefetched {
     /// The entries within these spans, in the order of the scan, if all were read: the first ones
     /// with their rows, and the others as the index has them.
     pub(crate) fn get(&self, scan: &TableScan, wanted: &[Span]) -> Option<[Vec<KeyValue>; 2]> {
-        let all = lock(&self.0);
+        let all = self.0.lock();
         let Entries {
             spans, entries, rows, ..
         } = all.get(&key(scan))?.as_ref()?;
@@ -137,13 +137,13 @@ impl Run {
         let mut scans = Vec::new();
         self.first_scans(plan, env, &mut scans);
         for scan in scans.into_iter().filter(|scan| is_worthwhile(scan)) {
-            if matches!(lock(&self.prefetched.0).get(&key(scan)), Some(None)) {
+            if matches!(self.prefetched.0.lock().get(&key(scan)), Some(None)) {
                 continue;
             }
             // A run may never get to the bound that fails.
             let wanted = spans_for_each(scan, rows, env).filter_map(Result::ok).flatten();
             let entries = self.prefetch_spans(scan, wanted.collect(), env).await?;
-            lock(&self.prefetched.0).insert(key(scan), entries);
+            self.prefetched.0.lock().insert(key(scan), entries);
         }
         Ok(())
     }

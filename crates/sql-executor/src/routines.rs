@@ -13,7 +13,6 @@ use meridian_sql_ir::expr::{Callee, Env, Fold, Row};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use crate::run::lock;
 use crate::{Rows, Run, TriggerCall, pace};
 
 /// The limit on the nesting depth of calls.
@@ -88,7 +87,7 @@ impl Run {
         inner.frozen = self.frozen.clone();
         inner.nesting.depth += 1;
         inner.trigger.enter_routine();
-        let Targets(first, others) = &*lock(&self.targets);
+        let Targets(first, others) = &*self.targets.lock();
         for table in first.iter().chain(others) {
             if !inner.nesting.busy_tables.contains(table) {
                 inner.nesting.busy_tables.push(*table);

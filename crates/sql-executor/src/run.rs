@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use meridian_sql_ir::catalog::{Catalog, Column, Table};
 use meridian_sql_ir::expr::{Env, Expr};
@@ -11,6 +11,7 @@ use meridian_sql_ir::store::{Store, Transaction};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Memory;
 use meridian_types::Addition;
+use parking_lot::Mutex;
 
 use crate::advisory::{AdvisoryCall, AdvisoryCalls};
 use crate::cache::ResultCache;
@@ -302,7 +303,7 @@ impl Run {
     /// Tells the runs around this one that it writes a table.
     pub(crate) fn note_writer(&self, storage: u32) {
         if self.number > 0 {
-            let mut writers = lock(&self.statement.nested_writers);
+            let mut writers = self.statement.nested_writers.lock();
             let newest = writers.entry(storage).or_default();
             *newest = self.number.max(*newest);
         }
@@ -310,7 +311,7 @@ impl Run {
 
     /// Whether a statement inside this one has written a table.
     pub(crate) fn is_written_inside(&self, storage: u32) -> bool {
-        let writers = lock(&self.statement.nested_writers);
+        let writers = self.statement.nested_writers.lock();
         writers.get(&storage).is_some_and(|newest| *newest > self.number)
     }
 
@@ -318,9 +319,9 @@ impl Run {
     pub fn take_effects(&self) -> Effects {
         Effects {
             sequences: std::mem::take(&mut self.sequence_calls().made),
-            advisory: std::mem::take(&mut lock(&self.statement.advisory_calls).made),
-            consumed: lock(&self.statement.consumed).take(),
-            commands: std::mem::take(&mut lock(&self.statement.commands).made),
+            advisory: std::mem::take(&mut self.statement.advisory_calls.lock().made),
+            consumed: self.statement.consumed.lock().take(),
+            commands: std::mem::take(&mut self.statement.commands.lock().made),
         }
     }
 
@@ -328,9 +329,4 @@ impl Run {
     pub(crate) fn now(&self) -> i64 {
         (self.session.clock)()
     }
-}
-
-/// Locks a mutex. No code here leaves its data half changed, so poisoning does not matter.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -20,7 +20,8 @@ mod record;
 pub(crate) mod transaction_ids;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{MutexGuard, PoisonError};
+
+use parking_lot::MutexGuard;
 
 pub use self::blocks::Sequences;
 use self::blocks::{Next, Version};
@@ -126,10 +127,7 @@ impl Callee {
 impl Run {
     /// What the statement has done with sequences.
     pub fn sequence_calls(&self) -> MutexGuard<'_, SequenceCalls> {
-        self.statement
-            .sequence_calls
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.statement.sequence_calls.lock()
     }
 
     /// The version of a sequence at some moment since the statement began.

@@ -10,7 +10,6 @@ use meridian_sql_types::session::Notification;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::Run;
-use crate::run::lock;
 use crate::waiting::{WaitingFunction, declare, void};
 
 /// The limits of PostgreSQL.
@@ -91,12 +90,18 @@ impl Run {
     /// LISTEN
     pub fn listen(&self, channel: &str) -> SqlResult<()> {
         self.require_extended_sql("LISTEN")?;
-        lock(&self.transaction.signals).add(Signal::Listen(channel.to_owned()))
+        self.transaction
+            .signals
+            .lock()
+            .add(Signal::Listen(channel.to_owned()))
     }
 
     /// UNLISTEN
     pub fn unlisten(&self, channel: Option<&str>) -> SqlResult<()> {
-        lock(&self.transaction.signals).add(Signal::Unlisten(channel.map(str::to_owned)))
+        self.transaction
+            .signals
+            .lock()
+            .add(Signal::Unlisten(channel.map(str::to_owned)))
     }
 
     /// NOTIFY
@@ -108,11 +113,14 @@ impl Run {
             _ if payload.len() > MAX_PAYLOAD_BYTES => return invalid("payload string too long"),
             _ => self.require_extended_sql("NOTIFY")?,
         }
-        lock(&self.transaction.signals).add(Signal::Notify(Arc::new(Notification {
-            pid: backend_pid(context.session_id),
-            channel: channel.to_owned(),
-            payload: payload.to_owned(),
-        })))
+        self.transaction
+            .signals
+            .lock()
+            .add(Signal::Notify(Arc::new(Notification {
+                pid: backend_pid(context.session_id),
+                channel: channel.to_owned(),
+                payload: payload.to_owned(),
+            })))
     }
 }
 

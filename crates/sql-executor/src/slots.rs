@@ -21,7 +21,7 @@ mod stored;
 mod wal;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Locker, Store, Transaction};
@@ -30,6 +30,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, SqlError, SqlResult, random};
 use meridian_types::{Key, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
+use parking_lot::Mutex;
 
 pub(crate) use self::consumed::Consumed;
 pub(crate) use self::functions::FUNCTIONS;
@@ -38,7 +39,6 @@ pub use self::record::Slot;
 pub use self::stored::{Listing, present, system_identifier};
 use self::stored::{change, insert, too_early};
 pub use self::wal::{Anchor, Commit, Trail, WalReader};
-use crate::run::lock;
 
 /// The only output plugin.
 pub const PLUGIN: &str = "pgoutput";
@@ -226,7 +226,7 @@ impl Slots {
         let position = active.update(start.position(), start, owner).await?;
         context.changed(&format!("CREATE_REPLICATION_SLOT {}", active.slot.name));
         if is_temporary {
-            lock(&self.temporary).insert(active.slot.name, active.lock);
+            self.temporary.lock().insert(active.slot.name, active.lock);
         }
         Ok(position)
     }
@@ -241,7 +241,7 @@ impl Slots {
             }
         };
         change(&*self.store, name, &decide).await?;
-        lock(&self.temporary).remove(name);
+        self.temporary.lock().remove(name);
         context.changed(&format!("DROP_REPLICATION_SLOT {name}"));
         Ok(())
     }
@@ -271,12 +271,12 @@ impl Slots {
 
     /// Ends the temporary slots of the session.
     pub fn end_temporary(&self) {
-        lock(&self.temporary).clear();
+        self.temporary.lock().clear();
     }
 
     /// While this session has the lock, a temporary slot of another one has ended.
     fn is_alive(&self, slot: &Slot) -> bool {
-        let is_own = |owner: u64| owner == self.session && lock(&self.temporary).contains_key(&slot.name);
+        let is_own = |owner: u64| owner == self.session && self.temporary.lock().contains_key(&slot.name);
         slot.owner.is_none_or(is_own)
     }
 
@@ -294,7 +294,7 @@ impl Slots {
 
     /// `None`: another session has the lock.
     async fn try_lock(&self, name: &str, waits: bool) -> SqlResult<Option<Arc<dyn Locker>>> {
-        let own = lock(&self.temporary).get(name).cloned();
+        let own = self.temporary.lock().get(name).cloned();
         if own.is_some() {
             return Ok(own);
         }

@@ -5,16 +5,16 @@
 //! the transaction. One with a data-modifying WITH query or a subquery in RETURNING also remembers
 //! the rows that it has written, because only one of its parts may change each.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use crate::modify::activity;
-use crate::run::lock;
 use crate::spill::{KeySet, Probe};
 use crate::write::{Unfinished, Writer};
 use crate::{Rows, Run, produce};
@@ -32,12 +32,12 @@ struct State {
 
 impl Snapshot {
     pub(crate) fn is_active(&self) -> bool {
-        lock(&self.0).is_some()
+        self.0.lock().is_some()
     }
 
     /// Notes that the row with this key is written.
     pub(crate) fn record(&self, key: &Bytes) -> SqlResult<()> {
-        let Some(state) = &mut *lock(&self.0) else {
+        let Some(state) = &mut *self.0.lock() else {
             return Ok(());
         };
         state.writes += 1;
@@ -46,18 +46,18 @@ impl Snapshot {
 
     /// How many rows the statement has written.
     pub(crate) fn writes(&self) -> u64 {
-        lock(&self.0).as_ref().map_or(0, |state| state.writes)
+        self.0.lock().as_ref().map_or(0, |state| state.writes)
     }
 
     /// Whether the statement has written the row with this key.
     pub(crate) async fn has_written(&self, key: &Bytes) -> SqlResult<bool> {
-        let probe = lock(&self.0).as_ref().map(|state| state.written.probe(key));
+        let probe = self.0.lock().as_ref().map(|state| state.written.probe(key));
         probe.unwrap_or(Probe::Known(false)).finds(key).await
     }
 
     /// Keeps the foreign keys of a writer for the end of the statement, or hands it back.
     pub(crate) fn defer<'r>(&self, writer: Writer<'r>) -> Option<Writer<'r>> {
-        let Some(state) = &mut *lock(&self.0) else {
+        let Some(state) = &mut *self.0.lock() else {
             return Some(writer);
         };
         state.unfinished.push(writer.suspend());
@@ -95,10 +95,10 @@ impl Run {
                 writes: 0,
                 unfinished: Vec::new(),
             };
-            *lock(&self.snapshot.0) = Some(Box::new(state));
+            *self.snapshot.0.lock() = Some(Box::new(state));
             out.forward(self.rows(input, env.clone())).await?;
             // Foreign keys see all writes.
-            let state = lock(&self.snapshot.0).take();
+            let state = self.snapshot.0.lock().take();
             for unfinished in state.map(|state| state.unfinished).unwrap_or_default() {
                 unfinished.resume(self).finish().await?;
             }

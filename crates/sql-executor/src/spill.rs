@@ -15,7 +15,7 @@ mod spool;
 mod tape;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::expr::Env;
@@ -25,6 +25,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Budget, Held, Memory};
 use meridian_sql_types::tally::Tally;
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::Mutex;
 
 pub use self::key_set::KeySet;
 pub(crate) use self::key_set::Probe;
@@ -32,7 +33,6 @@ pub(crate) use self::spool::{SharedRows, Spool};
 pub(crate) use self::tape::{Partitions, Tape, TapeWriter};
 use crate::Run;
 use crate::batches::Batch;
-use crate::run::lock;
 
 const BLOCK_BYTES: usize = 64 << 10;
 /// When memory is scarce, operators keep this much. Spilling less would free nothing.
@@ -160,7 +160,7 @@ impl Spill {
 
     /// Queues a block for writing, and returns its offset.
     fn store(&self, bytes: Bytes) -> SqlResult<u64> {
-        let mut blocks = lock(&self.blocks);
+        let mut blocks = self.blocks.lock();
         blocks.held.add(bytes.len())?;
         let offset = match blocks.free.pop() {
             Some(offset) => offset,
@@ -197,7 +197,7 @@ impl Spill {
                 space.wrote(bytes.len() as u64);
             }
             file.write(offset, bytes).await.map_err(file_error)?;
-            let mut blocks = lock(&self.blocks);
+            let mut blocks = self.blocks.lock();
             let written = blocks.writing.remove(&offset);
             blocks.held.release(written.map_or(0, |bytes| bytes.len()));
         }
@@ -205,7 +205,7 @@ impl Spill {
     }
 
     fn begin_write(&self) -> Option<(Arc<dyn TempFile>, u64, Bytes)> {
-        let mut blocks = lock(&self.blocks);
+        let mut blocks = self.blocks.lock();
         let (offset, bytes) = blocks.queued.pop_first()?;
         blocks.writing.insert(offset, bytes.clone());
         Some((blocks.file.clone()?, offset, bytes))
@@ -213,7 +213,7 @@ impl Spill {
 
     async fn load(&self, offset: u64, len: usize) -> SqlResult<Bytes> {
         let file = {
-            let blocks = lock(&self.blocks);
+            let blocks = self.blocks.lock();
             if let Some(bytes) = blocks.queued.get(&offset).or(blocks.writing.get(&offset)) {
                 return Ok(bytes.clone());
             }
@@ -224,7 +224,7 @@ impl Spill {
 
     /// Takes blocks back. The file goes with the last one.
     fn free(&self, offsets: impl Iterator<Item = u64>) {
-        let mut blocks = lock(&self.blocks);
+        let mut blocks = self.blocks.lock();
         for offset in offsets {
             blocks.used -= 1;
             if let Some(bytes) = blocks.queued.remove(&offset) {

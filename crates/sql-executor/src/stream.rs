@@ -1,6 +1,6 @@
 //! Streams of rows, and a way to write one as an asynchronous function.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::Poll;
 
 use futures::future::BoxFuture;
@@ -9,8 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::store::pace;
 use meridian_sql_types::SqlResult;
-
-use crate::run::lock;
+use parking_lot::Mutex;
 
 /// The batch size of operators, in rows.
 pub const BATCH: usize = 256;
@@ -72,7 +71,7 @@ impl<R> Output<R> {
     pub async fn send(&mut self, rows: Vec<R>) {
         let weight = rows.len().max(MIN_WEIGHT);
         let mut is_taken = rows.is_empty();
-        *lock(&self.slot) = rows;
+        *self.slot.lock() = rows;
         // This needs no waker: the stream finds the rows in the slot, and is ready.
         std::future::poll_fn(|_| match std::mem::replace(&mut is_taken, true) {
             true => Poll::Ready(()),
@@ -115,7 +114,7 @@ fn generator<'a, R: Send + 'a>(work: BoxFuture<'a, SqlResult<()>>, slot: Arc<Mut
                     work = None;
                     Poll::Ready(result.err().map(Err))
                 }
-                Some(Poll::Pending) => match std::mem::take(&mut *lock(&slot)) {
+                Some(Poll::Pending) => match std::mem::take(&mut *slot.lock()) {
                     rows if rows.is_empty() => Poll::Pending,
                     rows => Poll::Ready(Some(Ok(rows))),
                 },

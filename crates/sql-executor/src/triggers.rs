@@ -27,7 +27,6 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 pub(crate) use self::after::{AfterEvents, TransitionRows};
 pub(crate) use self::built_in::FUNCTIONS;
 pub(crate) use self::deferred::EventLog;
-use crate::run::lock;
 use crate::{Acting, Run};
 
 /// One call of a trigger's function. Its rows have only the columns that users see.
@@ -275,7 +274,7 @@ impl Run {
             is_caller: true,
             transition,
         };
-        let mut targets = lock(&self.targets).clone();
+        let mut targets = self.targets.lock().clone();
         targets.add(call.relation.oid());
         run.targets = targets.into();
         let (relation, trigger, routines) = (call.relation, call.trigger, self.session.routines.clone());

@@ -21,7 +21,6 @@ use super::access::{failing_row, may_read_columns};
 use super::duplicates::key_text;
 use super::referential_actions::Actions;
 use super::rows::Entry;
-use super::run::lock;
 use super::spill::{KeySet, Spool};
 use super::triggers::Triggers;
 use super::{Acting, Checks, Run, check_entry};
@@ -102,9 +101,9 @@ impl<'r> Writer<'r> {
         table: Arc<Table>,
         rules: Arc<TableRules>,
     ) -> SqlResult<Self> {
-        lock(&run.transaction.written_tables).insert(table.storage);
+        run.transaction.written_tables.lock().insert(table.storage);
         run.note_writer(table.storage);
-        lock(&run.targets).add(table.oid);
+        run.targets.lock().add(table.oid);
         run.want_lock(&keys::table_version(table.storage), LockMode::RowExclusive);
         run.keep_definition(&table).await?;
         let writer = Self {
@@ -175,7 +174,7 @@ impl<'r> Writer<'r> {
         run.transaction.written.check(&env.context)?;
         self.checks.limit(run, env)?;
         if run.locking.locks_writes {
-            lock(&run.transaction.rechecks).limit(run, env)?;
+            run.transaction.rechecks.lock().limit(run, env)?;
         }
         run.flush_spilled().await
     }
@@ -369,8 +368,8 @@ impl Run {
     /// Makes the commit fail if the table's definition has changed meanwhile. Its rows may then be
     /// elsewhere, where nothing that this transaction has read for update is checked.
     pub async fn keep_definition(&self, table: &Table) -> SqlResult<()> {
-        let is_new = lock(&self.transaction.kept_tables).insert(table.storage);
-        if is_new && !lock(&self.transaction.written_tables).contains(&table.storage) {
+        let is_new = self.transaction.kept_tables.lock().insert(table.storage);
+        if is_new && !self.transaction.written_tables.lock().contains(&table.storage) {
             self.want_lock(&keys::table_version(table.storage), LockMode::RowShare);
         }
         if is_new && !is_broken(Rule::TableVersion) {

@@ -1,9 +1,8 @@
 //! Searches long texts with the lazy DFA of the crate `regex`, byte by byte, because the crate's
 //! own searches cannot be interrupted.
 
-use std::sync::{Mutex, PoisonError};
-
 use meridian_sql_types::interrupt::tick;
+use parking_lot::Mutex;
 use regex_automata::hybrid::LazyStateID;
 use regex_automata::hybrid::dfa::{self, DFA};
 use regex_automata::hybrid::regex::{Cache, Regex};
@@ -39,7 +38,7 @@ impl Stepper {
 
     /// Where the first match from an offset on begins.
     pub fn next_start(&self, text: &str, from: usize) -> Result<Option<usize>, Undecided> {
-        let kept = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = || self.cache.lock();
         let cache = kept().take();
         let mut cache = cache.unwrap_or_else(|| self.regex.create_cache());
         let start = self.search(text, from, &mut cache);

@@ -1,7 +1,7 @@
 //! How long the login of a session holds: until its user is removed, or the password is changed
 //! with which it was opened.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -10,6 +10,7 @@ use meridian_sql::error::state;
 use meridian_sql::roles::{Login, Verifier};
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::Timestamp;
+use parking_lot::Mutex;
 
 /// Statements are refused immediately. The connection stays for so long, because many drivers show
 /// an error only if it answers a statement.
@@ -49,7 +50,7 @@ impl Login for UserLogin {
         let Some(account) = account.filter(|_| last_removal(&catalogue, user) <= self.removed) else {
             return Err(refusal(format!("role \"{user}\" does not exist any more")));
         };
-        let verifier = self.verifier.lock().unwrap_or_else(PoisonError::into_inner);
+        let verifier = self.verifier.lock();
         if verifier.is_some() && verifier.as_deref() != account.verifier() {
             let what = format!("the password of user \"{user}\" was changed");
             return Err(refusal(what).hint("Connect again with the new one."));
@@ -58,7 +59,7 @@ impl Login for UserLogin {
     }
 
     fn renew(&self, new: Option<&Verifier>) {
-        let mut verifier = self.verifier.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut verifier = self.verifier.lock();
         if verifier.is_some() {
             *verifier = new.map(|new| new.0.clone());
         }

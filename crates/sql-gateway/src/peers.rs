@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use meridian_rpc::{KvError, Network};
 use meridian_sql::peers::{Peer, Peers};
 use meridian_types::limits::MAX_MESSAGE_BYTES;
 use meridian_types::{Member, Members, NodeName, Role};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -101,7 +102,7 @@ impl MemberPeers {
     }
 
     fn observed(&self) -> MutexGuard<'_, BTreeMap<NodeName, bool>> {
-        self.observed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.observed.lock()
     }
 
     fn observe(&self, node: NodeName, is_sql: bool) {

@@ -6,11 +6,11 @@
 //! One member must not harm the others. If the request fails, takes long or is cancelled, each
 //! reads alone.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_client::{Client, Error, Execute, Key};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
@@ -77,7 +77,7 @@ impl SharedReads {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The values of the keys in one snapshot, which has all commits from before this call.

@@ -2,7 +2,7 @@
 //! the other databases nor the other tasks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -11,6 +11,7 @@ use futures::stream::FuturesUnordered;
 use meridian_postgres::scheduler::Scheduler;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::{Engine, Engines};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::changes::Journals;
@@ -161,7 +162,7 @@ impl Tasks {
     }
 
     fn failing_since(&self) -> MutexGuard<'_, BTreeMap<Task, Instant>> {
-        self.failing_since.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failing_since.lock()
     }
 
     async fn repeat(&self, task: Task) {

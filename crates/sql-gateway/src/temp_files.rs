@@ -5,12 +5,13 @@ use std::fs::{File, Permissions};
 use std::io;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_files::Space;
 use meridian_sql::execute::{TempFile, TempFiles, TempSpace};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
@@ -61,7 +62,7 @@ impl Unnamed {
         work: impl FnOnce(&File) -> io::Result<T> + Send + 'static,
     ) -> BoxFuture<'_, io::Result<T>> {
         let opening = self.0.clone();
-        let work = move || match &mut *opening.file.lock().unwrap_or_else(PoisonError::into_inner) {
+        let work = move || match &mut *opening.file.lock() {
             Some(file) => work(file),
             closed => work(closed.insert(open(&opening.directory)?)),
         };
@@ -91,7 +92,7 @@ impl TempFile for Unnamed {
 impl Drop for Opening {
     fn drop(&mut self) {
         // Closing a large file takes long, because its blocks are freed.
-        let file = self.file.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let file = self.file.get_mut().take();
         if let (Some(file), Ok(runtime)) = (file, Handle::try_current()) {
             runtime.spawn_blocking(move || drop(file));
         }

@@ -2,7 +2,7 @@
 
 mod convert;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -13,6 +13,7 @@ use meridian_sql::error::state;
 use meridian_sql::roles::{Directory, Record, Roles, Verifier};
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::login::not_ready;
 
@@ -38,7 +39,7 @@ impl Users {
     }
 
     fn known(&self) -> MutexGuard<'_, Option<Arc<Roles>>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

@@ -1,8 +1,8 @@
 //! The temporary files of a process. Its owner supplies them, because the engine does no I/O.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io};
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use meridian_sql_types::error::state;
 use meridian_sql_types::tenant::Tenant;
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::Mutex;
 
 /// One in so many bytes of the quota is kept for tenants that have little.
 const FAIR_PART: usize = 8;
@@ -181,10 +182,7 @@ struct MemoryFile(Mutex<BTreeMap<u64, Bytes>>);
 
 impl TempFile for MemoryFile {
     fn write(&self, offset: u64, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(offset, bytes);
+        self.0.lock().insert(offset, bytes);
         Box::pin(async { Ok(()) })
     }
 
@@ -192,7 +190,6 @@ impl TempFile for MemoryFile {
         let found = self
             .0
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .get(&offset)
             .filter(|bytes| bytes.len() == len)
             .cloned();

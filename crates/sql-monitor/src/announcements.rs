@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::gather::encode;
 use super::{Monitor, Question};
-use crate::lock;
 
 /// A node that has kept a commit waiting for so long in vain is silent.
 const SILENCE_MICROS: i64 = 500_000;
@@ -41,7 +41,7 @@ pub struct Announcements {
 impl Announcements {
     /// The version that announcements for this database will raise.
     pub fn catalog_version(&self, database: u32) -> Arc<AtomicU64> {
-        let mut all = lock(&self.catalogs);
+        let mut all = self.catalogs.lock();
         all.retain(|_, version| version.strong_count() > 0);
         let version = all.get(&database).and_then(Weak::upgrade).unwrap_or_default();
         all.insert(database, Arc::downgrade(&version));
@@ -72,16 +72,16 @@ impl Monitor {
         };
         let began = (self.clock)();
         let silent = &self.announcements.silent;
-        lock(silent).retain(|_, until| *until > began);
+        silent.lock().retain(|_, until| *until > began);
         let mut calls = Vec::new();
         for peer in peers.others() {
-            if lock(silent).contains_key(&peer.name) {
+            if silent.lock().contains_key(&peer.name) {
                 continue;
             }
             let question = question.clone();
             calls.push(async move {
                 if peers.ask(&peer, question).await.is_err() && (self.clock)() - began >= SILENCE_MICROS {
-                    lock(silent).insert(peer.name, began + PAUSE_MICROS);
+                    silent.lock().insert(peer.name, began + PAUSE_MICROS);
                 }
             });
         }

@@ -3,17 +3,15 @@
 mod objects;
 mod ranking;
 
-use std::sync::Mutex;
-
 use bytes::Bytes;
 use meridian_sql_ir::catalog::Catalog;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::objects::Kind;
 use self::objects::object_key;
 pub use self::objects::{key_values, row_beside};
 use self::ranking::Ranking;
-use crate::lock;
 
 /// With the longest keys and texts, both still fit into an answer to another node.
 const MAX_ROWS: usize = 1_000;
@@ -135,7 +133,7 @@ impl Contention {
                 table: table.map_or(0, |table| table.oid.0),
             }
         };
-        lock(&self.rows).add((database, key.clone()), counts, label);
+        self.rows.lock().add((database, key.clone()), counts, label);
     }
 
     /// Charges a statement. `label` is called only for one that has no entry yet.
@@ -145,19 +143,19 @@ impl Contention {
         counts: &Counts,
         label: impl FnOnce() -> ContendedStatement,
     ) {
-        lock(&self.statements).add(key, counts, label);
+        self.statements.lock().add(key, counts, label);
     }
 
     pub(super) fn rows(&self) -> Vec<(ContendedRow, Counts)> {
-        lock(&self.rows).entries()
+        self.rows.lock().entries()
     }
 
     pub(super) fn statements(&self) -> Vec<(ContendedStatement, Counts)> {
-        lock(&self.statements).entries()
+        self.statements.lock().entries()
     }
 
     pub(super) fn reset(&self) {
-        *lock(&self.rows) = Ranking::default();
-        *lock(&self.statements) = Ranking::default();
+        *self.rows.lock() = Ranking::default();
+        *self.statements.lock() = Ranking::default();
     }
 }

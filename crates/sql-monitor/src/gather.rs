@@ -2,7 +2,7 @@
 //! never an error.
 
 use std::any::Any;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready, try_join_all};
@@ -13,9 +13,9 @@ use meridian_sql_types::memory::Held;
 use meridian_sql_types::peers::Peer;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use super::{Envelope, Monitor, Question};
-use crate::lock;
 
 pub(super) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
     descriptor: declare("pg_stat_clear_snapshot", &[], Oid::VOID),
@@ -55,7 +55,7 @@ pub(crate) async fn ask<Q: Question>(
             let asker = Asker::of(run, env)?;
             let (nodes, held) = (asker.monitor.nodes(), Mutex::new(run.memory.hold()));
             let replies = asker.exchange(question.clone(), nodes, Some(&held)).await?;
-            let held = held.into_inner().unwrap_or_else(PoisonError::into_inner);
+            let held = held.into_inner();
             let answers: Arc<dyn Any + Send + Sync> = Arc::new(asker.decode::<Q>(replies));
             // Another scan of the statement may have asked meanwhile.
             let mut snapshot = run.statistics_snapshot();
@@ -163,7 +163,7 @@ impl Asker<'_> {
     ) -> SqlResult<Result<Bytes, String>> {
         let reply = self.call(peer, question).await;
         if let (Some(held), Ok(reply)) = (held, &reply) {
-            lock(held).add(reply.len())?;
+            held.lock().add(reply.len())?;
         }
         Ok(reply)
     }

@@ -45,8 +45,8 @@ pub mod statement_table;
 mod statements;
 mod tables;
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use meridian_sql_executor::{Run, WaitingFunction};
@@ -245,11 +245,6 @@ impl Monitor {
 
 fn unreadable(error: serde_json::Error) -> String {
     format!("it cannot read the question: {error}")
-}
-
-/// Locks a mutex. No code here leaves its data half changed, so poisoning does not matter.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -2,16 +2,16 @@
 //! it starts, and nothing resets them.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use meridian_sql_executor::TempSpace;
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Refusal, TransactionStatus};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::Monitor;
-use crate::lock;
 
 /// The upper bounds of the buckets of the statement latency histogram.
 const BOUNDS_MICROS: [u64; 19] = [
@@ -169,7 +169,7 @@ impl Metrics {
     /// Counts the worker of a subscription until the result is dropped. There it stores the
     /// publisher's time up to which it has applied everything; 0: it does not know.
     pub fn worker(&self) -> Arc<AtomicI64> {
-        let (mut workers, applied) = (lock(&self.workers), Arc::default());
+        let (mut workers, applied) = (self.workers.lock(), Arc::default());
         workers.retain(|worker| worker.strong_count() > 0);
         workers.push(Arc::downgrade(&applied));
         applied
@@ -192,7 +192,7 @@ impl Metrics {
 
     fn figures(&self, now: i64) -> Vec<(String, u64)> {
         let totals = self.totals();
-        let workers = Vec::from_iter(lock(&self.workers).iter().filter_map(Weak::upgrade));
+        let workers = Vec::from_iter(self.workers.lock().iter().filter_map(Weak::upgrade));
         let applied = workers.iter().map(|worker| worker.load(Relaxed));
         let mut figures = named([
             ("transactions.committed", totals.commits),

@@ -11,7 +11,6 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::database::Range;
 use super::tables::statistics_of;
-use crate::lock;
 
 /// `pg_default`, the only tablespace.
 const TABLESPACE: Oid = Oid(1_663);
@@ -90,7 +89,7 @@ fn is_shared(run: &Run, catalog: &Catalog, oid: Oid) -> bool {
     let table = catalog.table(oid).or_else(|| Some(catalog.index(oid)?.0));
     run.committed.is_none()
         && table.is_some_and(|table| {
-            !lock(&run.transaction.written_tables).contains(&table.storage)
+            !run.transaction.written_tables.lock().contains(&table.storage)
                 && table.indexes.iter().all(|index| !index.is_building)
         })
 }

@@ -5,14 +5,14 @@
 //! that a flood of new statements displaces only the entries of its sender.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_sql_types::Context;
 use meridian_sql_types::roles::Roles;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::call_counters::CallCounters;
-use crate::lock;
 
 /// The limit of `pg_stat_statements.max`, so that all entries fit into an answer to another node.
 const MAX_ENTRIES: usize = 20_000;
@@ -74,7 +74,7 @@ pub struct Sample {
 
 /// Counts a call, and returns whether the plan is due. `None`: the entry was removed.
 pub fn count(handle: &Handle, sample: &Sample) -> Option<bool> {
-    let mut live = lock(handle);
+    let mut live = handle.lock();
     if live.is_removed {
         return None;
     }
@@ -187,7 +187,7 @@ impl StatementTable {
         roles: &Roles,
         text: impl FnOnce() -> String,
     ) -> Handle {
-        let found = lock(&self.0).find(&key, roles);
+        let found = self.0.lock().find(&key, roles);
         if let Some(live) = found {
             return live;
         }
@@ -198,7 +198,7 @@ impl StatementTable {
             creator: creator.into(),
             last_removal: roles.last_removal(),
         };
-        let mut entries = lock(&self.0);
+        let mut entries = self.0.lock();
         if let Some(live) = entries.find(&key, roles) {
             return live;
         }
@@ -213,7 +213,7 @@ impl StatementTable {
     /// Replaces the plan of an entry, if there still is one.
     pub fn keep_plan(&self, key: &StatementKey, plan: Option<String>) {
         let plan = plan.map(Text::new);
-        let entries = &mut *lock(&self.0);
+        let entries = &mut *self.0.lock();
         if let Some(entry) = entries.by_key.get_mut(key) {
             entries.bytes -= entry.bytes();
             entry.plan = plan;
@@ -224,9 +224,9 @@ impl StatementTable {
 
     /// Copies all entries.
     pub fn entries(&self) -> Vec<Copied> {
-        let entries = lock(&self.0);
+        let entries = self.0.lock();
         let copies = entries.by_key.iter().filter_map(|(key, entry)| {
-            let live = lock(&entry.live);
+            let live = entry.live.lock();
             let plan = live.explained.zip(entry.plan.as_ref());
             (live.counters.calls > 0).then(|| Copied {
                 key: key.clone(),
@@ -242,13 +242,13 @@ impl StatementTable {
 
     /// How often entries were evicted, and since when.
     pub(crate) fn evictions(&self) -> (u64, i64) {
-        let entries = lock(&self.0);
+        let entries = self.0.lock();
         (entries.evictions, entries.reset_at)
     }
 
     /// Removes some entries. As in PostgreSQL, the count of evictions is reset if none is left.
     pub fn reset(&self, now: i64, is_removed: impl Fn(&StatementKey) -> bool) {
-        let mut entries = lock(&self.0);
+        let mut entries = self.0.lock();
         let removed: Vec<StatementKey> = entries
             .by_key
             .keys()
@@ -274,7 +274,7 @@ impl Entries {
     fn remove(&mut self, key: &StatementKey) {
         if let Some(entry) = self.by_key.remove(key) {
             self.bytes -= entry.bytes();
-            lock(&entry.live).is_removed = true;
+            entry.live.lock().is_removed = true;
         }
     }
 
@@ -302,7 +302,7 @@ impl Entries {
         let (creator, share) = largest.unwrap_or_default();
         let mut candidates = Vec::new();
         for (key, entry) in self.by_key.iter().filter(|(_, entry)| &*entry.creator == creator) {
-            let mut live = lock(&entry.live);
+            let mut live = entry.live.lock();
             live.usage *= DECAY;
             candidates.push((live.usage, key, size(entry)));
         }
@@ -336,7 +336,7 @@ mod tests {
 
     fn call(table: &StatementTable, creator: &str, key: StatementKey, roles: &Roles) -> Handle {
         let handle = table.entry(key, creator, roles, || "0123456789".to_owned());
-        let mut live = lock(&handle);
+        let mut live = handle.lock();
         live.counters.add(&CallCounters::of_call(1, 1));
         live.usage += 1.0;
         drop(live);
@@ -358,14 +358,14 @@ mod tests {
         }
         assert_eq!(table.evictions(), (0, 0));
         call(&table, "a", key("a", 100), &roles);
-        let removed: Vec<_> = (0..100).filter(|id| lock(&handles[*id]).is_removed).collect();
+        let removed: Vec<_> = (0..100).filter(|id| handles[*id].lock().is_removed).collect();
         assert_eq!(removed, [7, 27, 47, 67, 87]);
         assert_eq!((keys(&table).len(), table.evictions().0), (96, 1));
 
         table.reset(8, |key| key.query_id != 100);
         assert_eq!((keys(&table), table.evictions()), (vec![key("a", 100)], (1, 0)));
         table.reset(9, |_| true);
-        assert_eq!(lock(&table.0).bytes, 0);
+        assert_eq!(table.0.lock().bytes, 0);
         assert_eq!(table.evictions(), (0, 9));
     }
 
@@ -385,7 +385,7 @@ mod tests {
                 call(&table, "b", key.clone(), &roles);
                 call(&table, "b", key.clone(), &roles);
                 table.keep_plan(&key, Some("plan".to_owned()));
-                let entries = lock(&table.0);
+                let entries = table.0.lock();
                 assert_eq!(
                     entries.bytes,
                     entries.by_key.values().map(Entry::bytes).sum::<usize>()
@@ -393,7 +393,7 @@ mod tests {
                 assert!(entries.by_key.len() <= entries.max_entries && entries.bytes <= entries.max_bytes);
             }
             assert!(table.evictions().0 > 100);
-            assert!(quiet.iter().all(|live| !lock(live).is_removed));
+            assert!(quiet.iter().all(|live| !live.lock().is_removed));
         }
     }
 
@@ -410,8 +410,8 @@ mod tests {
         };
         assert_eq!(orphans(), [true, false]);
         let new = call(&table, "a", key("a", 1), &after);
-        assert!(lock(&old).is_removed);
-        assert_eq!(lock(&new).counters.calls, 1);
+        assert!(old.lock().is_removed);
+        assert_eq!(new.lock().counters.calls, 1);
         assert_eq!(orphans(), [false, false]);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -10,11 +10,11 @@ use meridian_sql_executor::Run;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::tally::{DatabaseCounts, RelationTotals};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::database::{Commit, DatabaseStatistics};
 use super::{Monitor, Question, ask, tell};
-use crate::lock;
 
 /// The statistics of the databases that a node has opened. They end with their engines.
 #[derive(Default)]
@@ -23,14 +23,14 @@ pub struct Databases(Mutex<Vec<(Oid, Weak<dyn DatabaseStatistics>)>>);
 impl Databases {
     /// Shows the statistics of a database for as long as they exist.
     pub fn add(&self, database: Oid, statistics: Weak<dyn DatabaseStatistics>) {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         all.retain(|(_, known)| known.strong_count() > 0);
         all.push((database, statistics));
     }
 
     /// Those of one database, or of all. A database that was opened again can be there twice.
     fn find(&self, only: Option<Oid>) -> Vec<(Oid, Arc<dyn DatabaseStatistics>)> {
-        let all = lock(&self.0);
+        let all = self.0.lock();
         let wanted = all.iter().filter(|(oid, _)| only.is_none_or(|only| only == *oid));
         wanted
             .filter_map(|(oid, known)| Some((*oid, known.upgrade()?)))

@@ -1,6 +1,6 @@
 //! Compiled bodies.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use meridian_sql_binder::{Binder, Found, is_polymorphic};
 use meridian_sql_ir::catalog::routine::Language;
@@ -12,6 +12,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt;
 use meridian_sql_types::variables::Shape;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use super::conversions::shape_of;
 use super::spi::{Frame, Spi, Statement};
@@ -38,7 +39,7 @@ impl<S: Spi> Body<S> {
         parameters: impl FnOnce(&Catalog) -> Parameters,
     ) -> SqlResult<Arc<Self>> {
         let kept = spi.compiled(routine, key, || Ok(Mutex::new(None::<Arc<Self>>)))?;
-        let (mut kept, env) = (kept.lock().unwrap_or_else(PoisonError::into_inner), spi.env()?);
+        let (mut kept, env) = (kept.lock(), spi.env()?);
         let is_current = |body: &&Arc<Self>| std::ptr::eq(body.catalog.as_ptr(), Arc::as_ptr(&env.catalog));
         if let Some(body) = kept.as_ref().filter(is_current) {
             return Ok(body.clone());

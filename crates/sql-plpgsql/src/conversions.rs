@@ -1,7 +1,5 @@
 //! Converts values and rows to the types of variables and results.
 
-use std::sync::PoisonError;
-
 use meridian_sql_binder::{deparse, names_objects};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Row;
@@ -66,7 +64,7 @@ impl<S: Spi> Locals<'_, S> {
 
     /// A record of values that have the types of these fields.
     pub(super) fn record(&self, values: Row, fields: &Fields) -> Datum {
-        let mut template = self.template.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut template = self.template.lock();
         template.take_if(|(known, _)| known != fields);
         let (_, template) = template.get_or_insert_with(|| {
             let names = fields.iter().map(|(name, _)| name.clone()).collect();

@@ -1,6 +1,6 @@
 //! The variables of one call, and the expressions that read them.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_sql_binder::Variables;
 use meridian_sql_ir::expr::Env;
@@ -12,6 +12,7 @@ use meridian_sql_types::types::record::check_depth;
 use meridian_sql_types::value::Record;
 use meridian_sql_types::variables::{Conflict, Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use super::body::Body;
 use super::spi::{Spi, Statement};

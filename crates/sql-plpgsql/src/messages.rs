@@ -1,12 +1,12 @@
 //! RAISE, ASSERT and GET DIAGNOSTICS.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
 use meridian_sql_parser::plpgsql::{Diagnostic, ErrorField, Raise, Sql, Target, condition_code, is_sqlstate};
 use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use super::locals::Locals;
 use super::machine::Machine;
@@ -31,7 +31,7 @@ fn code_of(condition: &str) -> SqlResult<&'static str> {
     if !is_sqlstate(condition) {
         return condition_code(condition);
     }
-    let mut codes = CODES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut codes = CODES.lock();
     if let Some(code) = codes.get(condition) {
         return Ok(code);
     }

@@ -1,10 +1,11 @@
 //! Says where a body is: for the context of errors, and for `PG_CONTEXT`.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_sql_parser::plpgsql::{Op, Source};
 use meridian_sql_types::SqlError;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::body::Body;
 use super::spi::{Spi, Statement};
@@ -46,7 +47,7 @@ impl<S: Spi> Default for CallStack<S> {
 
 impl<S: Spi> CallStack<S> {
     fn frames(&self) -> MutexGuard<'_, Vec<Arc<StackFrame<S>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

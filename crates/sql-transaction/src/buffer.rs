@@ -9,12 +9,13 @@ mod epochs;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Bound::{Excluded, Included};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::store::pause;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::{Budget, Held};
+use parking_lot::{Mutex, MutexGuard};
 use smallvec::{SmallVec, smallvec};
 
 use self::epochs::Epochs;
@@ -22,7 +23,7 @@ pub(crate) use self::epochs::Visibility;
 use crate::block::Version;
 use crate::merge::{Merge, Source};
 use crate::run::{Run, RunWriter, hash};
-use crate::{Span, Transactions, lock};
+use crate::{Span, Transactions};
 
 /// So many runs of one level are compacted into one of the next.
 const FAN_IN: usize = 16;
@@ -141,7 +142,7 @@ impl Buffer {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     pub(crate) fn epoch(&self) -> u64 {
@@ -196,7 +197,7 @@ impl Buffer {
         if state.memtable.is_none() {
             state.memtable_epoch = epoch;
         }
-        let is_new = match lock(state.memtable.get_or_insert_default()).entry(key) {
+        let is_new = match state.memtable.get_or_insert_default().lock().entry(key) {
             Entry::Vacant(entry) => {
                 state.memtable_bytes += entry.key().len();
                 entry.insert(smallvec![version]);
@@ -254,7 +255,7 @@ impl Buffer {
         let Some(memtable) = state.memtable.take() else {
             return;
         };
-        let memtable = lock(&memtable);
+        let memtable = memtable.lock();
         let filter_bytes = state.filter_bytes(memtable.len(), state.runs.len());
         let block_keys = self.shared.resources.thresholds.chunk_keys();
         let mut writer = RunWriter::new(None, block_keys, memtable.len(), filter_bytes);
@@ -327,7 +328,7 @@ impl Buffer {
                 return Ok(Vec::new());
             }
             let visibility = state.epochs.visibility(mark.map(|mark| mark.epoch));
-            let memtable = state.memtable.as_deref().map(lock);
+            let memtable = state.memtable.as_deref().map(Mutex::lock);
             let own = |key: &Bytes| {
                 let versions = memtable.as_ref()?.get(key)?;
                 match needs_since {
@@ -374,7 +375,7 @@ impl Buffer {
         let mut sources: Vec<Source> = runs.map(|tier| Source::Run(tier.run.clone())).collect();
         let bounds = (Included(&start[..]), Excluded(&end[..]));
         let has_keys = |memtable: &&SharedMemtable| {
-            start < end && lock(memtable).range::<[u8], _>(bounds).next().is_some()
+            start < end && memtable.lock().range::<[u8], _>(bounds).next().is_some()
         };
         sources.extend(
             state
@@ -405,7 +406,7 @@ impl Buffer {
     /// All writes, if there are no runs and at most so many keys.
     pub(crate) fn few(&self, limit: usize) -> Option<Vec<(Bytes, Version)>> {
         let state = self.state();
-        let memtable = state.memtable.as_deref().map(lock);
+        let memtable = state.memtable.as_deref().map(Mutex::lock);
         if !state.runs.is_empty() || memtable.as_ref().is_some_and(|memtable| memtable.len() > limit) {
             return None;
         }

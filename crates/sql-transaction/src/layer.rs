@@ -26,18 +26,18 @@ mod fold;
 mod stage;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::Mutex;
 
 pub(crate) use self::fold::{Fold, Folds, fold_all};
 pub(crate) use self::stage::Stager;
 use crate::block::{BlockInfo, damaged};
-use crate::lock;
 
 const FORMAT: u8 = 1;
 const BLOCKS: u32 = 1;
@@ -196,7 +196,7 @@ pub(crate) struct Directories(Mutex<BTreeMap<u32, Arc<[BlockInfo]>>>);
 impl Directories {
     /// `txn` has the layer in its snapshot.
     pub(crate) async fn of(&self, layer: &Layer, txn: &dyn Transaction) -> SqlResult<Arc<[BlockInfo]>> {
-        if let Some(known) = lock(&self.0).get(&layer.number) {
+        if let Some(known) = self.0.lock().get(&layer.number) {
             return Ok(known.clone());
         }
         let mut directory = Vec::new();
@@ -206,7 +206,7 @@ impl Directories {
                 directory.push(decode_info(&mut page).ok_or_else(|| damaged("a directory is cut short"))?);
             }
         }
-        let (directory, mut known) = (Arc::<[_]>::from(directory), lock(&self.0));
+        let (directory, mut known) = (Arc::<[_]>::from(directory), self.0.lock());
         if known.len() >= KEPT_DIRECTORIES {
             known.pop_first();
         }

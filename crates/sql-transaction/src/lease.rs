@@ -9,16 +9,17 @@
 //! lease outlasts it, and it writes [`keys::kept`] instead.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{FIRST_AHEAD, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use crate::pipeline::persist;
-use crate::{Resources, Transactions, lock};
+use crate::{Resources, Transactions};
 
 /// A lease that is not renewed: a day.
 const FIXED_MICROS: i64 = 86_400_000_000;
@@ -98,7 +99,7 @@ impl Lease {
             leases: shared.leases.clone(),
         });
         if is_renewed {
-            lock(&shared.leases.open).push(Arc::downgrade(&lease));
+            shared.leases.open.lock().push(Arc::downgrade(&lease));
         }
         Ok(lease)
     }
@@ -151,7 +152,7 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         if !*self.may_be_published.get_mut() {
-            lock(&self.leases.ended).push(self.number);
+            self.leases.ended.lock().push(self.number);
         }
     }
 }
@@ -160,7 +161,7 @@ impl Leases {
     /// Renews the leases of which a fifth has passed, and ends the dropped ones.
     pub(crate) async fn keep(&self, resources: &Resources) -> SqlResult<()> {
         let open: Vec<Arc<Lease>> = {
-            let mut open = lock(&self.open);
+            let mut open = self.open.lock();
             open.retain(|lease| lease.strong_count() > 0);
             open.iter().filter_map(Weak::upgrade).collect()
         };
@@ -177,7 +178,7 @@ impl Leases {
 
     /// Makes the marks of dropped leases due. If that fails, they are due when their time has come.
     pub(crate) async fn end_dropped(&self, resources: &Resources) -> SqlResult<()> {
-        let ended = std::mem::take(&mut *lock(&self.ended));
+        let ended = std::mem::take(&mut *self.ended.lock());
         for numbers in ended.chunks(resources.thresholds.chunk_keys()) {
             let txn = resources.store.begin(Begin::default()).await?;
             for number in numbers {

@@ -39,7 +39,7 @@ mod run;
 mod snapshot;
 mod workspace;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -184,9 +184,4 @@ pub fn logged<T>(result: SqlResult<T>, work: &str) -> Option<T> {
 /// The least key after this one.
 fn successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
-}
-
-/// Locks a mutex. No code here leaves its data half changed, so poisoning does not matter.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

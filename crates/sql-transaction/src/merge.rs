@@ -11,7 +11,7 @@ use meridian_sql_types::SqlResult;
 use crate::block::{Block, Version};
 use crate::buffer::SharedMemtable;
 use crate::run::Run;
-use crate::{Span, lock, successor};
+use crate::{Span, successor};
 
 /// A cursor takes so many keys at first, and twice as many each time: many scans end early.
 const FIRST_BATCH: usize = 4;
@@ -57,7 +57,7 @@ impl Cursor {
 
     /// Returns the last key that it has passed; `None` if no further one follows.
     fn read_memtable(&mut self, memtable: &SharedMemtable) -> Option<Bytes> {
-        let memtable = lock(memtable);
+        let memtable = memtable.lock();
         let (start, end) = &self.remaining;
         let mut range = memtable.range::<[u8], _>((Included(&start[..]), Excluded(&end[..])));
         for _ in 0..self.batch_keys {

@@ -1,7 +1,7 @@
 //! Sorted runs: immutable sequences of blocks, in memory, in a temporary file or in the store.
 
 use std::hash::BuildHasher;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use fastbloom::BloomFilter;
@@ -10,9 +10,10 @@ use meridian_sql_ir::store::Transaction;
 use meridian_sql_ir::temp::{TempFile, TempSpace, file_error};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Budget;
+use parking_lot::Mutex;
 
 use crate::block::{Block, BlockInfo, BlockWriter, Version};
-use crate::{layer, lock};
+use crate::layer;
 
 /// The memory of an entry of a directory, besides its keys.
 const INFO_BYTES: usize = 128;
@@ -112,7 +113,7 @@ impl Run {
 
     /// The block at a position of the directory.
     pub(crate) async fn block(&self, index: usize) -> SqlResult<Arc<Block>> {
-        if let Some((_, block)) = lock(&self.recent).as_ref().filter(|(known, _)| *known == index) {
+        if let Some((_, block)) = self.recent.lock().as_ref().filter(|(known, _)| *known == index) {
             return Ok(block.clone());
         }
         let info = &self.directory[index];
@@ -130,7 +131,7 @@ impl Run {
         };
         // A block that the layer no longer has is folded, so its table has the same keys.
         let block = Arc::new(stored.map_or(Ok(Block::default()), |stored| Block::decode(stored, info))?);
-        *lock(&self.recent) = Some((index, block.clone()));
+        *self.recent.lock() = Some((index, block.clone()));
         Ok(block)
     }
 

@@ -4,7 +4,7 @@
 //! prefetched in one request, and nothing is read twice.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
@@ -13,10 +13,11 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 use meridian_types::ClusterVersion;
 use meridian_types::mutation::{Rule, is_broken};
+use parking_lot::Mutex;
 
 use crate::layer::{Layer, decode_list};
 use crate::run::{Run, hash};
-use crate::{Transactions, lock, successor};
+use crate::{Transactions, successor};
 
 /// The capacity of the cache.
 const MAX_KEYS: usize = 64;
@@ -106,7 +107,7 @@ impl Snapshot {
 
     /// The keys that were read, if they are few.
     pub(crate) fn read_keys(&self) -> Vec<Bytes> {
-        let cache = lock(&self.cache);
+        let cache = self.cache.lock();
         let entries = cache.entries.iter().filter(|_| !cache.has_overflowed);
         entries.map(|(key, _)| key.clone()).collect()
     }
@@ -122,7 +123,9 @@ impl Snapshot {
         else {
             return Ok(None);
         };
-        if let Some((_, run)) = lock(&self.runs)
+        if let Some((_, run)) = self
+            .runs
+            .lock()
             .iter()
             .find(|(number, _)| *number == layer.number)
         {
@@ -130,7 +133,7 @@ impl Snapshot {
         }
         let directory = Box::pin(shared.directories.of(layer, &*self.txn)).await?;
         let run = Arc::new(Run::of_layer(directory, self.txn.clone(), layer.number));
-        lock(&self.runs).push((layer.number, run.clone()));
+        self.runs.lock().push((layer.number, run.clone()));
         Ok(Some(run))
     }
 
@@ -147,14 +150,14 @@ impl Snapshot {
             return Box::pin(self.get_many(keys)).await;
         }
         let known = {
-            let cache = lock(&self.cache);
+            let cache = self.cache.lock();
             keys.iter().map(|key| cache.get(key).cloned()).collect()
         };
         if let Some(known) = known {
             return Ok(known);
         }
         let found = self.txn.get(keys.clone(), false).await?;
-        lock(&self.cache).note(keys, &found);
+        self.cache.lock().note(keys, &found);
         Ok(found)
     }
 
@@ -163,7 +166,7 @@ impl Snapshot {
     async fn get_many(&self, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
         let index_of = |key: &Bytes| keys::storage(key).zip(keys::index_of(key));
         let may_exist: Vec<bool> = {
-            let ceilings = lock(&self.ceilings);
+            let ceilings = self.ceilings.lock();
             let ceiling = |key| ceilings.get(&index_of(key)?);
             keys.iter()
                 .map(|key| ceiling(key).is_none_or(|ceiling| key < ceiling))
@@ -188,7 +191,7 @@ impl Snapshot {
     }
 
     async fn learn_ceiling(&self, index: (u32, u32)) -> SqlResult<()> {
-        if lock(&self.ceilings).contains_key(&index) {
+        if self.ceilings.lock().contains_key(&index) {
             return Ok(());
         }
         let (start, end) = keys::entries(index.0, index.1);
@@ -200,7 +203,7 @@ impl Snapshot {
             for_update: false,
         };
         let page = self.txn.scan(last).await?.next().await?;
-        lock(&self.ceilings).insert(
+        self.ceilings.lock().insert(
             index,
             page.first().map_or_else(Bytes::new, |(key, _)| successor(key)),
         );

@@ -10,7 +10,7 @@ mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
@@ -19,6 +19,7 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::Addition;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::reads::{Sight, View};
 pub(crate) use self::sizes::{Growth, Size, Sizes, is_row_key};
@@ -29,7 +30,7 @@ use crate::commit::{CommitProgress, CommitSettings, Progress};
 use crate::layer::Layer;
 use crate::load::Chunks;
 use crate::snapshot::Snapshot;
-use crate::{Span, Transactions, lock, logged};
+use crate::{Span, Transactions, logged};
 
 /// Stands for the last snapshot, whichever that will be.
 pub(crate) const LAST: u64 = u64::MAX;
@@ -188,7 +189,7 @@ impl Workspace {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     fn current(&self) -> Arc<Snapshot> {

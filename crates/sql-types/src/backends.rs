@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 
 use futures::task::AtomicWaker;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::context::backend_pid;
@@ -28,19 +29,19 @@ pub struct Backends(Mutex<BTreeMap<(i32, u64), Weak<Backend>>>);
 impl Backends {
     /// The listed sessions.
     pub fn all(&self) -> Vec<Arc<Backend>> {
-        lock(&self.0).values().filter_map(Weak::upgrade).collect()
+        self.0.lock().values().filter_map(Weak::upgrade).collect()
     }
 
     /// Those with this pid.
     pub fn with_pid(&self, pid: i32) -> Vec<Arc<Backend>> {
-        let all = lock(&self.0);
+        let all = self.0.lock();
         let found = all.range((pid, 0)..=(pid, u64::MAX));
         found.filter_map(|(_, backend)| backend.upgrade()).collect()
     }
 
     /// The one with this id.
     pub fn get(&self, session: u64) -> Option<Arc<Backend>> {
-        lock(&self.0).get(&key(session)).and_then(Weak::upgrade)
+        self.0.lock().get(&key(session)).and_then(Weak::upgrade)
     }
 }
 
@@ -186,7 +187,7 @@ pub struct Listed(Arc<Backends>, u64);
 
 impl Drop for Listed {
     fn drop(&mut self) {
-        lock(&self.0.0).remove(&key(self.1));
+        self.0.0.lock().remove(&key(self.1));
     }
 }
 
@@ -231,40 +232,40 @@ impl Backend {
             ..BackendState::default()
         };
         state.copy_settings(context);
-        *lock(&own.state) = state;
-        lock(&own.all.0).insert(key(session), Arc::downgrade(own));
+        *own.state.lock() = state;
+        own.all.0.lock().insert(key(session), Arc::downgrade(own));
         Listed(own.all.clone(), session)
     }
 
     /// Notes how its client is connected.
     pub fn connected(&self, port: Option<u16>, ssl: Option<Ssl>) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         (state.port, state.ssl) = (port, ssl.map(Arc::new));
     }
 
     /// `None` unless it is a replication connection.
     pub fn wal_sender(&self) -> MutexGuard<'_, Option<WalSender>> {
-        lock(&self.wal_sender)
+        self.wal_sender.lock()
     }
 
     /// What it is doing now.
     pub fn state(&self) -> BackendState {
-        lock(&self.state).clone()
+        self.state.lock().clone()
     }
 
     /// Notes a new value of a setting, which may be in the middle of a statement.
     pub(crate) fn follow_setting(&self, name: &str, value: &str) {
         match name {
-            APPLICATION_NAME => value.clone_into(&mut lock(&self.state).application),
-            TRACK_ACTIVITIES => lock(&self.state).is_tracked = value == "on",
+            APPLICATION_NAME => value.clone_into(&mut self.state.lock().application),
+            TRACK_ACTIVITIES => self.state.lock().is_tracked = value == "on",
             _ => return,
         }
-        lock(&self.state).copied = None;
+        self.state.lock().copied = None;
     }
 
     /// Its state, with the settings that a rollback may have brought back.
     fn state_in(&self, context: &Context) -> MutexGuard<'_, BackendState> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let is_current = |copied: &Settings| copied.is_clone_of(&context.settings);
         if !state.copied.as_ref().is_some_and(is_current) {
             state.copy_settings(context);
@@ -287,7 +288,7 @@ impl Backend {
 
     /// Notes that its client reads further rows of a suspended portal.
     pub fn resume(&self, now: i64) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         if state.waits.take().is_some() {
             state.changed = now;
         }
@@ -351,8 +352,4 @@ impl Backend {
         })
         .await
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

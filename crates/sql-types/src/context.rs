@@ -1,8 +1,9 @@
 //! What functions and conversions may know about the session and the transaction.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use jiff::tz::TimeZone;
+use parking_lot::Mutex;
 
 use crate::backends::Backend;
 use crate::charset::Charset;
@@ -144,7 +145,7 @@ impl Context {
 
     /// The settings that functions want to change.
     pub fn take_requests(&self) -> Vec<SettingRequest> {
-        std::mem::take(&mut *self.requests.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.requests.lock())
     }
 }
 

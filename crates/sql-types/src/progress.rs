@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
+
+use parking_lot::Mutex;
 
 use crate::encoding::row;
 use crate::{Datum, Oid};
@@ -70,16 +72,16 @@ impl Sessions {
             source: Mutex::default(),
             sessions: self.clone(),
         });
-        lock(&self.all).insert(session, Arc::downgrade(&progress));
+        self.all.lock().insert(session, Arc::downgrade(&progress));
         progress
     }
 
     /// What they are doing.
     pub fn reports(&self) -> Vec<Report> {
-        let all: Vec<Arc<Progress>> = lock(&self.all).values().filter_map(Weak::upgrade).collect();
+        let all: Vec<Arc<Progress>> = self.all.lock().values().filter_map(Weak::upgrade).collect();
         let report = |progress: &Arc<Progress>| {
-            let mut activity = lock(&progress.activity).clone()?;
-            if let Some(source) = &*lock(&progress.source) {
+            let mut activity = progress.activity.lock().clone()?;
+            if let Some(source) = &*progress.source.lock() {
                 source.describe(&mut activity);
             }
             Some(Report {
@@ -112,7 +114,7 @@ impl Progress {
     /// Shows an activity until the result is dropped. `None`: it is a part of one that is shown.
     #[must_use]
     pub fn begin(self: &Arc<Self>, activity: Activity) -> Option<Shown> {
-        let mut current = lock(&self.activity);
+        let mut current = self.activity.lock();
         current.is_none().then(|| {
             *current = Some(activity);
             Shown(self.clone())
@@ -121,7 +123,7 @@ impl Progress {
 
     /// Changes the activity, if there is one.
     pub fn update(&self, change: impl FnOnce(&mut Activity)) {
-        lock(&self.activity).as_mut().map(change);
+        self.activity.lock().as_mut().map(change);
     }
 
     /// Counts rows of the present phase.
@@ -137,7 +139,7 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        lock(&self.sessions.all).remove(&self.session);
+        self.sessions.all.lock().remove(&self.session);
     }
 }
 
@@ -148,19 +150,15 @@ pub struct Shown(Arc<Progress>);
 impl Shown {
     /// Takes the figures from there whenever they are looked at.
     pub fn follow(&self, source: impl Source + 'static) {
-        *lock(&self.0.source) = Some(Box::new(source));
+        *self.0.source.lock() = Some(Box::new(source));
     }
 }
 
 impl Drop for Shown {
     fn drop(&mut self) {
-        *lock(&self.0.activity) = None;
-        *lock(&self.0.source) = None;
+        *self.0.activity.lock() = None;
+        *self.0.source.lock() = None;
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// What a process stores for the others: a row with its expiry time, and a record for each report.

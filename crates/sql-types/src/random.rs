@@ -1,7 +1,9 @@
 //! The sources of randomness.
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// A number that no other node or call is likely to choose. Not for secrets.
 ///
@@ -39,12 +41,12 @@ impl Random {
     /// `setseed`, with a number from -1 to 1.
     pub fn set_seed(&self, seed: f64) {
         let seed = (seed * (FRACTIONS - 1) as f64) as i64;
-        *self.state.lock().unwrap_or_else(PoisonError::into_inner) = expand(seed.cast_unsigned());
+        *self.state.lock() = expand(seed.cast_unsigned());
     }
 
     /// `random()`: at least 0, and below 1.
     pub fn fraction(&self) -> f64 {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let (first, mixed) = (state[0], state[0] ^ state[1]);
         *state = [
             first.rotate_left(24) ^ mixed ^ (mixed << 16),

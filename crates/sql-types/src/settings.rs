@@ -18,7 +18,7 @@ mod text;
 mod units;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 pub use self::definition::{Access, Effect, List, Setting, ValueType, boolean};
 pub use self::table::{SETTINGS, find};
@@ -347,7 +347,7 @@ impl Context {
     /// `current_setting()`, which sees what `set_config()` has done earlier in the statement.
     pub fn current_setting(&self, name: &str) -> SqlResult<String> {
         let name = name.to_ascii_lowercase();
-        let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let requests = self.requests.lock();
         match requests.iter().rfind(|request| *request.name == name) {
             Some(SettingRequest { value, .. }) => {
                 let value = self.settings.resolved(&name, value);
@@ -362,7 +362,7 @@ impl Context {
         let key = name.to_ascii_lowercase();
         let value = self.check_setting(&key, value)?;
         let ends_role = key == "session_authorization";
-        let pending = self.requests.lock().unwrap_or_else(PoisonError::into_inner).len();
+        let pending = self.requests.lock().len();
         interrupt::spend(pending)?;
         self.request(SettingRequest {
             name: self.setting_name(&key, pending)?,
@@ -377,7 +377,7 @@ impl Context {
 
     /// Asks the session for a change that has been checked.
     pub fn request(&self, request: SettingRequest) {
-        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut requests = self.requests.lock();
         // A call for each row of a large table must not accumulate.
         requests.retain(|earlier| earlier.name != request.name || request.is_local && !earlier.is_local);
         requests.push(request);

@@ -8,7 +8,9 @@
 mod counts;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub use self::counts::{DatabaseCounts, RelationCounts, RelationTotals, Runs};
 use crate::session::TransactionStatus;
@@ -102,7 +104,7 @@ impl DatabaseTally {
     /// The counts of a new session with this id.
     pub fn session(self: &Arc<Self>, id: u64) -> Tally {
         let pending = Arc::<Mutex<Pending>>::default();
-        lock(&self.0).sessions.insert(id, pending.clone());
+        self.0.lock().sessions.insert(id, pending.clone());
         Tally(Some(Arc::new(Session {
             id,
             database: self.clone(),
@@ -112,10 +114,10 @@ impl DatabaseTally {
 
     /// The totals with all that sessions have counted until now.
     fn flushed(&self, now: i64) -> MutexGuard<'_, Totals> {
-        let (mut totals, mut backends) = (lock(&self.0), 0);
+        let (mut totals, mut backends) = (self.0.lock(), 0);
         let sessions = std::mem::take(&mut totals.sessions);
         for pending in sessions.values() {
-            let mut pending = lock(pending);
+            let mut pending = pending.lock();
             pending.count_time(now);
             backends += u64::from(pending.client.is_some());
             totals.take_from(&mut pending);
@@ -139,7 +141,7 @@ impl DatabaseTally {
 
     /// Counts a run of VACUUM or ANALYZE that ends now.
     pub fn count_run(&self, table: Oid, kind: RunKind, now: i64) {
-        *kind(lock(&self.0).relation(table)) += Runs {
+        *kind(self.0.lock().relation(table)) += Runs {
             count: 1,
             last: Some(now),
         };
@@ -167,7 +169,7 @@ impl DatabaseTally {
     /// Forgets the relations that do not exist. One that was used since the last call stays,
     /// because an open transaction may have created it.
     pub fn retain(&self, exists: impl Fn(Oid) -> bool) {
-        let relations = &mut lock(&self.0).relations;
+        let relations = &mut self.0.lock().relations;
         relations.retain(|oid, entry| !std::mem::replace(&mut entry.is_idle, true) || exists(*oid));
     }
 }
@@ -176,26 +178,26 @@ impl Tally {
     /// Adds to the counts of a table or an index.
     pub fn add(&self, relation: Oid, counts: RelationCounts) {
         let Some(session) = &self.0 else { return };
-        let mut pending = lock(&session.pending);
+        let mut pending = session.pending.lock();
         *pending.relations.entry(relation).or_default() += counts;
         if pending.relations.len() > MAX_PENDING {
             drop(pending);
-            let mut totals = lock(&session.database.0);
-            totals.take_from(&mut lock(&session.pending));
+            let mut totals = session.database.0.lock();
+            totals.take_from(&mut session.pending.lock());
         }
     }
 
     /// Adds to those of the database.
     pub fn count(&self, add: impl FnOnce(&mut DatabaseCounts)) {
         if let Some(session) = &self.0 {
-            add(&mut lock(&session.pending).database);
+            add(&mut session.pending.lock().database);
         }
     }
 
     /// The session now has a client.
     pub fn connect(&self, now: i64) {
         let Some(session) = &self.0 else { return };
-        let mut pending = lock(&session.pending);
+        let mut pending = session.pending.lock();
         pending.database.sessions += 1;
         pending.client = Some(Client {
             waits: Some(TransactionStatus::Idle),
@@ -206,7 +208,7 @@ impl Tally {
     /// The session now waits for its client in this status, or with `None` runs a statement.
     pub fn enter(&self, waits: Option<TransactionStatus>, now: i64) {
         let Some(session) = &self.0 else { return };
-        let mut pending = lock(&session.pending);
+        let mut pending = session.pending.lock();
         pending.count_time(now);
         if let Some(client) = &mut pending.client {
             client.waits = waits;
@@ -216,16 +218,16 @@ impl Tally {
     /// The session has had no client since it last [entered](Self::enter) a state.
     pub fn disconnect(&self) {
         if let Some(session) = &self.0 {
-            lock(&session.pending).client = None;
+            session.pending.lock().client = None;
         }
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        let mut totals = lock(&self.database.0);
+        let mut totals = self.database.0.lock();
         totals.sessions.remove(&self.id);
-        totals.take_from(&mut lock(&self.pending));
+        totals.take_from(&mut self.pending.lock());
     }
 }
 
@@ -239,10 +241,6 @@ impl Context {
             &DISCARDED
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -273,7 +271,7 @@ mod tests {
         drop(ended);
         assert_eq!(known(&database), [(7, 15), (8, 1)]);
         assert_eq!(database.database(0).relations.scans, 3);
-        assert_eq!(lock(&database.0).sessions.len(), 1);
+        assert_eq!(database.0.lock().sessions.len(), 1);
     }
 
     #[test]
@@ -281,7 +279,7 @@ mod tests {
         let database = Arc::<DatabaseTally>::default();
         let session = database.session(1);
         (0..1_000).for_each(|oid| session.add(Oid(oid), scan(1)));
-        assert!(lock(&database.0).relations.len() >= 1_000 - MAX_PENDING);
+        assert!(database.0.lock().relations.len() >= 1_000 - MAX_PENDING);
         assert_eq!(database.database(0).relations.returned, 1_000);
     }
 

@@ -6,8 +6,10 @@
 //! [`Usage::ceiling`].
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::memory::EvictionQueue;
 use crate::settings::Settings;
@@ -74,7 +76,7 @@ pub(crate) struct Tenants(Mutex<BTreeMap<(&'static str, String), Arc<Counter>>>)
 impl Tenants {
     /// The tenant of a session that begins with these settings.
     pub(crate) fn enter(&self, user: &str, database: &str, settings: &Settings) -> Tenant {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, counter| Arc::strong_count(counter) > 1);
         let mut share = |kind, name: &str, setting| Share {
             kind,
@@ -205,6 +207,6 @@ mod tests {
         let (tenants, settings) = (Tenants::default(), Settings::default());
         drop(tenants.enter("ann", "shop", &settings));
         let _bob = tenants.enter("bob", "blog", &settings);
-        assert_eq!(tenants.0.lock().unwrap().len(), 4);
+        assert_eq!(tenants.0.lock().len(), 4);
     }
 }

@@ -97,7 +97,7 @@ pub mod verify;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
 use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, TempSpace, release_left};
@@ -112,6 +112,7 @@ use meridian_sql_types::publisher::Subscriber;
 use meridian_sql_types::roles::SharedDirectory;
 pub use meridian_sql_types::settings::{SETTINGS, check_default};
 use meridian_sql_types::{Oid, SqlResult};
+use parking_lot::Mutex;
 
 pub use client::EngineSession;
 pub use databases::Engines;
@@ -335,7 +336,7 @@ impl Engine {
 
     /// The session of these temporary tables has ended.
     fn end_temporary(&self, schema: Oid) {
-        let mut ended = lock(&self.ended);
+        let mut ended = self.ended.lock();
         ended.push(schema);
     }
 
@@ -348,7 +349,7 @@ impl Engine {
         locks.backend = Some(context.backend.clone());
         locks.observer = Some(recorder);
         let locks = Arc::new(locks);
-        let mut all = lock(&self.locks);
+        let mut all = self.locks.lock();
         all.push(Arc::downgrade(&locks));
         locks
     }
@@ -367,7 +368,7 @@ impl Engine {
     pub fn renew_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let sessions: Vec<Arc<SessionLocks>> = {
-                let mut all = lock(&self.locks);
+                let mut all = self.locks.lock();
                 all.retain(|locks| locks.strong_count() > 0);
                 all.iter().filter_map(Weak::upgrade).collect()
             };
@@ -394,21 +395,16 @@ impl Engine {
     }
 
     fn known_catalog(&self) -> Arc<Catalog> {
-        lock(&self.catalog).clone()
+        self.catalog.lock().clone()
     }
 
     /// Remembers the latest catalog.
     fn learn(&self, catalog: &Arc<Catalog>) {
-        let mut known = lock(&self.catalog);
+        let mut known = self.catalog.lock();
         // Plans belong to one copy of the catalog, so the first one of a version stays.
         if catalog.version > known.version || known.objects().next().is_none() {
             *known = catalog.clone();
             self.newest_version.fetch_max(catalog.version, Ordering::AcqRel);
         }
     }
-}
-
-/// Locks a mutex. No code here leaves its data half changed, so poisoning does not matter.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

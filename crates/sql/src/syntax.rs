@@ -1,7 +1,9 @@
 //! Statements with their syntax trees, which the protocol server cannot see.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub use meridian_sql_parser::ast::{self, Direction};
 use meridian_sql_parser::{Fingerprint, Options, Parsed, without_passwords};
@@ -48,7 +50,7 @@ pub fn tree(statement: &Statement) -> Option<&ast::Statement> {
 /// The place for the plan of a statement, unless it is empty.
 pub(crate) fn plan(statement: &Statement) -> Option<MutexGuard<'_, Option<CachedPlan>>> {
     let plan = &statement.tree::<Syntax>()?.plan;
-    Some(plan.lock().unwrap_or_else(PoisonError::into_inner))
+    Some(plan.lock())
 }
 
 /// Whether it is a `DELETE`.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use meridian_protocol::events;
 use meridian_rpc::KvError;
@@ -11,6 +11,7 @@ use meridian_rpc::internal::UserPin;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::PinResponse;
 use meridian_types::{KeyRange, NodeName, ReplicaId};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -21,7 +22,7 @@ use crate::config::Config;
 use crate::disk_check::DiskFindings;
 use crate::pins::Pins;
 use crate::reads::{Offload, Pace};
-use crate::shared::{Shared, lock};
+use crate::shared::Shared;
 
 /// The limits and the state that hold for all replicas of a node together.
 pub(crate) struct Common {
@@ -177,7 +178,7 @@ impl Node {
         let pin = pin.unwrap_or_default();
         let (id, sequence, at) = (pin.id, pin.sequence, pin.at);
         let table = self.table.borrow();
-        let mut pins = lock(&self.common.pins);
+        let mut pins = self.common.pins.lock();
         let is_accepted = pins.set(user, pin, Instant::now())?;
         let horizon = table.running().map(|shared| shared.horizon().0).min();
         let (horizon, lease_ms) = (horizon.unwrap_or_default(), self.config.pin_lease_ms);

@@ -1,8 +1,8 @@
 //! The state that the tasks of one replica share.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_clock::SharedClock;
@@ -16,6 +16,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{
     ClusterVersion, GroupId, KeyRange, Lsn, NodeName, RangeId, ReplicaId, StreamId, Timestamp,
 };
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -285,13 +286,13 @@ impl Shared {
 
     /// Sets the journal nodes whose feeds are followed.
     pub fn follow(&self, journals: BTreeMap<GroupId, NodeName>) {
-        *lock(&self.following) = journals;
+        *self.following.lock() = journals;
     }
 
     /// The journal node from which the stream is fed.
     pub fn following(&self, stream: StreamId) -> Option<NodeName> {
         let group = self.owners.map().journal.of(stream).group;
-        lock(&self.following).get(&group).cloned()
+        self.following.lock().get(&group).cloned()
     }
 
     /// The timestamp through which the range is closed here.
@@ -315,7 +316,7 @@ impl Shared {
         let is_full =
             self.common.room_bytes.load(Ordering::Relaxed) == 0 && self.config.pin_min_free_percent > 0;
         let wanted_free = |total| total / 100 * u64::from(self.config.pin_min_free_percent);
-        let mut pins = lock(&self.common.pins);
+        let mut pins = self.common.pins.lock();
         let now = self.clock.now();
         let mut horizon = Horizon::default();
         horizon.advance(now, self.config.retention());
@@ -336,7 +337,7 @@ impl Shared {
 
     /// The highest horizon that pins allow.
     pub fn pin_limit(&self) -> Timestamp {
-        self.limit_of(&lock(&self.common.pins))
+        self.limit_of(&self.common.pins.lock())
     }
 
     fn limit_of(&self, pins: &Pins) -> Timestamp {
@@ -362,12 +363,12 @@ impl Shared {
 
     /// Records that an owner has closed a range.
     pub fn announce(&self, range: RangeId, closed: Timestamp) {
-        lock(&self.announced).close(range, closed);
+        self.announced.lock().close(range, closed);
     }
 
     /// Whether an owner has closed a range further than it is closed here.
     pub fn is_behind(&self) -> bool {
-        let announced = lock(&self.announced);
+        let announced = self.announced.lock();
         let closed = self.closed.borrow();
         let map = self.owners.map();
         map.entries
@@ -378,21 +379,21 @@ impl Shared {
     /// Called when a feed is opened: closed timestamps that were announced before may have been
     /// lost with the previous feed.
     pub fn forget_announced(&self) {
-        *lock(&self.announced) = ClosedMap::new();
+        *self.announced.lock() = ClosedMap::new();
     }
 
     /// The last applied entry of one stream.
     pub fn applied_of(&self, stream: StreamId) -> Lsn {
-        lock(&self.applied).get(&stream).copied().unwrap_or_default()
+        self.applied.lock().get(&stream).copied().unwrap_or_default()
     }
 
     /// The last applied entry of each stream.
     pub fn applied(&self) -> BTreeMap<StreamId, Lsn> {
-        lock(&self.applied).clone()
+        self.applied.lock().clone()
     }
 
     pub fn note_applied(&self, stream: StreamId, lsn: Lsn) {
-        lock(&self.applied).insert(stream, lsn);
+        self.applied.lock().insert(stream, lsn);
     }
 
     /// Whether the checkpoint contains entries that the store lacks.
@@ -409,23 +410,23 @@ impl Shared {
     /// Records that the store was restored up to these positions.
     pub fn set_applied(&self, progress: &BTreeMap<StreamId, Progress>) {
         let applied = progress.iter().map(|(stream, at)| (*stream, at.position.lsn));
-        *lock(&self.applied) = applied.collect();
+        *self.applied.lock() = applied.collect();
     }
 
     /// Sets the current step of restoring the store; `None` when it is done.
     pub fn set_restore_status(&self, what: Option<String>) {
-        *lock(&self.restore_status) = what;
+        *self.restore_status.lock() = what;
     }
 
     /// The current step while the store is being restored.
     pub fn restore_status(&self) -> Option<String> {
-        lock(&self.restore_status).clone()
+        self.restore_status.lock().clone()
     }
 
     /// Stops the replica after a fatal error. Keeps the first error and ends all tasks. Its node
     /// stops too, unless a restart of the replica can help.
     pub fn fail(&self, why: String) {
-        let mut failure = lock(&self.failure);
+        let mut failure = self.failure.lock();
         if failure.is_none() {
             tracing::error!(node = %self.node, replica = %self.config.replica, why, "storage stops");
             *failure = Some(why);
@@ -436,7 +437,7 @@ impl Shared {
 
     /// The fatal error, if there was one.
     pub fn failure(&self) -> Option<String> {
-        lock(&self.failure).clone()
+        self.failure.lock().clone()
     }
 
     /// Stops the node after the store failed in a read. Returns the error for the read.
@@ -478,8 +479,4 @@ impl Drop for ReadPermit {
             .read_bytes_open
             .fetch_sub(self.bytes, Ordering::Relaxed);
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -9,7 +9,7 @@ use meridian_types::{RangeMap, ReplicaId, Timestamp};
 use tokio::time::Instant;
 
 use crate::node::{Node, Slot, Table};
-use crate::shared::{Figures, Shared, lock};
+use crate::shared::{Figures, Shared};
 
 const READY: &str = "ready";
 
@@ -55,7 +55,11 @@ pub(crate) fn of(node: &Node, now: Timestamp) -> ServiceStatus {
         state: state(node, &table),
         applied: applied(&table, &map),
         figures: figures.map(|(name, value)| (name.to_owned(), value)).collect(),
-        oldest_pin: lock(&node.common.pins).status(Instant::now(), load(&node.common.disk_bytes)),
+        oldest_pin: node
+            .common
+            .pins
+            .lock()
+            .status(Instant::now(), load(&node.common.disk_bytes)),
         replicas: replicas.collect(),
         ..ServiceStatus::default()
     }

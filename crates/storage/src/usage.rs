@@ -7,17 +7,18 @@ mod load;
 mod size;
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use meridian_rpc::disk_stall::blocking;
 use meridian_rpc::v1::ReplicaStatus;
 use meridian_types::{ClusterVersion, Key, RangeMap, Timestamp};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::error::StoreError;
-use crate::shared::{Shared, lock};
+use crate::shared::Shared;
 use crate::store::{AppliedBatch, VersionRef};
 use load::LoadSample;
 use size::SizeSample;
@@ -58,7 +59,7 @@ impl Usage {
     /// Takes the first key of the read or write with this number.
     pub fn note_request(&self, number: u64, key: &[u8]) {
         if spread(number) < self.threshold.load(Relaxed) {
-            lock(&self.load).note(key);
+            self.load.lock().note(key);
         }
     }
 
@@ -67,7 +68,7 @@ impl Usage {
         if !self.has_sizes.load(Relaxed) {
             return;
         }
-        let mut sizes = lock(&self.sizes);
+        let mut sizes = self.sizes.lock();
         for (number, write) in (before..).zip(&batch.versions) {
             sizes.note(write.borrowed());
             self.note_request(number, write.key.as_ref());
@@ -77,12 +78,12 @@ impl Usage {
 
     /// The bytes of all keys and their newest values, as far as they are measured.
     pub fn live_bytes(&self) -> u64 {
-        lock(&self.sizes).bytes()
+        self.sizes.lock().bytes()
     }
 
     /// The part of the replica's status that is measured here.
     pub fn report(&self) -> ReplicaStatus {
-        lock(&self.report).clone()
+        self.report.lock().clone()
     }
 }
 
@@ -115,12 +116,12 @@ async fn keep_reporting(shared: &Shared) {
         let [reads_per_s, writes_per_s] = rates.map(|rate| rate.round() as u64);
         let is_inside =
             |key: &Key| *key > shared.config.keys.start && shared.config.keys.contains(key.as_ref());
-        let by_load = lock(&usage.load).border().filter(is_inside);
+        let by_load = usage.load.lock().border().filter(is_inside);
         let (bytes, by_size) = {
-            let sizes = lock(&usage.sizes);
+            let sizes = usage.sizes.lock();
             (sizes.bytes(), sizes.borders(PARTS))
         };
-        *lock(&usage.report) = ReplicaStatus {
+        *usage.report.lock() = ReplicaStatus {
             measured: usage.is_measured.load(Relaxed),
             bytes,
             reads_per_s,
@@ -150,7 +151,7 @@ async fn keep_measured(shared: &Shared) -> StoreError {
             return error;
         }
         sleep(WALK_INTERVAL).await;
-        while shared.figures.fills.load(Relaxed) == fills && !lock(&shared.usage.sizes).is_coarse() {
+        while shared.figures.fills.load(Relaxed) == fills && !shared.usage.sizes.lock().is_coarse() {
             sleep(WALK_INTERVAL).await;
         }
     }
@@ -161,7 +162,7 @@ async fn measure(shared: &Shared) -> Result<(), StoreError> {
     let _turn = shared.common.measuring.lock().await;
     let (usage, config) = (&shared.usage, &shared.config);
     usage.is_measured.store(false, Relaxed);
-    *lock(&usage.sizes) = SizeSample::default();
+    *usage.sizes.lock() = SizeSample::default();
     usage.has_sizes.store(true, Relaxed);
     let mut after: Option<(Key, Timestamp)> = None;
     loop {
@@ -170,7 +171,7 @@ async fn measure(shared: &Shared) -> Result<(), StoreError> {
         let mut visit = |version: VersionRef<'_>| {
             let is_newest = last.as_ref().is_none_or(|(key, _)| key.as_slice() != version.key);
             if is_newest && config.keys.contains(version.key) {
-                lock(&usage.sizes).note(version);
+                usage.sizes.lock().note(version);
             }
             let (key, at) = last.get_or_insert_default();
             version.key.clone_into(key);
@@ -186,7 +187,7 @@ async fn measure(shared: &Shared) -> Result<(), StoreError> {
         sleep(TICK.min(began.elapsed() * PAUSES).max(Duration::from_millis(1))).await;
     }
     for deletion in blocking(|| shared.store.deletions())? {
-        lock(&usage.sizes).delete(&deletion);
+        usage.sizes.lock().delete(&deletion);
     }
     usage.is_measured.store(true, Relaxed);
     Ok(())

@@ -1,15 +1,13 @@
 //! The closed timestamps that waiting reads need, and the ranges that are read here.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use meridian_protocol::closing::ClosedMap;
 use meridian_types::{RangeId, Timestamp};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-
-use crate::shared::lock;
 
 /// How often the node notifies the owner of a range that the range is read here.
 const READ_NOTICE: Duration = Duration::from_secs(1);
@@ -39,7 +37,7 @@ pub(crate) struct WantedClosedTs {
 impl WantedClosedTimestamps {
     /// A read waits until `until` for the range to be closed through `at`.
     pub fn add(&self, range: RangeId, at: Timestamp, until: Instant) {
-        let mut wants = lock(&self.wanted);
+        let mut wants = self.wanted.lock();
         let want = wants.entry(range).or_insert(WantedClosedTs { at, until });
         let is_news = want.at <= at;
         want.at = want.at.max(at);
@@ -52,7 +50,7 @@ impl WantedClosedTimestamps {
 
     /// Records the result of a request to the owner of the range: why it failed, or `None`.
     pub fn note_failure(&self, range: RangeId, why: Option<String>) {
-        let mut failures = lock(&self.failures);
+        let mut failures = self.failures.lock();
         match why {
             Some(why) => drop(failures.insert(range, why)),
             None => drop(failures.remove(&range)),
@@ -61,7 +59,7 @@ impl WantedClosedTimestamps {
 
     /// Why the range is not closed, if known, for the error of a read that timed out.
     pub fn failure(&self, range: RangeId) -> String {
-        let failures = lock(&self.failures);
+        let failures = self.failures.lock();
         failures
             .get(&range)
             .map(|why| format!(": {why}"))
@@ -71,7 +69,7 @@ impl WantedClosedTimestamps {
     /// Records reads of these ranges.
     pub fn note_read(&self, ranges: &BTreeSet<RangeId>, at: Timestamp) {
         let now = Instant::now();
-        let mut notified = lock(&self.notified);
+        let mut notified = self.notified.lock();
         let is_due = |range: &&RangeId| notified.get(range).is_none_or(|last| now - *last >= READ_NOTICE);
         let due: Vec<RangeId> = ranges.iter().filter(is_due).copied().collect();
         if due.is_empty() {
@@ -81,19 +79,21 @@ impl WantedClosedTimestamps {
         notified.retain(|_, last| now - *last < READ_NOTICE);
         notified.extend(due.iter().map(|range| (*range, now)));
         drop(notified);
-        lock(&self.to_notify).extend(due.into_iter().map(|range| (range, at)));
+        self.to_notify
+            .lock()
+            .extend(due.into_iter().map(|range| (range, at)));
         self.changed.notify_one();
     }
 
     /// Takes the ranges whose owners must be notified.
     pub fn take_read(&self) -> BTreeMap<RangeId, Timestamp> {
-        std::mem::take(&mut *lock(&self.to_notify))
+        std::mem::take(&mut *self.to_notify.lock())
     }
 
     /// The closed timestamps that reads still wait for. Drops those that have arrived or expired.
     pub fn open(&self, closed: &ClosedMap) -> BTreeMap<RangeId, WantedClosedTs> {
         let now = Instant::now();
-        let mut wants = lock(&self.wanted);
+        let mut wants = self.wanted.lock();
         wants.retain(|range, want| want.at > closed.closed(*range) && want.until > now);
         wants.clone()
     }

@@ -1,7 +1,7 @@
 //! The call `Verifier.Verify`, its metrics, and its part of the router's status.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -15,6 +15,7 @@ use meridian_rpc::v1::{ServiceStatus, VerifyCheck, VerifyRequest, VerifyResponse
 use meridian_rpc::{Env, KvError, Service};
 use meridian_sql::engine::Engines;
 use meridian_sql_gateway::Scheduler;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
@@ -258,13 +259,13 @@ impl Figures {
             unchecked.increment(count(Kind::Unchecked));
         }
         if count(Kind::Violation) > 0 {
-            *self.violated.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            *self.violated.lock() = Some(Instant::now());
         }
     }
 
     /// How long ago a violation was found, if it is still shown.
     fn last_violation(&self) -> Option<Duration> {
-        let violated = *self.violated.lock().unwrap_or_else(PoisonError::into_inner);
+        let violated = *self.violated.lock();
         violated.map(|found| found.elapsed()).filter(|age| *age < SHOWN)
     }
 }

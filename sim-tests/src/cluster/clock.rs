@@ -1,9 +1,9 @@
 //! Skewed clocks, within their error bound or beyond it.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_clock::{Clock, Interval, Timestamp};
+use parking_lot::Mutex;
 
 use super::time::SimTime;
 
@@ -42,7 +42,7 @@ impl SkewedClock {
 
     /// Sets the offset, as a share of the bound from -1 to 1, and the drift.
     pub fn skew(&self, offset: f64, drift_ppm: i64) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         #[expect(clippy::cast_possible_truncation, reason = "a bound is far below 2^53 ns")]
         let offset_ns = (self.bound.as_nanos() as f64 * offset.clamp(-1.0, 1.0)) as i64;
         state.is_beyond = false;
@@ -51,14 +51,14 @@ impl SkewedClock {
 
     /// Sets an offset beyond the bound. The clock still reports its usual bound.
     pub fn break_bound(&self, offset_ns: i64, drift_ppm: i64) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.is_beyond = true;
         self.set(&mut state, offset_ns, drift_ppm);
     }
 
     /// Resets what only a process remembers of the clock.
     pub fn process_starts(&self) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.latest = 0;
     }
 
@@ -83,7 +83,7 @@ impl SkewedClock {
 
 impl Clock for SkewedClock {
     fn now(&self) -> Interval {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let reading = self.reading(&state);
         state.latest = state.latest.max(reading.saturating_add(self.bound).0);
         let latest = Timestamp(state.latest);

@@ -3,12 +3,13 @@
 mod files;
 mod replicas;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_journal::files::{Fault, Files, MemoryFiles};
 use meridian_journal::wal::segment_number;
 use meridian_storage::Disks;
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -83,7 +84,7 @@ impl Disk {
 
     /// The directory itself, without faults.
     pub fn directory(&self) -> MemoryFiles {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.files.lock().clone()
     }
 
     /// Call this when a process starts. From now on it may not fail because of earlier faults.
@@ -262,11 +263,11 @@ impl Disk {
             capacity_bytes: self.state().capacity,
             ..Fault::default()
         });
-        *self.files.lock().unwrap_or_else(PoisonError::into_inner) = files;
+        *self.files.lock() = files;
     }
 
     fn state(&self) -> MutexGuard<'_, DiskFaults> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -2,11 +2,12 @@
 //! that: it takes all packets of one direction, also the replies on the other side's connections.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Context;
 
 use futures::FutureExt;
 use meridian_rpc::dormant::Dormant;
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 /// What happens to blocked connections.
@@ -47,7 +48,7 @@ impl Firewall {
     }
 
     fn lock(&self) -> MutexGuard<'_, (Rules, CancellationToken)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -26,14 +26,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian::config::File;
 use meridian_archive::objects::MemoryObjects;
 use meridian_journal::{DiskIdentity, disk as registration};
 use meridian_types::{ClusterId, ClusterVersion, DiskId, NodeName, RangeMap};
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -221,15 +222,12 @@ impl Shared {
     /// Records a violation, which ends the run.
     pub fn alarm(&self, what: String) {
         tracing::error!(what, "ALARM");
-        self.alarms
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(what);
+        self.alarms.lock().push(what);
     }
 
     /// The violations so far.
     pub fn alarms(&self) -> Vec<String> {
-        self.alarms.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.alarms.lock().clone()
     }
 
     /// Removes the directory on the real disk after the cluster was stopped. Not done in `drop`,

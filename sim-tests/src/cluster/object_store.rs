@@ -1,11 +1,11 @@
 //! The object store of the archive: slow, and unreliable while faults are injected.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_archive::Error;
 use meridian_archive::objects::MemoryObjects;
+use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -22,7 +22,7 @@ pub fn connect(shared: &Shared, rng: StdRng) -> MemoryObjects {
     );
     let rng = Mutex::new(rng);
     shared.archived.with_fault(move || {
-        let mut rng = rng.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rng = rng.lock();
         let has_faults = has_faults.load(Ordering::Relaxed);
         let is_out =
             time.elapsed().as_millis() % OUTAGE_PERIOD_MS + plan.outage.as_millis() >= OUTAGE_PERIOD_MS;

@@ -1,12 +1,13 @@
 //! Fault points: named places in the code of services where a fault can be injected.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_rpc::FaultPoints;
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 /// All fault points, by the names that services give them.
@@ -180,7 +181,7 @@ impl Points {
     }
 
     fn lock(&self) -> MutexGuard<'_, PointsState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

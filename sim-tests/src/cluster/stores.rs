@@ -1,9 +1,10 @@
 //! The stores of the replicas on one disk. They outlive the processes that use them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use meridian_types::ReplicaId;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::versions::{Versions, VersionsCopy};
 
@@ -97,6 +98,6 @@ impl Stores {
     }
 
     fn lock(&self) -> MutexGuard<'_, Present> {
-        self.present.lock().unwrap_or_else(PoisonError::into_inner)
+        self.present.lock()
     }
 }

@@ -2,12 +2,13 @@
 //! batch of a stream are one message. Bytes are those of the messages, without HTTP/2 and TCP.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::middleware::{Next, from_fn};
 use http::{Request, Response};
 use http_body_util::BodyExt;
+use parking_lot::{Mutex, MutexGuard};
 use tonic::service::Routes;
 
 /// The header of a gRPC message: a flag and the length.
@@ -79,7 +80,7 @@ impl Traffic {
     }
 
     fn lock(&self) -> MutexGuard<'_, Sent> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

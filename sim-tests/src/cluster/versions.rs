@@ -10,13 +10,14 @@
 use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_storage::store::{FjallStore, MemoryStore, SledStore, VersionStore};
 use meridian_storage::{Engine, StoreError};
 use meridian_types::ReplicaId;
 use meridian_types::mutation::PATHS;
+use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -114,14 +115,14 @@ impl Versions {
     /// The open store, for a process or a checker.
     pub fn store(&self) -> Result<Arc<dyn VersionStore>, StoreError> {
         match self {
-            Self::Memory(store) => Ok(Arc::new(lock(store).clone())),
+            Self::Memory(store) => Ok(Arc::new(store.lock().clone())),
             Self::OnDisk {
                 engine,
                 dir,
                 period,
                 open,
             } => {
-                let mut open = lock(open);
+                let mut open = open.lock();
                 let at_work = match open.take() {
                     Some(at_work) => at_work,
                     None => Open::new(*engine, dir, *period)?,
@@ -134,7 +135,7 @@ impl Versions {
     /// Lets an open fjall flush its memtable, compact its files, or both.
     pub fn merge(&self, writes_out: bool, compacts: bool) -> Result<(), StoreError> {
         if let Self::OnDisk { open, .. } = self
-            && let Some(Open::Fjall(store)) = &*lock(open)
+            && let Some(Open::Fjall(store)) = &*open.lock()
         {
             if writes_out {
                 store.write_out()?;
@@ -165,7 +166,7 @@ impl Versions {
         self.close();
         match self {
             Self::Memory(store) => {
-                let store = lock(store);
+                let store = store.lock();
                 store.crash(rng.random_range(0..=store.unflushed()));
             }
             Self::OnDisk { dir, .. } if rng.random_bool(0.5) && flushed(dir).exists() => {
@@ -181,7 +182,7 @@ impl Versions {
     /// Loses all versions.
     pub fn lose(&self) {
         match self {
-            Self::Memory(store) => *lock(store) = MemoryStore::new(),
+            Self::Memory(store) => *store.lock() = MemoryStore::new(),
             Self::OnDisk { .. } => self.remove(),
         }
     }
@@ -189,7 +190,7 @@ impl Versions {
     /// Copies the last flush. `None` if there was none, or if the copy fails.
     pub fn copy(&self) -> Option<VersionsCopy> {
         match self {
-            Self::Memory(store) => Some(VersionsCopy::Memory(lock(store).copy_of_flushed())),
+            Self::Memory(store) => Some(VersionsCopy::Memory(store.lock().copy_of_flushed())),
             Self::OnDisk { dir, .. } => {
                 let to = copied(dir);
                 let made =
@@ -203,7 +204,7 @@ impl Versions {
     pub fn put_back(&self, older: VersionsCopy) {
         self.close();
         match (self, older) {
-            (Self::Memory(store), VersionsCopy::Memory(older)) => *lock(store) = older,
+            (Self::Memory(store), VersionsCopy::Memory(older)) => *store.lock() = older,
             (Self::OnDisk { dir, .. }, VersionsCopy::Dir(older)) => {
                 let restored = [dir.clone(), flushed(dir)]
                     .iter()
@@ -219,7 +220,7 @@ impl Versions {
     /// Closes the engine, because its process is gone.
     pub fn close(&self) {
         if let Self::OnDisk { open, .. } = self
-            && let Some(at_work) = lock(open).take()
+            && let Some(at_work) = open.lock().take()
         {
             at_work.close();
         }
@@ -280,10 +281,6 @@ fn without_padding(log: &Path) -> io::Result<Vec<u8>> {
             return Ok(content);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

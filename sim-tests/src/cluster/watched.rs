@@ -4,7 +4,7 @@
 //! store has them all. The record does.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_protocol::deletions::RangeDeletion;
@@ -15,6 +15,7 @@ use meridian_storage::store::{
 };
 use meridian_types::mutation::PATHS;
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 
 type Result<T> = std::result::Result<T, StoreError>;
 
@@ -37,7 +38,7 @@ pub struct Recorded {
 impl Record {
     /// What is recorded so far.
     pub fn lock(&self) -> MutexGuard<'_, Recorded> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The same store, which adds to this record.

@@ -2,8 +2,8 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use hyper_util::rt::TokioIo;
 use meridian_rpc::network::tuned;
 use meridian_rpc::{Dialer, listen::Io};
 use meridian_types::NodeName;
+use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -94,7 +95,7 @@ impl SimDialer {
 
     fn lifetime(&self) -> Option<Duration> {
         let mean = self.cuts.mean?;
-        let mut rng = self.rng.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rng = self.rng.lock();
         let share: f64 = rng.random_range(0.0..2.0);
         Some(mean.mul_f64(share))
     }

@@ -1,10 +1,11 @@
 //! Events that are logged with the macros can be read back; missing fields are errors.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_protocol::closing::Closure;
 use meridian_protocol::events::TARGET;
 use meridian_types::{Key, KeyRange, Lsn, Position, RangeId, StreamId, Timestamp, TxnId};
+use parking_lot::Mutex;
 use tracing::Subscriber;
 use tracing_subscriber::Registry;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
@@ -18,7 +19,7 @@ impl<S: Subscriber> Layer<S> for Collect {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
         let mut fields = Fields::default();
         event.record(&mut fields);
-        self.0.lock().unwrap().push(fields);
+        self.0.lock().push(fields);
     }
 }
 
@@ -26,7 +27,7 @@ fn logged(body: impl FnOnce()) -> Result<Event, String> {
     let collected = Arc::new(Mutex::default());
     let layer = Collect(collected.clone());
     tracing::subscriber::with_default(Registry::default().with(layer), body);
-    let fields = collected.lock().unwrap().pop().unwrap();
+    let fields = collected.lock().pop().unwrap();
     read(&fields)
 }
 

@@ -6,9 +6,10 @@
 //! ```
 //! It reads only committed entries, in the background, and nothing of a stream with few entries.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use meridian_types::{Lsn, Position, StreamId, Timestamp, limits};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
@@ -30,7 +31,7 @@ struct ReadSoFar {
 
 impl StandbyLog {
     fn lock(&self) -> MutexGuard<'_, ReadSoFar> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Takes everything out, for a takeover.

@@ -2,7 +2,7 @@
 //! `Decide` stream.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use meridian_rpc::{Dialer, Env, Identity, LocalNodes, Network, Started, Transpor
 use meridian_types::{
     Attempt, ClusterId, Epoch, Key, KeyRange, Members, NodeName, RangeMap, StreamId, TxnId,
 };
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -52,12 +53,12 @@ pub struct SimClock {
 impl SimClock {
     pub fn freeze(&self) {
         let now = self.reading();
-        *self.frozen.lock().unwrap() = Some(now);
+        *self.frozen.lock() = Some(now);
     }
 
     fn reading(&self) -> Timestamp {
-        let frozen = *self.frozen.lock().unwrap();
-        let ahead = *self.ahead.lock().unwrap();
+        let frozen = *self.frozen.lock();
+        let ahead = *self.ahead.lock();
         frozen.unwrap_or_else(|| EPOCH.saturating_add(self.started.elapsed() + ahead))
     }
 }
@@ -65,7 +66,7 @@ impl SimClock {
 impl Clock for SimClock {
     fn now(&self) -> Interval {
         let reading = self.reading();
-        let mut latest = self.latest.lock().unwrap();
+        let mut latest = self.latest.lock();
         *latest = reading.saturating_add(CLOCK_BOUND).max(*latest);
         Interval {
             earliest: reading.saturating_sub(CLOCK_BOUND),
@@ -185,7 +186,7 @@ impl Cluster {
 
     /// Sets the clocks of all nodes ahead.
     pub fn set_clocks_ahead(&self, by: Duration) {
-        *self.ahead.lock().unwrap() = by;
+        *self.ahead.lock() = by;
     }
 
     pub async fn start_adjudicator(&mut self, name: &str) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -14,6 +14,7 @@ use meridian_rpc::internal::journal_server::{Journal, JournalServer};
 use meridian_rpc::internal::*;
 use meridian_rpc::internal::{CheckpointedRequest, CheckpointedResponse};
 use meridian_types::{DiskId, Epoch, Lsn, NodeName, Position, limits};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -90,7 +91,7 @@ impl FakeJournal {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap()
+        self.inner.lock()
     }
 
     pub fn routes(&self) -> Routes {

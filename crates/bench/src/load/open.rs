@@ -235,12 +235,12 @@ mod tests {
 
     /// When each arrival was due, and whether it was started.
     #[derive(Default)]
-    struct Arrivals(std::sync::Mutex<Vec<(Instant, bool)>>);
+    struct Arrivals(parking_lot::Mutex<Vec<(Instant, bool)>>);
 
     impl Sink for Arrivals {
         fn record(&self, _: usize, event: &Event) {
             let is_started = event.result != Err(Failure::GivenUp);
-            self.0.lock().unwrap().push((event.due, is_started));
+            self.0.lock().push((event.due, is_started));
         }
     }
 
@@ -265,7 +265,7 @@ mod tests {
             arrivals.clone(),
         )
         .await;
-        let mut recorded = arrivals.0.lock().unwrap().clone();
+        let mut recorded = arrivals.0.lock().clone();
         recorded.sort_unstable();
         let due: Vec<Instant> = recorded.iter().map(|(due, _)| *due).collect();
         let all: Vec<Instant> = (0..101_000)

@@ -1,10 +1,10 @@
 //! Records the latencies, counts and errors of one measurement.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Event, Failure, Sink};
@@ -191,7 +191,7 @@ impl Recorder {
     pub fn summary(&self) -> Summary {
         let (mut all, mut last) = (Summary::new(), self.window.end);
         for shard in &self.shards {
-            let shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let shard = shard.lock();
             all.merge(&shard.summary);
             last = last.max(shard.last.unwrap_or(last));
         }
@@ -210,7 +210,7 @@ impl Sink for Recorder {
         let Some(shard) = self.shards.get(worker % SHARDS) else {
             return;
         };
-        let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shard = shard.lock();
         shard.summary.add(event);
         if event.result != Err(Failure::GivenUp) {
             shard.last = shard.last.max(Some(event.ended));

@@ -2,12 +2,13 @@
 //! a watcher finds its times.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use hdrhistogram::Histogram;
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
@@ -82,7 +83,7 @@ struct Puts(Mutex<Vec<Put>>);
 
 impl Puts {
     fn lock(&self) -> MutexGuard<'_, Vec<Put>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn begin(&self) -> usize {

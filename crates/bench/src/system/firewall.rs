@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian::embedded::Timer;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::proxy::{Link, Proxy};
@@ -114,7 +115,7 @@ impl Firewall {
     ) -> Result<()> {
         let node = node.to_owned();
         let state = self.state.clone();
-        lock(&state).rules.regions.insert(node.clone(), region);
+        state.lock().rules.regions.insert(node.clone(), region);
         let find = move |client| {
             let socket = sockets::inode(client, address).unwrap_or_else(|error| {
                 note(&format!(
@@ -122,7 +123,7 @@ impl Firewall {
                 ));
                 None
             })?;
-            let mut state = lock(&state);
+            let mut state = state.lock();
             let opener = state
                 .processes
                 .iter()
@@ -139,7 +140,7 @@ impl Firewall {
 
     /// Counts the connections of this process as those of the node.
     pub fn set_process(&self, node: &str, pid: u32) {
-        lock(&self.state).processes.insert(node.to_owned(), pid);
+        self.state.lock().processes.insert(node.to_owned(), pid);
     }
 
     /// Blocks the way from the first node of each pair to the second, and no others.
@@ -147,7 +148,7 @@ impl Firewall {
         let blocks = pairs
             .iter()
             .map(|(from, to)| (((*from).to_owned(), (*to).to_owned()), block));
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.rules.blocks = blocks.collect();
         for ((opener, acceptor), link) in &state.links {
             link.send_replace(state.rules.link(opener, acceptor));
@@ -158,10 +159,6 @@ impl Firewall {
     pub fn open(&self) {
         self.block(&[], Block::Dropped);
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::proxy::{Proxy, fixed};
 use super::region::{Region, Regions};
@@ -71,7 +72,7 @@ pub fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
 /// A free port that was not handed out recently: the server that got it may not listen yet.
 pub fn free_address() -> Result<SocketAddr> {
     static RECENT: Mutex<VecDeque<SocketAddr>> = Mutex::new(VecDeque::new());
-    let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut recent = RECENT.lock();
     recent.truncate(RECENT_PORTS);
     for _ in 0..RECENT_PORTS {
         let bound = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -16,7 +16,6 @@ use super::answer::{Answer, Note, Row, Transaction};
 use super::connection::{Connection, Request};
 use super::{FIRST_DATABASE, Servers};
 use crate::failure::{Failure, Kind};
-use crate::lock;
 use crate::logins::{Login, random_name};
 
 /// The session limit of a login.
@@ -137,7 +136,7 @@ struct Lent<'a> {
 impl Lent<'_> {
     /// Keeps the session for the next run, unless it was closed meanwhile.
     fn give_back(mut self, session: Session) {
-        let mut all = lock(&self.boxes.0);
+        let mut all = self.boxes.0.lock();
         if let Some(state) = self.name.take().and_then(|name| all.get_mut(name)) {
             *state = State::Idle(session, Instant::now());
         }
@@ -173,7 +172,7 @@ impl Boxes {
     /// Returns the session's name. The longest idle one may be evicted for it.
     fn add(&self, session: Session) -> Result<String, Failure> {
         let name = random_name()?;
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         if all.len() >= SESSIONS {
             let idle = all.iter().filter_map(|(name, state)| match state {
                 State::Idle(_, since) => Some((*since, name.clone())),
@@ -214,7 +213,7 @@ impl Boxes {
     }
 
     fn lend(&self, name: &str, cancelled: &CancellationToken) -> Result<Session, Failure> {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let (state, lent) = match all.remove(name) {
             Some(State::Idle(session, _)) => (State::Running(cancelled.clone()), Ok(session)),
             Some(running) => {
@@ -234,13 +233,13 @@ impl Boxes {
 
     /// Cancels the running statement, if there is one.
     pub(crate) fn cancel(&self, name: &str) {
-        if let Some(State::Running(cancelled)) = lock(&self.0).get(name) {
+        if let Some(State::Running(cancelled)) = self.0.lock().get(name) {
             cancelled.cancel();
         }
     }
 
     pub(crate) fn close(&self, name: &str) {
-        if let Some(State::Running(cancelled)) = lock(&self.0).remove(name) {
+        if let Some(State::Running(cancelled)) = self.0.lock().remove(name) {
             cancelled.cancel();
         }
     }
@@ -248,11 +247,12 @@ impl Boxes {
     pub(crate) fn close_idle(&self) {
         let is_due =
             |state: &State| matches!(state, State::Idle(_, since) if since.elapsed() >= IDLE_TIMEOUT);
-        lock(&self.0).retain(|_, state| !is_due(state));
+        self.0.lock().retain(|_, state| !is_due(state));
     }
 
     pub(crate) fn is_any_running(&self) -> bool {
-        lock(&self.0)
+        self.0
+            .lock()
             .values()
             .any(|state| matches!(state, State::Running(_)))
     }

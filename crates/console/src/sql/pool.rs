@@ -1,8 +1,8 @@
 //! The sessions with which the panels of a login read their views.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -11,7 +11,6 @@ use super::answer::{Answer, Column, Note, Row, Transaction};
 use super::connection::{Connection, Request};
 use super::{FIRST_DATABASE, Servers, silent};
 use crate::failure::Failure;
-use crate::lock;
 use crate::logins::Login;
 
 /// How many statements run concurrently, and how many sessions are kept.
@@ -120,7 +119,7 @@ impl Pool {
 
     /// The one that was used last, so that the others can end.
     fn take(&self, region: &str, database: &str) -> Option<Connection> {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         let fits = |idle: &Idle| idle.region == region && idle.database == database;
         let index = idle.iter().rposition(fits)?;
         Some(idle.remove(index).connection)
@@ -130,7 +129,7 @@ impl Pool {
         if last.is_ended || last.transaction != Transaction::Idle || !connection.is_utf8 {
             return;
         }
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         if idle.len() >= SESSIONS {
             idle.remove(0);
         }
@@ -143,6 +142,8 @@ impl Pool {
     }
 
     pub(crate) fn close_idle(&self) {
-        lock(&self.idle).retain(|idle| idle.since.elapsed() < IDLE_TIMEOUT);
+        self.idle
+            .lock()
+            .retain(|idle| idle.since.elapsed() < IDLE_TIMEOUT);
     }
 }

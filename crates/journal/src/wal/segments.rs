@@ -1,9 +1,10 @@
 //! Reads records back from the log's files.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::base::BASE_FILE;
 use super::format::{self, Decoded, Record};
@@ -167,7 +168,7 @@ impl Segments {
 
     /// Closes the segments up to `last`, and all base files except the one that replaces them.
     pub fn forget_up_to(&self, last: u32) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         open.retain(|(segment, _)| {
             *segment == Location::IN_BASE | last || {
                 let is_segment = segment & Location::IN_BASE == 0;
@@ -178,7 +179,7 @@ impl Segments {
 
     fn file(&self, location: &Location) -> std::io::Result<Arc<dyn File>> {
         let segment = location.segment;
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let found = open.iter().position(|(number, _)| *number == segment);
         let entry = match found.and_then(|index| open.remove(index)) {
             Some(entry) => entry,

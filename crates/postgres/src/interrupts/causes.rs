@@ -1,8 +1,8 @@
 //! The causes for which a statement ends at an interrupt point. While it computes, its task polls
 //! neither timers nor the socket.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
@@ -11,12 +11,12 @@ use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{self, Handler};
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::Mutex;
 use tokio::task::unconstrained;
 use tokio_util::sync::CancellationToken;
 
 use crate::channel::Channel;
 use crate::io::Probe;
-use crate::lock;
 use crate::scheduler::Job;
 use crate::stop::{shutdown_error, transaction_timeout};
 
@@ -75,7 +75,7 @@ impl Drop for Armed<'_> {
             ..
         } = self.0;
         job.end_statement();
-        let has_failed = lock(running).take().is_some_and(|running| running.has_failed);
+        let has_failed = running.lock().take().is_some_and(|running| running.has_failed);
         if has_failed || is_committing.load(Relaxed) {
             job.forget_failure();
         }
@@ -107,7 +107,7 @@ impl Causes {
         };
         self.job.end_statement();
         self.is_committing.store(false, Relaxed);
-        *lock(&self.running) = Some(Running {
+        *self.running.lock() = Some(Running {
             deadline: (timeout_ms > 0).then(|| Instant::now() + Duration::from_millis(timeout_ms)),
             transaction_deadline,
             grace,
@@ -125,7 +125,7 @@ impl Causes {
     pub(super) fn failure(&self) -> SqlResult<()> {
         if let Err(error) = self.job.failure()
             && !self.is_committing.load(Relaxed)
-            && let Some(running) = &mut *lock(&self.running)
+            && let Some(running) = &mut *self.running.lock()
         {
             running.has_failed = true;
             return Err(error);
@@ -164,7 +164,7 @@ impl Causes {
 impl Handler for Causes {
     fn check(&self) -> SqlResult<()> {
         if !self.is_committing.load(Relaxed)
-            && let Some(running) = &mut *lock(&self.running)
+            && let Some(running) = &mut *self.running.lock()
             && let Some(error) = self.find(running)
         {
             self.job.fail(error);

@@ -1,7 +1,7 @@
 //! Runs work that no client can cancel, although it may call the functions of users.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -9,9 +9,9 @@ use futures::future::BoxFuture;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::Handler;
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use super::Job;
-use crate::lock;
 
 /// How long it may compute without yielding. Meanwhile it renews no lease, and does not learn that
 /// its index or subscription is gone.
@@ -24,7 +24,7 @@ struct Causes {
 
 impl Handler for Causes {
     fn check(&self) -> SqlResult<()> {
-        if lock(&self.poll_began).elapsed() > MAX_POLL {
+        if self.poll_began.lock().elapsed() > MAX_POLL {
             let what = format!("a function has run for more than {MAX_POLL:?} in the background");
             return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
                 .hint("Use a faster function in the index, generated column, constraint or trigger."));
@@ -56,7 +56,7 @@ pub(super) async fn run<T: Send + 'static>(
     let handler = causes.clone();
     let work = poll_fn(move |task| -> Poll<SqlResult<T>> {
         causes.job.failure()?;
-        *lock(&causes.poll_began) = Instant::now();
+        *causes.poll_began.lock() = Instant::now();
         work.as_mut().poll(task)
     });
     let ended = tokio::spawn(job.run(handler, work)).await;

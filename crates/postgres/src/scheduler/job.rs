@@ -2,8 +2,8 @@
 
 use std::future::poll_fn;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
@@ -12,10 +12,10 @@ use futures::task::AtomicWaker;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{self, Handler};
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use super::turns::{SLICE, Ticket, Turns};
 use super::{Scheduler, threads};
-use crate::lock;
 
 /// A poll or a statement is long after so much time, or if it announces so many steps.
 const LONG: Duration = Duration::from_millis(1);
@@ -160,7 +160,7 @@ impl Job {
     /// See [`Scheduler::take_turns`].
     pub(super) fn repeat(self: Arc<Self>, step: &mut dyn FnMut() -> ControlFlow<()>) {
         self.scheduler.threads.fetch_add(1, Relaxed);
-        let mut turn = self.next_turn(&mut lock(&self.state), &NoCauses);
+        let mut turn = self.next_turn(&mut self.state.lock(), &NoCauses);
         let scheduled = Scheduled {
             job: self,
             causes: Arc::new(NoCauses),
@@ -172,25 +172,25 @@ impl Job {
 
     /// Fails the statement, unless it has failed already, and wakes it.
     pub(crate) fn fail(&self, error: SqlError) {
-        let mut failure = lock(&self.failure);
+        let mut failure = self.failure.lock();
         if failure.is_none() {
             *failure = Some(error);
             self.task.wake();
-            lock(&self.parked).iter().for_each(Thread::unpark);
+            self.parked.lock().iter().for_each(Thread::unpark);
         }
     }
 
     pub(crate) fn failure(&self) -> SqlResult<()> {
-        lock(&self.failure).clone().map_or(Ok(()), Err)
+        self.failure.lock().clone().map_or(Ok(()), Err)
     }
 
     pub(crate) fn forget_failure(&self) {
-        *lock(&self.failure) = None;
+        *self.failure.lock() = None;
     }
 
     /// Leaves the worker if it may take long to free the memory of a failed statement.
     pub(crate) fn prepare_drop(&self) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         if state.place == Place::Worker
             && state.computed >= LARGE
             && threads::can_leave()
@@ -202,7 +202,7 @@ impl Job {
 
     /// Forgets the time and the memory of a statement.
     pub(crate) fn end_statement(&self) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         state.computed = Duration::ZERO;
         state.sample = None;
         if std::mem::take(&mut state.is_long) {
@@ -213,15 +213,15 @@ impl Job {
 
     /// Notes that the client has its answer. If it needs no turns, it reserves a processor.
     pub(crate) fn answered(&self) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         if state.place == Place::Worker && state.began - state.claimed >= RESERVE_INTERVAL {
             state.claimed = state.began;
-            lock(&self.scheduler.turns).reserve(state.began);
+            self.scheduler.turns.lock().reserve(state.began);
         }
     }
 
     fn begin_poll(self: &Arc<Self>) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         state.began = Instant::now();
         state.first_check = None;
         state.turns = 0;
@@ -232,7 +232,7 @@ impl Job {
     }
 
     fn end_poll(self: &Arc<Self>) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         let length = self.stop_computing(state);
         if state.place == Place::Turn {
             state.claimed = state.began;
@@ -256,7 +256,7 @@ impl Job {
     }
 
     fn schedule(self: &Arc<Self>, causes: &dyn Handler) -> SqlResult<()> {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         let now = Instant::now();
         let length = now - state.began;
         let is_long_poll = length >= LONG || interrupt::unchecked_steps() >= LONG_STEPS;
@@ -322,7 +322,7 @@ impl Job {
     /// Ends its turn, if it has one, and blocks until the next.
     fn next_turn(self: &Arc<Self>, state: &mut State, causes: &dyn Handler) -> SqlResult<()> {
         let length = self.stop_computing(state);
-        *lock(&self.parked) = Some(thread::current());
+        *self.parked.lock() = Some(thread::current());
         self.with_turns(|turns| {
             if state.place == Place::Turn {
                 turns.end(&mut state.ticket, length);
@@ -335,7 +335,7 @@ impl Job {
             Err(error) if error.code == state::OUT_OF_MEMORY => false,
             Err(_) => state.computed >= LARGE && self.wait_to_end(&state.ticket),
         };
-        *lock(&self.parked) = None;
+        *self.parked.lock() = None;
         state.began = Instant::now();
         if has_turn {
             state.place = Place::Turn;
@@ -376,7 +376,7 @@ impl Job {
 
     /// Uses the queue, and then begins the turns that are due.
     fn with_turns<T>(&self, work: impl FnOnce(&mut Turns<Thread>) -> T) -> T {
-        let mut turns = lock(&self.scheduler.turns);
+        let mut turns = self.scheduler.turns.lock();
         let result = work(&mut turns);
         let granted: Vec<Thread> = std::iter::from_fn(|| turns.grant(Instant::now())).collect();
         drop(turns);

@@ -6,17 +6,17 @@
 use std::cell::Cell;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use meridian_sql_types::SqlError;
 use meridian_sql_types::error::state;
+use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 
 use super::Job;
 use super::backstop::Backstop;
 use super::threads::STACK_PART;
-use crate::lock;
 
 const HUGE_PAGE_BYTES: u64 = 2 << 20;
 
@@ -78,7 +78,7 @@ impl Watch {
             return;
         }
         // While it is locked, the victim cannot go on to its next statement.
-        let mut backstop = lock(&self.backstop);
+        let mut backstop = self.backstop.lock();
         backstop.grow(job.id, Arc::downgrade(job), bytes, resident);
         if let Some((victim, bytes)) = backstop.victim(resident, Instant::now())
             && let Some(victim) = victim.upgrade()
@@ -89,7 +89,7 @@ impl Watch {
     }
 
     pub(super) fn end(&self, job: &Job) {
-        lock(&self.backstop).end(job.id);
+        self.backstop.lock().end(job.id);
     }
 
     fn out_of_memory(&self, bytes: u64, resident: u64) -> SqlError {

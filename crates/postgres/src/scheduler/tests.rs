@@ -42,7 +42,10 @@ async fn without_a_thread_only_work_that_cannot_yield_fails() {
 fn the_last_threads_are_for_users_who_have_few() {
     let scheduler = Scheduler::new(Some(16 * BYTES_PER_THREAD));
     for id in 0..scheduler.processors as u64 {
-        lock(&scheduler.turns).ask(&mut turns::Ticket::new(id, "ann"), std::thread::current());
+        scheduler
+            .turns
+            .lock()
+            .ask(&mut turns::Ticket::new(id, "ann"), std::thread::current());
     }
     let granted = |user| (0..20).filter(|_| scheduler.take_thread(user)).count();
     assert_eq!(["ann", "bob"].map(granted), [14, 2]);
@@ -65,7 +68,7 @@ async fn a_stream_that_has_settled_is_no_long_statement() {
 #[test]
 fn a_scan_has_a_turn_until_it_ends() {
     let scheduler = Scheduler::new(None);
-    let has = || (taken(&scheduler), lock(&scheduler.turns).sessions(SCANS));
+    let has = || (taken(&scheduler), scheduler.turns.lock().sessions(SCANS));
     let mut seen = Vec::new();
     scheduler.take_turns(&mut || {
         seen.push(has());

@@ -20,7 +20,7 @@ async fn data_is_copied_by_a_driver() {
         sink.send(piece.clone()).await.unwrap();
     }
     assert_eq!(sink.finish().await.unwrap(), 200 * 4_096);
-    assert_eq!(server.log.copied.lock().unwrap().len(), 200 * piece.len());
+    assert_eq!(server.log.copied.lock().len(), 200 * piece.len());
     let rows = client.copy_out("COPY t TO STDOUT").await.unwrap();
     let rows: Vec<Bytes> = rows.try_collect().await.unwrap();
     assert_eq!(rows.len(), 10_000);

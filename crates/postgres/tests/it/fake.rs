@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use meridian_sql_types::session::{
 };
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 use meridian_tls::NodeTls;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -75,7 +76,7 @@ impl Gate for FakeGate {
         database: &str,
         settings: &[(String, String)],
     ) -> BoxFuture<'_, SqlResult<Box<dyn Session>>> {
-        settings.clone_into(&mut self.log.settings.lock().unwrap());
+        settings.clone_into(&mut self.log.settings.lock());
         let opened = if database == "missing" {
             Err(SqlError::new(
                 state::INVALID_CATALOG_NAME,
@@ -365,7 +366,7 @@ impl Session for FakeSession {
             let failed = self.fail(SqlError::new(state::BAD_COPY_FILE_FORMAT, "bad data"));
             return ready(failed).boxed();
         }
-        self.log.copied.lock().unwrap().extend_from_slice(&data);
+        self.log.copied.lock().extend_from_slice(&data);
         ready(Ok(())).boxed()
     }
 

@@ -69,7 +69,7 @@ async fn settings_reach_the_session() {
     let options = "user=alice application_name=test options='-c search_path=x'";
     let (out, errors) = psql(server.address, options, "", &["SELECT 'a'"]).await;
     assert_eq!((out.as_str(), errors.as_str()), ("a", ""));
-    let settings = server.log.settings.lock().unwrap().clone();
+    let settings = server.log.settings.lock().clone();
     for (name, value) in [("application_name", "test"), ("search_path", "x")] {
         assert!(
             settings.contains(&(name.to_owned(), value.to_owned())),

@@ -12,8 +12,8 @@
 //! a rare review reads the present, because closed timestamps stand still after a restart.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
@@ -23,6 +23,7 @@ use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::Row;
 use meridian_types::mutation::PATHS;
 use meridian_types::{Key, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -103,7 +104,7 @@ impl Reaper<'_> {
     }
 
     fn uptime(&self) -> MutexGuard<'_, Uptime> {
-        self.uptime.lock().unwrap_or_else(PoisonError::into_inner)
+        self.uptime.lock()
     }
 
     fn read_at(&self, at: Timestamp) -> Stored<'_> {

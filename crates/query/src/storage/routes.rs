@@ -1,12 +1,13 @@
 //! Says which storage nodes are asked for which keys, at one version of the members.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{KeyRange, MemberState, Members, NodeName, Role};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::stream::Read;
@@ -47,7 +48,7 @@ impl Node {
 
     /// Lets other nodes be asked first.
     pub fn avoid(&self) {
-        *self.next_probe.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + PROBE_INTERVAL;
+        *self.next_probe.lock() = Instant::now() + PROBE_INTERVAL;
         self.is_avoided.store(true, Relaxed);
     }
 
@@ -68,7 +69,7 @@ impl Node {
 
     /// Whether the caller is to probe it now.
     pub fn take_probe(&self) -> bool {
-        let mut next = self.next_probe.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next_probe.lock();
         let is_due = *next <= Instant::now();
         if is_due {
             *next = Instant::now() + PROBE_INTERVAL;

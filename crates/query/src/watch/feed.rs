@@ -1,7 +1,7 @@
 //! The reader that all calls share. It runs only while there is one.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_changes::{CommitReader, LiveReader, ReadError, Transaction};
@@ -9,6 +9,7 @@ use meridian_rpc::dormant::Dormant;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{Env, carry};
 use meridian_types::{NodeName, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -64,7 +65,7 @@ impl Feed {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     pub(super) fn reader(&self, position: Timestamp) -> CommitReader {

@@ -1,6 +1,6 @@
 //! A query processor with fake neighbours, and transactions over its unary calls.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use meridian_rpc::{
     CommittedWatch, Env, Identity, KvError, LocalNodes, Network, Started, TcpDialer, Transport,
 };
 use meridian_types::{ClusterId, ClusterVersion, KeyRange, NodeName, RangeMap, Timestamp};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};

@@ -2,7 +2,7 @@
 //! and scripts for faults.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use meridian_rpc::v1::predicate::Op;
 use meridian_rpc::v1::{self, GetResponse, Row};
 use meridian_rpc::write_set;
 use meridian_types::{Attempt, Epoch, Key, KeyRange, Lsn, RangeId, StreamId, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -152,7 +153,7 @@ pub const HOME: StreamId = StreamId(1);
 
 impl World {
     pub fn core(&self) -> MutexGuard<'_, Core> {
-        self.core.lock().unwrap()
+        self.core.lock()
     }
 
     pub fn script(&self, scripts: impl IntoIterator<Item = Script>) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{self, NodeStatus, NodeStatusRequest, ServiceStatus};
 use meridian_types::{NodeName, TxnId};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
@@ -81,13 +82,13 @@ impl Backend {
 
     /// Sets what happens to the next call of `method`.
     pub fn script(&self, method: &'static str, script: Script) {
-        let mut seen = self.seen.lock().unwrap();
+        let mut seen = self.seen.lock();
         seen.scripts.entry(method).or_default().push_back(script);
     }
 
     /// The public calls received so far, without probes.
     pub fn calls(&self) -> Vec<String> {
-        self.seen.lock().unwrap().calls.clone()
+        self.seen.lock().calls.clone()
     }
 
     pub fn count(&self, method: &str) -> usize {
@@ -95,22 +96,22 @@ impl Backend {
     }
 
     pub fn session_ends(&self) -> Vec<&'static str> {
-        self.seen.lock().unwrap().session_ends.clone()
+        self.seen.lock().session_ends.clone()
     }
 
     /// The number of unanswered calls whose caller still waits.
     pub fn held(&self) -> usize {
-        self.seen.lock().unwrap().held
+        self.seen.lock().held
     }
 
     /// Returns to the usual answers.
     pub fn forget_scripts(&self) {
-        self.seen.lock().unwrap().scripts.clear();
+        self.seen.lock().scripts.clear();
     }
 
     /// Returns when endless answers are no longer read, because all buffers are full.
     pub async fn until_nothing_moves(&self) {
-        let taken = || self.seen.lock().unwrap().endless;
+        let taken = || self.seen.lock().endless;
         loop {
             let before = taken();
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -140,14 +141,14 @@ struct Hold(Backend);
 
 impl Hold {
     fn new(backend: &Backend) -> Self {
-        backend.seen.lock().unwrap().held += 1;
+        backend.seen.lock().held += 1;
         Self(backend.clone())
     }
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        self.0.seen.lock().unwrap().held -= 1;
+        self.0.seen.lock().held -= 1;
     }
 }
 
@@ -177,7 +178,7 @@ where
 
     fn call(&mut self, request: HttpRequest<Body>) -> Self::Future {
         let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
-        let mut seen = self.backend.seen.lock().unwrap();
+        let mut seen = self.backend.seen.lock();
         if method != "Status" {
             seen.calls.push(method.clone());
         }
@@ -235,7 +236,7 @@ async fn play(
             });
             let more = stream::repeat_with(move || Ok(Frame::data(page.clone())));
             answer(more.then(move |frame| {
-                backend.seen.lock().unwrap().endless += 1;
+                backend.seen.lock().endless += 1;
                 async {
                     tokio::task::yield_now().await;
                     frame
@@ -320,7 +321,7 @@ impl Kv for Backend {
                         for op in request.ops {
                             let Some(Op::Get(get)) = op.op else {
                                 // Any other operation makes the backend end the session.
-                                backend.seen.lock().unwrap().session_ends.push("hung up");
+                                backend.seen.lock().session_ends.push("hung up");
                                 return;
                             };
                             let value = Reply::Value(v1::GetResponse {
@@ -332,7 +333,7 @@ impl Kv for Backend {
                     }
                 }
             };
-            backend.seen.lock().unwrap().session_ends.push(end);
+            backend.seen.lock().session_ends.push(end);
         });
         Ok(Response::new(ReceiverStream::new(replies).boxed()))
     }

@@ -1,8 +1,6 @@
 //! Enables and disables triggers. Here it shows that PostgreSQL enforces foreign keys with triggers
 //! on both tables.
 
-use std::sync::PoisonError;
-
 use meridian_sql_executor::PendingCheck;
 use meridian_sql_ir::catalog::{Enabled, Table, Trigger};
 use meridian_sql_ir::privileges::refusal;
@@ -60,12 +58,7 @@ impl Ddl<'_> {
 
     /// Refuses to change a table while deferred checks of its rows are pending.
     pub(crate) fn refuse_pending_checks(&self, table: &Table, command: &str) -> SqlResult<()> {
-        let pending = self
-            .run
-            .transaction
-            .deferred
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let pending = self.run.transaction.deferred.lock();
         let has_events = pending.triggered_tables().any(|oid| oid == table.oid);
         // PostgreSQL has no trigger event for a unique key unless it has found a duplicate.
         let mut pending = pending.examples().filter(|check| {

@@ -15,8 +15,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
 use bytes::Bytes;
@@ -29,9 +29,9 @@ use meridian_sql_types::random::Random;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{KeyRange, Lock, LockMode, LockWait, LockerId};
+use parking_lot::Mutex;
 
 use crate::locks::{HeldLocks, Tenure, Waiting, lock_on};
-use crate::run::lock;
 use crate::slots::Slots;
 
 /// The duration of a lock's lease.
@@ -181,11 +181,11 @@ impl SessionLocks {
 
     /// The locks that the session holds now.
     pub fn all(&self) -> Vec<SessionLock> {
-        lock(&self.held).keys().copied().collect()
+        self.held.lock().keys().copied().collect()
     }
 
     pub(super) fn warn(&self, notice: Notice) {
-        let mut warnings = lock(&self.warnings);
+        let mut warnings = self.warnings.lock();
         if warnings.len() < MAX_WARNINGS {
             warnings.push(notice);
         }
@@ -193,7 +193,7 @@ impl SessionLocks {
 
     /// The warnings for the client since the last call.
     pub fn take_warnings(&self) -> Vec<Notice> {
-        std::mem::take(&mut lock(&self.warnings))
+        std::mem::take(&mut self.warnings.lock())
     }
 
     pub(super) fn holder_key(&self, named: SessionLock) -> Bytes {
@@ -203,7 +203,7 @@ impl SessionLocks {
 
     /// Terminates the session and fails, if the lease of one of its locks has ended.
     pub fn check_leases(&self, now: impl FnOnce() -> i64) -> SqlResult<()> {
-        let first_end = lock(&self.held).values().map(|held| held.until).min();
+        let first_end = self.held.lock().values().map(|held| held.until).min();
         if first_end.is_none_or(|until| now() <= until.saturating_add(MARGIN_MICROS / 2)) {
             return Ok(());
         }
@@ -223,7 +223,7 @@ impl SessionLocks {
         loop {
             let has_locks = poll_fn(|task| {
                 self.watcher.register(task.waker());
-                if lock(&self.held).is_empty() {
+                if self.held.lock().is_empty() {
                     Poll::Pending
                 } else {
                     Poll::Ready(())
@@ -240,7 +240,7 @@ impl SessionLocks {
     /// Fails if another session has taken one of these locks from this one.
     pub async fn check(&self, txn: &dyn Transaction, locks: &[SessionLock]) -> SqlResult<()> {
         let keys: Vec<Bytes> = {
-            let held = lock(&self.held);
+            let held = self.held.lock();
             let still_held = locks.iter().filter(|named| held.contains_key(named));
             still_held.map(|named| self.holder_key(*named)).collect()
         };
@@ -264,7 +264,8 @@ impl SessionLocks {
 
     /// Takes a lock once more, if the session holds it.
     pub(super) fn take_again(&self, named: SessionLock) -> bool {
-        lock(&self.held)
+        self.held
+            .lock()
             .get_mut(&named)
             .map(|held| held.count += 1)
             .is_some()
@@ -296,9 +297,9 @@ impl SessionLocks {
             snapshot,
             at_owner: granted.at_owner,
         };
-        lock(&self.held).insert(named, held);
+        self.held.lock().insert(named, held);
         self.watcher.wake();
-        let (_, released) = &*lock(&self.released);
+        let (_, released) = &*self.released.lock();
         if released.get(&named.name) == Some(&granted.newest) {
             0
         } else {
@@ -374,7 +375,7 @@ impl SessionLocks {
     /// Releases a lock once. Returns whether the session had it.
     pub(super) async fn release(&self, named: SessionLock, snapshot: u64) -> SqlResult<bool> {
         let released = {
-            let mut held = lock(&self.held);
+            let mut held = self.held.lock();
             let Some(found) = held.get_mut(&named) else {
                 return Ok(false);
             };
@@ -399,7 +400,7 @@ impl SessionLocks {
                 .at_owner
                 .take(vec![named.at_owner()], super::traces(named.name), waiting);
             let newest = asked.await.ok().flatten().map(|grant| grant.newest.0);
-            let (known, all) = &mut *lock(&self.released);
+            let (known, all) = &mut *self.released.lock();
             if std::mem::replace(known, snapshot) != snapshot {
                 all.clear();
             }
@@ -411,7 +412,7 @@ impl SessionLocks {
 
     /// Releases all locks.
     pub async fn release_all(&self) -> SqlResult<()> {
-        let locks = std::mem::take(&mut *lock(&self.held));
+        let locks = std::mem::take(&mut *self.held.lock());
         let records: Vec<_> = locks.keys().map(|named| (self.owner, *named)).collect();
         change_records(&*self.store, &records, None).await?;
         futures::future::join_all(locks.values().map(|held| held.at_owner.release_all())).await;
@@ -425,7 +426,7 @@ impl SessionLocks {
         }
         let now = clock();
         let (due, ends): (Vec<_>, Vec<_>) = {
-            let held = lock(&self.held);
+            let held = self.held.lock();
             let due = held.iter().filter(|(_, held)| held.until < now + PROLONG_MICROS);
             due.map(|(named, held)| ((self.owner, *named), held.until))
                 .unzip()
@@ -435,7 +436,7 @@ impl SessionLocks {
         if self.check_leases(&clock).is_err() {
             return Ok(());
         }
-        let mut held = lock(&self.held);
+        let mut held = self.held.lock();
         for ((_, named), end) in due.into_iter().zip(ends) {
             // With another end, the session has released the lock meanwhile and taken it again.
             if let Some(held) = held.get_mut(&named).filter(|held| held.until == end) {
@@ -452,8 +453,10 @@ impl SessionLocks {
 
 impl Drop for SessionLocks {
     fn drop(&mut self) {
-        let (held, owner) = (std::mem::take(&mut *lock(&self.held)), self.owner);
-        lock(&self.left).extend(held.into_keys().map(|lock| LeftLock { owner, lock }));
+        let (held, owner) = (std::mem::take(&mut *self.held.lock()), self.owner);
+        self.left
+            .lock()
+            .extend(held.into_keys().map(|lock| LeftLock { owner, lock }));
     }
 }
 
@@ -494,7 +497,7 @@ async fn change_records(
 
 /// Releases the locks of sessions that have ended. After an error, they expire with their leases.
 pub async fn release_left(store: &dyn Store, left: &Mutex<Vec<LeftLock>>) -> SqlResult<()> {
-    let left = std::mem::take(&mut *lock(left));
+    let left = std::mem::take(&mut *left.lock());
     let records: Vec<_> = left.into_iter().map(|left| (left.owner, left.lock)).collect();
     change_records(store, &records, None).await.map(drop)
 }

@@ -4,15 +4,13 @@
 //! conflict even if they have not waited for each other (`engine::locks`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::Oid;
 use meridian_types::LockMode;
 use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
-
-use crate::run::lock;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Beyond these, row locks escalate to table locks. The commit must be able to check every locked
 /// row, each with two bounds, beside the keys that it checks for other reasons.
@@ -90,7 +88,7 @@ impl State {
 
 impl Locks {
     fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.0)
+        self.0.lock()
     }
 
     /// Locks the table with this storage id.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::future::{Either, select};
@@ -13,8 +13,7 @@ use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::{Grant, KeyRange, Lock, LockOutcome, LockRequest, LockWait, LockerId};
-
-use crate::run::lock;
+use parking_lot::Mutex;
 
 /// How securely a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -147,12 +146,13 @@ impl HeldLocks {
 
     /// Whether it holds this lock.
     pub fn has(&self, wanted: &Lock) -> bool {
-        lock(&self.state).held.contains_key(wanted)
+        self.state.lock().held.contains_key(wanted)
     }
 
     /// Whether it holds this lock securely enough for a request with this tenure.
     pub(crate) fn has_for(&self, wanted: &Lock, tenure: Tenure) -> bool {
-        lock(&self.state)
+        self.state
+            .lock()
             .held
             .get(wanted)
             .is_some_and(|hold| hold.serves(tenure))
@@ -160,13 +160,13 @@ impl HeldLocks {
 
     /// Whether it holds a lock that the client has asked for.
     pub fn has_promised(&self) -> bool {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.held.values().any(|hold| hold.tenure == Tenure::Promised)
     }
 
     /// The keys of its advisory locks.
     pub fn advisory_keys(&self) -> Vec<Bytes> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let promised = state
             .held
             .iter()
@@ -179,7 +179,9 @@ impl HeldLocks {
 
     /// Fails if it has lost a promised lock. Asks the owners only if their last answer is too old.
     pub async fn check(&self) -> SqlResult<()> {
-        let is_certain = lock(&self.state)
+        let is_certain = self
+            .state
+            .lock()
             .locker
             .as_ref()
             .is_none_or(|locker| locker.is_certain());
@@ -188,7 +190,7 @@ impl HeldLocks {
 
     /// The same, but it always asks the owners of promised locks.
     pub async fn confirm(&self) -> SqlResult<()> {
-        let locker = lock(&self.state).locker.clone();
+        let locker = self.state.lock().locker.clone();
         match locker {
             Some(locker) => locker.confirm().await,
             None => Ok(()),
@@ -197,24 +199,24 @@ impl HeldLocks {
 
     /// How many locks it holds.
     pub fn count(&self) -> usize {
-        lock(&self.state).held.len()
+        self.state.lock().held.len()
     }
 
     /// Whether it holds a lock that a statement uses.
     pub(crate) fn claim(&self, wanted: &Lock, tenure: Tenure) -> bool {
-        lock(&self.state).claim(wanted, tenure)
+        self.state.lock().claim(wanted, tenure)
     }
 
     /// A statement runs again. It keeps the locks since this mark, which it may no longer need.
     pub fn restart_statement(&self, mark: usize) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         state.spare = mark..state.next;
         state.next += 1;
     }
 
     /// Releases those that its last attempt has not asked for.
     pub async fn release_spare(&self) {
-        let spare = std::mem::take(&mut lock(&self.state).spare);
+        let spare = std::mem::take(&mut self.state.lock().spare);
         if !spare.is_empty() {
             self.release_if(|_, hold| spare.contains(&hold.number)).await;
         }
@@ -234,7 +236,7 @@ impl HeldLocks {
             self.release_yielding(&locks).await;
         }
         let locker = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             if !may_skip {
                 let mut seen = BTreeSet::new();
                 locks.retain(|wanted| !state.claim(wanted, tenure) && seen.insert(wanted.clone()));
@@ -289,7 +291,7 @@ impl HeldLocks {
                 .cloned()
                 .collect();
         }
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         for taken in locks {
             if !state.claim(&taken, tenure) {
                 let number = state.next;
@@ -302,23 +304,23 @@ impl HeldLocks {
 
     /// A statement has locked something that was written at this timestamp, after its snapshot.
     pub fn note_outdated(&self, newest: u64) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.outdated = state.outdated.max(Some(newest));
     }
 
     /// The timestamp that a snapshot needs in order to show what was locked since the last call.
     pub fn take_outdated(&self) -> Option<u64> {
-        lock(&self.state).outdated.take()
+        self.state.lock().outdated.take()
     }
 
     /// What a savepoint keeps for [`Self::release_since`].
     pub fn mark(&self) -> usize {
-        lock(&self.state).next
+        self.state.lock().next
     }
 
     /// Releases the locks that were first taken after a mark.
     pub async fn release_since(&self, mark: usize) {
-        lock(&self.state).spare = 0..0;
+        self.state.lock().spare = 0..0;
         self.release_if(|_, hold| hold.number >= mark).await;
     }
 
@@ -339,7 +341,7 @@ impl HeldLocks {
     /// A lock that may have yielded has to be taken anew before it can be promised.
     async fn release_yielding(&self, locks: &[Lock]) {
         let yielding: Vec<Lock> = {
-            let held = &lock(&self.state).held;
+            let held = &self.state.lock().held;
             let yields = |wanted: &&Lock| {
                 held.get(wanted)
                     .is_some_and(|hold| hold.tenure == Tenure::Yielding)
@@ -353,7 +355,7 @@ impl HeldLocks {
 
     async fn release_if(&self, is_released: impl Fn(&Lock, Hold) -> bool) {
         let (locker, released) = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             let mut released = Vec::new();
             state.held.retain(|held, hold| {
                 let ends = is_released(held, *hold);
@@ -380,7 +382,7 @@ impl HeldLocks {
     }
 
     fn take_locker(&self) -> Option<Arc<dyn Locker>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.held.clear();
         state.locker.take()
     }
@@ -388,7 +390,7 @@ impl HeldLocks {
     /// The options with which a commit passes these locks.
     pub fn commit_options(&self) -> CommitOptions {
         CommitOptions {
-            locker: lock(&self.state).locker.clone(),
+            locker: self.state.lock().locker.clone(),
             observer: self.observer.clone(),
             ..CommitOptions::default()
         }

@@ -22,7 +22,6 @@ use meridian_types::{KeyRange, Lock, LockMode};
 
 use super::{Waiting, lock_on, span, table_lock};
 use crate::Run;
-use crate::run::lock;
 
 /// A statement locks so many changed rows one by one.
 const MAX_CHANGED_ROWS: usize = MAX_TXN_KEYS;
@@ -66,7 +65,7 @@ impl Run {
             return;
         }
         let (locks, new) = (
-            &mut lock(&self.statement.write_locks).locks,
+            &mut self.statement.write_locks.lock().locks,
             lock_on(key.clone(), mode),
         );
         if keys::index_of(key).is_some() {
@@ -84,7 +83,7 @@ impl Run {
 
     /// Notes many locks for one row, unless the transaction has many already.
     pub(crate) fn want_optional_locks(&self, new: Vec<Lock>) {
-        let locks = &mut lock(&self.statement.write_locks).locks;
+        let locks = &mut self.statement.write_locks.lock().locks;
         if new
             .last()
             .is_some_and(|last| self.has_room(locks.len(), MAX_OPTIONAL_LOCKS, last))
@@ -94,7 +93,7 @@ impl Run {
     }
 
     fn want_row_lock(&self, new: Lock) {
-        let WriteLocks { locks, tables, .. } = &mut *lock(&self.statement.write_locks);
+        let WriteLocks { locks, tables, .. } = &mut *self.statement.write_locks.lock();
         let storage = keys::storage(&new.key.0).unwrap_or_default();
         if tables.iter().all(|table| table.storage != storage) {
             tables.push(Changed {
@@ -132,7 +131,7 @@ impl Run {
         if !self.locking.locks_writes || self.attempt >= WATCHED_ATTEMPTS {
             return;
         }
-        let watched = &mut lock(&self.statement.write_locks).watched;
+        let watched = &mut self.statement.write_locks.lock().watched;
         if watched.len() < MAX_WATCHED {
             watched.push(span((start, end)));
         } else if let Some(table) = keys::storage(&start).map(|storage| span(keys::table_contents(storage)))
@@ -168,7 +167,7 @@ impl Run {
             mut locks,
             mut watched,
             tables,
-        } = std::mem::take(&mut *lock(&self.statement.write_locks));
+        } = std::mem::take(&mut *self.statement.write_locks.lock());
         let mut last = None;
         locks.retain(|lock| {
             let storage = keys::storage(&lock.key.0).unwrap_or_default();

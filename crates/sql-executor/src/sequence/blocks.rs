@@ -5,8 +5,10 @@
 //! same reservation share its commit.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::pending::Pending;
 use super::position::{Position, end_of_block};
@@ -116,13 +118,13 @@ impl Record {
 
 impl Sequences {
     fn slot(&self, oid: Oid) -> Arc<Slot> {
-        let mut blocks = self.blocks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut blocks = self.blocks.lock();
         blocks.entry(oid).or_default().clone()
     }
 
     /// Forgets the block of a dropped sequence.
     pub(super) fn forget(&self, oid: Oid) {
-        let mut blocks = self.blocks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut blocks = self.blocks.lock();
         blocks.remove(&oid);
     }
 

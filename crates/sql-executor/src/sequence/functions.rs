@@ -13,7 +13,6 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use super::position::Position;
 use super::record::dropped;
 use crate::Run;
-use crate::run::lock;
 use crate::waiting::{WaitingFunction, declare};
 
 const SEQUENCE: &[Oid] = &[Oid::REGCLASS];
@@ -68,7 +67,7 @@ impl Run {
         self.require_writable("nextval", sequence, env)?;
         let is_ordered = env.context.settings.is_on("meridian.ordered_sequences");
         let value = self.nextval(sequence, is_ordered).await?;
-        let mut seen = lock(&self.session.sequence_state);
+        let mut seen = self.session.sequence_state.lock();
         seen.last = Some(sequence.oid);
         seen.current.insert(sequence.oid, value);
         Ok(Datum::Int8(value))
@@ -88,7 +87,9 @@ impl Run {
         let is_called = args.get(2).and_then(Datum::as_bool).unwrap_or(true);
         self.setval(sequence, Position { value, is_called }).await?;
         if is_called {
-            lock(&self.session.sequence_state)
+            self.session
+                .sequence_state
+                .lock()
                 .current
                 .insert(sequence.oid, value);
         }
@@ -98,7 +99,10 @@ impl Run {
     fn currval(&self, args: &[Datum], env: &Env) -> SqlResult<Datum> {
         let sequence = argument(args, env)?;
         require_either(sequence, Usage, Select, env)?;
-        let current = lock(&self.session.sequence_state)
+        let current = self
+            .session
+            .sequence_state
+            .lock()
             .current
             .get(&sequence.oid)
             .copied();
@@ -108,7 +112,7 @@ impl Run {
     }
 
     fn lastval(&self, env: &Env) -> SqlResult<Datum> {
-        let seen = lock(&self.session.sequence_state);
+        let seen = self.session.sequence_state.lock();
         let last = seen
             .last
             .and_then(|oid| Some((env.catalog.object(oid)?.as_sequence()?, *seen.current.get(&oid)?)));

@@ -5,7 +5,8 @@
 //! back the earlier one. Within a generation, `nextval` and `setval` are not undone.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::position::Position;
 use super::{Sequences, record};
@@ -29,7 +30,7 @@ pub(super) enum Pending {
 
 impl PendingSequences {
     fn all(&self) -> MutexGuard<'_, BTreeMap<(Oid, u32), Pending>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn get(&self, sequence: &Sequence) -> Option<Pending> {

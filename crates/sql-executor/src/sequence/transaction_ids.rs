@@ -9,7 +9,6 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::blocks::{Next, Version};
 use crate::Run;
-use crate::run::lock;
 use crate::waiting::{WaitingFunction, declare};
 
 /// The number under which the position of that sequence is stored. No object has it.
@@ -68,7 +67,7 @@ impl Run {
         if let Some(number) = known.get() {
             return Ok(value(*number));
         }
-        if !assigns && self.committed.is_none() && lock(&self.transaction.written_tables).is_empty() {
+        if !assigns && self.committed.is_none() && self.transaction.written_tables.lock().is_empty() {
             return Ok(Datum::Null);
         }
         let (counter, store) = (counter(), &*self.session.store);

@@ -9,7 +9,6 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Held;
 
 use crate::Run;
-use crate::run::lock;
 
 #[derive(Debug)]
 struct Call {
@@ -43,7 +42,7 @@ impl Consumed {
 impl Run {
     /// What this call has consumed in an earlier run. `None`: it is a new call.
     pub fn consumed_earlier(&self, slot: &str) -> SqlResult<Option<Vec<Row>>> {
-        let consumed = &mut *lock(&self.statement.consumed);
+        let consumed = &mut *self.statement.consumed.lock();
         match consumed.calls.get(consumed.done) {
             Some(call) if call.slot == slot => {
                 consumed.done += 1;
@@ -61,7 +60,7 @@ impl Run {
 
     /// Keeps what a new call has consumed. `memory` counts the rows.
     pub fn keep_consumed(&self, slot: &str, rows: Vec<Row>, memory: Held) {
-        let mut consumed = lock(&self.statement.consumed);
+        let mut consumed = self.statement.consumed.lock();
         consumed.calls.push(Arc::new(Call {
             slot: slot.to_owned(),
             rows,

@@ -14,7 +14,6 @@ use meridian_sql_types::{SqlError, SqlResult};
 
 use super::stored::{change, change_key};
 use super::{Anchor, Listing, Slot, Slots, WalReader, present};
-use crate::run::lock;
 
 const FORMAT: u8 = 1;
 /// A younger head was just advanced by another node.
@@ -78,11 +77,11 @@ impl Slots {
             let Some(latest) = listing.latest() else {
                 return Ok((txn, Anchor::timed(snapshot + 1)));
             };
-            let own = lock(&self.located).filter(|(from, _)| *from == latest);
+            let own = self.located.lock().filter(|(from, _)| *from == latest);
             let mut reader = WalReader::new(store, own.map_or(latest, |(_, found)| found));
             match reader.anchor_at(snapshot + 1).await {
                 Ok(found) => {
-                    *lock(&self.located) = Some((latest, found));
+                    *self.located.lock() = Some((latest, found));
                     return Ok((txn, found));
                 }
                 Err(error) if error.code == state::SNAPSHOT_TOO_OLD => listing.mark_all_lost(store).await?,

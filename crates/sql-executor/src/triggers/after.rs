@@ -6,16 +6,16 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Event, Object, Timing};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::logical::{CteId, TransitionTables};
 use meridian_sql_types::error::state::INSUFFICIENT_PRIVILEGE;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use super::{TriggerCall, Triggers};
-use crate::run::lock;
 use crate::spill::{SharedRows, Spool};
 use crate::{Acting, Checks, PendingCheck, Rows, Run, pace};
 
@@ -58,14 +58,15 @@ impl TransitionRows {
 impl AfterEvents {
     /// Notes that a BEFORE STATEMENT trigger fires. Returns whether it is the first time.
     pub(super) fn begins(&self, trigger: Oid, event: Event) -> bool {
-        lock(&self.0)
+        self.0
+            .lock()
             .get_or_insert_default()
             .begun
             .insert((trigger, event))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        lock(&self.0).is_none()
+        self.0.lock().is_none()
     }
 }
 
@@ -152,7 +153,7 @@ impl Triggers {
         self.capture(run, event, [old, new])?;
         for (trigger, armed) in self.having(Timing::After, true) {
             if armed == event && self.applies(run, trigger, old, new).await? {
-                let mut state = lock(&run.after_events.0);
+                let mut state = run.after_events.0.lock();
                 let queue = &mut state.get_or_insert_default().queue;
                 queue.push(queued(self.call(trigger, event, old, new), &self.env));
                 queue.limit(run, &self.env)?;
@@ -171,7 +172,7 @@ impl Triggers {
         if !wanted.contains(&true) {
             return Ok(());
         }
-        let mut state = lock(&run.after_events.0);
+        let mut state = run.after_events.0.lock();
         let captured = state
             .get_or_insert_default()
             .captured
@@ -191,7 +192,7 @@ impl Triggers {
         triggers.sort_by_key(|(_, event)| Reverse(self.armed.iter().position(|(_, armed)| armed == event)));
         for (trigger, event) in triggers {
             if self.applies(run, trigger, None, None).await? {
-                let mut state = lock(&run.after_events.0);
+                let mut state = run.after_events.0.lock();
                 let State { queue, last, .. } = &mut **state.get_or_insert_default();
                 last.insert((trigger.oid, event), queue.len());
                 queue.push(queued(self.call(trigger, event, None, None), &self.env));
@@ -216,10 +217,10 @@ fn transition_rows(call: &TriggerCall<'_>, captured: &Captured) -> Option<Arc<Tr
 impl Run {
     /// Fires the AFTER triggers of the statement, or defers them, unless a COPY goes on.
     pub(crate) async fn fire_after(&self, env: &Arc<Env>) -> SqlResult<()> {
-        if lock(&self.postponed).is_some() {
+        if self.postponed.lock().is_some() {
             return Ok(());
         }
-        let Some(state) = lock(&self.after_events.0).take() else {
+        let Some(state) = self.after_events.0.lock().take() else {
             return Ok(());
         };
         let mut captured = Captured::new();
@@ -230,13 +231,13 @@ impl Run {
         while let Some(checks) = chunks.next().await? {
             for (check, position) in checks.into_iter().zip(&mut positions) {
                 pace(1).await;
-                if lock(&self.transaction.constraints).defers(&check, &env.catalog) {
+                if self.transaction.constraints.lock().defers(&check, &env.catalog) {
                     // A subscription defers all that it can.
                     if env.context.is_restricted && !self.is_subscriber {
                         let what = "cannot fire deferred trigger within security-restricted operation";
                         return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, what));
                     }
-                    let mut deferred = lock(&self.transaction.deferred);
+                    let mut deferred = self.transaction.deferred.lock();
                     deferred.push(check);
                     deferred.limit(self, env)?;
                 } else if let Some((call, acting)) = dequeued(&check, env)?

@@ -10,7 +10,6 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::after::dequeued;
-use crate::run::lock;
 use crate::{Checks, ConstraintModes, PendingCheck, Run, pace};
 
 /// A table and its trigger.
@@ -74,7 +73,7 @@ impl Run {
         let is_due = |id| modes.is_none_or(|modes| !modes.defers(&mark(id), &env.catalog));
         loop {
             let (due, start, queue) = {
-                let mut deferred = lock(&self.transaction.deferred);
+                let mut deferred = self.transaction.deferred.lock();
                 let due: Vec<_> = deferred.events.waiting().filter(|(id, _)| is_due(*id)).collect();
                 let Some(first) = due.iter().map(|(_, first)| *first).min() else {
                     return Ok(());

@@ -5,7 +5,6 @@
 //! the search can span several snapshots: a cancelled statement leaves its progress to the next.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Index, keys};
@@ -14,10 +13,10 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::ClusterVersion;
 use meridian_types::limits::MAX_KEY_BYTES;
+use parking_lot::Mutex;
 
 use super::Writer;
 use crate::rows::{Entry, entry, rest_of_key, row_key, row_key_of};
-use crate::run::lock;
 use crate::{Acting, pace};
 
 /// An index with so many gaps takes no new key at all.
@@ -61,7 +60,7 @@ impl Writer<'_> {
         let mut found: Vec<Bytes> = Vec::new();
         loop {
             {
-                let mut all = lock(&self.run.session.index_gaps.0);
+                let mut all = self.run.session.index_gaps.0.lock();
                 let gaps = all.entry((self.table.storage, index.id)).or_default();
                 gaps.keys.extend(found);
                 searched = searched.max(gaps.searched.clone());
@@ -127,7 +126,7 @@ impl Writer<'_> {
         let Some(index) = index.filter(|_| self.rules.outdated_indexes.contains(&new.index)) else {
             return Ok(());
         };
-        let all = lock(&self.run.session.index_gaps.0);
+        let all = self.run.session.index_gaps.0.lock();
         let gaps = all.get(&(self.table.storage, index.id));
         if gaps.is_none_or(|gaps| gaps.keys.len() < MAX_GAPS && !gaps.keys.contains(&new.key)) {
             return Ok(());

@@ -1,13 +1,14 @@
 //! SQL nodes over one store in memory, which ask each other without a network.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
 use meridian_sql_gateway::{Entrance, Options, Peer, Peers, Responder, budget, serve_with};
+use parking_lot::Mutex;
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 use tokio_util::sync::CancellationToken;
 
@@ -40,7 +41,7 @@ impl Peers for Node {
     }
 
     fn ask<'a>(&'a self, peer: &'a Peer, question: Bytes) -> BoxFuture<'a, Result<Bytes, String>> {
-        if self.1.silent.lock().unwrap().contains(&peer.name) {
+        if self.1.silent.lock().contains(&peer.name) {
             return Box::pin(std::future::ready(Err("it is silent".to_owned())));
         }
         self.1.responders[peer.name.as_str()].answer(question)
@@ -70,7 +71,7 @@ impl Pair {
 
     /// Whether the other node gets no answers from this one. It still serves its clients.
     pub fn silence(&self, name: &str, is_silent: bool) {
-        let mut silent = self.network.silent.lock().unwrap();
+        let mut silent = self.network.silent.lock();
         match is_silent {
             true => silent.insert(name.to_owned()),
             false => silent.remove(name),
@@ -104,7 +105,7 @@ pub struct Notices(Arc<Mutex<Vec<String>>>);
 
 impl Notices {
     pub fn take(&self) -> Vec<String> {
-        std::mem::take(&mut *self.0.lock().unwrap())
+        std::mem::take(&mut *self.0.lock())
     }
 }
 
@@ -120,7 +121,7 @@ pub async fn connect_with_notices(server: &Server) -> (Client, Notices) {
     tokio::spawn(async move {
         while let Some(Ok(message)) = std::future::poll_fn(|task| connection.poll_message(task)).await {
             if let AsyncMessage::Notice(notice) = message {
-                kept.0.lock().unwrap().push(notice.message().to_owned());
+                kept.0.lock().push(notice.message().to_owned());
             }
         }
     });

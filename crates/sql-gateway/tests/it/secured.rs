@@ -2,7 +2,7 @@
 //! learn of changed users.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use meridian_access::catalogue::{NewKey, RECORD_KEY};
@@ -11,6 +11,7 @@ use meridian_client::fake::FakeCluster;
 use meridian_client::proto::{Grant, NewPassword, NewUser, grant};
 use meridian_client::{AccessChange, Builder, password_verifier};
 use meridian_clock::{SharedClock, SystemClock};
+use parking_lot::Mutex;
 use tokio_postgres::{Client, NoTls};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -108,8 +109,8 @@ impl Secured {
             bytes: bytes::Bytes::from_static(&[7; 32]),
             is_private: true,
         };
-        let mut users = self.users.lock().unwrap();
-        (*users, *self.record.lock().unwrap()) = users.changed(Some(change), key).unwrap();
+        let mut users = self.users.lock();
+        (*users, *self.record.lock()) = users.changed(Some(change), key).unwrap();
         self.nodes
             .iter()
             .for_each(|node| node.access.learn(users.clone()));
@@ -117,7 +118,7 @@ impl Secured {
 
     /// Stores the users, so that statements can change them.
     pub async fn store_users(&self) {
-        let record = self.record.lock().unwrap().clone();
+        let record = self.record.lock().clone();
         self.store.client().put(RECORD_KEY, record).await.unwrap();
     }
 
@@ -127,7 +128,7 @@ impl Secured {
         self.nodes
             .iter()
             .for_each(|node| node.access.learn(users.clone()));
-        *self.users.lock().unwrap() = users;
+        *self.users.lock() = users;
     }
 
     /// How a user connects to a node.

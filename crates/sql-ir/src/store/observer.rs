@@ -1,12 +1,12 @@
 //! How a session learns what blocks its locks and commits, for statistics.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_types::SqlResult;
 use meridian_types::{Lock, LockOutcome, LockRequest};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Hop, Locker};
 use crate::catalog::keys;
@@ -80,7 +80,7 @@ impl<'a> LockWatch<'a> {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Makes the request. `timeout_ms`: when the caller gives up; 0: never.
@@ -144,7 +144,7 @@ impl Wait {
 
 impl Drop for LockWatch<'_> {
     fn drop(&mut self) {
-        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.get_mut();
         if let Some((observer, mut wait)) = self.observer.zip(state.wait.take()) {
             if !state.is_answered {
                 let rest = (observer.now() - state.reported_at).max(0);
@@ -174,7 +174,7 @@ mod tests {
             self.now.load(Relaxed)
         }
         fn waited(&self, wait: Wait) {
-            self.waits.lock().unwrap().push(wait);
+            self.waits.lock().push(wait);
         }
         fn found_locked(&self, _: &Bytes) {}
         fn found_outdated(&self, _: &Bytes) {}
@@ -197,7 +197,7 @@ mod tests {
         log.now.store(1_000, Relaxed);
         end(&watch);
         drop(watch);
-        log.waits.into_inner().unwrap()
+        log.waits.into_inner()
     }
 
     fn wait(key: &'static str, began: i64, micros: i64) -> Wait {

@@ -1,7 +1,7 @@
 //! Reads the row events of committed transactions for a slot. It holds one part of a transaction at
 //! a time, however large that is.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::stream::try_unfold;
@@ -13,6 +13,7 @@ use meridian_sql_ir::store::Store;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Replication, Wal};
 use meridian_sql_types::{Context, SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use super::options::Output;
 use super::pgoutput::Encoder;
@@ -26,7 +27,7 @@ pub(super) struct Progress {
 impl Progress {
     /// Stores a position that was sent, and is not before the confirmed one.
     pub(super) fn confirm(self: Arc<Self>, position: u64) -> BoxFuture<'static, SqlResult<()>> {
-        let restart = lock(&self.trail).confirm(position);
+        let restart = self.trail.lock().confirm(position);
         async move { self.active.confirm(position, restart).await.map(drop) }.boxed()
     }
 }
@@ -91,7 +92,7 @@ impl Sender {
             confirmed: shown.active.slot.confirmed,
             steps: try_unfold(self, Self::streamed).boxed(),
             confirm: Box::new(move |position| confirming.clone().confirm(position)),
-            time_of: Box::new(move |position| lock(&shown.trail).find(position).at),
+            time_of: Box::new(move |position| shown.trail.lock().find(position).at),
         }
     }
 
@@ -155,7 +156,7 @@ impl Sender {
             Ok(commit) => commit,
             Err(error) => return Err(active.read_failed(error).await),
         };
-        lock(trail).push(self.reader.anchor);
+        trail.lock().push(self.reader.anchor);
         match &mut self.commit {
             None => self.encoder.progress(self.reader.anchor.position()),
             Some(commit) if commit.end <= self.from.max(active.slot.confirmed) => commit.events.clear(),
@@ -165,9 +166,4 @@ impl Sender {
         }
         Ok(())
     }
-}
-
-/// Locks a mutex. No code here leaves its data half changed, so poisoning does not matter.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

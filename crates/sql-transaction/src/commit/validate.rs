@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, keys};
@@ -12,6 +12,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::Refusal;
 use meridian_types::limits::MAX_TXN_READ_BYTES;
 use meridian_types::mutation::{Rule, is_broken};
+use parking_lot::Mutex;
 
 use super::partition::PartitionedWrites;
 use super::{Commit, CommitPhase, validation};
@@ -119,7 +120,7 @@ impl Horizon {
         else {
             return false;
         };
-        let mut known = crate::lock(&self.known_index);
+        let mut known = self.known_index.lock();
         let look_up = || (index, catalog.is_derived_index(index.0, index.1));
         known.take_if(|(known, _)| *known != index);
         known.get_or_insert_with(look_up).1

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -16,11 +16,12 @@ use meridian_sql_ir::store::{Begin, CommitOptions, Transaction, Validation};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::random::identifier;
 use meridian_types::{Key, Lock, LockMode, LockRequest, LockWait, LockerId};
+use parking_lot::Mutex;
 
 use super::{Layer, block_keys, decode_list, encode_list, fence_value, joined};
 use crate::block::{Block, BlockInfo};
 use crate::pipeline::{Pipeline, persist, send};
-use crate::{CHUNK_BYTES, Transactions, lock, logged};
+use crate::{CHUNK_BYTES, Transactions, logged};
 
 /// Enough to hide a round trip between regions. More would delay the commits of others.
 const IN_FLIGHT: usize = 3;
@@ -44,13 +45,16 @@ impl Fold {
             let counter = done.clone();
             let work = async move {
                 let result = fold(&owner, &layer, &counter).await;
-                lock(&owner.folds.0).remove(&layer.number);
+                owner.folds.0.lock().remove(&layer.number);
                 result
             };
             let ended = shared.store().spawn(work.boxed()).shared();
             Self { ended, done }
         };
-        lock(&shared.folds.0)
+        shared
+            .folds
+            .0
+            .lock()
             .entry(layer.number)
             .or_insert_with(begin)
             .clone()

@@ -2,7 +2,7 @@
 //! other tasks run.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use meridian_sql_ir::store::{
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, Grant, Lock, LockMode, LockOutcome, LockRequest, LockerId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::yield_now;
 
 type Span = (Bytes, Bytes);
@@ -69,7 +70,7 @@ impl State {
 
 impl TestStore {
     pub fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap()
+        self.0.lock()
     }
 
     pub fn micros(&self) -> i64 {
@@ -170,7 +171,7 @@ fn point(key: &Bytes) -> Span {
 
 impl Txn {
     fn own(&self) -> MutexGuard<'_, Own> {
-        self.own.lock().unwrap()
+        self.own.lock()
     }
 
     fn start(&self) -> u64 {

@@ -3,7 +3,9 @@
 use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::stack::with_stack;
 
@@ -34,7 +36,7 @@ pub(crate) struct EvictionQueue(Mutex<VecDeque<Weak<Evictable>>>);
 
 impl EvictionQueue {
     fn entries(&self) -> MutexGuard<'_, VecDeque<Weak<Evictable>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn push(&self, value: &Arc<Evictable>) {
@@ -62,7 +64,7 @@ impl EvictionQueue {
                 self.push(&oldest);
                 continue;
             }
-            let value = oldest.value.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let value = oldest.value.lock().take();
             with_stack(|| drop(value));
         }
     }

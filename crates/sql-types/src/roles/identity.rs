@@ -9,7 +9,9 @@
 //! The first two are values of the setting `session_authorization`, so they follow rollbacks, SET
 //! LOCAL and replays like every setting.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::error::state;
 use crate::{Context, SqlError, SqlResult};
@@ -48,18 +50,14 @@ impl Context {
     pub fn run_restricted(&mut self, owner: &str) {
         self.run_as(owner);
         self.is_restricted = true;
-        let requests = self
-            .requests
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let requests = self.requests.lock().clone();
         self.requests = Arc::new(Mutex::new(requests));
     }
 
     /// The context with the user and the search path that `set_config()` has chosen earlier in the
     /// statement. `None`: they are those of this one.
     pub fn with_requested_user(&self) -> SqlResult<Option<Self>> {
-        let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let requests = self.requests.lock();
         let mut changed: Option<Self> = None;
         for request in requests.iter() {
             let name = request.name.as_str();

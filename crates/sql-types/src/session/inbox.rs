@@ -1,8 +1,10 @@
 //! The channels on which a session listens, and the notifications that its client has yet to get.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::error::state;
 use crate::{SqlError, SqlResult};
@@ -62,7 +64,7 @@ impl State {
 
 impl Inbox {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The channels, in the order in which the session began to listen.

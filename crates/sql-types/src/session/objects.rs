@@ -3,7 +3,9 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI64;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Hop, Inbox, NamedStatement, Notice, Prepared, Statement};
 use crate::error::state;
@@ -63,7 +65,7 @@ impl Drop for CursorName {
 impl SessionObjects {
     /// Keeps a notice of a function for the client.
     pub fn notify(&self, notice: Notice) {
-        let (notices, bytes) = &mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner);
+        let (notices, bytes) = &mut *self.notices.lock();
         if *bytes > MAX_NOTICE_BYTES {
             return;
         }
@@ -81,22 +83,22 @@ impl SessionObjects {
 
     /// Takes the notices of functions.
     pub fn take_notices(&self) -> Vec<Notice> {
-        std::mem::take(&mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner)).0
+        std::mem::take(&mut *self.notices.lock()).0
     }
 
     /// The prepared statements.
     pub fn statements(&self) -> MutexGuard<'_, BTreeMap<String, NamedStatement>> {
-        self.statements.lock().unwrap_or_else(PoisonError::into_inner)
+        self.statements.lock()
     }
 
     /// The steps of the last commit that was traced.
     pub fn last_commit(&self) -> MutexGuard<'_, Vec<Hop>> {
-        self.last_commit.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_commit.lock()
     }
 
     /// The open cursors.
     pub fn cursors(&self) -> MutexGuard<'_, BTreeMap<String, CursorDeclaration>> {
-        self.cursors.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cursors.lock()
     }
 
     /// Gives a name to a prepared statement.

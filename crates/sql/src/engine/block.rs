@@ -15,11 +15,11 @@ use meridian_sql_types::session::{Prepared, TransactionStatus};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::client::EngineSession;
+use super::limits;
 use super::locks::changed_tables;
 use super::replay::{NoReplay, Step};
 use super::routines::{CursorMark, Host};
 use super::transaction::TransactionState;
-use super::{limits, lock};
 
 /// The memory of a savepoint without its settings. That of the first ones is not counted.
 const SAVEPOINT_BYTES: usize = 1 << 10;
@@ -164,14 +164,14 @@ impl Mark {
             id,
             changes: 0,
             locks: scope.locks.mark(),
-            deferred: lock(&scope.deferred).len(),
-            rechecks: lock(&scope.rechecks).len(),
+            deferred: scope.deferred.lock().len(),
+            rechecks: scope.rechecks.lock().len(),
             written: scope.written.mark(),
             rows: scope.changes.mark(),
-            signals: lock(&scope.signals).mark(),
+            signals: scope.signals.lock().mark(),
             dropped_on_commit: 0,
             samples: host.statistics.own_samples(),
-            cursors: lock(&host.cursors).mark(),
+            cursors: host.cursors.lock().mark(),
         })
     }
 
@@ -191,15 +191,15 @@ impl Mark {
         scope.locks.retain_changed(|storage| changed.contains(&storage));
         scope.locks.release_since(self.locks);
         host.statistics.restore(self.samples.clone());
-        lock(&host.cursors).close_since(&self.cursors);
-        lock(&scope.deferred).truncate(self.deferred);
-        lock(&scope.rechecks).truncate(self.rechecks);
+        host.cursors.lock().close_since(&self.cursors);
+        scope.deferred.lock().truncate(self.deferred);
+        scope.rechecks.lock().truncate(self.rechecks);
         scope.written.return_to(self.written);
         scope.changes.roll_back_to(&self.rows);
-        lock(&scope.signals).truncate(self.signals);
+        scope.signals.lock().truncate(self.signals);
         // Their checks may be undone, so the next statement adds them again.
-        lock(&scope.kept_tables).clear();
-        lock(&scope.additions).clear();
+        scope.kept_tables.lock().clear();
+        scope.additions.lock().clear();
         Ok(())
     }
 }

@@ -31,7 +31,6 @@ mod statement;
 mod step;
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Job, JobState, keys};
@@ -194,7 +193,7 @@ impl Engine {
             let running = jobs.into_iter().filter(|job| job.state == JobState::Running);
             let running: BTreeMap<Oid, Job> = running.map(|job| (job.index, job)).collect();
             let before = {
-                let mut known = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut known = self.jobs.lock();
                 std::mem::replace(&mut *known, running.clone())
             };
             for (index, job) in running {

@@ -12,7 +12,7 @@ mod ending;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use meridian_sql_executor::{SequenceState, SessionLocks};
 use meridian_sql_ir::catalog::{Catalog, Database};
@@ -22,6 +22,7 @@ use meridian_sql_types::roles::Login;
 use meridian_sql_types::session::{Notice, Portal, Prepared};
 use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{Context, Oid, SqlResult};
+use parking_lot::Mutex;
 
 use super::Engine;
 use super::block::{Arrival, Block};

@@ -1,6 +1,6 @@
 //! Commits a transaction: the last checks and writes, the submission, and what follows a success.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{SequenceState, Waiting};
@@ -12,13 +12,14 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::progress::Shown;
 use meridian_sql_types::{Context, SqlError, SqlResult, interrupt};
 use meridian_types::LockWait;
+use parking_lot::Mutex;
 
+use super::Engine;
 use super::client::EngineSession;
 use super::conflict_queue::Contender;
 use super::contended::Phase;
 use super::notifications::{Lane, Listener};
 use super::transaction::{Redo, TransactionState, no_transaction};
-use super::{Engine, lock};
 
 /// How a commit ends, unless it fails.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -219,7 +220,7 @@ impl Engine {
         }
         open.locks.check(&*open.txn, &open.locked).await?;
         if let Some(validation) = open.txn.validation() {
-            let mut additions = lock(&open.scope.additions).clone();
+            let mut additions = open.scope.additions.lock().clone();
             additions.retain(|added| !open.scope.locks.has_row(&added.key.0) && !open.changes_schema());
             validation.set_commit_options(CommitOptions {
                 // The client knows the token, so only the store can retry.

@@ -14,7 +14,6 @@ use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{Lock, LockMode};
 
 use super::conflict_queue::deadlock_as_conflict;
-use super::lock;
 use super::lock_table::lock_target;
 use super::transaction::TransactionState;
 
@@ -30,7 +29,7 @@ impl TransactionState {
     pub(super) async fn take_commit_locks(&self, context: &Context) -> SqlResult<()> {
         let held = &self.scope.held;
         let mut locks = self.schema_locks();
-        let written = lock(&self.scope.written_tables).clone();
+        let written = self.scope.written_tables.lock().clone();
         for storage in written {
             let has = |mode| {
                 let wanted = table_lock(storage, mode);
@@ -90,7 +89,7 @@ impl TransactionState {
                 locks.insert(lock_on(key, mode));
             }
         }
-        for storage in lock(&self.scope.written_tables).iter() {
+        for storage in self.scope.written_tables.lock().iter() {
             locks.insert(table_lock(*storage, LockMode::RowExclusive));
         }
         for key in self.workspace.checked_keys() {

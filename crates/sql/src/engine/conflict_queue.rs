@@ -22,9 +22,9 @@ use meridian_sql_types::session::Statement;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::{Key, KeyRange, Lock, LockMode, LockWait};
 
+use super::Engine;
 use super::client::EngineSession;
 use super::transaction::TransactionState;
-use super::{Engine, lock};
 use crate::syntax;
 
 /// A transaction with more writes locks only the keys on which it has lost.
@@ -139,7 +139,7 @@ impl Contender {
     fn wanted(&self, open: &TransactionState) -> Vec<Lock> {
         let written = open.workspace.few_written(FEW_WRITES).unwrap_or_default();
         let contended = written.iter().filter(|key| open.is_unique_key(key));
-        let additions = lock(&open.scope.additions);
+        let additions = open.scope.additions.lock();
         let mode = |key: &Bytes| {
             let is_table = keys::storage(key).is_some_and(|storage| *key == keys::table_version(storage));
             let is_guard = keys::index_of(key) == Some(0);

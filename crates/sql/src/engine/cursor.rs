@@ -28,7 +28,6 @@ pub(super) use self::moves::Moves;
 pub(super) use self::plan::CursorPlan;
 use super::client::EngineSession;
 use super::describe::result_columns;
-use super::lock;
 use super::locks::changed_tables;
 use super::plans::{Plannable, check_result_type};
 use super::portal::OpenPortal;
@@ -248,7 +247,7 @@ impl EngineSession {
             return Err(error);
         }
         if let Some(open) = &self.open {
-            lock(&open.host.cursors).declare(&name.value, plan.keys.clone());
+            open.host.cursors.lock().declare(&name.value, plan.keys.clone());
         }
         Ok("DECLARE CURSOR")
     }
@@ -259,7 +258,7 @@ impl EngineSession {
             && !cursor.is_committed
         {
             let row = cursor.current().filter(|_| !cursor.keys.tables.is_empty());
-            lock(&open.host.cursors).set_position(name, row.cloned());
+            open.host.cursors.lock().set_position(name, row.cloned());
         }
     }
 

@@ -6,7 +6,7 @@
 mod store;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use meridian_sql_ddl::{check_template, new_database, require_createdb};
 use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
@@ -16,6 +16,7 @@ use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use self::store::DatabaseStore;
 use super::audit::recorded;
@@ -47,7 +48,7 @@ impl Engines {
 
     /// Those that are in use.
     pub fn opened(&self) -> Vec<Arc<Engine>> {
-        let others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+        let others = self.others.lock();
         std::iter::once(&self.first)
             .chain(others.values())
             .cloned()
@@ -99,7 +100,7 @@ impl Engines {
         txn.rollback().await;
         let found = found?;
         {
-            let mut others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut others = self.others.lock();
             others.retain(|number, _| found.iter().any(|database| database.number == *number));
         }
         let others = found.iter().map(|database| self.engine(database));
@@ -107,7 +108,7 @@ impl Engines {
     }
 
     fn engine(&self, database: &Database) -> Arc<Engine> {
-        let mut others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut others = self.others.lock();
         let open = || {
             let store = DatabaseStore {
                 inner: self.first.store.clone(),

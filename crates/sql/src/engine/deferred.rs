@@ -7,13 +7,12 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::session::Prepared;
 
 use super::client::EngineSession;
-use super::lock;
 use crate::syntax;
 
 impl EngineSession {
     pub(super) fn has_deferred_triggers(&self) -> bool {
         let open = self.open.as_ref();
-        open.is_some_and(|open| lock(&open.scope.deferred).triggered_tables().next().is_some())
+        open.is_some_and(|open| open.scope.deferred.lock().triggered_tables().next().is_some())
     }
 
     /// Fires those that these modes no longer defer, or before the commit all. Under READ COMMITTED

@@ -1,7 +1,7 @@
 //! Garbage collection: deletes the rows of dropped and truncated tables, the entries of dropped
 //! indexes, and the temporary tables of sessions that have ended.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -23,7 +23,7 @@ impl Engine {
         Box::pin(async move {
             self.statistics.forget_dropped();
             let mut result = self.transactions.keep_leases().await;
-            let ended = std::mem::take(&mut *self.ended.lock().unwrap_or_else(PoisonError::into_inner));
+            let ended = std::mem::take(&mut *self.ended.lock());
             for schema in ended {
                 let dropped = self.drop_temporary(schema, None).await;
                 result = result.and(dropped.inspect_err(|_| self.end_temporary(schema)));

@@ -13,7 +13,6 @@ use meridian_sql_parser::ast::QualifiedName;
 use meridian_sql_types::{Context, Oid, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
-use super::lock;
 use super::transaction::TransactionState;
 
 /// The rows that a COPY has bulk-loaded.
@@ -72,7 +71,7 @@ impl TransactionState {
         table: &Table,
         is_large: bool,
     ) -> SqlResult<Option<Arc<Table>>> {
-        let is_written = lock(&self.scope.written_tables).contains(&table.storage);
+        let is_written = self.scope.written_tables.lock().contains(&table.storage);
         // Triggers may read the rows or undo their writes, and a replay would not fire them.
         let mut triggers = table.triggers.iter();
         let has_triggers = triggers.any(|trigger| !self.is_subscriber || trigger.is_enabled(true));

@@ -18,11 +18,11 @@ use meridian_sql_types::session::Prepared;
 
 pub(super) use self::hub::{Hub, Listener};
 pub(super) use self::queue::{Lane, Queue};
+use super::Engine;
 use super::client::EngineSession;
 use super::frame::Frame;
 use super::replay::Step;
 use super::transaction::TransactionState;
-use super::{Engine, lock};
 use crate::syntax;
 
 /// Whether a step is LISTEN, UNLISTEN or NOTIFY. It reads nothing.
@@ -80,7 +80,7 @@ impl EngineSession {
     /// Applies LISTEN and UNLISTEN of a transaction that is committed.
     pub(super) fn commit_listening(&mut self, open: &TransactionState) {
         if let Some(listener) = &mut self.listener {
-            listener.apply(lock(&open.scope.signals).all());
+            listener.apply(open.scope.signals.lock().all());
         }
     }
 
@@ -102,7 +102,7 @@ impl TransactionState {
             Signal::Listen(channel) => Some(channel.clone()),
             Signal::Unlisten(_) | Signal::Notify(_) => None,
         };
-        let channels = Vec::from_iter(lock(&self.scope.signals).all().iter().filter_map(channel));
+        let channels = Vec::from_iter(self.scope.signals.lock().all().iter().filter_map(channel));
         if channels.is_empty() {
             return Ok(());
         }
@@ -117,7 +117,7 @@ impl Engine {
             Signal::Notify(notification) => Some(notification.clone()),
             Signal::Listen(_) | Signal::Unlisten(_) => None,
         };
-        let notifications = Vec::from_iter(lock(&open.scope.signals).all().iter().filter_map(sent));
+        let notifications = Vec::from_iter(open.scope.signals.lock().all().iter().filter_map(sent));
         if notifications.is_empty() {
             return Ok(None);
         }

@@ -7,7 +7,7 @@
 //!   times, so that after an outage of the cluster the owner has time to go on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -17,8 +17,9 @@ use meridian_sql_transaction::{CommitPhase, Workspace};
 use meridian_sql_types::progress::{self, Activity, Progress, Sessions, Shown, Source};
 use meridian_sql_types::{Context, Oid, SqlResult};
 use meridian_types::ClusterVersion;
+use parking_lot::Mutex;
 
-use super::{Engine, lock};
+use super::Engine;
 
 /// Statements that have run for so long are shown to other processes.
 const LONG_MICROS: i64 = 1_000_000;
@@ -134,7 +135,7 @@ impl Engine {
     /// Keeps a temporary schema from being dropped as long as its session lives.
     pub(super) fn keep_temporary(&self, session: &Arc<Progress>, schema: Oid) {
         let (catalog, session) = (self.known_catalog(), Arc::downgrade(session));
-        let state = &mut *lock(&self.presence.state);
+        let state = &mut *self.presence.state.lock();
         if state.schemas.is_empty() {
             state.last_beat = (self.clock)();
         }
@@ -152,16 +153,16 @@ impl Engine {
         let mut reports = sessions.reports();
         reports.retain(|report| now - report.activity.began >= LONG_MICROS);
         let (mut writes, is_due) = (Vec::new(), {
-            let state = lock(&self.presence.state);
+            let state = self.presence.state.lock();
             now - state.last_beat >= BEAT_MICROS
         });
-        if !reports.is_empty() || lock(&self.presence.state).has_stored_reports {
+        if !reports.is_empty() || self.presence.state.lock().has_stored_reports {
             let value = (!reports.is_empty()).then(|| progress::encode(now + REPORT_MICROS, &reports).into());
             writes.push(([&keys::progress()[..], &sessions.id()].concat().into(), value));
         }
         if is_due {
             let (schemas, beat) = (
-                lock(&self.presence.state).own_schemas(),
+                self.presence.state.lock().own_schemas(),
                 Bytes::from(now.to_be_bytes().to_vec()),
             );
             writes.extend(
@@ -171,7 +172,7 @@ impl Engine {
             );
         }
         if self.write_presence(&writes).await? {
-            let state = &mut *lock(&self.presence.state);
+            let state = &mut *self.presence.state.lock();
             state.has_stored_reports = !reports.is_empty();
             state.last_beat = if is_due { now } else { state.last_beat };
         }
@@ -216,7 +217,7 @@ impl Engine {
             let (now, objects) = ((self.clock)(), catalog.objects().map(|object| object.oid()));
             let schemas = objects.filter(|oid| catalog.is_temporary_schema(*oid));
             let found = schemas.map(|schema| (schema, heartbeats.remove(&keys::heartbeat(schema))));
-            let abandoned = lock(&self.presence.state).look(found, now);
+            let abandoned = self.presence.state.lock().look(found, now);
             let mut result = Ok(());
             for (schema, heartbeat) in abandoned.into_iter().filter(|_| all_beat) {
                 // After an error, the next poll decides again.

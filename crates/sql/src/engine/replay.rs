@@ -8,7 +8,7 @@ mod log;
 
 use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use futures::TryStreamExt;
 use meridian_sql_executor::{Checks, ConstraintModes, Effects, SequenceState};
@@ -18,6 +18,7 @@ use meridian_sql_types::session::Prepared;
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
+use parking_lot::Mutex;
 
 pub(super) use self::log::{NoReplay, ReplayLog};
 use super::client::EngineSession;
@@ -25,7 +26,7 @@ use super::frame::Frame;
 use super::plans::{Plannable, StatementPlan};
 use super::statement::Outcome;
 use super::transaction::{TransactionState, no_transaction};
-use super::{Engine, lock, lock_table};
+use super::{Engine, lock_table};
 use crate::syntax;
 
 /// A statement of a transaction, with what the client has seen of its result.
@@ -97,13 +98,13 @@ impl EngineSession {
             return Err(repeated.err().map_or(NoReplay::DifferentResult, NoReplay::from));
         }
         if is_broken(Rule::ReplayTriggers) {
-            *lock(&open.scope.deferred) = Checks::default();
+            *open.scope.deferred.lock() = Checks::default();
         }
         open.statistics.restore(old.statistics.own_samples());
         open.discardable.clone_from(&old.discardable);
         open.log.loaded.clone_from(&old.log.loaded);
-        let reached = lock(&rewound).clone();
-        *lock(&self.sequences) = reached;
+        let reached = rewound.lock().clone();
+        *self.sequences.lock() = reached;
         open.set_constraint_modes(&self.block.constraints);
         open.workspace.set_read_only(self.refuses_all_writes());
         if let Some(old) = self.open.replace(open) {

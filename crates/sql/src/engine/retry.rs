@@ -6,6 +6,7 @@ use meridian_sql_transaction::retry::{Facts, Next, Rerun, decide};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 
+use super::Engine;
 use super::client::EngineSession;
 use super::commit::Attempt;
 use super::conflict::explained;
@@ -13,7 +14,6 @@ use super::conflict_queue::{Contender, deadlock_as_conflict};
 use super::contended::Phase;
 use super::replay::NoReplay;
 use super::transaction::{Redo, TransactionState, no_transaction};
-use super::{Engine, lock};
 
 impl EngineSession {
     /// Returns the step that has made the transaction ready for another commit.
@@ -85,7 +85,7 @@ impl EngineSession {
                     self.contention.reruns();
                     let again = self.engine.reopen(open).await?;
                     if let Some(before) = open.log.sequences_before.get() {
-                        lock(&self.sequences).clone_from(before);
+                        self.sequences.lock().clone_from(before);
                     }
                     std::mem::replace(open, again).txn.rollback().await;
                     return Ok(next);

@@ -11,13 +11,13 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{SqlError, SqlResult};
 
+use super::Engine;
 use super::admission::Published;
-use super::{Engine, lock};
 
 /// The sessions of a process, by their login user. All engines share it, because the engine of a
 /// dropped database stores no counts, though its sessions go on.
 #[derive(Default)]
-pub(super) struct RoleSessions(std::sync::Mutex<BTreeMap<String, Arc<OfRole>>>);
+pub(super) struct RoleSessions(parking_lot::Mutex<BTreeMap<String, Arc<OfRole>>>);
 
 #[derive(Default)]
 struct OfRole {
@@ -35,7 +35,7 @@ impl OfRole {
 
 impl RoleSessions {
     fn of(&self, user: &str) -> Arc<OfRole> {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         all.retain(|_, role| {
             let is_stored = || role.published.try_lock().is_none_or(|stored| stored.has_count());
             role.count() > 0 || Arc::strong_count(role) > 1 || is_stored()
@@ -70,7 +70,7 @@ impl Engine {
     /// Stores the numbers that have changed, or whose lease needs that.
     pub(super) async fn publish_role_sessions(&self) -> SqlResult<()> {
         let roles = self.directory.0.roles();
-        let all = lock(&self.role_sessions.0).clone();
+        let all = self.role_sessions.0.lock().clone();
         for (user, sessions) in all {
             let mut published = sessions.published.lock().await;
             let (own, now) = (sessions.count(), (self.clock)());

@@ -34,7 +34,7 @@ mod transactions;
 mod utility;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use meridian_sql_ddl::Numbers;
@@ -47,6 +47,7 @@ use meridian_sql_plpgsql::{self as plpgsql, CallStack};
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use parking_lot::Mutex;
 
 pub(super) use self::cursors::CursorMark;
 use self::cursors::Cursors;
@@ -58,7 +59,6 @@ pub(crate) use self::statements::{Opened, Results};
 pub(crate) use self::subtransaction::Subtransaction;
 pub(super) use self::transactions::Progress;
 use super::client::EngineSession;
-use super::lock;
 use super::replay::NoReplay;
 use super::statistics::TransactionStatistics;
 use super::transaction::TransactionState;
@@ -153,15 +153,15 @@ impl Routines for Host {
     }
 
     fn current_key(&self, env: &Env, cursor: &str, table: Oid) -> SqlResult<Row> {
-        lock(&self.cursors).current_key(env, cursor, table)
+        self.cursors.lock().current_key(env, cursor, table)
     }
 
     fn follows_rows(&self, env: &Env, storage: u32) -> bool {
-        lock(&self.cursors).follow(env, storage)
+        self.cursors.lock().follow(env, storage)
     }
 
     fn row_moved(&self, writer: &mut Option<usize>, old: bytes::Bytes, new: Option<Row>) {
-        lock(&self.cursors).moves.add(writer, old, new);
+        self.cursors.lock().moves.add(writer, old, new);
     }
 
     /// EXECUTE was checked when the trigger was created.
@@ -225,7 +225,7 @@ fn without_position(mut error: SqlError) -> SqlError {
 impl TransactionState {
     /// Tells its routines which catalogs it has now.
     pub(super) fn show_catalogs(&self) {
-        let mut pending = lock(&self.host.pending);
+        let mut pending = self.host.pending.lock();
         if !pending.has_changed {
             pending.catalog.clone_from(&self.catalog);
             pending.committed.clone_from(&self.before);
@@ -235,7 +235,7 @@ impl TransactionState {
     /// Takes over the schema changes of its routines. If there were any, returns the former
     /// catalog.
     pub(super) fn take_nested_changes(&mut self) -> Option<Arc<Catalog>> {
-        let mut pending = lock(&self.host.pending);
+        let mut pending = self.host.pending.lock();
         std::mem::take(&mut pending.has_changed).then(|| {
             self.changes.append(&mut pending.changes);
             std::mem::replace(&mut self.catalog, pending.catalog.clone())
@@ -244,12 +244,12 @@ impl TransactionState {
 
     /// The roles, if its routines have changed them since the last call.
     pub(super) fn take_nested_roles(&self) -> Option<Arc<Roles>> {
-        lock(&self.host.pending).roles.take()
+        self.host.pending.lock().roles.take()
     }
 
     /// Forgets what routines have done, after a rollback.
     pub(super) fn forget_nested_changes(&self) {
-        *lock(&self.host.pending) = Pending::new(self.catalog.clone(), self.before.clone());
+        *self.host.pending.lock() = Pending::new(self.catalog.clone(), self.before.clone());
     }
 }
 
@@ -261,7 +261,7 @@ impl EngineSession {
         open.show_catalogs();
         let roles = open.take_nested_roles();
         let (temporary, constraints) = {
-            let mut pending = lock(&open.host.pending);
+            let mut pending = open.host.pending.lock();
             (std::mem::take(&mut pending.temporary), pending.constraints.take())
         };
         if let Some(constraints) = constraints {

@@ -15,7 +15,6 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
-use super::lock;
 use super::modes::read_only;
 use super::replay::{NoReplay, Step, checksum_of};
 use super::transaction::TransactionState;
@@ -248,7 +247,7 @@ impl TransactionState {
     /// ON COMMIT DELETE ROWS without a change of the catalog, which would conflict with those of
     /// all other sessions. The transaction has written every key itself, so the deletions fit.
     pub(super) async fn delete_rows_on_commit(&self) -> SqlResult<()> {
-        let written = lock(&self.scope.written_tables).clone();
+        let written = self.scope.written_tables.lock().clone();
         for table in self.catalog.tables() {
             if !table.deletes_rows_on_commit || !written.contains(&table.storage) {
                 continue;

@@ -163,7 +163,7 @@ impl EngineSession {
     /// The same while the statement goes on. It keeps the context with which it began, so its
     /// `current_setting()` still needs the requests.
     pub(super) fn apply_requested_settings_so_far(&mut self) -> SqlResult<()> {
-        let requests = super::lock(&self.context.requests).clone();
+        let requests = self.context.requests.lock().clone();
         requests
             .iter()
             .try_for_each(|request| self.assign_setting(request))

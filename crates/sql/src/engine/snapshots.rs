@@ -172,7 +172,7 @@ impl EngineSession {
         if outdated.is_some() {
             open.roll_back_to(&mark, catalog).await?;
             open.scope.changes.restart_at(&mark.rows);
-            super::lock(&open.host.cursors).restore(&mark.cursors);
+            open.host.cursors.lock().restore(&mark.cursors);
         }
         open.release(&mark)?;
         if outdated.is_some() {

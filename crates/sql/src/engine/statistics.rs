@@ -39,19 +39,20 @@ mod sizes;
 mod stored;
 mod transaction;
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::store::{Begin, Store, Transaction};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::tally::DatabaseTally;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::cache::Cache;
 pub(super) use self::planning::{Assumptions, StatementMetadata, has_choice, scanned_tables};
 pub(super) use self::shown::Shown;
 use self::size_cache::SizeCache;
 pub(super) use self::transaction::{OwnSamples, TransactionStatistics};
-use super::{Clock, lock};
+use super::Clock;
 
 /// The statistics of one database in this process.
 pub(super) struct Statistics {
@@ -78,11 +79,11 @@ impl Statistics {
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
-        lock(&self.cache)
+        self.cache.lock()
     }
 
     fn catalog(&self) -> Arc<Catalog> {
-        lock(&self.catalog).clone()
+        self.catalog.lock().clone()
     }
 
     /// Forgets the counts of dropped tables and indexes.

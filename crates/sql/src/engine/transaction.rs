@@ -1,6 +1,6 @@
 //! The state of an open transaction.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{
@@ -13,7 +13,9 @@ use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use parking_lot::Mutex;
 
+use super::Engine;
 use super::block::Savepoint;
 use super::contended::Origins;
 use super::discards::Discardable;
@@ -22,7 +24,6 @@ use super::plans::StoredDefinitions;
 use super::replay::ReplayLog;
 use super::routines::Host;
 use super::statistics::TransactionStatistics;
-use super::{Engine, lock};
 
 /// The concurrency control of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,7 +92,7 @@ pub(super) struct TransactionState {
 
 impl TransactionState {
     pub(super) fn set_constraint_modes(&self, modes: &ConstraintModes) {
-        lock(&self.scope.constraints).clone_from(modes);
+        self.scope.constraints.lock().clone_from(modes);
     }
 
     /// Whether it has changed the catalog.
@@ -215,7 +216,7 @@ impl Engine {
         state: &Arc<Mutex<SequenceState>>,
         earlier: Effects,
     ) -> Run {
-        open.log.sequences_before.get_or_init(|| lock(state).clone());
+        open.log.sequences_before.get_or_init(|| state.lock().clone());
         open.show_catalogs();
         let session = SessionScope {
             store: self.store.clone(),
@@ -259,7 +260,7 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
-        if lock(&open.scope.deferred).is_empty() && lock(&open.scope.rechecks).is_empty() {
+        if open.scope.deferred.lock().is_empty() && open.scope.rechecks.lock().is_empty() {
             return Ok(());
         }
         let env = Arc::new(Env {

@@ -1,13 +1,14 @@
 //! A store in memory for one session at a time. Each transaction works on a copy.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_sql::SqlResult;
 use meridian_sql::store::{Begin, KeyValue, Pages, Scan, Store, Transaction};
+use parking_lot::Mutex;
 
 type Keys = BTreeMap<Bytes, Bytes>;
 
@@ -24,7 +25,7 @@ impl Store for MemoryStore {
     fn begin(&self, _: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
         let copy = Copy {
             shared: self.0.clone(),
-            own: Mutex::new(self.0.lock().unwrap().clone()),
+            own: Mutex::new(self.0.lock().clone()),
             savepoints: Mutex::default(),
         };
         async move { Ok(Box::new(copy) as Box<dyn Transaction>) }.boxed()
@@ -33,13 +34,13 @@ impl Store for MemoryStore {
 
 impl Transaction for Copy {
     fn get(&self, keys: Vec<Bytes>, _: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
-        let own = self.own.lock().unwrap();
+        let own = self.own.lock();
         let found = keys.iter().map(|key| own.get(key).cloned()).collect();
         async move { Ok(found) }.boxed()
     }
 
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
-        let own = self.own.lock().unwrap();
+        let own = self.own.lock();
         let mut rows: Vec<KeyValue> = match scan.start < scan.end {
             true => own
                 .range(scan.start..scan.end)
@@ -57,30 +58,30 @@ impl Transaction for Copy {
     }
 
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        self.own.lock().unwrap().insert(key, value);
+        self.own.lock().insert(key, value);
         async { Ok(()) }.boxed()
     }
 
     fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        self.own.lock().unwrap().remove(&key);
+        self.own.lock().remove(&key);
         async { Ok(()) }.boxed()
     }
 
     fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        let own = self.own.lock().unwrap().clone();
-        self.savepoints.lock().unwrap().push((name, own));
+        let own = self.own.lock().clone();
+        self.savepoints.lock().push((name, own));
         async { Ok(()) }.boxed()
     }
 
     fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        let savepoints = self.savepoints.lock().unwrap();
+        let savepoints = self.savepoints.lock();
         let (_, before) = savepoints.iter().rfind(|(known, _)| *known == name).unwrap();
-        self.own.lock().unwrap().clone_from(before);
+        self.own.lock().clone_from(before);
         async { Ok(()) }.boxed()
     }
 
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
-        *self.shared.lock().unwrap() = std::mem::take(&mut self.own.lock().unwrap());
+        *self.shared.lock() = std::mem::take(&mut self.own.lock());
         async { Ok(()) }.boxed()
     }
 

@@ -10,19 +10,19 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, StreamId};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::format::{self, Versions};
 use super::is_incremental;
 use crate::config::Config;
 use crate::error::StoreError;
-use crate::shared::{Shared, lock};
+use crate::shared::Shared;
 use crate::store::{AppliedBatch, Progress, VersionRef};
 
 /// The size at which an increment is written early, as bytes for each version of
@@ -166,7 +166,7 @@ impl Changes {
             .iter()
             .map(|write| format::version_bytes(write.borrowed()));
         self.note_applied(bytes.sum());
-        let mut recording = lock(&self.recording);
+        let mut recording = self.recording.lock();
         let Some(recording) = &mut *recording else { return };
         let was_filled = recording.increment.bytes() >= recording.increment_bytes;
         recording.increment.add(batch);
@@ -180,7 +180,7 @@ impl Changes {
 
     /// Forgets the changes, and records no more.
     pub fn stop(&self) {
-        *lock(&self.recording) = None;
+        *self.recording.lock() = None;
     }
 
     pub(super) fn note_applied(&self, bytes: u64) {
@@ -205,7 +205,7 @@ impl Changes {
     /// Takes the changes if they continue a checkpoint with these positions. `None` while nothing
     /// is recorded.
     pub(super) fn take(&self, held: &Positions) -> Option<Taken> {
-        let mut recording = lock(&self.recording);
+        let mut recording = self.recording.lock();
         let recording = recording.as_mut()?;
         let has_gap = recording
             .from
@@ -220,14 +220,14 @@ impl Changes {
 
 /// Forgets the changes, and records those after the present positions of the store.
 pub(crate) fn restart(shared: &Shared) -> Result<(), StoreError> {
-    let mut recording = lock(&shared.checkpoints.changes.recording);
+    let mut recording = shared.checkpoints.changes.recording.lock();
     *recording = Recording::begin(shared)?;
     Ok(())
 }
 
 /// Records changes from now on, unless that is the case already.
 pub(super) fn resume(shared: &Shared) -> Result<(), StoreError> {
-    let mut recording = lock(&shared.checkpoints.changes.recording);
+    let mut recording = shared.checkpoints.changes.recording.lock();
     if recording.is_none() {
         *recording = Recording::begin(shared)?;
     }

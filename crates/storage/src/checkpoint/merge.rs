@@ -4,12 +4,13 @@
 //! change no positions, and hold `write_lock` only to publish their result.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use meridian_rpc::Env;
 use meridian_types::mutation::PATHS;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +22,7 @@ use super::schedule::{note_failure, retry_pause};
 use super::writer::{new_id, step_limits};
 use super::{Checkpoint, Header, PART_BYTES, Part, Throttle, WriteError, is_incremental};
 use crate::config::Origin;
-use crate::shared::{Shared, lock};
+use crate::shared::Shared;
 
 /// A merge takes at most 1/`SHARE` of a processor, unless parts pile up.
 const SHARE: u32 = 5;
@@ -111,7 +112,7 @@ impl Merger {
         let has_garbage = (1..=expiry.deletions.0).contains(&freed_through) && !checkpoint.parts.is_empty();
         // What the merge keeps must fit on the disk.
         let min_waste = min_waste.max(checkpoint.size().saturating_sub(config.spare_bytes()));
-        let mut running = lock(&self.running);
+        let mut running = self.running.lock();
         let inputs = if !running.values().any(|job| job.is_complete)
             && (has_garbage || is_wasteful(&checkpoint.parts, &config.keys, expiry, min_waste))
         {
@@ -133,7 +134,7 @@ impl Merger {
     }
 
     fn release(&self, name: &'static str) {
-        lock(&self.running).remove(name);
+        self.running.lock().remove(name);
     }
 
     /// Replaces the parts of a claimed job by one, unless it becomes obsolete.
@@ -200,7 +201,7 @@ impl Merger {
     fn current(&self, name: &'static str, job: &Job) -> Result<Arc<Checkpoint>, Stopped> {
         let current = self.shared.checkpoints.verified();
         let current = current.filter(|current| job.inputs.iter().all(|part| current.has(part)));
-        let is_claimed = lock(&self.running).contains_key(name);
+        let is_claimed = self.running.lock().contains_key(name);
         current.filter(|_| is_claimed).ok_or(Stopped::Obsolete)
     }
 

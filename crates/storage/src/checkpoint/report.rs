@@ -14,7 +14,7 @@ mod standing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -27,12 +27,13 @@ use meridian_rpc::internal::{
 use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::owner::Owners;
 use meridian_types::{ClusterVersion, NodeName, RangeMap, ReplicaId, StreamId};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Origin;
-use crate::shared::{Shared, lock};
+use crate::shared::Shared;
 use standing::{Standing, Verdict};
 
 /// The pause between two rounds.
@@ -51,7 +52,7 @@ pub(crate) struct Reports {
 impl Reports {
     /// Reports the replica's checkpoints until it stops.
     pub fn add(&self, replica: &Arc<Shared>) {
-        lock(&self.added).push(Arc::downgrade(replica));
+        self.added.lock().push(Arc::downgrade(replica));
         self.on_added.notify_one();
     }
 
@@ -72,7 +73,7 @@ impl Reports {
         };
         let work = async {
             loop {
-                let added = std::mem::take(&mut *lock(&self.added));
+                let added = std::mem::take(&mut *self.added.lock());
                 added.into_iter().for_each(|replica| reporter.add(replica));
                 if !reporter.round().await {
                     // Either end of the wait begins a round.

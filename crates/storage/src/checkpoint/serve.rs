@@ -1,7 +1,7 @@
 //! Sends the checkpoint to another storage node that must restore its store.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use meridian_rpc::disk_stall::blocking;
 use meridian_rpc::internal::{CheckpointPart, CheckpointRequest};
 use meridian_types::KeyRange;
 use meridian_types::limits::MAX_KEY_BYTES;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
@@ -20,7 +21,7 @@ use super::format::Content;
 use super::is_incremental;
 use super::merged::Damage;
 use super::slice::{Slice, slices};
-use crate::shared::{Shared, lock};
+use crate::shared::Shared;
 
 /// The parts that the caller lacks.
 pub(crate) type PartStream = BoxStream<'static, Result<CheckpointPart, Status>>;
@@ -50,7 +51,7 @@ impl Default for Sending {
 impl Sending {
     /// When so many bytes may be sent.
     fn reserve(&self, bytes: usize, bytes_per_s: u64) -> Instant {
-        let mut next = lock(&self.next);
+        let mut next = self.next.lock();
         let due = next.unwrap_or_else(Instant::now).max(Instant::now());
         *next = Some(due + Duration::from_nanos(bytes as u64 * 1_000_000_000 / bytes_per_s.max(1)));
         due

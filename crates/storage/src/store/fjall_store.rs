@@ -15,7 +15,7 @@ use std::io;
 use std::ops::Bound;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -28,6 +28,7 @@ use fjall::{
     AbstractTree, Database, Guard, Keyspace, KeyspaceCreateOptions, LsmError, OwnedWriteBatch, PersistMode,
     Readable, Slice,
 };
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::budget::{Budget, Sharers};
@@ -37,7 +38,6 @@ use super::superseded::{Mover, Superseded};
 use super::tree::{Fault, Merge, MergeHorizon, Result, Tree, TreeStore, directed, unusable, without_panic};
 use super::{Direction, Reclaim};
 use crate::error::StoreError;
-use crate::shared::lock;
 use reclaim::{FullCompaction, Inflow, interrupted};
 
 /// The directory of fjall, beside the checkpoint's.
@@ -419,7 +419,7 @@ impl Tree for FjallTree {
 
     fn commit(&self, batch: FjallBatch) -> fjall::Result<()> {
         self.wait_for_room()?;
-        let mut inflow = lock(&self.inflow);
+        let mut inflow = self.inflow.lock();
         if inflow.is_barred {
             return Err(interrupted("its log could not be replaced"));
         }

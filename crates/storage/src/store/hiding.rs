@@ -13,13 +13,14 @@
 //! older than the newest deletion of their keys search through all of them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
 use meridian_protocol::deletions::{LiveDeletions, RangeDeletion, hide};
 use meridian_protocol::visibility::Version;
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
+use parking_lot::RwLock;
 
 use super::{
     AppliedBatch, Base, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit,
@@ -86,7 +87,7 @@ impl HidingStore {
     /// The live deletions; `None` if there are none.
     fn live(&self) -> Option<Arc<LiveDeletions>> {
         let has_live = self.has_live.load(Ordering::Acquire);
-        has_live.then(|| self.live.read().unwrap_or_else(PoisonError::into_inner).clone())
+        has_live.then(|| self.live.read().clone())
     }
 
     /// The same; `None` also if none touches the range, which spares a walk a search for each key.
@@ -101,7 +102,7 @@ impl HidingStore {
     }
 
     fn change_live(&self, change: impl FnOnce(&mut LiveDeletions)) {
-        let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
+        let mut live = self.live.write();
         // Copies them only if a read is using them.
         change(Arc::make_mut(&mut live));
         self.has_live.store(!live.is_empty(), Ordering::Release);

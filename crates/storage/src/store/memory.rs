@@ -4,12 +4,13 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::visibility::Version;
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     AppliedBatch, Direction, Progress, Swept, VersionRef, VersionStore, Visit, VisitVersion,
@@ -183,7 +184,7 @@ impl MemoryStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

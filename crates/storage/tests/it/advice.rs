@@ -105,7 +105,7 @@ impl Alone {
 
 /// The last entry that was reported to the journal as checkpointed.
 fn checkpointed(world: &World) -> u64 {
-    let reported = world.journals[0].reported.lock().unwrap();
+    let reported = world.journals[0].reported.lock();
     let last = reported
         .last()
         .and_then(|request| request.positions.first()?.position);

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use meridian_storage::store::{
 };
 use meridian_storage::{Config, Disks, OpenError, ReplicaDisk, StoreError, Writer};
 use meridian_types::{Key, KeyRange, ReplicaId, StreamId, Timestamp};
+use parking_lot::Mutex;
 
 use crate::world::{BOUND, NOW, Node, World, eventually, get, got};
 
@@ -56,7 +57,7 @@ impl VersionStore for Fragile {
             !self.panics.load(Ordering::SeqCst),
             "the store panics, as this test wants"
         );
-        let hangs = self.hangs.lock().unwrap().take();
+        let hangs = self.hangs.lock().take();
         if let Some(end) = hangs {
             let _ = end.recv();
         }
@@ -295,7 +296,7 @@ async fn failed_and_hanging(world: &World, store: Fragile) -> (Node, mpsc::Sende
     world.close(NOW);
     eventually("closed", || node.closed() == NOW).await;
     let (end, hangs) = mpsc::channel();
-    *store.hangs.lock().unwrap() = Some(hangs);
+    *store.hangs.lock() = Some(hangs);
     world.commit(NOW + 1, &[("k", Some("v"))]);
     eventually("hanging", || {
         store.hangs.lock().is_ok_and(|hangs| hangs.is_none())

@@ -122,7 +122,7 @@ async fn a_new_node_restores_from_a_peer_and_serves_and_reports() {
     );
     eventually("reported", || {
         world.journals.iter().all(|journal| {
-            let reported = journal.reported.lock().unwrap().clone();
+            let reported = journal.reported.lock().clone();
             ["st1", "st2"].iter().all(|node| {
                 let mut reported = reported.iter().filter(|request| !request.positions.is_empty());
                 reported.any(|request| {

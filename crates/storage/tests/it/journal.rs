@@ -1,7 +1,7 @@
 //! A fake journal whose feed a test controls.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
@@ -17,6 +17,7 @@ use meridian_rpc::internal::{
     WatchBatch, WatchRequest,
 };
 use meridian_types::{Epoch, Lsn, RangeId, StreamId, Timestamp};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -39,13 +40,13 @@ pub struct Log {
 
 impl Log {
     pub fn push(&self, fact: Fact) {
-        let mut facts = self.facts.lock().unwrap();
+        let mut facts = self.facts.lock();
         facts.push(fact);
         self.length.send_replace(facts.len());
     }
 
     pub fn last_lsn(&self) -> u64 {
-        let facts = self.facts.lock().unwrap();
+        let facts = self.facts.lock();
         let lsns = facts.iter().map(|fact| match fact {
             Fact::Entry(entry) => entry.lsn,
             Fact::Closed { .. } => 0,
@@ -55,16 +56,16 @@ impl Log {
 
     /// All events so far.
     pub fn copy(&self) -> Vec<Fact> {
-        self.facts.lock().unwrap().clone()
+        self.facts.lock().clone()
     }
 
     /// Replaces the log with a separate copy.
     pub fn put_back(&self, copy: Vec<Fact>) {
-        *self.facts.lock().unwrap() = copy;
+        *self.facts.lock() = copy;
     }
 
     fn get(&self, index: usize) -> Option<Fact> {
-        self.facts.lock().unwrap().get(index).cloned()
+        self.facts.lock().get(index).cloned()
     }
 }
 
@@ -151,7 +152,7 @@ impl FakeJournal {
     }
 
     pub fn subscriptions(&self) -> Vec<u64> {
-        self.subscriptions.lock().unwrap().clone()
+        self.subscriptions.lock().clone()
     }
 
     async fn feed_to(self, after: u64, out: mpsc::Sender<Result<FeedBatch, Status>>) {
@@ -292,7 +293,7 @@ impl Journal for FakeJournal {
         if *self.mood.borrow() == Mood::Down {
             return Err(Status::unavailable("journal node is down"));
         }
-        self.subscriptions.lock().unwrap().push(after);
+        self.subscriptions.lock().push(after);
         let base = *self.base.borrow();
         if after < base {
             let events = vec![trimmed(log_base(&self.entries(), base))];
@@ -341,7 +342,7 @@ impl Journal for FakeJournal {
         &self,
         request: Request<CheckpointedRequest>,
     ) -> Result<Response<CheckpointedResponse>, Status> {
-        self.reported.lock().unwrap().push(request.into_inner());
+        self.reported.lock().push(request.into_inner());
         Ok(Response::new(CheckpointedResponse::default()))
     }
 

@@ -1,8 +1,8 @@
 //! A fake owner whose answers a test controls.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_rpc::direct::Messages;
@@ -12,6 +12,7 @@ use meridian_rpc::internal::{
     AttemptQuery, CloseThroughRequest, CloseThroughResponse, Closure, DecideBatch, DecisionBatch,
     LocateRequest, LocateResponse, OutcomeAnswer, OutcomeQuery, StreamLsn,
 };
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -67,7 +68,7 @@ impl FakeOwner {
     }
 
     pub fn asked(&self) -> Vec<u64> {
-        self.asked.lock().unwrap().clone()
+        self.asked.lock().clone()
     }
 }
 
@@ -79,10 +80,10 @@ impl Closures for FakeOwner {
         &self,
         request: Request<Streaming<CloseThroughRequest>>,
     ) -> Result<Response<Self::CloseThroughStream>, Status> {
-        self.streamed.lock().unwrap().0 += 1;
+        self.streamed.lock().0 += 1;
         let owner = self.clone();
         let answers = request.into_inner().and_then(move |request| {
-            owner.streamed.lock().unwrap().1 += 1;
+            owner.streamed.lock().1 += 1;
             let owner = owner.clone();
             async move {
                 let answer = Adjudicator::close_through(&owner, Request::new(request)).await;
@@ -115,8 +116,8 @@ impl Adjudicator for FakeOwner {
             journal,
             ..
         } = request.into_inner();
-        self.asked.lock().unwrap().push(asked);
-        *self.read_through.lock().unwrap() = journal;
+        self.asked.lock().push(asked);
+        *self.read_through.lock() = journal;
         let under_way = self.under_way.fetch_add(1, Ordering::SeqCst) + 1;
         self.max_in_flight.fetch_max(under_way, Ordering::SeqCst);
         let mut changes = self.manner.subscribe();

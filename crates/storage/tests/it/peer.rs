@@ -1,12 +1,13 @@
 //! A fake storage node that only sends a checkpoint, as a test controls.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::Stream;
 use meridian_rpc::internal::storage_server::Storage;
 use meridian_rpc::internal::{CheckpointPart, CheckpointRequest, StorageReadBatch, StorageReadReplyBatch};
+use parking_lot::Mutex;
 use tonic::{Request, Response, Status, Streaming};
 
 type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -42,11 +43,11 @@ impl FakePeer {
     }
 
     pub fn asked(&self) -> Vec<Asked> {
-        self.asked.lock().unwrap().clone()
+        self.asked.lock().clone()
     }
 
     fn turn(&self) -> Turn {
-        let mut turns = self.turns.lock().unwrap();
+        let mut turns = self.turns.lock();
         match turns.len() {
             1 => turns[0].clone(),
             _ => turns.remove(0),
@@ -71,10 +72,7 @@ impl Storage for FakePeer {
         request: Request<CheckpointRequest>,
     ) -> Result<Response<Self::CheckpointStream>, Status> {
         let request = request.into_inner();
-        self.asked
-            .lock()
-            .unwrap()
-            .push((request.id.to_vec(), request.offset));
+        self.asked.lock().push((request.id.to_vec(), request.offset));
         let Turn {
             file: (bytes, id),
             parts,

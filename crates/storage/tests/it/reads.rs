@@ -190,7 +190,7 @@ async fn requests_to_close_share_a_stream_and_are_single_calls_after_it_has_fail
         ..world.config()
     });
     let owner = &world.owners[0];
-    let streamed = || *owner.streamed.lock().unwrap();
+    let streamed = || *owner.streamed.lock();
     let mut reader = node.reader().await;
     for ago in [90, 80, 70] {
         let id = reader.send(vec![get("k", NOW - ago)]).await[0];
@@ -500,7 +500,7 @@ async fn owners_learn_that_their_range_is_read_and_through_which_journal_node() 
         reader.get("k", NOW).await.unwrap();
     }
     eventually("reported", || owner.asked() == [NOW]).await;
-    assert_eq!(*owner.read_through.lock().unwrap(), "j1");
+    assert_eq!(*owner.read_through.lock(), "j1");
     tokio::time::sleep(Duration::from_millis(1_050)).await;
     reader.get("k", NOW).await.unwrap();
     eventually("told again", || owner.asked() == [NOW, NOW]).await;

@@ -343,7 +343,7 @@ async fn a_map_that_the_journal_lacks_deletes_nothing() {
         let mut reported = world
             .journals
             .iter()
-            .flat_map(|journal| journal.reported.lock().unwrap().clone());
+            .flat_map(|journal| journal.reported.lock().clone());
         reported.any(|report| report.members_version == 0)
     };
     eventually("asked", is_asked).await;

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_journal::files::{File, Files, MemoryFiles, Space};
+use parking_lot::Mutex;
 
 /// The present faults of a disk.
 pub(super) struct DiskFaults {
@@ -121,7 +122,7 @@ impl FaultyFiles {
 
     /// Opens a directory on the same disk. Its user finds out again what it holds.
     pub(super) fn subdirectory(&self, dir: String) -> Self {
-        lock(&self.state).failed.remove(&dir);
+        self.state.lock().failed.remove(&dir);
         let (files, state) = (self.files.clone(), self.state.clone());
         Self { files, dir, state }
     }
@@ -136,13 +137,9 @@ impl FaultyFiles {
     }
 
     fn with_power(&self) -> io::Result<&MemoryFiles> {
-        lock(&self.state).check_power()?;
+        self.state.lock().check_power()?;
         Ok(&self.files)
     }
-}
-
-fn lock(state: &Mutex<DiskFaults>) -> MutexGuard<'_, DiskFaults> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Files for FaultyFiles {
@@ -172,7 +169,7 @@ impl Files for FaultyFiles {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let synced = state.on_sync().and_then(|()| self.files.sync_dir());
         state.on_result(&self.dir, "the directory was synced", synced)
     }
@@ -186,13 +183,13 @@ impl Files for FaultyFiles {
     }
 
     fn space(&self) -> Option<Space> {
-        let size = lock(&self.state).capacity?;
+        let size = self.state.lock().capacity?;
         let free = size.saturating_sub(self.files.used_bytes());
         Some(Space { size, free })
     }
 
     fn delay(&self) -> Duration {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.delay + state.hangs_for
     }
 }
@@ -205,7 +202,7 @@ struct FaultyFile {
 
 impl File for FaultyFile {
     fn write_all_at(&self, offset: u64, parts: &[Bytes]) -> io::Result<()> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.check_power()?;
         let mut written = self.file.write_all_at(offset, parts);
         if state.refuses_writes && parts.iter().flatten().any(|byte| *byte != 0) {
@@ -215,7 +212,7 @@ impl File for FaultyFile {
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.check_power()?;
         if state.fails_reads {
             return Err(io::Error::other("injected EIO"));
@@ -224,22 +221,22 @@ impl File for FaultyFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        lock(&self.state).check_power()?;
+        self.state.lock().check_power()?;
         self.file.len()
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        lock(&self.state).check_power()?;
+        self.state.lock().check_power()?;
         self.file.set_len(len)
     }
 
     fn preallocate(&self, len: u64) -> io::Result<()> {
-        lock(&self.state).check_power()?;
+        self.state.lock().check_power()?;
         self.file.preallocate(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.lies {
             return Ok(());
         }

@@ -4,7 +4,7 @@
 //! adjudicators are lost as well.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream};
@@ -13,6 +13,7 @@ use futures::StreamExt;
 use meridian_rpc::internal::{
     DecideBatch, DecideRequest, ExchangeBatch, ExchangeMessage, PrepareRequest, RangeLockRequest,
 };
+use parking_lot::{Mutex, MutexGuard};
 use prost::{DecodeError, Message};
 use rand::Rng;
 use tokio::time::Instant;
@@ -129,7 +130,7 @@ struct ReplaysState {
 
 impl Replays {
     fn lock(&self) -> MutexGuard<'_, ReplaysState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Schedules a repetition.

@@ -1,7 +1,5 @@
 //! Publishing what a stream's task does, for `status` and for a passive `Locate`.
 
-use std::sync::PoisonError;
-
 use meridian_rpc::v1::OwnedRangeStatus;
 
 use super::{Role, Task};
@@ -12,7 +10,7 @@ use crate::stream::range_status;
 impl Task {
     /// Publishes what the task is doing now.
     pub(super) fn publish_status(&mut self) {
-        let mut shown = self.handle.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shown = self.handle.status.lock();
         match &self.role {
             Role::Standby => *shown = self.not_owner("standby"),
             Role::Recovering => *shown = self.not_owner("recovering"),
@@ -31,11 +29,7 @@ impl Task {
             let node = self.ctx.env.node.clone();
             (KnownOwner { node, epoch }, until)
         });
-        *self
-            .handle
-            .successor
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = claim.or(successor);
+        *self.handle.successor.lock() = claim.or(successor);
     }
 
     fn not_owner(&self, role: &str) -> OwnedRangeStatus {

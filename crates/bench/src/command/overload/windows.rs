@@ -1,10 +1,10 @@
 //! Counts the results of operations in windows of a tenth of a second.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::load::{Event, Failure, Sink, count_error, record_latency};
@@ -93,15 +93,12 @@ impl Windows {
 
     /// The counts of each window.
     pub(super) fn counts(&self) -> Vec<WindowCounts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.counts.lock().clone()
     }
 
     /// The messages of operations that failed or were refused, and how often each occurred.
     pub(super) fn error_counts(&self) -> BTreeMap<String, u64> {
-        self.error_counts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.error_counts.lock().clone()
     }
 
     fn index(&self, moment: Instant) -> usize {
@@ -113,10 +110,10 @@ impl Windows {
 impl Sink for Windows {
     fn record(&self, _: usize, event: &Event) {
         if let Err(failure) = &event.result {
-            let mut errors = self.error_counts.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut errors = self.error_counts.lock();
             count_error(&mut errors, &failure.to_string(), 1);
         }
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         if let Some(window) = counts.get_mut(self.index(event.due)) {
             window.add(event);
         }
@@ -129,7 +126,7 @@ impl Sink for Windows {
 
     /// Counts without a message for each, because under overload most operations are given up.
     fn given_up(&self, _: usize, due: &mut dyn Iterator<Item = Instant>, _: Instant) {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         for due in due {
             if let Some(window) = counts.get_mut(self.index(due)) {
                 window.offered += 1;

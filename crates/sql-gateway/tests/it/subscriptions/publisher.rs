@@ -3,9 +3,10 @@
 //! It sends every connection the whole stream, whatever position that asks for.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -81,7 +82,7 @@ impl Publisher {
 
     /// How many of the commands so far begin like this.
     pub fn count(&self, start: &str) -> usize {
-        let commands = self.commands.lock().unwrap();
+        let commands = self.commands.lock();
         commands
             .iter()
             .filter(|command| command.starts_with(start))
@@ -166,7 +167,7 @@ impl Publisher {
             socket.write_all(&answer).await?;
             socket.read_u8().await?;
             let command = String::from_utf8(read_body(&mut socket).await?).unwrap();
-            self.commands.lock().unwrap().push(command.clone());
+            self.commands.lock().push(command.clone());
             if command.starts_with("START_REPLICATION") {
                 return self.replicate(socket).await;
             }

@@ -10,7 +10,6 @@ use meridian_sql_types::session::TransactionStatus;
 use super::EngineSession;
 use crate::engine::block::{Block, BlockState};
 use crate::engine::conflict_queue::Contender;
-use crate::engine::lock;
 use crate::engine::modes::Modes;
 use crate::engine::notifications::is_signal;
 use crate::engine::replay::NoReplay;
@@ -168,7 +167,7 @@ impl EngineSession {
         // What the commit itself writes is not refused.
         open.workspace.set_read_only(false);
         self.modes.begin.read_only = open.begin.read_only;
-        let has_checks = !lock(&open.scope.deferred).is_empty() || !lock(&open.scope.rechecks).is_empty();
+        let has_checks = !open.scope.deferred.lock().is_empty() || !open.scope.rechecks.lock().is_empty();
         // The checks must see what was committed since the last statement.
         if open.locks_writes() && has_checks || open.is_refreshing {
             Box::pin(self.refresh()).await?;

@@ -11,7 +11,6 @@ use meridian_sql_monitor::contended::row_beside;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::session::Statement;
 
-use crate::engine::lock;
 use crate::engine::transaction::TransactionState;
 
 /// Later statements of a transaction are not told apart.
@@ -89,17 +88,17 @@ impl TransactionState {
     /// What it does from now on is due to this statement.
     pub(in crate::engine) fn note_origin(&self, statement: &Arc<Statement>, user: &str) {
         let [rows, tables, ..] = self.scope.locks.mark();
-        let additions = lock(&self.scope.additions).len();
+        let additions = self.scope.additions.lock().len();
         let epoch = self.workspace.begin_statement();
         let began = [epoch, rows as u64, tables as u64, additions as u64];
-        lock(&self.origins).push(statement, user, began);
+        self.origins.lock().push(statement, user, began);
     }
 
     /// The statement that has locked a key, or else written it, or else had it checked.
     pub(in crate::engine) async fn culprit_of(&self, key: &Bytes) -> SqlResult<Option<Culprit>> {
         let row = row_beside(key, &self.before);
         let row = row.as_ref().unwrap_or(key);
-        let find = |measure: Measure, position: u64| lock(&self.origins).find(measure, position);
+        let find = |measure: Measure, position: u64| self.origins.lock().find(measure, position);
         if let Some(position) = self.scope.locks.position_of_row(row) {
             return Ok(find(Measure::RowLocks, position as u64));
         }
@@ -119,14 +118,17 @@ impl TransactionState {
 
     /// The statement that has added to this key. The transaction may have ended.
     pub(super) fn adder_of(&self, key: &Bytes) -> Option<Culprit> {
-        let position = lock(&self.scope.additions)
+        let position = self
+            .scope
+            .additions
+            .lock()
             .iter()
             .position(|added| added.key.0 == *key)?;
-        lock(&self.origins).find(Measure::Additions, position as u64)
+        self.origins.lock().find(Measure::Additions, position as u64)
     }
 
     fn only_statement(&self) -> Option<Culprit> {
-        match lock(&self.origins).0.as_slice() {
+        match self.origins.lock().0.as_slice() {
             [only] => only.culprit(),
             _ => None,
         }

@@ -1,7 +1,7 @@
 //! Counts the contention that one session meets, and measures its commits if it asks for that.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, keys};
@@ -13,11 +13,12 @@ use meridian_sql_types::Context;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::session::Statement;
 use meridian_sql_types::tally::Tally;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::origins::Culprit;
 use super::timeline::{Phase, Timeline};
+use crate::engine::Engine;
 use crate::engine::transaction::TransactionState;
-use crate::engine::{Engine, lock};
 use crate::syntax;
 
 /// One for each session.
@@ -72,7 +73,7 @@ impl Recorder {
 
     fn met(&self) -> MutexGuard<'_, Met> {
         self.has_met.store(true, Relaxed);
-        lock(&self.met)
+        self.met.lock()
     }
 
     /// Everything that has held up the session passes here once.
@@ -93,7 +94,7 @@ impl Recorder {
         counts.last_seen = self.now();
         self.met().counts.add(&counts);
         let Some(key) = key else { return };
-        let catalog = lock(&self.catalog).clone();
+        let catalog = self.catalog.lock().clone();
         self.monitor
             .contention
             .charge_key(key, &catalog, &self.database_name, &counts);
@@ -104,7 +105,7 @@ impl Recorder {
         if counts.weight() == 0 || query_id == 0 {
             return;
         }
-        let database = lock(&self.catalog).database.number;
+        let database = self.catalog.lock().database.number;
         let last_removal = context.roles.last_removal();
         let label = || ContendedStatement {
             user: user.to_owned(),
@@ -169,7 +170,7 @@ impl Recorder {
     ) {
         if began.is_some() {
             self.end_step(Phase::Commit, began);
-            let timeline = std::mem::take(&mut *lock(&self.timeline));
+            let timeline = std::mem::take(&mut *self.timeline.lock());
             if let Some(hops) = timeline.finish(&self.monitor.own()) {
                 *context.objects.last_commit() = hops;
             }
@@ -218,7 +219,7 @@ impl Recorder {
     pub(in crate::engine) fn begin_trace(&self, context: &Context) {
         self.is_tracing.store(context.trace_commits, Relaxed);
         if context.trace_commits {
-            *lock(&self.timeline) = Timeline::default();
+            *self.timeline.lock() = Timeline::default();
         }
     }
 
@@ -229,20 +230,20 @@ impl Recorder {
 
     pub(in crate::engine) fn end_step(&self, phase: Phase, began: Option<i64>) {
         if let Some(began) = began {
-            lock(&self.timeline).add(phase, began, self.now());
+            self.timeline.lock().add(phase, began, self.now());
         }
     }
 
     /// An autocommit statement runs again after a refused commit.
     pub(in crate::engine) fn reruns(&self) {
         let began = self.retries();
-        lock(&self.timeline).rerun_at = began;
+        self.timeline.lock().rerun_at = began;
     }
 
     /// An autocommit statement has run, and commits next.
     pub(in crate::engine) fn executed(&self, context: &Context) {
         if self.is_tracing() {
-            let rerun_at = lock(&self.timeline).rerun_at.take();
+            let rerun_at = self.timeline.lock().rerun_at.take();
             let phase = rerun_at.map_or(Phase::Execute, |_| Phase::Replay);
             self.end_step(phase, rerun_at.or(Some(context.statement_time)));
         }
@@ -266,7 +267,7 @@ impl Observer for Recorder {
         self.count(wait.key.as_ref(), counts);
         if self.is_tracing() {
             let ended = wait.began.saturating_add(wait.micros);
-            lock(&self.timeline).add(Phase::LockWait, wait.began, ended);
+            self.timeline.lock().add(Phase::LockWait, wait.began, ended);
         }
         self.met().locked = wait.key;
     }
@@ -290,7 +291,7 @@ impl Observer for Recorder {
 
     fn traced(&self, hops: Vec<Hop>) {
         if self.is_tracing() {
-            lock(&self.timeline).answer = Some((hops, self.now()));
+            self.timeline.lock().answer = Some((hops, self.now()));
         }
     }
 }

@@ -2,8 +2,8 @@
 //! while there are any.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
 use meridian_sql_executor::Signal;
@@ -12,9 +12,9 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, Memory};
 use meridian_sql_types::session::{Notification, SessionObjects};
 use meridian_sql_types::{Context, SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use super::queue::Reader;
-use crate::engine::lock;
 
 /// The polling interval of the queue, and the backoff after an error.
 const PAUSE_MS: u64 = 50;
@@ -71,12 +71,12 @@ impl Hub {
     /// Afterwards there is a reader. Cancel-safe.
     async fn read(&self, reader: &mut Option<Reader>) -> SqlResult<()> {
         if let Some(open) = reader {
-            let is_wanted = |channel: &str| lock(&self.channels).contains_key(channel);
+            let is_wanted = |channel: &str| self.channels.lock().contains_key(channel);
             if let Some(notifications) = open.next(&*self.store, &is_wanted).await? {
                 self.deliver(notifications);
                 return Ok(());
             }
-            for session in lock(&self.channels).values().flat_map(Subscribers::values) {
+            for session in self.channels.lock().values().flat_map(Subscribers::values) {
                 session.inbox.miss();
             }
         }
@@ -85,7 +85,7 @@ impl Hub {
     }
 
     fn deliver(&self, notifications: Vec<Notification>) {
-        let channels = lock(&self.channels);
+        let channels = self.channels.lock();
         for notification in notifications.into_iter().map(Arc::new) {
             let sessions = channels.get(&notification.channel).into_iter().flatten();
             sessions.for_each(|(_, session)| session.inbox.push(&notification));
@@ -99,7 +99,7 @@ impl Hub {
             self.store.sleep(pause_ms).await;
             {
                 let mut reading = self.reading.lock().await;
-                if lock(&self.channels).is_empty() {
+                if self.channels.lock().is_empty() {
                     (reading.reader, reading.is_followed) = (None, false);
                     return Ok(());
                 }
@@ -147,7 +147,7 @@ impl Listener {
         let mut reading = self.hub.catch_up().await?;
         for channel in wanted {
             self.unsettled.insert(channel.clone());
-            let mut channels = lock(&self.hub.channels);
+            let mut channels = self.hub.channels.lock();
             let subscribers = channels.entry(channel).or_default();
             subscribers.insert(self.session, self.objects.clone());
         }
@@ -181,7 +181,7 @@ impl Listener {
         let mut ended = std::mem::take(&mut self.unsettled);
         ended.retain(|channel| !inbox.has_channel(channel));
         for channel in &ended {
-            let mut channels = lock(&self.hub.channels);
+            let mut channels = self.hub.channels.lock();
             if let Some(subscribers) = channels.get_mut(channel) {
                 subscribers.remove(&self.session);
                 if subscribers.is_empty() {

@@ -13,7 +13,7 @@
 //! turn, each followed by the byte 0.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use futures::future::try_join_all;
@@ -23,8 +23,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::session::{INBOX_BYTES, Notification};
 use meridian_sql_types::{SqlError, SqlResult, random};
 use meridian_types::mutation::{Rule, is_broken};
-
-use crate::engine::lock;
+use parking_lot::Mutex;
 
 const FORMAT: u8 = 1;
 /// A value is full at this size.
@@ -69,7 +68,7 @@ impl Queue {
         txn: &dyn Transaction,
         notifications: &[Arc<Notification>],
     ) -> SqlResult<Lane> {
-        let free = lock(&self.free).pop();
+        let free = self.free.lock().pop();
         let mut lane = free.unwrap_or_else(|| Lane {
             id: random::identifier(),
             last: 0,
@@ -85,13 +84,13 @@ impl Queue {
     /// behind a reader.
     pub(in crate::engine) fn release(&self, lane: Option<Lane>) {
         if let Some(lane) = lane {
-            lock(&self.free).push(lane);
+            self.free.lock().push(lane);
         }
     }
 
     /// Deletes what an earlier call has found, if that is long enough ago.
     pub(in crate::engine) async fn trim(&self, store: &dyn Store, now: i64) -> SqlResult<()> {
-        let earlier = lock(&self.look).clone();
+        let earlier = self.look.lock().clone();
         match earlier {
             Some(look) if now - look.micros < KEPT_MICROS => return Ok(()),
             Some(look) => delete(store, &look).await?,
@@ -107,7 +106,7 @@ impl Queue {
                 ends,
             }),
         };
-        *lock(&self.look) = look;
+        *self.look.lock() = look;
         txn.rollback().await;
         Ok(())
     }

@@ -24,7 +24,6 @@ use super::statements::Unread;
 use super::{Embedded, Host, Results, Spi};
 use crate::engine::client::EngineSession;
 use crate::engine::cursor::{Moves, RowKeys, position, unknown};
-use crate::engine::lock;
 use crate::engine::plans::check_result_type;
 use crate::engine::portal::OpenPortal;
 use crate::engine::replay::NoReplay;
@@ -62,7 +61,7 @@ pub(super) struct DefinerCall {
 
 impl DefinerCall {
     pub(super) fn begin(host: &Arc<Host>, owner: &str, caller: &str) -> Self {
-        let mut cursors = lock(&host.cursors);
+        let mut cursors = host.cursors.lock();
         let first = (!cursors.is_definer(caller)).then_some(cursors.state.count);
         cursors.definers.push(owner.to_owned());
         Self {
@@ -73,7 +72,7 @@ impl DefinerCall {
 
     /// The numbers of the unread cursors that its caller has to read.
     pub(super) fn left_cursors(&self) -> Vec<u64> {
-        let cursors = lock(&self.host.cursors);
+        let cursors = self.host.cursors.lock();
         let is_left = |number: &u64| self.first.is_some_and(|first| first <= *number);
         cursors.unread.keys().copied().filter(is_left).collect()
     }
@@ -82,7 +81,7 @@ impl DefinerCall {
 impl Drop for DefinerCall {
     /// After a failure, unread cursors would keep their own host alive.
     fn drop(&mut self) {
-        let mut cursors = lock(&self.host.cursors);
+        let mut cursors = self.host.cursors.lock();
         cursors.definers.pop();
         if let Some(first) = self.first {
             let unread = cursors.unread.split_off(&first);
@@ -232,7 +231,7 @@ impl Spi {
     ) -> SqlResult<(Results, Option<Unread>)> {
         query.is_for_cursor.store(true, Ordering::Relaxed);
         let env = self.env()?;
-        let is_within_definer = lock(&self.level().host.cursors).is_definer(&env.context.user);
+        let is_within_definer = self.level().host.cursors.lock().is_definer(&env.context.user);
         if is_within_definer && let Some((results, unread)) = self.unread(query, variables).await? {
             return Ok((results, Some(unread)));
         }
@@ -242,11 +241,11 @@ impl Spi {
     /// Reads the rows of the cursor with this number as the user of a context, unless it has them.
     pub(super) async fn read_cursor(&self, number: u64, context: Arc<Context>) -> SqlResult<()> {
         let level = self.level();
-        let Some(unread) = lock(&level.host.cursors).unread.remove(&number) else {
+        let Some(unread) = level.host.cursors.lock().unread.remove(&number) else {
             return Ok(());
         };
         let read = unread.read(context).await.map(Arc::new);
-        let mut cursors = lock(&level.host.cursors);
+        let mut cursors = level.host.cursors.lock();
         // A cursor that has failed must not seem empty to a handler.
         cursors.retain(|_, cursor| read.is_ok() || cursor.number != number);
         let results = read?;
@@ -277,7 +276,7 @@ impl Spi {
             unread,
             moves,
             ..
-        } = &mut *lock(&level.host.cursors);
+        } = &mut *level.host.cursors.lock();
         let name = name.unwrap_or_else(|| format!("<unnamed portal {}>", all.count + 1));
         let declaration = CursorDeclaration {
             statement: query.prepared.statement.clone(),
@@ -310,7 +309,7 @@ impl Spi {
     pub(crate) async fn fetch(&self, name: &str, direction: Direction) -> SqlResult<Fetched> {
         let level = self.level();
         let unread = {
-            let cursors = lock(&level.host.cursors);
+            let cursors = level.host.cursors.lock();
             let number = cursors.state.open.get(name).map(|cursor| cursor.number);
             number.filter(|number| cursors.unread.contains_key(number))
         };
@@ -318,7 +317,7 @@ impl Spi {
             let context = self.env()?.context.clone();
             Box::pin(self.read_cursor(number, context)).await?;
         }
-        let passed = lock(&level.host.cursors).step(name, direction);
+        let passed = level.host.cursors.lock().step(name, direction);
         let (results, numbers) = passed.unwrap_or_else(|| Err(self.no_cursor(name)))?;
         let columns = results.columns.clone().unwrap_or_default();
         let last = numbers.last().and_then(|number| row(&results, *number));
@@ -331,7 +330,7 @@ impl Spi {
 
     pub(crate) fn close_cursor(&self, name: &str) -> SqlResult<()> {
         let level = self.level();
-        let was_open = lock(&level.host.cursors).close(Some(name));
+        let was_open = level.host.cursors.lock().close(Some(name));
         if was_open {
             Ok(())
         } else {
@@ -355,7 +354,7 @@ impl Spi {
 impl EngineSession {
     /// The columns of a cursor, if a routine has opened it.
     pub(in crate::engine) fn routine_cursor_columns(&self, name: &str) -> Option<Vec<ResultColumn>> {
-        let cursors = lock(&self.open.as_ref()?.host.cursors);
+        let cursors = self.open.as_ref()?.host.cursors.lock();
         let columns = cursors
             .state
             .open
@@ -375,7 +374,7 @@ impl EngineSession {
     /// Closes a cursor of a routine, or all. Returns whether there was one.
     pub(in crate::engine) fn close_routine_cursor(&mut self, name: Option<&str>) -> bool {
         let Some(open) = &mut self.open else { return false };
-        let was_open = lock(&open.host.cursors).close(name);
+        let was_open = open.host.cursors.lock().close(name);
         if was_open {
             self.forbid_replay(NoReplay::Used("CLOSE on a refcursor"));
         }
@@ -396,7 +395,7 @@ impl EngineSession {
         // No checksum covers these rows.
         open.log
             .forbid_replay(NoReplay::Used("FETCH or MOVE on a refcursor"));
-        let passed = lock(&open.host.cursors).step(name, direction);
+        let passed = open.host.cursors.lock().step(name, direction);
         let (results, numbers) = passed.unwrap_or_else(|| Err(unknown(name)))?;
         if is_move {
             return Ok(Execution::Done(format!("MOVE {}", numbers.len())));

@@ -19,7 +19,7 @@ use meridian_sql_types::{Datum, SqlError, SqlResult, interrupt};
 use super::spi::Kept;
 use super::{Spi, results};
 use crate::engine::transaction::TransactionState;
-use crate::engine::{Engine, Options, lock};
+use crate::engine::{Engine, Options};
 
 /// How many such calls may enclose each other, or run concurrently for one session.
 const MAX_CALLS: usize = 64;
@@ -34,7 +34,7 @@ pub(super) struct Sandbox {
 pub(crate) fn call_detached(env: &Env, callee: &Arc<Callee>, args: Vec<Datum>) -> SqlResult<Datum> {
     let kept = Kept::of(&env.context)?;
     // It may run for another user than the one who has put it into the table.
-    let requests = lock(&env.context.requests).clone();
+    let requests = env.context.requests.lock().clone();
     let result = match kept.detached_calls.fetch_add(1, Ordering::Relaxed) < MAX_CALLS {
         true => finish(Box::pin(call(kept, env, callee, args))),
         false => Err(SqlError::new(
@@ -43,12 +43,12 @@ pub(crate) fn call_detached(env: &Env, callee: &Arc<Callee>, args: Vec<Datum>) -
         )),
     };
     kept.detached_calls.fetch_sub(1, Ordering::Relaxed);
-    *lock(&env.context.requests) = requests;
+    *env.context.requests.lock() = requests;
     result
 }
 
 async fn call(kept: &Kept, env: &Env, callee: &Arc<Callee>, args: Vec<Datum>) -> SqlResult<Datum> {
-    let known = lock(&kept.sandboxes).pop();
+    let known = kept.sandboxes.lock().pop();
     let sandbox = match known {
         Some(sandbox) => sandbox,
         None => Box::pin(Sandbox::new(env)).await?,
@@ -66,7 +66,7 @@ async fn call(kept: &Kept, env: &Env, callee: &Arc<Callee>, args: Vec<Datum>) ->
         }
     };
     drop(changing);
-    lock(&kept.sandboxes).push(sandbox);
+    kept.sandboxes.lock().push(sandbox);
     Ok(value)
 }
 

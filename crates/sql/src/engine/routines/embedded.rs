@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use meridian_sql_binder::{Checks, Conflict, Shape, Variables};
 use meridian_sql_ir::catalog::Catalog;
@@ -14,10 +14,10 @@ use meridian_sql_types::roles::Roles;
 use meridian_sql_types::session::{Prepared, Statement};
 use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
+use parking_lot::Mutex;
 
 use super::spi::Present;
 use crate::engine::frame::Frame;
-use crate::engine::lock;
 use crate::engine::plans::{Destination, Plannable, StatementPlan};
 use crate::engine::statistics::Shown;
 use crate::syntax;
@@ -79,7 +79,7 @@ impl plpgsql::Statement for Embedded {
     }
 
     fn used_variables(&self) -> Vec<usize> {
-        let planned = lock(&self.planned);
+        let planned = self.planned.lock();
         let used = planned.iter().flat_map(|planned| &planned.bound.variables);
         used.map(|(slot, _)| *slot).collect()
     }
@@ -100,7 +100,7 @@ impl Embedded {
 
     /// Its last plan, if the statement still means the same.
     pub(super) fn planned(&self, present: &Present, variables: &dyn Variables) -> Option<Arc<Planned>> {
-        let (planned, context) = (lock(&self.planned).clone()?, &present.env.context);
+        let (planned, context) = (self.planned.lock().clone()?, &present.env.context);
         let is_valid = std::ptr::eq(planned.catalog.as_ptr(), Arc::as_ptr(&present.env.catalog))
             && planned.search_path == present.search_path
             && planned.user == context.user
@@ -148,7 +148,7 @@ impl Embedded {
             bound,
             statement,
         });
-        *lock(&self.planned) = Some(planned.clone());
+        *self.planned.lock() = Some(planned.clone());
         Ok(planned)
     }
 }
@@ -219,8 +219,8 @@ pub(super) fn capture(
     let shapes = bound.variables.iter().map(|(_, shape)| shape);
     require_same_fields(first, &frame.env.catalog, shapes, "using a variable")?;
     drop(binder);
-    let names = std::mem::take(&mut *lock(&recorder.names));
-    let numbers = std::mem::take(&mut *lock(&recorder.numbers));
+    let names = std::mem::take(&mut *recorder.names.lock());
+    let numbers = std::mem::take(&mut *recorder.numbers.lock());
     let slots = names.values().map(|(slot, _)| slot).chain(numbers.values());
     frame.variables = Some(Arc::new(Captured {
         shapes: slots.map(|slot| (*slot, variables.shape(*slot))).collect(),
@@ -261,13 +261,13 @@ struct Recorder<'v> {
 impl Variables for Recorder<'_> {
     fn find(&self, parts: &[String]) -> Option<(usize, usize)> {
         let found = self.variables.find(parts)?;
-        lock(&self.names).insert(parts.to_vec(), found);
+        self.names.lock().insert(parts.to_vec(), found);
         Some(found)
     }
 
     fn numbered(&self, number: usize) -> Option<usize> {
         let slot = self.variables.numbered(number)?;
-        lock(&self.numbers).insert(number, slot);
+        self.numbers.lock().insert(number, slot);
         Some(slot)
     }
 

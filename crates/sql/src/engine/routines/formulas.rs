@@ -13,7 +13,6 @@ use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 use super::embedded::Planned;
 use super::{Embedded, Host, Spi};
-use crate::engine::lock;
 use crate::engine::tracking::NestedCall;
 
 /// The limit of a transaction's cache.
@@ -51,7 +50,7 @@ impl Spi {
             && !NestedCall::is_wanted(&present.env.context)
         {
             let level = self.level();
-            let mut formulas = lock(&level.host.formulas);
+            let mut formulas = level.host.formulas.lock();
             formulas.retain(|known| known.callee.strong_count() > 0 && !is(&known.callee, callee));
             if formulas.len() == MAX_FORMULAS {
                 formulas.remove(0);
@@ -78,9 +77,9 @@ impl Host {
         let is_same = |known: &&Formula| {
             is(&known.callee, callee) && is(&known.context, &env.context) && is(&known.catalog, &env.catalog)
         };
-        let planned = lock(&self.formulas).iter().find(is_same)?.planned.clone();
-        let is_current = self.is_changing() || Arc::ptr_eq(&lock(&self.pending).catalog, &env.catalog);
-        if !is_current || !lock(&env.context.requests).is_empty() {
+        let planned = self.formulas.lock().iter().find(is_same)?.planned.clone();
+        let is_current = self.is_changing() || Arc::ptr_eq(&self.pending.lock().catalog, &env.catalog);
+        if !is_current || !env.context.requests.lock().is_empty() {
             return None;
         }
         let env = Env {

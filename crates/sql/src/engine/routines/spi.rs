@@ -8,7 +8,7 @@ use std::any::{Any, TypeId};
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 
 use futures::future::BoxFuture;
@@ -26,6 +26,7 @@ use meridian_sql_types::settings::SettingRequest;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
+use parking_lot::Mutex;
 
 use super::Host;
 use super::cursors::DefinerCall;
@@ -34,7 +35,6 @@ use super::embedded::require_same_fields;
 use super::transactions::Control;
 use crate::engine::client::search_path_of;
 use crate::engine::frame::Frame;
-use crate::engine::lock;
 
 /// The capacity of a session's cache of compiled bodies.
 const MAX_BODIES: usize = 500;
@@ -133,7 +133,7 @@ impl Spi {
         let run = run.for_routine()?;
         let (mut base, mut caller) = (env.context.clone(), None);
         if routine.is_security_definer || !routine.settings.is_empty() {
-            let mut context = with_requests(&base, &lock(&base.requests))?;
+            let mut context = with_requests(&base, &base.requests.lock())?;
             context.requests = Arc::default();
             if routine.is_security_definer {
                 context.run_as(&routine.owner);
@@ -173,15 +173,15 @@ impl Spi {
     }
 
     pub(super) fn level(&self) -> Arc<Level> {
-        lock(&self.level).clone()
+        self.level.lock().clone()
     }
 
     /// Goes on in the transaction of this frame.
     pub(super) fn move_to(&self, host: Arc<Host>, frame: &Frame) {
         host.calls.get_or_init(|| self.calls.clone());
         let (run, context) = (frame.run.continuing(&self.level().run), frame.env.context.clone());
-        *lock(&self.level) = Arc::new(Level { host, run, context });
-        *lock(&self.present) = Present::new((*frame.env).clone(), Vec::new(), self.has_standard_body);
+        *self.level.lock() = Arc::new(Level { host, run, context });
+        *self.present.lock() = Present::new((*frame.env).clone(), Vec::new(), self.has_standard_body);
     }
 
     /// Ends a call that has succeeded. What it has set stays, except that SET LOCAL ends with the
@@ -201,7 +201,7 @@ impl Spi {
             .flat_map(DefinerCall::left_cursors)
             .collect::<Vec<_>>()
         {
-            let context = with_requests(caller, &lock(&caller.requests))?;
+            let context = with_requests(caller, &caller.requests.lock())?;
             Box::pin(self.read_cursor(unread, Arc::new(context))).await?;
         }
         Ok(())
@@ -209,8 +209,8 @@ impl Spi {
 
     pub(super) fn present(&self) -> SqlResult<Present> {
         let level = self.level();
-        let (mut present, pending) = (lock(&self.present), lock(&level.host.pending));
-        let requests = lock(&self.base.requests);
+        let (mut present, pending) = (self.present.lock(), level.host.pending.lock());
+        let requests = self.base.requests.lock();
         let catalog = match level.host.is_changing() {
             true => &present.env.catalog,
             false => &pending.catalog,
@@ -245,7 +245,7 @@ impl Spi {
 
     /// Refuses a result whose type has got other fields than the caller knows.
     pub(crate) fn check_result(&self, shape: &Shape) -> SqlResult<()> {
-        let now = lock(&self.level().host.pending).catalog.clone();
+        let now = self.level().host.pending.lock().catalog.clone();
         match Arc::ptr_eq(&now, &self.first_catalog) || self.level().host.is_changing() {
             true => Ok(()),
             false => require_same_fields(&self.first_catalog, &now, [shape], "returning a value"),
@@ -295,7 +295,9 @@ impl Spi {
             search_path,
             requests: _,
         } = self.present()?;
-        let known = lock(&self.casts)
+        let known = self
+            .casts
+            .lock()
             .iter()
             .find(|known| (known.0, known.1) == (from, to))
             .cloned();
@@ -314,7 +316,7 @@ impl Spi {
                         binder.coerce(read, to, CastContext::Assignment)
                     })?;
                 let cast = Arc::new(optimize_expr(bound, &env.context, &env.catalog)?);
-                lock(&self.casts).push((from, to, cast.clone()));
+                self.casts.lock().push((from, to, cast.clone()));
                 cast
             }
         };
@@ -336,13 +338,13 @@ impl Spi {
             bodies, body_bytes, ..
         } = Kept::of(&self.base)?;
         let key = (routine.oid, key.to_vec(), TypeId::of::<T>());
-        let known = lock(bodies).get(&key).cloned();
+        let known = bodies.lock().get(&key).cloned();
         let known = known.filter(|(of, _)| std::ptr::eq(of.as_ptr(), Arc::as_ptr(routine)));
         if let Some(body) = known.and_then(|(_, body)| body.downcast().ok()) {
             return Ok(body);
         }
         let body = Arc::new(compile()?);
-        let mut bodies = lock(bodies);
+        let mut bodies = bodies.lock();
         let earlier_bytes = body_bytes.fetch_add(routine.body.len(), Ordering::Relaxed);
         if bodies.len() >= MAX_BODIES || earlier_bytes > MAX_BODY_BYTES {
             body_bytes.store(routine.body.len(), Ordering::Relaxed);

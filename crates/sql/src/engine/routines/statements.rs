@@ -20,7 +20,6 @@ use super::spi::Present;
 use super::{Embedded, Spi};
 use crate::engine::cursor::RowKeys;
 use crate::engine::frame::Frame;
-use crate::engine::lock;
 use crate::engine::plans::Plannable;
 use crate::engine::statement::Command;
 use crate::engine::tracking::NestedCall;
@@ -140,7 +139,7 @@ impl Spi {
     pub(super) fn frame_for(&self, prepared: &Arc<Prepared>, present: Present) -> Frame {
         let level = self.level();
         let mut run = level.run.for_statement(self.is_volatile);
-        let pending = lock(&level.host.pending);
+        let pending = level.host.pending.lock();
         if pending.has_changed {
             run.committed = Some(pending.committed.clone());
             run.locking.has_new_parents |= pending.has_new_parents;

@@ -11,7 +11,6 @@ use meridian_sql_types::settings::SettingRequest;
 
 use super::{Pending, Spi};
 use crate::engine::block::Mark;
-use crate::engine::lock;
 
 /// The state before a block.
 pub(crate) struct Subtransaction {
@@ -31,9 +30,9 @@ impl Spi {
         self.subtransactions.fetch_add(1, Ordering::Relaxed);
         Ok(Subtransaction {
             mark,
-            pending: lock(&level.host.pending).clone(),
-            requests: lock(self.requests()).clone(),
-            constraints: lock(&scope.constraints).clone(),
+            pending: level.host.pending.lock().clone(),
+            requests: self.requests().lock().clone(),
+            constraints: scope.constraints.lock().clone(),
             next_lock: scope.held.mark(),
         })
     }
@@ -66,9 +65,9 @@ impl Spi {
         )
         .await?;
         level.host.workspace.release(&mark.id)?;
-        *lock(&level.host.pending) = pending;
-        *lock(self.requests()) = requests;
-        *lock(&scope.constraints) = constraints;
+        *level.host.pending.lock() = pending;
+        *self.requests().lock() = requests;
+        *scope.constraints.lock() = constraints;
         // A statement that runs again needs its locks, or it could be outdated for ever.
         match scope.held.take_outdated() {
             Some(newest) => scope.held.note_outdated(newest),

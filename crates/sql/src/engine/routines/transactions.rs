@@ -12,8 +12,8 @@
 //! conflict is its error.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 
 use futures::StreamExt;
 use futures::channel::{mpsc, oneshot};
@@ -21,13 +21,13 @@ use futures::future::{Either, select};
 use meridian_sql_executor::Effects;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use super::{Host, Spi};
 use crate::engine::client::EngineSession;
 use crate::engine::commit::Committed;
 use crate::engine::conflict_queue::Contender;
 use crate::engine::frame::Frame;
-use crate::engine::lock;
 use crate::engine::plans::StatementPlan;
 use crate::engine::replay::NoReplay;
 use crate::engine::statement::Outcome;
@@ -100,7 +100,7 @@ impl Spi {
         let present = self
             .control
             .as_ref()
-            .and_then(|control| lock(&control.present).clone());
+            .and_then(|control| control.present.lock().clone());
         if let Some((host, frame)) = present.filter(|(host, _)| !Arc::ptr_eq(host, &self.level().host)) {
             self.move_to(host, &frame);
         }
@@ -161,9 +161,9 @@ impl EngineSession {
             }
             let host = open.host.clone();
             // FOR loops go on with their cursors.
-            std::mem::swap(&mut *lock(&old.cursors), &mut *lock(&host.cursors));
+            std::mem::swap(&mut *old.cursors.lock(), &mut *host.cursors.lock());
             let next = self.frame_after(&frame.prepared, Vec::new(), Effects::default(), 0)?;
-            *lock(&control.present) = Some((host, next));
+            *control.present.lock() = Some((host, next));
             // The body is waiting for it.
             let _ = done.send(());
         }

@@ -22,7 +22,7 @@ use crate::engine::locks::new_parents;
 use crate::engine::modes::read_only;
 use crate::engine::schema_change::{command_name, nontransactional};
 use crate::engine::utility::constraints_named;
-use crate::engine::{explain, lock, maintenance};
+use crate::engine::{explain, maintenance};
 use crate::syntax;
 
 impl Spi {
@@ -132,7 +132,7 @@ impl Spi {
             }
         }
         done.notices.into_iter().for_each(|notice| self.notice(notice));
-        let mut pending = lock(&level.host.pending);
+        let mut pending = level.host.pending.lock();
         pending
             .changes
             .extend(done.has_changed.then(|| syntax::redacted(statement)));
@@ -150,7 +150,7 @@ impl Spi {
         is_deferred: bool,
     ) -> SqlResult<()> {
         let level = self.level();
-        let mut modes = lock(&level.run.transaction.constraints).clone();
+        let mut modes = level.run.transaction.constraints.lock().clone();
         if names.is_empty() {
             modes.set_all(is_deferred);
         }
@@ -160,8 +160,8 @@ impl Spi {
                 modes.set(constraint, is_deferred);
             }
         }
-        lock(&level.run.transaction.constraints).clone_from(&modes);
-        lock(&level.host.pending).constraints = Some(modes.clone());
+        level.run.transaction.constraints.lock().clone_from(&modes);
+        level.host.pending.lock().constraints = Some(modes.clone());
         match is_deferred {
             true => Ok(()),
             // The statement may yet be undone, so the checks stay in their queue.
@@ -171,7 +171,7 @@ impl Spi {
 
     async fn lock_tables(&self, frame: &Frame, locking: &ast::Lock) -> SqlResult<()> {
         let level = self.level();
-        let committed = Arc::clone(&lock(&level.host.pending).committed);
+        let committed = Arc::clone(&level.host.pending.lock().committed);
         let since = level.host.workspace.snapshot().unwrap_or_default();
         lock_requested(
             frame,

@@ -15,7 +15,6 @@ use meridian_sql_types::{Oid, SqlResult};
 
 use super::Statistics;
 use super::size_cache::Size;
-use crate::engine::lock;
 
 const PAGE_BYTES: i64 = 8_192;
 /// How many ranges are measured concurrently.
@@ -86,12 +85,12 @@ async fn first_key(txn: &dyn Transaction, (start, end): Range) -> SqlResult<Opti
 impl Statistics {
     fn known_size(&self, range: &Range, changed: i64) -> Option<Size> {
         let now = (self.clock)();
-        lock(&self.sizes).get(range, changed, now)
+        self.sizes.lock().get(range, changed, now)
     }
 
     fn keep_size(&self, range: Range, size: Size, changed: i64) {
         let now = (self.clock)();
-        lock(&self.sizes).put(range, size, changed, now);
+        self.sizes.lock().put(range, size, changed, now);
     }
 }
 

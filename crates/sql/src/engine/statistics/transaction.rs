@@ -2,19 +2,20 @@
 //! samples of tables that it has created, altered or written. Its commit publishes those.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_sql_executor::TransactionScope;
 use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_ir::statistics::{Changes, TableStatistics};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::tally::RunKind;
+use parking_lot::Mutex;
 
 use super::analyze::{Effort, analyze};
 use super::cache::Known;
 use super::stored::Sampled;
 use super::{Statistics, policy, record};
-use crate::engine::{Frame, lock};
+use crate::engine::Frame;
 
 /// The statistics of a transaction.
 pub(in crate::engine) struct TransactionStatistics {
@@ -114,16 +115,16 @@ impl TransactionStatistics {
 
     /// For a savepoint, or another run of the transaction.
     pub(in crate::engine) fn own_samples(&self) -> OwnSamples {
-        lock(&self.own).clone()
+        self.own.lock().clone()
     }
 
     pub(in crate::engine) fn restore(&self, samples: OwnSamples) {
-        *lock(&self.own) = samples;
+        *self.own.lock() = samples;
     }
 
     /// What ANALYZE has found in this transaction, and not stored yet.
     pub(super) fn analyzed(&self, table: &Table) -> Option<Arc<TableStatistics>> {
-        let own = lock(&self.own);
+        let own = self.own.lock();
         let (sampled, _) = own.0.get(&table.storage)?.analyzed.as_ref()?;
         Some(sampled.statistics.clone())
     }
@@ -136,7 +137,7 @@ impl TransactionStatistics {
         read: impl FnOnce(&mut Known, f64) -> T,
     ) -> Option<T> {
         let added = changes(scope, table).added;
-        let (mut own, mut cache) = (lock(&self.own), self.shared.cache());
+        let (mut own, mut cache) = (self.own.lock(), self.shared.cache());
         let (known, committed) = match own.0.get_mut(&table.storage) {
             Some(own) => (&mut own.known, 0),
             None => cache.known(table.storage)?,
@@ -197,7 +198,7 @@ impl TransactionStatistics {
             Known::new(known.scaled(rows), added)
         });
         let known = lack.fill(before.as_ref(), quick, added);
-        let mut own = lock(&self.own);
+        let mut own = self.own.lock();
         let analyzed = own.0.remove(&table.storage).and_then(|own| own.analyzed);
         own.0.insert(table.storage, OwnSample { known, analyzed });
         Ok(())
@@ -254,7 +255,7 @@ impl TransactionStatistics {
             known: Known::new(sampled.statistics.clone(), seen.added),
             analyzed: Some((sampled, seen)),
         };
-        lock(&self.own).0.insert(table.storage, own);
+        self.own.lock().0.insert(table.storage, own);
         Ok(())
     }
 
@@ -274,12 +275,12 @@ impl TransactionStatistics {
             let count = |table, storage, changes| cache.count(table, storage, changes, time);
             scope.changes.for_each(count);
         }
-        !lock(&self.own).0.is_empty()
+        !self.own.lock().0.is_empty()
     }
 
     /// Stores the samples of ANALYZE after the commit, which has left this catalog.
     pub(in crate::engine) async fn publish(&self, scope: &TransactionScope, catalog: &Catalog) {
-        let mut own = std::mem::take(&mut *lock(&self.own));
+        let mut own = std::mem::take(&mut *self.own.lock());
         for table in catalog.tables() {
             if let Some((sampled, seen)) = own.0.remove(&table.storage).and_then(|own| own.analyzed) {
                 let later = changes(scope, table) - seen;

@@ -11,7 +11,6 @@ use meridian_sql_types::{Oid, SqlResult};
 
 use super::worker::{Worker, overtaken};
 use crate::engine::client::EngineSession;
-use crate::engine::lock;
 use crate::syntax;
 
 /// Copies tables in one snapshot. `tables`: each with the number of its copy.
@@ -26,7 +25,7 @@ pub(super) async fn copy_tables(
     let names: Vec<String> = found.map(|table| qualified(catalog, table)).collect();
     let lsn = source.begin_snapshot(&names).await?;
     for &(table, copy) in tables {
-        lock(&worker.status).copying = Some((table, 0));
+        worker.status.lock().copying = Some((table, 0));
         let copied = Copied {
             table,
             copy,
@@ -34,7 +33,7 @@ pub(super) async fn copy_tables(
             rows: 0,
         };
         copy_table(worker, session, source, copied).await?;
-        let mut status = lock(&worker.status);
+        let mut status = worker.status.lock();
         status.copying = None;
         status.failure.take_if(|failure| failure.lsn == 0);
     }
@@ -101,7 +100,7 @@ async fn copy_table(
         session.copy_data(row).await?;
         session.take_notices();
         copied.rows += 1;
-        let mut status = lock(&worker.status);
+        let mut status = worker.status.lock();
         status.copying = Some((copied.table, copied.rows));
         status.failure.take_if(|failure| failure.code.starts_with("08"));
     }

@@ -24,7 +24,6 @@ use meridian_sql_types::{Oid, SqlError, SqlResult, interrupt};
 use super::batch::{Batch, Pending};
 use super::worker::{Worker, overtaken};
 use crate::engine::client::EngineSession;
-use crate::engine::lock;
 
 /// So many changes, or messages with so many bytes, are written as one batch, and then committed at
 /// the next end of a transaction. With a few indexes they still fit into one commit of the store.
@@ -129,7 +128,7 @@ impl Stream<'_> {
     async fn take(&mut self, received: Received, bytes: usize) -> SqlResult<()> {
         let (worker, Received { lsn, time, message }) = (self.worker, received);
         {
-            let mut status = lock(&worker.status);
+            let mut status = worker.status.lock();
             status.received = status.received.max(lsn);
             status.message_times = Some((time, worker.now()));
         }
@@ -150,7 +149,7 @@ impl Stream<'_> {
             }
             (Message::Begin(commit, committed_at), None) => {
                 self.current = Some(commit);
-                let mut applying = lock(&worker.applying);
+                let mut applying = worker.applying.lock();
                 if applying.is_none() {
                     worker.applied_until.store(committed_at, Relaxed);
                 }
@@ -219,7 +218,9 @@ impl Stream<'_> {
 
     fn forget_failure(&self) {
         let position = self.worker.position.load(Relaxed);
-        lock(&self.worker.status)
+        self.worker
+            .status
+            .lock()
             .failure
             .take_if(|failure| failure.lsn < position);
     }
@@ -256,7 +257,7 @@ impl Stream<'_> {
         Box::pin(self.session.commit()).await?;
         (self.txn, self.has_complete, self.committed_at) = (None, false, worker.now());
         worker.position.store(position.lsn, Relaxed);
-        *lock(&worker.applying) = None;
+        *worker.applying.lock() = None;
         self.forget_failure();
         confirm(worker, self.source, false).await;
         Ok(())

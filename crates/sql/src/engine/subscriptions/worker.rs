@@ -1,8 +1,8 @@
 //! The worker of a subscription: its lease, the fence of its transactions, and its errors.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures::future::{Either, select};
@@ -16,12 +16,13 @@ use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::types::opaque::lsn::lsn_text;
 use meridian_sql_types::{SqlError, SqlResult};
+use parking_lot::Mutex;
 
 use super::{copy, stream};
+use crate::engine::Engine;
 use crate::engine::client::EngineSession;
 use crate::engine::replay::NoReplay;
 use crate::engine::startup::Startup;
-use crate::engine::{Engine, lock};
 
 /// After so long without a renewal, another process may begin a worker.
 const LEASE_MICROS: i64 = 10_000_000;
@@ -182,7 +183,7 @@ impl Worker {
         // That of an outdated definition says nothing about the new one.
         let is_current = self.is_current(&*txn).await?;
         let error = error.filter(|_| is_current);
-        let mut status = lock(&self.status).clone();
+        let mut status = self.status.lock().clone();
         let was_copying = status.copying.take().is_some();
         (status.worker, status.until) = (0, 0);
         if let Some(error) = &error {
@@ -194,7 +195,7 @@ impl Worker {
                 code: error.code.to_owned(),
                 message: described(error),
                 time: self.now(),
-                lsn: lock(&self.applying).map_or(0, |(_, last)| last),
+                lsn: self.applying.lock().map_or(0, |(_, last)| last),
             });
             if self.subscription.disables_on_error && !is_transient(error) {
                 let disabled = Subscription {
@@ -216,14 +217,14 @@ impl Worker {
         let mut attempts = 0;
         loop {
             let before = self.position.load(Relaxed);
-            *lock(&self.applying) = None;
+            *self.applying.lock() = None;
             let Err(error) = Box::pin(self.attempt()).await;
             attempts = if self.position.load(Relaxed) > before {
                 1
             } else {
                 attempts + 1
             };
-            let applying = *lock(&self.applying);
+            let applying = *self.applying.lock();
             let may_pass = error.code.starts_with("40") || error.code == state::OBJECT_IN_USE;
             match applying {
                 _ if may_pass && attempts <= ATTEMPTS => {}

@@ -1,17 +1,17 @@
 //! Counts the statements of routines, if `pg_stat_statements.track` is `all`.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use meridian_sql_executor::Rows;
 use meridian_sql_monitor::statement_table::Sample;
 use meridian_sql_types::Context;
 use meridian_sql_types::session::Statement;
+use parking_lot::Mutex;
 
 use super::options::Options;
 use super::recorder::Recorder;
 use crate::engine::frame::Frame;
-use crate::engine::lock;
 
 /// Routines have the context of their session, but not the session.
 pub(super) fn enable(context: &Context, recorder: Recorder) {
@@ -98,7 +98,7 @@ impl Drop for NestedCall {
                 planned_for: None,
                 planning_micros: None,
             };
-            lock(recorder).record(&self.context, &self.statement, &sample);
+            recorder.lock().record(&self.context, &self.statement, &sample);
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use std::hint::black_box;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{self, Poll, Waker};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use meridian_sql::{Context, Datum, Oid, SqlResult, builtins};
 use meridian_sql_types::interrupt::{self, Handler};
 use meridian_sql_types::session::{Execution, Session};
 use nix::time::ClockId;
+use parking_lot::Mutex;
 
 use super::arguments::{Arguments, concrete, small};
 
@@ -45,7 +46,7 @@ struct Watched {
 
 impl Handler for Watch {
     fn check(&self) -> SqlResult<()> {
-        let mut watched = self.0.lock().unwrap();
+        let mut watched = self.0.lock();
         let now = processor_time();
         watched.longest = watched.longest.max(now - watched.last);
         watched.last = now;
@@ -122,7 +123,7 @@ impl Walk {
                 longest: Duration::ZERO,
             })));
             let _outcome = interrupt::with_handler(watch.clone(), || work(&env));
-            let watched = watch.0.lock().unwrap();
+            let watched = watch.0.lock();
             watched.longest.max(processor_time() - watched.last)
         };
         if (0..3).all(|_| longest() > MAX_PASSES * self.pass) {

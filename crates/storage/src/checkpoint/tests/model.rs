@@ -5,8 +5,8 @@
 //! order. The journal is trimmed up to every checkpoint that has counted.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use meridian_rpc::write_set;
 use meridian_types::{
     ClusterVersion, Key, KeyRange, NodeName, Position, RangeId, RangeMap, StreamId, Timestamp,
 };
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -59,7 +60,7 @@ struct Streams {
 impl Journal {
     /// Appends a commit, or a lease if it writes nothing.
     pub fn append(&self, stream: StreamId, at: Timestamp, mut batch: AppliedBatch) -> AppliedBatch {
-        let mut streams = self.0.lock().unwrap();
+        let mut streams = self.0.lock();
         let entries = streams.entries.entry(stream).or_default();
         let mut progress = entries
             .last()
@@ -76,7 +77,7 @@ impl Journal {
 
     /// The entries after a position.
     fn after(&self, stream: StreamId, lsn: u64, limit: usize) -> Vec<AppliedBatch> {
-        let streams = self.0.lock().unwrap();
+        let streams = self.0.lock();
         let entries = streams.entries.get(&stream).into_iter().flatten();
         entries
             .skip(usize::try_from(lsn).unwrap())
@@ -86,11 +87,11 @@ impl Journal {
     }
 
     pub fn reads(&self) -> usize {
-        self.0.lock().unwrap().reads
+        self.0.lock().reads
     }
 
     pub fn set_down(&self, is_down: bool) {
-        self.0.lock().unwrap().is_down = is_down;
+        self.0.lock().is_down = is_down;
     }
 }
 
@@ -132,7 +133,7 @@ impl Logs for Journal {
     }
 
     fn read(&self, _: &NodeName, request: ReadRequest) -> BoxFuture<'static, Result<Answers, Status>> {
-        let mut streams = self.0.lock().unwrap();
+        let mut streams = self.0.lock();
         streams.reads += 1;
         if streams.is_down {
             return async { Err(Status::unavailable("down")) }.boxed();
@@ -286,7 +287,7 @@ impl World {
 
     fn trim(&self) {
         if let Some(checkpoint) = self.node.shared.checkpoints.verified() {
-            self.journal.0.lock().unwrap().trimmed = checkpoint.header.progress.clone();
+            self.journal.0.lock().trimmed = checkpoint.header.progress.clone();
         }
     }
 
@@ -357,7 +358,7 @@ impl World {
         let mut all = Vec::new();
         for stream in STREAMS {
             let held = restored.shared.applied_of(stream);
-            let trimmed = self.journal.0.lock().unwrap().trimmed.get(&stream).copied();
+            let trimmed = self.journal.0.lock().trimmed.get(&stream).copied();
             assert!(
                 held >= trimmed.unwrap_or_default().position.lsn,
                 "seed {seed}: entries are lost"

@@ -175,7 +175,7 @@ async fn no_thin_checkpoint_counts_while_an_older_snapshot_is_pinned() {
     busy.run_for(660).await;
     assert_eq!(busy.files.list().unwrap(), [CHECKPOINT, NEXT]);
     let pins = &busy.node.shared.common.pins;
-    crate::shared::lock(pins)
+    pins.lock()
         .set(String::new(), pin, tokio::time::Instant::now())
         .unwrap();
     busy.assert_next_is_full().await;

@@ -18,11 +18,12 @@ use std::fmt::{self, Display};
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use meridian_rpc::disk_stall::blocking;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::superseded::Superseded;
 use super::tree::{Fault, MergeHorizon, Tree};
@@ -171,7 +172,7 @@ impl<T: Tree> Buffered<T> {
 
 impl<T: Tree> Shared<T> {
     fn lock(&self) -> MutexGuard<'_, State<T::Slice>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn write_until_closed(&self) {
@@ -182,17 +183,16 @@ impl<T: Tree> Shared<T> {
     fn wait_until_due(&self) -> bool {
         let may_wait = |state: &mut State<_>| state.frozen.is_none() && !state.is_closing;
         let is_idle = |state: &mut State<_>| may_wait(state) && state.active.bytes() == 0;
-        let state = self.changed.wait_while(self.lock(), is_idle);
-        let state = state.unwrap_or_else(PoisonError::into_inner);
-        let waited = self
-            .changed
-            .wait_timeout_while(state, self.limits.interval, may_wait);
-        !waited.unwrap_or_else(PoisonError::into_inner).0.is_closing
+        let mut state = self.lock();
+        self.changed.wait_while(&mut state, is_idle);
+        self.changed
+            .wait_while_for(&mut state, may_wait, self.limits.interval);
+        !state.is_closing
     }
 
     /// Gives the oldest table to the engine.
     fn write_table(&self) -> Result<(), Failure> {
-        let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.writing.lock();
         let mut state = self.lock();
         state.check()?;
         state.freeze();
@@ -296,8 +296,7 @@ impl<T: Tree> Tree for Buffered<T> {
         let Shared { limits, changed, .. } = &*self.shared;
         let mut state = self.shared.lock();
         if state.is_stalled(limits) {
-            let waited = blocking(|| changed.wait_while(state, |state| state.is_stalled(limits)));
-            state = waited.unwrap_or_else(PoisonError::into_inner);
+            blocking(|| changed.wait_while(&mut state, |state| state.is_stalled(limits)));
         }
         state.check()?;
         if state.is_full(limits) {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use smallvec::SmallVec;
 
 use crate::store::Direction;
@@ -70,7 +71,7 @@ impl<S> Table<S> {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, BTreeMap<TableKey, Slot<S>>> {
-        self.changes.read().unwrap_or_else(PoisonError::into_inner)
+        self.changes.read()
     }
 }
 
@@ -83,7 +84,7 @@ impl<S: AsRef<[u8]> + Clone> Table<S> {
         let at = self
             .bytes
             .fetch_add(batch.iter().map(size).sum(), Ordering::Relaxed);
-        let mut changes = self.changes.write().unwrap_or_else(PoisonError::into_inner);
+        let mut changes = self.changes.write();
         for (key, value) in batch {
             let slot = match value {
                 Some(value) => Slot::Value(value),

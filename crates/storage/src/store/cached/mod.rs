@@ -26,14 +26,15 @@ mod spans;
 mod walk;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::visibility::Version;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{AppliedBatch, Direction, Progress, Swept, VersionStore, VersionWrite, Visit, VisitVersion};
 use crate::error::StoreError;
@@ -95,14 +96,14 @@ impl CachedStore {
     /// Changes the capacity, and evicts what exceeds it.
     pub fn resize(&self, capacity: u64) {
         for shard in &self.shards {
-            lock(shard).resize(capacity / 2 / self.shards.len() as u64);
+            shard.lock().resize(capacity / 2 / self.shards.len() as u64);
         }
-        lock(&self.spans).resize(capacity / 2);
+        self.spans.lock().resize(capacity / 2);
     }
 
     fn shard(&self, key: &[u8]) -> MutexGuard<'_, Shard> {
         let index = usize::try_from(crc32c::crc32c(key)).unwrap_or_default() % self.shards.len();
-        lock(&self.shards[index])
+        self.shards[index].lock()
     }
 
     /// Updates the cache after a change of the engine. If the change failed, the engine's content
@@ -111,8 +112,8 @@ impl CachedStore {
         match &changed {
             Ok(_) => tell(self),
             Err(_) => {
-                self.shards.iter().for_each(|shard| lock(shard).turn_off());
-                lock(&self.spans).turn_off();
+                self.shards.iter().for_each(|shard| shard.lock().turn_off());
+                self.spans.lock().turn_off();
             }
         }
         changed
@@ -126,12 +127,12 @@ impl CachedStore {
     /// The approximate memory in use, in bytes.
     #[cfg(test)]
     pub fn bytes(&self) -> u64 {
-        self.shards.iter().map(|shard| lock(shard).weight()).sum::<u64>() + lock(&self.spans).weight()
+        self.shards.iter().map(|shard| shard.lock().weight()).sum::<u64>() + self.spans.lock().weight()
     }
 
     fn forget(&self) {
-        self.shards.iter().for_each(|shard| lock(shard).forget());
-        lock(&self.spans).forget();
+        self.shards.iter().for_each(|shard| shard.lock().forget());
+        self.spans.lock().forget();
     }
 }
 
@@ -141,7 +142,7 @@ impl VersionStore for CachedStore {
             for write in &batch.versions {
                 cached.shard(write.key.as_ref()).applied(write);
             }
-            lock(&cached.spans).applied(&batch.versions);
+            cached.spans.lock().applied(&batch.versions);
         })
     }
 
@@ -243,7 +244,7 @@ impl VersionStore for CachedStore {
                 start: range.start.clone(),
                 end: resume.clone().or_else(|| range.end.clone()),
             };
-            lock(&self.spans).swept(&passed, below);
+            self.spans.lock().swept(&passed, below);
         }
         Ok((swept, resume))
     }
@@ -320,8 +321,4 @@ impl VersionStore for CachedStore {
     fn disk_bytes(&self) -> u64 {
         self.engine.disk_bytes()
     }
-}
-
-fn lock<T>(part: &Mutex<T>) -> MutexGuard<'_, T> {
-    part.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use meridian_types::{Key, KeyRange, Timestamp};
 
 use super::spans::{SPAN_BYTES, Span, SpanLookup, row_bytes};
-use super::{CachedStore, Result, lock};
+use super::{CachedStore, Result};
 use crate::store::{Direction, Visit};
 
 /// Whether the walk goes on after a span or a gap, and the key from which it has passed all.
@@ -23,7 +23,7 @@ pub(super) struct ReverseWalk<'a, 'v> {
 impl ReverseWalk<'_, '_> {
     pub fn run(mut self) -> Result<Option<Key>> {
         while !self.rest.is_empty() {
-            let found = lock(&self.store.spans).look_up_before(self.rest.end.as_ref());
+            let found = self.store.spans.lock().look_up_before(self.rest.end.as_ref());
             let passed = match found {
                 SpanLookup::Hit(span) => self.pass_span(&span)?,
                 SpanLookup::Gap { until, changes } => self.pass_gap(until, changes)?,
@@ -93,7 +93,7 @@ impl ReverseWalk<'_, '_> {
         if bytes <= 2 * SPAN_BYTES {
             rows.reverse();
             let span = Span::new(&keys, &rows);
-            lock(&self.store.spans).keep(span, changes);
+            self.store.spans.lock().keep(span, changes);
         }
         Ok(match too_new {
             Some(end) => {

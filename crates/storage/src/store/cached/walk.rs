@@ -7,7 +7,7 @@ use meridian_protocol::visibility::Version;
 use meridian_types::{Key, KeyRange, Timestamp};
 
 use super::spans::{SPAN_BYTES, Span, SpanLookup, row_bytes};
-use super::{CachedStore, Result, lock};
+use super::{CachedStore, Result};
 use crate::store::{Direction, VersionRef, Visit, VisitVersion};
 
 /// Whether the walk goes on after a span or a gap, and the first key that it has not passed. `None`
@@ -42,7 +42,7 @@ impl Visitor<'_, '_> {
 impl Walk<'_, '_> {
     pub fn run(mut self) -> Result<Option<Key>> {
         while !self.rest.is_empty() {
-            let found = lock(&self.store.spans).look_up(&self.rest.start);
+            let found = self.store.spans.lock().look_up(&self.rest.start);
             let passed = match found {
                 SpanLookup::Hit(span) => self.pass_span(&span)?,
                 SpanLookup::Gap { until, changes } => self.pass_gap(until, changes)?,
@@ -124,7 +124,7 @@ impl Walk<'_, '_> {
         keys.end = too_new.clone().or(resume).or(keys.end);
         if bytes <= 2 * SPAN_BYTES {
             let span = Span::new(&keys, &rows);
-            lock(&self.store.spans).keep(span, changes);
+            self.store.spans.lock().keep(span, changes);
         }
         Ok(match too_new {
             Some(start) => {

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use fastbloom::BloomFilter;
 use fjall::{AbstractTree, AnyTree};
 use lsm_tree::{Table, TableId};
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::{FilterLimits, KeyHash};
 use crate::store::budget::Sharers;
@@ -82,7 +83,7 @@ impl FileFilters {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Files> {
-        self.files.read().unwrap_or_else(PoisonError::into_inner)
+        self.files.read()
     }
 
     /// `false` only if the file has no record of the key, not even a removal.
@@ -111,7 +112,7 @@ impl FileFilters {
     /// Begins to count for a file, and forgets those that were compacted away.
     fn add(&self, file: &Table, tree: &AnyTree) -> Arc<FileState> {
         let current = tree.current_version();
-        let mut files = self.files.write().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files.write();
         let kept = |file: &Table| files.remove_entry(&file.id());
         *files = current.iter_tables().filter_map(kept).collect();
         files.entry(file.id()).or_default().clone()

@@ -5,10 +5,10 @@
 //! ingests a file. So if any file has a number, all records with lower numbers are in files too.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use fastbloom::AtomicBloomFilter;
 use fjall::{AbstractTree, AnyTree, Database, SeqNo};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use super::KeyHash;
 
@@ -56,15 +56,15 @@ impl UnflushedKeys {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Filters> {
-        self.filters.read().unwrap_or_else(PoisonError::into_inner)
+        self.filters.read()
     }
 
     /// Adds the keys of a commit. The caller holds the guard until fjall has numbered that commit.
     pub fn add(&self, keys: &[KeyHash], tree: &AnyTree, database: &Database) -> MutexGuard<'_, usize> {
-        let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut records = self.records.lock();
         let next = (*records >= self.capacity).then(|| filter_for(self.capacity));
         let in_files = tree.get_highest_persisted_seqno().unwrap_or_default();
-        let mut filters = self.filters.write().unwrap_or_else(PoisonError::into_inner);
+        let mut filters = self.filters.write();
         filters.full.retain(|(_, above)| *above > in_files);
         if let Some(next) = next {
             let full = std::mem::replace(&mut filters.current, next);

@@ -13,16 +13,16 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::time::Instant;
 
 use fjall::{AbstractTree, PersistMode, Slice};
 use meridian_files::Space;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::{FjallTree, Mode, ROOM_PAUSE, SUPERSEDED, WAITING_RUNS};
-use crate::shared::lock;
 use crate::store::{Reclaim, encoding};
 
 /// fjall begins a new log at the first flush beyond this position.
@@ -68,11 +68,11 @@ pub(super) struct FullCompaction(Arc<Mutex<Option<(ThreadId, CancellationToken)>
 
 impl FullCompaction {
     pub fn is_running(&self) -> bool {
-        lock(&self.0).is_some()
+        self.0.lock().is_some()
     }
 
     pub fn stop_of_this_thread(&self) -> Option<CancellationToken> {
-        let (thread, stop) = lock(&self.0).clone()?;
+        let (thread, stop) = self.0.lock().clone()?;
         (thread == thread::current().id()).then_some(stop)
     }
 }
@@ -123,7 +123,7 @@ impl FjallTree {
         let garbage = garbage_bytes.max(tree.tombstone_count() * mean_bytes);
         // Writes that would stall behind a full compaction, or that exceed the garbage within a
         // minute, cause enough compactions themselves.
-        let rate = lock(&self.inflow).take_rate();
+        let rate = self.inflow.lock().take_rate();
         let is_quiet = rate * (size / COMPACTED_BYTES_PER_S) < self.table_bytes() * WAITING_RUNS as u64 / 2
             && (conditions.is_urgent || rate * 60 < garbage);
         let compacts = is_quiet
@@ -163,12 +163,12 @@ impl FjallTree {
     }
 
     fn compact_fully(&self, stop: &CancellationToken) -> fjall::Result<()> {
-        self.flush_memtable(&lock(&self.inflow))?;
+        self.flush_memtable(&self.inflow.lock())?;
         self.delete_compacted()?;
-        *lock(&self.full_compaction.0) = Some((thread::current().id(), stop.clone()));
+        *self.full_compaction.0.lock() = Some((thread::current().id(), stop.clone()));
         // The compaction filter unwinds if it cannot write.
         let compacted = catch_unwind(AssertUnwindSafe(|| self.versions.major_compact()));
-        *lock(&self.full_compaction.0) = None;
+        *self.full_compaction.0.lock() = None;
         compacted.unwrap_or_else(|_| Err(interrupted("a full compaction has failed")))
     }
 
@@ -226,7 +226,7 @@ impl FjallTree {
     /// Frees the log. Invariant: from the first truncation on, it gets only marks, unless it has no
     /// hole. Recovery ends at a hole.
     fn empty_log(&self) -> fjall::Result<()> {
-        let mut locked = lock(&self.inflow);
+        let mut locked = self.inflow.lock();
         self.flush_memtable(&locked)?;
         let path = self.log()?;
         let log = OpenOptions::new().write(true).open(&path)?;
@@ -269,7 +269,7 @@ mod tests {
             tree.write_marks(&[], 1).unwrap();
             tree.versions.rotate_memtable().unwrap();
         }
-        *lock(&tree.full_compaction.0) = Some((thread::current().id(), CancellationToken::new()));
+        *tree.full_compaction.0.lock() = Some((thread::current().id(), CancellationToken::new()));
         thread::scope(|scope| {
             let commit = scope.spawn(|| tree.wait_for_room());
             thread::sleep(FULL_COMPACTION_STALL + Duration::from_millis(100));

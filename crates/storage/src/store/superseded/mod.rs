@@ -27,11 +27,12 @@ mod run;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use meridian_types::Timestamp;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 pub use mover::Mover;
 pub use records::Records;
@@ -109,11 +110,11 @@ impl Superseded {
     }
 
     fn control(&self) -> MutexGuard<'_, Control> {
-        self.control.lock().unwrap_or_else(PoisonError::into_inner)
+        self.control.lock()
     }
 
     fn runs(&self) -> Arc<[Arc<Run>]> {
-        self.runs.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.runs.read().clone()
     }
 
     /// Whether the store should take the format with runs now.
@@ -248,7 +249,7 @@ impl Superseded {
 
     fn show(&self, runs: Vec<Arc<Run>>) {
         let until = runs.iter().map(|run| run.summary.until.0).max();
-        *self.runs.write().unwrap_or_else(PoisonError::into_inner) = runs.into();
+        *self.runs.write() = runs.into();
         self.until.store(until.unwrap_or_default(), Ordering::SeqCst);
     }
 }

@@ -14,11 +14,11 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use meridian_files::FILE_MODE;
 use meridian_types::Timestamp;
+use parking_lot::Mutex;
 
 use crate::store::encoding;
 
@@ -74,7 +74,7 @@ impl Run {
 
     /// The pairs of a block.
     pub fn read(&self, block: &Block) -> io::Result<Bytes> {
-        let recent = || self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = || self.recent.lock();
         if let Some((_, pairs)) = recent().as_ref().filter(|(at, _)| *at == block.bytes.start) {
             return Ok(pairs.clone());
         }

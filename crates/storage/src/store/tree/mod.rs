@@ -20,12 +20,12 @@ use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::visibility::Version;
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
+use parking_lot::Mutex;
 
 use super::superseded::Superseded;
 use super::{
@@ -281,7 +281,7 @@ impl<T: Tree> TreeStore<T> {
     /// Commits changes together with a horizon of at least `horizon`, and returns the new horizon.
     /// The lock ensures that it never falls.
     fn commit_with_horizon(&self, mut batch: T::Batch, horizon: Timestamp) -> Result<Timestamp> {
-        let _moves = self.moves_horizon.lock().unwrap_or_else(PoisonError::into_inner);
+        let _moves = self.moves_horizon.lock();
         let horizon = horizon.max(self.horizon()?);
         let value = horizon.0.to_be_bytes().to_vec();
         self.tree.insert(&mut batch, encoding::HORIZON_KEY, value.into());
@@ -290,7 +290,7 @@ impl<T: Tree> TreeStore<T> {
     }
 
     fn cleared(&self, up_to: Option<Vec<u8>>) -> Option<Vec<u8>> {
-        let mut cleared = self.cleared.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cleared = self.cleared.lock();
         std::mem::replace(&mut cleared, up_to)
     }
 }

@@ -1,7 +1,6 @@
 //! One pass of garbage collection: removes versions that no read can see any more.
 
 use std::ops::Bound;
-use std::sync::PoisonError;
 
 use meridian_types::{Key, KeyRange, Timestamp};
 
@@ -138,7 +137,7 @@ impl<T: Tree> TreeStore<T> {
         horizon: Timestamp,
         change: impl FnOnce(u64) -> u64,
     ) -> Result<()> {
-        let _counts = self.counts_garbage.lock().unwrap_or_else(PoisonError::into_inner);
+        let _counts = self.counts_garbage.lock();
         let garbage = change(self.garbage_bytes()?).to_be_bytes().to_vec();
         self.tree
             .insert(&mut batch, encoding::GARBAGE_KEY, garbage.into());

@@ -1,6 +1,8 @@
 //! An engine that runs a test's code in the middle of its calls.
 
-use std::sync::{Mutex, Weak};
+use std::sync::Weak;
+
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -42,11 +44,11 @@ impl Engine {
     }
 
     pub fn next(&self, meanwhile: Meanwhile) {
-        *self.meanwhile.lock().unwrap() = Some(meanwhile);
+        *self.meanwhile.lock() = Some(meanwhile);
     }
 
     fn take(&self, is_fit: impl Fn(&Meanwhile) -> bool) -> Option<Meanwhile> {
-        self.meanwhile.lock().unwrap().take_if(|it| is_fit(it))
+        self.meanwhile.lock().take_if(|it| is_fit(it))
     }
 
     fn after_read(&self) -> Result<(), StoreError> {

@@ -22,10 +22,10 @@ PAGE = ROOT / "docs/configuration.md"
 # The files in which a type without a crate in its name is looked up, after that of its field.
 SHARED = [
     "meridian/src/config/*.rs",
-    "adjudicator/src/config.rs",
-    "router/src/placement/settings.rs",
-    "storage/src/store/engine.rs",
-    "types/src/role.rs",
+    "kv/adjudicator/src/config.rs",
+    "kv/router/src/placement/settings.rs",
+    "kv/storage/src/store/engine.rs",
+    "base/types/src/role.rs",
 ]
 # The types that the file writes as one value, apart from enums.
 SCALARS = re.compile(r"bool|u\d+|usize|String|PathBuf|Duration|ClusterId|DiskId|[(\[]String.*")
@@ -99,7 +99,7 @@ def find_type(written: str, source: str) -> Type:
     crate, _, name = written.rpartition("::")
     if crate:
         directory = crate.removeprefix("meridian_")
-        sources = read(f"{directory}/src/config.rs") + read(f"{directory}/src/settings.rs")
+        sources = read(f"*/{directory}/src/config.rs") + read(f"*/{directory}/src/settings.rs")
     else:
         sources = [source, *(text for pattern in SHARED for text in read(pattern))]
     pattern = rf"^((?:(?:///|#\[).*\n)*)pub (struct|enum) {name} \{{\n((?:.*\n)*?)\}}"
@@ -114,7 +114,7 @@ def evaluate(expression: str, source: str) -> object:
     """Computes a Rust expression of numbers, durations and constants."""
 
     def constant(found: re.Match[str]) -> str:
-        for text in [source, *read("types/src/limits.rs"), *read("clock/src/source.rs")]:
+        for text in [source, *read("base/types/src/limits.rs"), *read("base/clock/src/source.rs")]:
             if value := re.search(rf"const {found[1]}: \w+ = (.*);", text):
                 return f"({value[1]})"
         raise UnknownError(f"the constant {found[0]} was not found")

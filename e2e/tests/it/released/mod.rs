@@ -22,18 +22,20 @@
 //!
 //! A **new kind of journal entry** is refused by journal and storage nodes that do not know it.
 //! Write it only when all nodes understand it: add a constant to `ClusterVersion` in
-//! `crates/types`, raise `SUPPORTED`, and use the feature only while `RangeMap::cluster_version`
-//! has reached it. Every service has the map; clients find the version in the status of the nodes.
+//! `crates/base/types`, raise `SUPPORTED`, and use the feature only while
+//! `RangeMap::cluster_version` has reached it. Every service has the map; clients find the version
+//! in the status of the nodes.
 //!
 //! A **new version** is the last resort. For messages it also prevents rolling upgrades, as
 //! nodes accept only their own version. To add one:
 //!
 //! 1. Keep the code that reads the old version. Raise the constant: `SEGMENT_FORMAT`, `MARK_FORMAT`
-//!    or `FORMAT` in `crates/journal`, `FORMAT` in `store/encoding.rs` or `checkpoint/format.rs` of
-//!    `crates/storage`, `FORMAT` in `crates/sql-ir`, or `FORMAT_VERSION` in `crates/rpc`.
+//!    or `FORMAT` in `crates/kv/journal`, `FORMAT` in `store/encoding.rs` or `checkpoint/format.rs`
+//!    of `crates/kv/storage`, `FORMAT` in `crates/sql/ir`, or `FORMAT_VERSION` in
+//!    `crates/base/rpc`.
 //! 2. Add a fixture: `make.sh BINARIES NAME` packs data directories written by the new program.
 //!    `data` opens the fixtures of all versions and compares every record. For SQL it is a file
-//!    beside `crates/sql-gateway/tests/it/formats.rs`. A format of single files has its fixture in
+//!    beside `crates/sql/gateway/tests/it/formats.rs`. A format of single files has its fixture in
 //!    the directory `fixtures` of its crate.
 //! 3. Raise the release's number in `Cargo.toml`. Add it and the format to the tables in
 //!    docs/storage.md, with the commit of the release before.

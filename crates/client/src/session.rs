@@ -341,8 +341,9 @@ impl Session {
         op: Op,
         reply_to: Option<ReplyTo>,
     ) -> Result<u64, Failure> {
-        if self.local.is_some() {
-            // Local writes fill no queue, so a loop of them would never yield.
+        // Local writes fill no queue, so a loop of them would never yield. A scan must not yield
+        // here: it holds a received page, which would be lost if its future were dropped.
+        if self.local.is_some() && !matches!(op, Op::ScanNext(_)) {
             consume_budget().await;
         }
         let admitted = self.admit(Need::of(&op, reply_to.is_some()), deadline).await?;

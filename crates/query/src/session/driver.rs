@@ -11,6 +11,7 @@
 //! Invariant: no operation is polled under the session's lock, because it may read from a disk.
 
 use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -113,13 +114,22 @@ impl Driver {
             let task = state.task.clone();
             let polls = state.polls;
             drop(state);
-            let polled = work.poll_unpin(&mut Context::from_waker(&task));
+            let mut cx = Context::from_waker(&task);
+            let polled = catch_unwind(AssertUnwindSafe(|| work.poll_unpin(&mut cx)));
             state = self.lock();
-            if let Poll::Ready(done) = polled {
-                state.session.finish(done);
-            } else {
-                state.waiting.push(work);
-                may_have_missed_wake = state.polls != polls;
+            match polled {
+                Ok(Poll::Ready(done)) => {
+                    state.session.finish(done);
+                }
+                Ok(Poll::Pending) => {
+                    state.waiting.push(work);
+                    may_have_missed_wake = state.polls != polls;
+                }
+                // A panic ends the session's task, which would wait for this operation for ever.
+                Err(panic) => {
+                    let panicking: Work = Box::pin(async move { resume_unwind(panic) });
+                    state.session.work.push(panicking);
+                }
             }
         }
         if may_have_missed_wake || state.needs_task() {

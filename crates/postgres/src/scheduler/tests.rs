@@ -78,3 +78,14 @@ fn a_scan_has_a_turn_until_it_ends() {
     assert_eq!(seen, [((1, 1), 1); 3]);
     assert_eq!(has(), ((0, 0), 0));
 }
+
+#[test]
+fn a_scan_takes_no_thread_from_statements() {
+    let scheduler = Scheduler::new(Some(BYTES_PER_THREAD));
+    let mut granted = 0;
+    scheduler.take_turns(&mut || {
+        granted = (0..3).filter(|_| scheduler.take_thread("ann")).count();
+        ControlFlow::Break(())
+    });
+    assert_eq!(granted, 1);
+}

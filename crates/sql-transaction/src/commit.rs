@@ -142,7 +142,7 @@ async fn commit_reads(workspace: &Workspace) -> SqlResult<()> {
 }
 
 impl Commit {
-    /// Collects the writes and checks, and stages a layer if they need one. `None`: it has no writes.
+    /// Collects the writes and checks, and stages a layer if they need one. `None`: no writes.
     async fn stage(workspace: &Arc<Workspace>) -> SqlResult<Option<Self>> {
         let mut partitioned = PartitionedWrites::of(workspace).await?;
         if workspace.has_events.load(Relaxed) {

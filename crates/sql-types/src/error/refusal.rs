@@ -1,4 +1,4 @@
-//! The causes of serialization failures. The server decides by these; SQLSTATE 40001 is for clients.
+//! The causes of serialization failures. The server decides by these; 40001 is for clients.
 
 use bytes::Bytes;
 

@@ -69,7 +69,7 @@ impl EngineSession {
                         waited => waited.map_err(|error| deadlock_as_conflict(error, &self.context))?,
                     };
                     self.contention.end_step(Phase::Queue, began);
-                    // The winner may have a timestamp in the future. Until then every run would lose.
+                    // The winner may have a timestamp in the future. Until then every run loses.
                     open.begin.min_start = open.begin.min_start.max((newest > 0).then_some(newest));
                     facts.waited = Some(newest);
                 }

@@ -124,7 +124,7 @@ impl EngineSession {
             .hint(reason.hint()))
     }
 
-    /// Replays the transaction on a newer snapshot. After the inner error it can go on in its old one.
+    /// Replays the transaction on a newer snapshot. After the inner error it keeps its old one.
     async fn advance(&mut self) -> SqlResult<Result<(), NoReplay>> {
         let obstacle = self.open.as_ref().and_then(|open| open.log.obstacle());
         if let Some(reason) = obstacle.or(self.has_unread_result().then_some(NoReplay::UnreadResult)) {

@@ -259,6 +259,11 @@ impl Cluster {
             client_routes::routes(network.transport(node), Arc::downgrade(&self.inner), is_client)
         };
         let mut builder = Client::builder();
+        let lease = self.inner.file.cluster.settings.lease();
+        if lease > meridian_types::limits::DEFAULT_DEADLINE {
+            // A range can pause for as long as its lease.
+            builder = builder.deadline(lease).patience(lease);
+        }
         for node in self.inner.with_role(region, role) {
             builder = builder.transport(node.0.clone(), target(&node));
         }

@@ -46,7 +46,7 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 /// After the last operation, storage nodes still apply its writes. That belongs to its cost.
 const SETTLE: Duration = Duration::from_millis(100);
 /// Under Callgrind, a busy machine would let a lease of the default length expire.
-const LEASE_MS: u64 = 10_000;
+const LEASE_MS: u64 = 30_000;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 

@@ -235,7 +235,7 @@ fn configuration(options: &Options, state: &ClusterFile) -> File {
         disk_id: state.disks.get(&node.name).map(|id| DiskId(*id)),
         storage_keys: KeysSection::default(),
         clock: CLOCK,
-        settings: settings(),
+        settings: settings(options.settings.lease_ms),
         name: node.name,
     };
     File {
@@ -263,11 +263,24 @@ fn configuration(options: &Options, state: &ClusterFile) -> File {
     }
 }
 
-fn settings() -> ServiceSettings {
+fn settings(lease_ms: u64) -> ServiceSettings {
     let mut settings = ServiceSettings::default();
     settings.journal.segment_bytes = SEGMENT_BYTES;
     settings.query.drain_ms = DRAIN_MS;
     settings.router.drain_ms = DRAIN_MS;
+    // A long lease says that the machine or the links are slow, and `Options` has no timeouts.
+    for timeout_ms in [
+        &mut settings.adjudicator.suspect_after_ms,
+        &mut settings.adjudicator.prepare_timeout_ms,
+        &mut settings.adjudicator.call_timeout_ms,
+        &mut settings.storage.close_timeout_ms,
+        &mut settings.query.read_attempt_ms,
+        &mut settings.query.outcome_attempt_ms,
+        &mut settings.router.probe_timeout_ms,
+        &mut settings.router.status_timeout_ms,
+    ] {
+        *timeout_ms = (lease_ms / 3).max(*timeout_ms);
+    }
     settings
 }
 

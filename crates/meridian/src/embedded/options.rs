@@ -37,7 +37,8 @@ pub struct Options {
     pub secure: bool,
     /// Seed for all randomness. `None`: a random seed.
     pub seed: Option<u64>,
-    /// The limits of the protocol.
+    /// The limits of the protocol. A long lease also lengthens the timeouts of services and
+    /// clients.
     pub settings: AgreedSettings,
     /// How far in the future commits are placed. `None`: as in `settings`, but tuned automatically
     /// if there are several regions and `settings` has the default.

@@ -89,7 +89,9 @@ async fn a_cancelled_deferred_trigger_commits_nothing() {
 
 #[tokio::test]
 async fn timeouts_need_no_other_thread() {
-    let (server, _) = open().await;
+    // Only this kind of server runs on the single thread of the test.
+    let server = Server::open_fake().await;
+    rows(&server.connect().await, SCHEMA).await;
     let client = server.connect_with("options='-c statement_timeout=200'").await;
     assert_eq!(answer(&client, ENDLESS).await, "error 57014");
     let copy = async {

@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use crate::embedded::{Embedded, Layout};
-use crate::server::rows;
+use crate::server::{Server, rows};
 
 async fn error(client: &Client, text: &str) -> (SqlState, String, String) {
     let error = client.simple_query(text).await.unwrap_err();
@@ -85,10 +85,11 @@ async fn duplicates_and_cancelled_statements_leave_no_index() {
     let (code, ..) = error(&client, "ALTER TABLE t ADD UNIQUE (a)").await;
     assert_eq!(code, SqlState::UNIQUE_VIOLATION);
     let timeout = "SET statement_timeout = 1";
-    client.batch_execute(timeout).await.unwrap();
-    let (code, ..) = error(&client, "CREATE INDEX t_b ON t (b)").await;
+    // In a session of its own, because even RESET can take longer.
+    let hasty = cluster.connect(0, "me").await;
+    hasty.batch_execute(timeout).await.unwrap();
+    let (code, ..) = error(&hasty, "CREATE INDEX t_b ON t (b)").await;
     assert_eq!(code, SqlState::QUERY_CANCELED);
-    client.batch_execute("RESET statement_timeout").await.unwrap();
     assert!(rows(&client, INDEXES).await.is_empty());
     let again = "UPDATE t SET a = 3999 WHERE id = 3999; ALTER TABLE t ADD CONSTRAINT t_a UNIQUE (a)";
     for statement in again.split(';') {
@@ -99,8 +100,9 @@ async fn duplicates_and_cancelled_statements_leave_no_index() {
 
 #[tokio::test]
 async fn an_index_can_be_dropped_while_it_is_built() {
-    let cluster = Embedded::start(Layout::TWO_NODES).await;
-    let client = cluster.connect(0, "me").await;
+    // The build shares the thread of the test, so it cannot finish while the test is descheduled.
+    let server = Server::open_fake().await;
+    let client = server.connect().await;
     client.batch_execute(TABLE).await.unwrap();
     let job = rows(&client, "CREATE INDEX ASYNC t_b ON t (b)").await;
     assert_eq!(rows(&client, INDEXES).await, ["t_b|f"]);

@@ -3,7 +3,6 @@
 use tokio_postgres::Client;
 
 use super::{expect, run};
-use crate::embedded::Embedded;
 use crate::secured::Secured;
 
 /// Keeps 15 MB.
@@ -246,7 +245,7 @@ async fn a_user_at_its_limit_takes_no_connection_of_the_database() {
 
 #[tokio::test]
 async fn a_node_counts_its_statements_but_not_those_of_the_console() {
-    let cluster = Embedded::with_users(&[]).await;
+    let cluster = Secured::open(&[]).await;
     let client = cluster.connect(1, "admin").await;
     expect(&[
         (&client, "SELECT 1", "1"),

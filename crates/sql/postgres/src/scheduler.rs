@@ -100,7 +100,7 @@ impl Scheduler {
             limit -= limit / 8;
         }
         // Storage bounds the threads of scans, which must not use up those of statements.
-        limit = limit.saturating_add(lock(&self.turns).sessions(SCANS));
+        limit = limit.saturating_add(self.turns.lock().sessions(SCANS));
         let add = |taken| (taken < limit).then_some(taken + 1);
         self.threads.fetch_update(Relaxed, Relaxed, add).is_ok()
     }

@@ -107,6 +107,45 @@ async fn an_unknown_outcome_comes_with_the_question() {
 }
 
 #[tokio::test]
+async fn a_timeout_does_not_hide_an_unknown_outcome() {
+    let builder = Builder::default().deadline(Duration::from_secs(2));
+    let server = Server::over(&FakeCluster::new(), builder);
+    let client = server.connect().await;
+    rows(&client, "CREATE TABLE t (id int PRIMARY KEY)").await;
+    rows(&client, "SET statement_timeout = '1s'").await;
+    server.fake().inject([Fault::LoseReply]);
+    let busy = KvError::overloaded("busy", Duration::from_secs(60));
+    server.fake().fail_outcomes([busy]);
+    // The second transaction of a procedure commits like a block, but under the timeout.
+    let procedure = "DO $$ BEGIN ROLLBACK; INSERT INTO t VALUES (1); COMMIT; END $$";
+    assert_eq!(
+        code(&client, procedure).await,
+        SqlState::TRANSACTION_RESOLUTION_UNKNOWN
+    );
+    assert_eq!(rows(&client, "SELECT id FROM t").await, ["1"]);
+}
+
+#[tokio::test]
+async fn a_timeout_does_not_fail_a_committed_explain_analyze() {
+    let server = Server::open_fake().await;
+    let client = server.connect().await;
+    rows(
+        &client,
+        "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1)",
+    )
+    .await;
+    rows(&client, "SET statement_timeout = '2s'").await;
+    server.fake().inject([Fault::LoseReply]);
+    let busy = KvError::overloaded("busy", Duration::from_secs(2));
+    server.fake().fail_outcomes([busy]);
+    // Printing this filter passes an interrupt point.
+    let list = "1,".repeat(10_000);
+    let explain = format!("EXPLAIN ANALYZE UPDATE t SET n = 2 WHERE ARRAY[n] <> '{{{list}1}}'");
+    rows(&client, &explain).await;
+    assert_eq!(rows(&client, "SELECT n FROM t").await, ["2"]);
+}
+
+#[tokio::test]
 async fn a_conflict_says_why_there_was_no_replay() {
     let server = Server::open().await;
     let (a, b) = (server.connect().await, server.connect().await);

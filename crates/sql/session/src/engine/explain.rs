@@ -83,7 +83,10 @@ impl EngineSession {
             if !must_restart {
                 self.apply_requested_settings()?;
                 if is_alone {
-                    self.is_committing.store(false, Ordering::Relaxed);
+                    // A cancellation would tell the client that its writes are rolled back.
+                    if !nested.properties.writes {
+                        self.is_committing.store(false, Ordering::Relaxed);
+                    }
                     explained.hops = frame.run.txn.hops();
                 }
                 explained.execution_micros = Some(((self.engine.clock)() - began).max(0));

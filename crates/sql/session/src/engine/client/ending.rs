@@ -140,12 +140,13 @@ impl EngineSession {
             let retried = async { self.commit_open(Rerun::Replay, &mut Contender::default()).await };
             committed = Box::pin(retried).await.map(drop);
         }
-        // What the statement does next, such as building an index, can be cancelled.
-        self.is_committing.store(false, Ordering::Relaxed);
         if let Err(error) = committed {
+            // After an unknown outcome the flag stays set: a cancellation would claim a rollback.
             self.undo().await;
             return Err(error);
         }
+        // What the statement does next, such as building an index, can be cancelled.
+        self.is_committing.store(false, Ordering::Relaxed);
         self.after_commit()
     }
 

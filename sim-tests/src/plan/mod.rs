@@ -327,13 +327,13 @@ impl Plan {
             plan.vary(&part);
             plan.coordination = Coordination::new(&mut part("coordination"));
             plan.choose_table_splits(&mut part("table splits"));
-            plan.choose_sql_feature(&mut part("sql feature"));
             let keeps_members = !plan.has_locks || plan.is_quiet || minority::spares_majority(seed);
             plan.joins = Joins::new(&mut part("joins")).filter(|_| !keeps_members);
             plan.growth = Growth::new(seed, &mut part("growth")).filter(|_| plan.has_locks);
             if plan.may_place() {
                 plan.place(&mut part("shard placement"));
             }
+            plan.choose_sql_feature(&mut part("sql feature"));
         }
         // R22 holds while the journal keeps the first commit, which is minutes outside simulations.
         plan.resends &= plan.trim_min_age_ms.is_none();

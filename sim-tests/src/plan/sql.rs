@@ -133,7 +133,12 @@ impl Plan {
             && self.has_locks
             && !self.clocks_beyond_bound
         {
-            sql.feature = Some(*pick(rng, &Feature::ALL));
+            // After a full disk, only the minimum age protects a slot until its first report.
+            let may_lose_slots = self.faults.disk_full.is_some() && self.trim_min_age_ms.is_some();
+            sql.feature = Some(match *pick(rng, &Feature::ALL) {
+                Feature::Slots if may_lose_slots => Feature::SessionLocks,
+                feature => feature,
+            });
         }
     }
 
@@ -163,5 +168,22 @@ impl Plan {
             host: ClientHost::at_routers(Region::A),
         });
         changes.weights = changes.weights.map(|weight| weight.max(1));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slots_meet_full_disks_and_early_trimming_but_never_both() {
+        let has_slot = |plan: &Plan| plan.sql.as_ref().and_then(|sql| sql.feature) == Some(Feature::Slots);
+        let met: Vec<_> = (0..3_000)
+            .map(|seed| Plan::new(seed, None))
+            .filter(has_slot)
+            .map(|plan| (plan.faults.disk_full.is_some(), plan.trim_min_age_ms.is_some()))
+            .collect();
+        assert!(met.contains(&(true, false)) && met.contains(&(false, true)));
+        assert!(!met.contains(&(true, true)));
     }
 }

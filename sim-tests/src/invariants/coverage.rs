@@ -60,6 +60,7 @@ const PATHS: &[(&str, u64)] = &[
     ("revoke-held", 200),
     ("slot-resumed", 200),
     ("session-lock", 200),
+    ("local-session", 200),
     ("mirror-check", 24),
     ("watch-live", 24),
     ("watch-catch-up", 24),

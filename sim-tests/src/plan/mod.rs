@@ -7,7 +7,7 @@
 //!
 //! | seeds | choice | paths that it opens |
 //! |---|---|---|
-//! | half | nodes with several roles | `direct-call` without encoding; storage's read `shortcut` |
+//! | half | nodes with several roles | `direct-call` without encoding; storage's read `shortcut`; with SQL, `local-session` |
 //! | 4 in 10 | fjall without its threads, with periods of 0.4 to 3 s; one in 20 has sled, the rest memory | `compaction`; superseded runs: `run-written`, `run-read`, `run-deleted` |
 //! | half | a retention of 1 or 2 s | garbage collection: `sweep`, `purge`; `thin-checkpoint` |
 //! | 3 in 4 | checkpoints every few seconds | `increment`, `increment-replayed` from the journal, `partial-merge`, `complete-merge`, `restore-of-parts` |
@@ -327,13 +327,13 @@ impl Plan {
             plan.vary(&part);
             plan.coordination = Coordination::new(&mut part("coordination"));
             plan.choose_table_splits(&mut part("table splits"));
-            plan.choose_sql_feature(&mut part("sql feature"));
             let keeps_members = !plan.has_locks || plan.is_quiet || minority::spares_majority(seed);
             plan.joins = Joins::new(&mut part("joins")).filter(|_| !keeps_members);
             plan.growth = Growth::new(seed, &mut part("growth")).filter(|_| plan.has_locks);
             if plan.may_place() {
                 plan.place(&mut part("shard placement"));
             }
+            plan.choose_sql_feature(&mut part("sql feature"));
         }
         // R22 holds while the journal keeps the first commit, which is minutes outside simulations.
         plan.resends &= plan.trim_min_age_ms.is_none();

@@ -14,7 +14,7 @@ pub struct PlacementSettings {
     /// The replicas of each shard. They are divided among the regions, and each share is rounded
     /// up.
     pub replicas: usize,
-    /// A shard whose keys and values take more bytes is split.
+    /// A shard whose keys and values take more bytes is split. On small disks it is split earlier.
     pub max_shard_bytes: u64,
     /// No smaller shard is made to spread data or load.
     pub min_shard_bytes: u64,

@@ -111,7 +111,7 @@ impl Io {
     /// The socket, to encrypt it. `None` if the client has sent more already: that could be
     /// plaintext which an attacker injects before the handshake.
     pub(crate) fn into_socket(self) -> Option<Socket> {
-        let socket = Arc::into_inner(self.socket)?.into_inner().ok()?;
+        let socket = Arc::into_inner(self.socket)?.into_inner();
         self.input.is_empty().then_some(socket)
     }
 

@@ -487,6 +487,9 @@ impl Tree for FjallTree {
 #[derive(Clone)]
 struct Filter(MergeHorizon, Arc<Superseded>, FullCompaction);
 
+// fjall demands this of a filter, and stops the store after a panic in a compaction.
+impl std::panic::RefUnwindSafe for Filter {}
+
 impl Factory for Filter {
     fn name(&self) -> &'static str {
         KEYSPACE

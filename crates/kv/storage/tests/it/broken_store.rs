@@ -298,10 +298,7 @@ async fn failed_and_hanging(world: &World, store: Fragile) -> (Node, mpsc::Sende
     let (end, hangs) = mpsc::channel();
     *store.hangs.lock() = Some(hangs);
     world.commit(NOW + 1, &[("k", Some("v"))]);
-    eventually("hanging", || {
-        store.hangs.lock().is_ok_and(|hangs| hangs.is_none())
-    })
-    .await;
+    eventually("hanging", || store.hangs.lock().is_none()).await;
     store.is_read_broken.store(true, Ordering::SeqCst);
     let mut reader = node.reader().await;
     reader.send(vec![get("k", NOW)]).await;

@@ -151,7 +151,7 @@ impl Worker {
         }
         let status = Status {
             until: now + LEASE_MICROS,
-            ..lock(&self.status).clone()
+            ..self.status.lock().clone()
         };
         txn.put(keys::subscription_status(self.subscription.oid), encode(&status)?)
             .await?;

@@ -5,7 +5,7 @@ use tokio_postgres::Client;
 use crate::embedded::Embedded;
 use crate::nodes::answer;
 use crate::peers::Pair;
-use crate::waits::script::eventually;
+use crate::waits::script::{WAITS_APART, eventually};
 
 const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, u int UNIQUE);
     INSERT INTO t VALUES (1, 10, 1), (2, 20, 2), (3, 30, 3);
@@ -50,6 +50,7 @@ impl Sessions {
                 "t",
             )
             .await;
+            tokio::time::sleep(WAITS_APART).await;
             answer(&self.a, of_a).await
         };
         tokio::join!(answer(&self.b, of_b), then)

@@ -47,10 +47,14 @@ async fn databases_have_tables_of_their_own() {
     let other = server.try_connect("shop").await.unwrap();
     other.batch_execute("UPDATE t SET v = 4").await.unwrap();
     let conflict = error(&shop, "COMMIT").await;
-    assert!(
-        conflict.detail().unwrap().contains("(id)=(1) of table \"t\""),
-        "{conflict:?}"
-    );
+    // The row and its unique key are in different ranges, and either may refuse first.
+    let names = |key: &str| {
+        conflict
+            .detail()
+            .unwrap()
+            .contains(&format!("{key} of table \"t\""))
+    };
+    assert!(names("(id)=(1)") || names("(v)=(2)"), "{conflict:?}");
 }
 
 #[tokio::test]

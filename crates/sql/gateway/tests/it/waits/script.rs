@@ -25,8 +25,8 @@ use crate::server::Server;
 
 /// Only a test that would never end takes so long.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The later wait is the victim of a deadlock. Across ranges, only waits that are well apart have an
-/// order.
+/// The later wait is the victim of a deadlock. Across ranges, only waits that are well apart
+/// have an order.
 pub const WAITS_APART: Duration = Duration::from_millis(300);
 const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, u int UNIQUE);
     INSERT INTO t VALUES (1, 10, 1), (2, 20, 2), (3, 30, 3), (4, 40, 4);

@@ -51,13 +51,13 @@ struct Request<'a> {
 /// The holders of a part in the order of one read.
 #[derive(Clone, Copy)]
 struct Order<'a> {
-    /// Those of this region, unless all of them are slow (R41).
+    /// Those of this region, unless none of them is steady (R41).
     near: &'a [Arc<Node>],
     /// The last resort.
     far: &'a [Arc<Node>],
     /// The index of the fittest near node that is not avoided.
     first: usize,
-    /// Whether the slow nodes of this region come first, because no other region does better.
+    /// Whether the unfit nodes of this region come first, because no other region does better.
     lacks_stand_in: bool,
 }
 
@@ -70,13 +70,15 @@ impl<'a> Order<'a> {
                 network.links().fitness(&node.name)
             }
         };
-        let is_slow = |node: &Arc<Node>| fitness(node) >= Fitness::Slow;
-        let has_failed = |node: &Arc<Node>| fitness(node) == Fitness::Failed;
+        let best_near = near.iter().map(fitness).min().unwrap_or(Fitness::Failed);
         // A far node may answer probes promptly and still fail reads, for example while it catches
         // up.
-        let can_stand_in =
-            |node: &Arc<Node>| !is_slow(node) && (!node.is_avoided() || near.iter().all(has_failed));
-        let needs_stand_in = !far.is_empty() && near.iter().all(is_slow);
+        let can_stand_in = |node: &Arc<Node>| {
+            fitness(node) < best_near.min(Fitness::Slow)
+                && (!node.is_avoided() || best_near == Fitness::Failed)
+        };
+        // An unsteady node may flap, and would then stop the reads of its region again and again.
+        let needs_stand_in = !far.is_empty() && best_near != Fitness::Steady;
         let is_far_faster = needs_stand_in && far.iter().any(can_stand_in);
         let (near, far) = if is_far_faster {
             (far, &near[..])

@@ -170,6 +170,15 @@ async fn a_region_that_is_cut_off_can_read_the_past() {
 
 #[tokio::test]
 async fn a_read_under_way_leaves_the_region_when_its_only_replica_has_failed() {
+    leave_the_region(Fitness::Failed).await;
+}
+
+#[tokio::test]
+async fn a_read_leaves_the_region_while_its_only_replica_may_flap() {
+    leave_the_region(Fitness::Unsteady).await;
+}
+
+async fn leave_the_region(fitness: Fitness) {
     let cluster = Cluster::with(meridian_query::Config {
         far_storage: vec!["st-2".into()],
         ..test_config()
@@ -188,10 +197,7 @@ async fn a_read_under_way_leaves_the_region_when_its_only_replica_has_failed() {
             .world
             .until(|core| core.reads["st-1"].len() < failures)
             .await;
-        cluster
-            .network
-            .links()
-            .set_fitness(&"st-1".into(), Fitness::Failed);
+        cluster.network.links().set_fitness(&"st-1".into(), fitness);
     };
     let (value, ()) = tokio::join!(txn.get("a"), detect);
     assert_eq!(value.unwrap().as_deref(), Some("1"));

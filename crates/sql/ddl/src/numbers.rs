@@ -11,7 +11,7 @@ use std::ops::Range;
 use futures::lock::Mutex;
 use meridian_sql_ir::catalog;
 use meridian_sql_ir::store::{Begin, Store};
-use meridian_sql_types::error::{Refusal, state};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlResult, random};
 
 use super::Ddl;
@@ -57,7 +57,7 @@ async fn reserve(store: &dyn Store, least: u32) -> SqlResult<(Range<u32>, bool)>
         if attempt >= ATTEMPTS || !may_repeat {
             return Err(error);
         }
-        begin.min_start = error.refusal().and_then(Refusal::written_at);
+        begin = Begin::after(&error);
         store.sleep(random::identifier() % attempt).await;
     }
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::interrupt;
 pub use meridian_sql_types::session::Hop;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -32,6 +33,17 @@ pub struct Begin {
     /// Read the snapshot with this timestamp, which another transaction has read. Needs
     /// `read_only`.
     pub at: Option<u64>,
+}
+
+impl Begin {
+    /// For the retry after this error. The winner of a conflict may have a timestamp in the future,
+    /// and every retry before that time would lose again.
+    pub fn after(error: &SqlError) -> Self {
+        Self {
+            min_start: error.refusal().and_then(Refusal::written_at),
+            ..Self::default()
+        }
+    }
 }
 
 /// What became of a transaction. Final: it never changes.

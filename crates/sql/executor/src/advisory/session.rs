@@ -143,14 +143,6 @@ fn lease(now: i64) -> Bytes {
     now.saturating_add(LEASE_MICROS).to_be_bytes().to_vec().into()
 }
 
-/// Returns `false` after a conflict.
-async fn commit(txn: &dyn Transaction) -> SqlResult<bool> {
-    match txn.commit().await {
-        Err(error) if error.is_refusal() => Ok(false),
-        result => result.map(|()| true),
-    }
-}
-
 impl SessionLocks {
     /// For a new session. `left`: where its locks go when it ends.
     pub fn new(store: Arc<dyn Store>, session: u64, left: Arc<Mutex<Vec<LeftLock>>>) -> Self {
@@ -350,8 +342,9 @@ impl SessionLocks {
     /// lock is not free.
     pub(super) async fn record(&self, named: SessionLock, now: i64) -> SqlResult<Option<bool>> {
         let part = |part| keys::advisory(named.name, part);
+        let mut begin = Begin::default();
         loop {
-            let txn = self.store.begin(Begin::default()).await?;
+            let txn = self.store.begin(begin).await?;
             let Some(expired) = self.obstacles(&*txn, named, now).await? else {
                 return Ok(None);
             };
@@ -366,8 +359,9 @@ impl SessionLocks {
             let [holder, until] = named.record_keys(&self.owner);
             txn.put(holder, self.owner.to_vec().into()).await?;
             txn.put(until, lease(now)).await?;
-            if commit(&*txn).await? {
-                return Ok(Some(was_expired));
+            match txn.commit().await {
+                Err(error) if error.is_refusal() => begin = Begin::after(&error),
+                result => return result.map(|()| Some(was_expired)),
             }
         }
     }
@@ -473,8 +467,9 @@ async fn change_records(
             .iter()
             .map(|(owner, named)| named.record_keys(owner))
             .collect();
+        let mut begin = Begin::default();
         loop {
-            let txn = store.begin(Begin::default()).await?;
+            let txn = store.begin(begin).await?;
             // Taking a record over writes both of its keys, so that conflicts with this.
             let holders = txn.get(keys.iter().map(|[holder, _]| holder.clone()).collect(), false);
             for (((owner, named), [holder, until]), found) in chunk.iter().zip(&keys).zip(holders.await?) {
@@ -487,8 +482,9 @@ async fn change_records(
                     }
                 }
             }
-            if commit(&*txn).await? {
-                break;
+            match txn.commit().await {
+                Err(error) if error.is_refusal() => begin = Begin::after(&error),
+                result => break result?,
             }
         }
     }

@@ -49,9 +49,10 @@ pub(super) async fn change_key(
     decide: Decide<'_, Bytes>,
 ) -> SqlResult<Option<Bytes>> {
     let mut attempts = 1;
+    let mut begin = Begin::default();
     loop {
         // Dropping it rolls it back.
-        let txn = store.begin(Begin::default()).await?;
+        let txn = store.begin(begin).await?;
         let old = txn.get(vec![key.clone()], false).await?.pop().flatten();
         let new = decide(old.clone())?;
         match new.clone() {
@@ -60,7 +61,10 @@ pub(super) async fn change_key(
             None => txn.delete(key.clone()).await?,
         }
         match txn.commit().await {
-            Err(error) if error.is_refusal() && attempts < ATTEMPTS => attempts += 1,
+            Err(error) if error.is_refusal() && attempts < ATTEMPTS => {
+                attempts += 1;
+                begin = Begin::after(&error);
+            }
             result => return result.map(|()| new),
         }
     }
@@ -86,14 +90,18 @@ pub(super) async fn insert(
     decide: &(dyn Fn(Option<&Slot>, Anchor) -> SqlResult<Slot> + Sync),
 ) -> SqlResult<Slot> {
     let mut attempts = 1;
+    let mut begin = Begin::default();
     loop {
-        let txn = store.begin(Begin::default()).await?;
+        let txn = store.begin(begin).await?;
         let listing = Listing::read(&*txn).await?;
         let anchor = listing.admit(&*txn).await?;
         let slot = decide(listing.slots.iter().find(|slot| slot.name == name), anchor)?;
         txn.put(keys::slot(name), slot.encode()).await?;
         match txn.commit().await {
-            Err(error) if error.is_refusal() && attempts < ATTEMPTS => attempts += 1,
+            Err(error) if error.is_refusal() && attempts < ATTEMPTS => {
+                attempts += 1;
+                begin = Begin::after(&error);
+            }
             result => return result.map(|()| slot),
         }
     }

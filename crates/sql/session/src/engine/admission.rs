@@ -157,9 +157,13 @@ impl Engine {
             return Ok(false);
         }
         let mut attempts = 1;
+        let mut begin = Begin::default();
         loop {
-            match self.count_once(published, prefix, own, limit).await {
-                Err(error) if error.is_refusal() && attempts < ATTEMPTS => attempts += 1,
+            match self.count_once(begin, published, prefix, own, limit).await {
+                Err(error) if error.is_refusal() && attempts < ATTEMPTS => {
+                    attempts += 1;
+                    begin = Begin::after(&error);
+                }
                 result => return result,
             }
         }
@@ -167,13 +171,14 @@ impl Engine {
 
     async fn count_once(
         &self,
+        begin: Begin,
         published: &mut Published,
         prefix: &[u8],
         own: u64,
         limit: u32,
     ) -> SqlResult<bool> {
         let now = (self.clock)();
-        let txn = self.store.begin(Begin::default()).await?;
+        let txn = self.store.begin(begin).await?;
         let scan = Scan {
             end: keys::prefix_end(prefix),
             start: Bytes::copy_from_slice(prefix),

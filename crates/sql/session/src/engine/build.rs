@@ -101,6 +101,7 @@ impl Engine {
         let (mut pace, mut failures) = (Pace::new(self.options.index_rows), 0);
         let (mut takes_over, mut polls, mut seen) = (takes_over, 0, None);
         let mut total = None;
+        let mut begin = Begin::default();
         loop {
             let work = Work {
                 index,
@@ -109,7 +110,7 @@ impl Engine {
                 pace,
                 total,
             };
-            match self.build_step(work).await {
+            match self.build_step(begin, work).await {
                 Ok(Step::Ended(result)) => return result,
                 Ok(Step::Advanced(job)) => {
                     (pace, failures) = (pace.advanced(), 0);
@@ -124,14 +125,20 @@ impl Engine {
                     takes_over = polls >= POLLS;
                     self.store.wait().await;
                 }
-                Err(error) if error.is_refusal() => pace = pace.refused(),
+                Err(error) if error.is_refusal() => {
+                    pace = pace.refused();
+                    begin = Begin::after(&error);
+                }
                 Err(error) if error.code == state::DISK_FULL => {
                     self.end_building(index, Some(&error)).await?
                 }
                 Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED => match pace.rows {
                     // A value is too long for an index.
                     1 => self.end_building(index, Some(&error)).await?,
-                    _ => pace = pace.refused(),
+                    _ => {
+                        pace = pace.refused();
+                        begin = Begin::after(&error);
+                    }
                 },
                 Err(error) => {
                     failures += 1;

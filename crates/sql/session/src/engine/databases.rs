@@ -269,9 +269,10 @@ impl Engine {
         statement: &Statement,
     ) -> SqlResult<bool> {
         let mut attempts = 0;
+        let mut begin = Begin::default();
         loop {
             attempts += 1;
-            let txn = self.store.begin(Begin::default()).await?;
+            let txn = self.store.begin(begin).await?;
             let applied = change.apply(&*txn).await;
             if !matches!(applied, Ok(true)) {
                 txn.rollback().await;
@@ -279,7 +280,7 @@ impl Engine {
             }
             Removals::check(&*txn, &*txn, context, 0, |_| false).await?;
             match recorded(context, &[redacted(statement)], txn.commit()).await {
-                Err(error) if error.is_refusal() && attempts < ATTEMPTS => {}
+                Err(error) if error.is_refusal() && attempts < ATTEMPTS => begin = Begin::after(&error),
                 result => return result.map(|()| true),
             }
         }

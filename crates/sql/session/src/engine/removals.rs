@@ -91,10 +91,12 @@ impl Removals {
 
     async fn apply(&self, roles: &Roles) -> SqlResult<()> {
         let mut conflicts = 0;
+        let mut begin = Begin::default();
         while roles.last_removal() > self.applied() {
-            match self.apply_some(roles).await {
+            match self.apply_some(begin, roles).await {
                 Err(error) if error.is_refusal() && conflicts < CONFLICTS => {
                     conflicts += 1;
+                    begin = Begin::after(&error);
                 }
                 result => result?,
             }
@@ -103,8 +105,8 @@ impl Removals {
     }
 
     /// One transaction. The last one stores the time.
-    async fn apply_some(&self, roles: &Roles) -> SqlResult<()> {
-        let txn = self.store.begin(Begin::default()).await?;
+    async fn apply_some(&self, begin: Begin, roles: &Roles) -> SqlResult<()> {
+        let txn = self.store.begin(begin).await?;
         let applied = applied_removals(&*txn).await?;
         self.applied.fetch_max(applied, Ordering::AcqRel);
         let names = roles.removed_after(applied);

@@ -54,8 +54,8 @@ pub(super) struct Work {
 
 impl Engine {
     /// Backfills the next rows.
-    pub(super) async fn build_step(&self, work: Work) -> SqlResult<Step> {
-        let mut open = self.open(Begin::default()).await?;
+    pub(super) async fn build_step(&self, begin: Begin, work: Work) -> SqlResult<Step> {
+        let mut open = self.open(begin).await?;
         let mut rows = work.pace.rows;
         if work.pace.is_starving() && lock_next_row(&open, work.index).await? {
             (open, rows) = (self.reopen(&open).await?, 1);

@@ -109,8 +109,9 @@ impl Statistics {
         statistics: Option<&TableStatistics>,
         change: &(dyn Fn(Option<Summary>) -> Option<Summary> + Sync),
     ) -> SqlResult<Option<Summary>> {
+        let mut begin = Begin::default();
         for _ in 0..ATTEMPTS {
-            let txn = self.store.begin(Begin::default()).await?;
+            let txn = self.store.begin(begin).await?;
             let now = catalog::load(&*txn, &self.catalog()).await?;
             let exists = now
                 .table(table.oid)
@@ -120,7 +121,7 @@ impl Statistics {
                 break;
             };
             match commit(&*txn, table, &summary, statistics).await {
-                Err(error) if error.is_refusal() => {}
+                Err(error) if error.is_refusal() => begin = Begin::after(&error),
                 result => return result.map(|()| Some(summary)),
             }
         }

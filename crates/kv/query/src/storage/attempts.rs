@@ -163,8 +163,10 @@ impl StorageNodes {
                 Err(error) if may_work_elsewhere(&error) && Instant::now() < deadline => error,
                 Err(error) => return Err(error),
             };
-            // Repeated requests would only prolong the overload.
-            let is_shed = matches!(last, KvError::Overloaded { .. }) && index + 1 >= near.len();
+            // After this region's nodes, repeated requests would only prolong the overload.
+            let is_local = std::ptr::eq(near, &holders.near[..]);
+            let asked_enough = if is_local { near.len() } else { order.count() };
+            let is_shed = matches!(last, KvError::Overloaded { .. }) && index + 1 >= asked_enough;
             if is_shed || (index + 1 == order.count() && !backoff.pause(Duration::ZERO, deadline).await) {
                 return Err(last);
             }

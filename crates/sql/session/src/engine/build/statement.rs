@@ -6,7 +6,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::privileges::refusal;
+use meridian_sql_ir::store::Begin;
 use meridian_sql_parser::ast::{self, ConstraintKind, Ddl, TableAction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -47,6 +49,10 @@ impl EngineSession {
             Ok(()) => {}
             // Another change of the schema came first.
             Err(error) if error.is_refusal() => {
+                // This read waits until new snapshots show that change.
+                let waiting = self.engine.store.begin(Begin::after(&error)).await?;
+                waiting.get(vec![keys::catalog_version()], false).await?;
+                waiting.rollback().await;
                 return Box::pin(self.run_change(prepared)).await;
             }
             Err(error) => return Err(error),

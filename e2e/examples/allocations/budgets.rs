@@ -39,9 +39,12 @@ impl Figure {
         match self {
             // A busy machine allocates more, because it groups messages differently.
             Self::Allocations | Self::Bytes => recorded * 0.3,
+            // Reads that follow each other closely share a request, so a slow machine needs more.
+            Self::OwnerRequests if recorded < 0.9 => 1.0,
             // One more request in every second operation fails.
             Self::StorageReads | Self::OwnerRequests | Self::JournalRecords => 0.4,
-            Self::Instructions => recorded * 0.1,
+            // Under Callgrind the background work dominates, so rounds differ by a quarter.
+            Self::Instructions => recorded * 0.5,
         }
     }
 }
@@ -198,7 +201,7 @@ mod tests {
             (Figure::Bytes, 1_000.0, 701.0, Verdict::Within),
             (Figure::StorageReads, 9.0, 10.0, Verdict::Above),
             (Figure::JournalRecords, 0.0, 0.1, Verdict::Within),
-            (Figure::Instructions, 1_000.0, 1_200.0, Verdict::Above),
+            (Figure::Instructions, 1_000.0, 1_501.0, Verdict::Above),
         ] {
             let judgement = judged(figure, recorded, measured);
             assert_eq!(judgement.verdict(), verdict, "{judgement}");

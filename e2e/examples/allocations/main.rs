@@ -2,8 +2,8 @@
 //! fails with exit code 1 if a figure exceeds its budget (`budgets.toml` beside this file). It
 //! detects regressions without measuring time, so a busy machine hardly affects it.
 //!
-//! `.ci/run allocations` builds and runs it, and needs valgrind. With `--record`, it writes the
-//! budgets.
+//! `.ci/run allocations` builds and runs it. With `--instructions` it counts only those, which
+//! needs valgrind and some minutes. With `--record`, it writes the budgets of what it has counted.
 //!
 //! ```text
 //! round   |-- put, one by one --|-- idle, as long --|-- get --|-- idle --|-- txn --|-- idle --| …
@@ -99,25 +99,27 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Outcome<ExitCode> {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    match arguments.as_slice() {
-        [] => return Ok(report(&budgets::judge(&budgets::recorded()?, &all_costs()?))),
-        [flag] if flag == "--record" => budgets::record(&all_costs()?)?,
+    let mut arguments: Vec<String> = std::env::args().skip(1).collect();
+    let records = arguments.pop_if(|last| last == "--record").is_some();
+    let measured = match arguments.as_slice() {
+        [] => measure(Meter::Native(Requests::install()?))?,
+        [flag] if flag == "--instructions" => instructions::measure_in_child()?,
         [flag, dumps] if flag == instructions::FLAG => {
             let costs = measure(Meter::Callgrind(Instructions::new(dumps.into())))?;
             println!("{}", serde_json::to_string(&costs)?);
+            return Ok(ExitCode::SUCCESS);
         }
-        _ => return Err("usage: allocations [--record]".into()),
+        _ => return Err("usage: allocations [--instructions] [--record]".into()),
+    };
+    let mut recorded = budgets::recorded()?;
+    if !records {
+        return Ok(report(&budgets::judge(&recorded, &measured)));
     }
+    for (operation, figures) in measured {
+        recorded.entry(operation).or_default().extend(figures);
+    }
+    budgets::record(&recorded)?;
     Ok(ExitCode::SUCCESS)
-}
-
-fn all_costs() -> Outcome<Costs> {
-    let mut costs = instructions::measure_in_child()?;
-    for (operation, figures) in measure(Meter::Native(Requests::install()?))? {
-        costs.entry(operation).or_default().extend(figures);
-    }
-    Ok(costs)
 }
 
 /// Measures all operations in a new cluster.

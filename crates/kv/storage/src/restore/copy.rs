@@ -1,6 +1,7 @@
 //! Copies the checkpoint of another storage node in parts. An interrupted copy resumes, unless
 //! this node has restarted or its disk was full.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::received::Received;
-use super::{PAUSE, RestoreError, TrimmedStream, throttle};
+use super::{PAUSE, RestoreError, StoreRestorer, TrimmedStream, throttle};
 use crate::checkpoint::{COPY, Checkpoint, Header, Reader, check_header, copy_name, lsn_of};
 use crate::error::CheckpointFault;
 use crate::history::{HistoryMatch, JournalHistory};
@@ -58,16 +59,25 @@ impl From<CheckpointFault> for Stopped {
 }
 
 /// Asks one peer after another, until one has a checkpoint that reaches far enough. The copy
-/// becomes this node's own checkpoint.
-pub(super) async fn from_peers(
-    shared: &Shared,
-    env: &Env,
-    history: &JournalHistory,
+/// becomes this node's own checkpoint. A kept checkpoint comes first in every round, because the
+/// journal may regain its entries from a node that was down.
+pub(super) async fn kept_or_from_peers(
+    restorer: &StoreRestorer,
     trimmed: TrimmedStream,
 ) -> Result<Arc<Checkpoint>, RestoreError> {
+    let StoreRestorer { shared, env, history } = restorer;
+    let mut damaged = BTreeSet::new();
     let (mut copy, mut turn) = (Received::new(&shared.checkpoints), 0_usize);
     let mut pause_if_full = PAUSE;
     loop {
+        if trimmed != TrimmedStream::NOTHING
+            && let Some(kept) = restorer.find_kept(Some(trimmed), &mut damaged).await?
+        {
+            copy.drop_all();
+            show_progress(shared, (0, 0));
+            shared.figures.copy_lacks_room.store(false, Ordering::Relaxed);
+            return Ok(kept);
+        }
         let peers = sources::of(shared, env);
         if peers.is_empty() && shared.is_node_placed() {
             shared.set_restore_status(Some(

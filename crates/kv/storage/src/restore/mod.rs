@@ -14,7 +14,7 @@
 mod copy;
 mod received;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -137,10 +137,7 @@ impl StoreRestorer {
             |checkpoint: &Arc<Checkpoint>| lsn_of(&checkpoint.header, trimmed.stream) >= trimmed.base.lsn;
         let checkpoint = match own.filter(reaches) {
             Some(own) => own,
-            None => match self.find_kept(Some(trimmed)).await? {
-                Some(kept) => kept,
-                None => copy::from_peers(shared, &self.env, &self.history, trimmed).await?,
-            },
+            None => copy::kept_or_from_peers(self, trimmed).await?,
         };
         tracing::info!(
             node = %shared.node, stream = %trimmed.stream, base = %trimmed.base, bytes = checkpoint.size(),
@@ -159,7 +156,7 @@ impl StoreRestorer {
             "saving its content, which belongs to another journal".to_owned(),
         ));
         self.keep_all().await?;
-        match self.find_kept(None).await? {
+        match self.find_kept(None, &mut BTreeSet::new()).await? {
             Some(checkpoint) => self.load(&checkpoint).await?,
             None => self.start_over().await?,
         }
@@ -212,15 +209,16 @@ impl StoreRestorer {
     }
 
     /// Finds a kept checkpoint that the journal continues from, and makes it the node's checkpoint
-    /// again.
+    /// again. Each attempt saves the store, so the names in `damaged` are not tried twice.
     async fn find_kept(
         &self,
         trimmed: Option<TrimmedStream>,
+        damaged: &mut BTreeSet<String>,
     ) -> Result<Option<Arc<Checkpoint>>, RestoreError> {
         let checkpoints = &self.shared.checkpoints;
         for (name, header) in self.io(checkpoints.kept())? {
             let reaches = trimmed.is_none_or(|trimmed| lsn_of(&header, trimmed.stream) >= trimmed.base.lsn);
-            if !reaches || !self.matches_journal(&header).await {
+            if !reaches || damaged.contains(&name) || !self.matches_journal(&header).await {
                 continue;
             }
             if trimmed.is_some() {
@@ -230,6 +228,7 @@ impl StoreRestorer {
             if let Some(checkpoint) = self.io(taken)? {
                 return Ok(Some(checkpoint));
             }
+            damaged.insert(name);
         }
         Ok(None)
     }
@@ -247,7 +246,7 @@ impl StoreRestorer {
     /// loads the checkpoint of another node instead.
     async fn start_over(&self) -> Result<(), RestoreError> {
         if self.is_of_restored_cluster() {
-            let copied = copy::from_peers(&self.shared, &self.env, &self.history, TrimmedStream::NOTHING);
+            let copied = copy::kept_or_from_peers(self, TrimmedStream::NOTHING);
             return self.load(&*copied.await?).await;
         }
         self.clear_store().await?;

@@ -116,10 +116,6 @@ impl Link {
     fn stands_out_at_peer(&self) -> Option<bool> {
         Some(stands_out(self.delay(), self.report?.usual?))
     }
-
-    fn is_still_late_at_peer(&self) -> bool {
-        is_still_late(self.delay(), self.report.and_then(|report| report.usual))
-    }
 }
 
 /// The latencies of one node's links.
@@ -170,7 +166,7 @@ impl Outliers {
         let all = measured.clone().count();
         let late = measured
             .clone()
-            .filter(|link| link.is_still_late_at_peer())
+            .filter(|link| is_still_late(link.delay(), link.report.and_then(|report| report.usual)))
             .count();
         let outlying = measured
             .filter(|link| link.stands_out_at_peer() == Some(true))
@@ -235,10 +231,9 @@ impl Outliers {
         if self.own.is_slow() {
             return vec!["node_slow".to_owned()];
         }
-        let slow = self
-            .links
-            .iter()
-            .filter(|(_, link)| link.verdict.is_slow() && link.is_measured() && link.is_still_late_at_peer());
+        let slow = self.links.iter().filter(|(_, link)| {
+            link.verdict.is_slow() && link.is_measured() && link.stands_out_at_peer() != Some(false)
+        });
         slow.map(|(peer, _)| format!("link_slow:{peer}")).collect()
     }
 }

@@ -158,11 +158,13 @@ fn what_is_no_later_than_the_others_is_slow_no_more() {
         |from, _| late(from == "a1"),
         |from, to| late((from, to) == ("a1", "a2")),
     ];
-    for fault in faults {
+    // A link is named only while it stands out fully. Otherwise a slow node's links would be too.
+    for (fault, named) in faults.into_iter().zip(["a1 node_slow", ""]) {
         let mut cluster = Cluster::new("a1 a2 a3");
         let found = cluster.run(10, |from, to| 40 + fault(from, to));
         assert_ne!(found, "");
-        assert_eq!(cluster.run(60, |from, to| 40 + fault(from, to) / 2), found);
+        assert_eq!(cluster.run(60, |from, to| 40 + fault(from, to) / 2), named);
+        assert_eq!(cluster.nodes["a2"].fitness(&"a1".into()), Fitness::Slow);
         assert_eq!(cluster.run(25, |_, _| 40), "");
         assert_eq!(cluster.nodes["a2"].fitness(&"a1".into()), Fitness::Steady);
     }

@@ -11,14 +11,14 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use meridian_files::{FILE_MODE, Files, Space};
-use meridian_rpc::Service;
 use meridian_rpc::disk::{DiskUse, REPORT_INTERVAL};
 use meridian_rpc::internal::disk_server::{Disk, DiskServer};
 use meridian_rpc::internal::{DiskRoom, WatchRoomRequest};
-use meridian_types::{NodeName, Role};
+use meridian_rpc::{Env, Service};
+use meridian_types::Role;
 use rustix::fs::{FallocateFlags, fallocate};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_stream::wrappers::WatchStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -136,7 +136,9 @@ pub(crate) struct DiskMonitor(watch::Receiver<DiskRoom>);
 
 impl DiskMonitor {
     /// Measures until `stop` is cancelled, which also ends all streams of reports.
-    pub(crate) async fn start(node: NodeName, source: Source, stop: CancellationToken) -> Self {
+    pub(crate) async fn start(env: &Env, source: Source, stop: CancellationToken) -> Self {
+        let node = env.node.clone();
+        let activity = env.network.activity().clone();
         let (sender, receiver) = watch::channel(source.measure().await.unwrap_or(DiskRoom::UNLIMITED));
         tokio::spawn(stop.run_until_cancelled_owned(async move {
             let mut last = DiskRoom::UNLIMITED;
@@ -152,7 +154,7 @@ impl DiskMonitor {
                     due = Instant::now() + REPORT_INTERVAL;
                 }
                 last = room;
-                sleep(MEASURE_INTERVAL).await;
+                activity.sleep(MEASURE_INTERVAL).await;
             }
         }));
         Self(receiver)

@@ -25,9 +25,9 @@ use meridian_rpc::Env;
 use meridian_rpc::network::links::{Fitness, Route};
 use meridian_types::{Member, Members, NodeName, RangeMap, Role, StreamId};
 use rand::Rng;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
-use outliers::Outliers;
+use outliers::{MIN_DELAY, Outliers};
 use peers::{Group, Peers, Reroute};
 use probe::Finding;
 
@@ -96,7 +96,14 @@ impl Detector {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut watched = BTreeSet::new();
         let mut watches = FuturesUnordered::new();
+        let activity = self.env.network.activity();
+        // Routers and SQL nodes pass their work on in streams, where only a query processor notes it.
+        let has_unnoted_work = (self.roles.contains(&Role::Router) || self.roles.contains(&Role::Sql))
+            && !self.roles.contains(&Role::Query);
         loop {
+            if has_unnoted_work {
+                activity.note();
+            }
             for node in self.needed() {
                 if watched.insert(node.clone()) {
                     watches.push(self.watch(node));
@@ -105,7 +112,7 @@ impl Detector {
             tokio::select! {
                 biased;
                 Some(removed) = watches.next() => { watched.remove(&removed); }
-                () = sleep(PROBE_INTERVAL) => {}
+                () = activity.sleep(PROBE_INTERVAL) => {}
             }
         }
     }
@@ -147,6 +154,7 @@ impl Detector {
             let finding = probe::examine(&self.env, &node, &route, relays, usual).await;
             self.measure(member, &finding, overslept);
             self.publish(&node, finding);
+            self.env.network.activity().rest().await;
             due = next.max(Instant::now());
             sleep_until(due).await;
         }
@@ -155,6 +163,7 @@ impl Detector {
     fn measure(&self, peer: &Member, finding: &Finding, overslept: Duration) {
         let mut outliers = self.outliers();
         let Finding::Direct(answer, timing) = finding else {
+            self.env.network.activity().note();
             outliers.note_silence(&peer.name);
             return;
         };
@@ -164,6 +173,9 @@ impl Detector {
         } else {
             outliers.beyond_distance(&peer.region, *timing, now)
         };
+        if delay + overslept > MIN_DELAY {
+            self.env.network.activity().note();
+        }
         outliers.note(&peer.name, delay + overslept, answer.report, now);
     }
 
@@ -190,6 +202,9 @@ impl Detector {
         // A journal node does its work without calling others.
         if self.roles != [Role::Journal] {
             own_fitness = own_fitness.max(decision.own_fitness);
+        }
+        if fitness.max(own_fitness) != Fitness::Steady {
+            self.env.network.activity().note();
         }
         let links = self.env.network.links();
         // The fitness comes first, so that the callers whose calls end choose another node.

@@ -34,7 +34,7 @@ impl MapCheck {
     /// from the journal.
     pub(crate) async fn lost(self) -> String {
         loop {
-            sleep(INTERVAL).await;
+            self.network.activity().sleep(INTERVAL).await;
             let map = self.map.borrow().clone();
             if self.logged.borrow().reaches(map.version) {
                 continue;

@@ -253,7 +253,7 @@ impl Node {
         }
         let disk = if keeps_files {
             let source = disk_source(volumes.unwrap_or_default(), &services, &common);
-            Some(DiskMonitor::start(identity.node.clone(), source, draining.clone()).await)
+            Some(DiskMonitor::start(&common.env, source, draining.clone()).await)
         } else {
             None
         };

@@ -76,6 +76,8 @@ pub struct Outage {
     pub peers: Vec<String>,
     /// Whether it ends and begins again.
     pub flaps: bool,
+    /// Whether the cluster is quiescent when the fault begins and the clients return.
+    pub follows_rest: bool,
     /// The clients that must go on, and how much longer their transactions take without the node.
     pub healthy_clients: Vec<(String, Duration)>,
 }
@@ -83,9 +85,10 @@ pub struct Outage {
 impl fmt::Display for Outage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let flapping = if self.flaps { ", flapping" } else { "" };
+        let rested = if self.follows_rest { ", after a rest" } else { "" };
         write!(
             f,
-            "{:?} of {} beside {}{flapping}",
+            "{:?} of {} beside {}{flapping}{rested}",
             self.failure,
             self.node,
             self.peers.join(" ")
@@ -210,6 +213,7 @@ fn outage(plan: &Plan, failure: Failure, node: String, is_link: bool, rng: &mut 
     Outage {
         healthy_clients: clients.collect(),
         flaps: matches!(failure, Failure::Outward(_) | Failure::Inward(_)) && rng.random_bool(0.4),
+        follows_rest: rng.random_bool(0.3),
         failure,
         node,
         peers,

@@ -8,11 +8,14 @@ use crate::faults::{Cut, Gray};
 use crate::invariants::Violation;
 use crate::invariants::progress::{AVOIDANCE, Demand, Promise};
 use crate::plan::{Failure, Outage};
+use crate::workload::Pace;
 
 /// The clients connect, and all ranges get their owners.
 const WARM_UP: Duration = Duration::from_secs(1);
 /// Then the undisturbed rate is measured.
 const BASELINE: Duration = Duration::from_secs(3);
+/// Long enough for all processes to become quiescent.
+const REST: Duration = Duration::from_secs(22);
 /// Long enough for a range to return to its preferred owner after a takeover.
 const LASTING: Duration = Duration::from_secs(12);
 /// A flapping fault lasts this long each time.
@@ -28,6 +31,12 @@ impl Simulation {
         if matches!(outage.failure, Failure::Slow(_)) {
             self.until(BASELINE, || false)?;
         }
+        let measured_until = self.shared.time.elapsed();
+        if outage.follows_rest {
+            self.workload.control.pace.set(Pace::Idle);
+            self.until(REST, || false)?;
+            self.workload.control.pace.set(Pace::Usual);
+        }
         tracing::info!(?outage, "fault: an outage");
         let began = self.shared.time.elapsed();
         let takeovers = self.takeovers();
@@ -38,7 +47,7 @@ impl Simulation {
             let promise = match outage.failure {
                 Failure::Outward(_) | Failure::Inward(_) | Failure::Crash => Promise::OnePause,
                 Failure::Slow(_) => Promise::Rate {
-                    before: began - BASELINE..began,
+                    before: measured_until - BASELINE..measured_until,
                     detour,
                 },
                 Failure::Changes => Promise::Seamless,

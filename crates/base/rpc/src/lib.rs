@@ -5,6 +5,7 @@
 //! Invariant: this crate does not know what a service does with a message.
 #![forbid(unsafe_code)]
 
+pub mod activity;
 pub mod backoff;
 pub mod batch;
 pub mod carry;

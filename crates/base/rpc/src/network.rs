@@ -23,6 +23,7 @@ use tonic::service::Routes;
 use tonic::transport::{Channel, Endpoint};
 use tower::Service;
 
+use crate::activity::Activity;
 use crate::error::KvError;
 use crate::guard::{ADDRESS, CALLEE, Identity, JOURNAL_PATH, VOTERS, listed};
 use crate::listen::Connection;
@@ -224,6 +225,11 @@ impl Network {
         &self.inner.links
     }
 
+    /// Whether the nodes of this process have work.
+    pub fn activity(&self) -> &Activity {
+        &self.inner.local.activity
+    }
+
     /// Fails while this node cannot call a majority of the journal nodes (R39).
     pub fn check_reaches_journal(&self) -> Result<(), KvError> {
         if self.links().has_failed(self.node()) {
@@ -311,6 +317,7 @@ impl Inner {
 #[derive(Clone, Default)]
 pub struct LocalNodes {
     nodes: Arc<watch::Sender<BTreeMap<NodeName, Local>>>,
+    activity: Activity,
 }
 
 #[derive(Clone)]

@@ -80,6 +80,7 @@ impl LiveReader {
     /// afterwards sees its transactions (R3). Dropping the future may lose a batch.
     pub fn read<'a>(&'a mut self, is_awaited: IsAwaited<'a>) -> BoxFuture<'a, Result<Batch, ReadError>> {
         Box::pin(async move {
+            self.reader.env.network.activity().note();
             if let Some(following) = &mut self.following {
                 match following.read(&mut self.reader, is_awaited).await {
                     Ok(batch) => return Ok(batch),

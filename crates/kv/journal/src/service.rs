@@ -9,6 +9,7 @@ mod watch;
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
+use meridian_rpc::activity::Activity;
 use meridian_rpc::direct::{self, Responder};
 use meridian_rpc::disk::DiskUse;
 use meridian_rpc::internal::commit_log_server::{CommitLog, CommitLogServer};
@@ -36,12 +37,17 @@ use crate::journal::Journal;
 pub struct JournalService {
     journal: Arc<Journal>,
     divergence: Arc<Divergence>,
+    activity: Activity,
 }
 
 impl JournalService {
     /// The service of this node.
-    pub fn new(journal: Arc<Journal>, divergence: Arc<Divergence>) -> Self {
-        Self { journal, divergence }
+    pub fn new(journal: Arc<Journal>, divergence: Arc<Divergence>, activity: Activity) -> Self {
+        Self {
+            journal,
+            divergence,
+            activity,
+        }
     }
 }
 
@@ -131,11 +137,7 @@ impl JournalRpc for JournalService {
     ) -> Result<Response<Self::AppendStream>, Status> {
         self.journal.check_serving()?;
         let (batches, responder) = direct::accept(request);
-        Ok(responder.respond(append::serve(
-            self.journal.clone(),
-            self.divergence.clone(),
-            batches,
-        )))
+        Ok(responder.respond(append::serve(self.clone(), batches)))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {

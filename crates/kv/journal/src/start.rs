@@ -97,10 +97,11 @@ async fn launch(
     )?;
     let watching = divergence.clone().run(lock.clone());
     let writer = LogWriter::new(journal.clone(), wal, lock.clone()).with_env(env.clone());
+    let activity = env.network.activity().clone();
     let trimmer = Trimmer::new(journal.clone(), env, files, label, unread, lock);
     let upkeep = async { tokio::join!(trimmer.run(), watching).0 };
     let stopped = tokio::spawn(supervise(journal.clone(), writer, upkeep, shutdown));
-    let service = Arc::new(JournalService::new(journal, divergence));
+    let service = Arc::new(JournalService::new(journal, divergence, activity));
     Ok(Started { service, stopped })
 }
 

@@ -79,6 +79,7 @@ impl Processor {
         if !self.has_locks() {
             return Ok(response(Status::Unsupported));
         }
+        self.env.network.activity().note();
         if request.seeks_deadlock
             && is_wait(request.action())
             && let Some(cycle) = self.leave_deadlock(request, deadline).await

@@ -142,6 +142,7 @@ impl Processor {
     /// Admission control: refuses an operation if too many are in progress, before any work is done
     /// for it.
     pub(crate) fn admit(&self) -> KvResult<OwnedSemaphorePermit> {
+        self.env.network.activity().note();
         self.operations.clone().try_acquire_owned().map_err(|_| {
             self.figures.refused.fetch_add(1, Ordering::Relaxed);
             let what = format!(
@@ -206,6 +207,7 @@ impl Processor {
         client: &Client,
     ) -> KvResult<Arc<Txn>> {
         self.check_accepts_transactions()?;
+        self.env.network.activity().note();
         let now = self.env.clock.now().latest;
         let options = Options::new(request, &self.config, now)?;
         if options.changes_tables {
@@ -317,9 +319,11 @@ impl Processor {
     /// Periodically rolls back transactions that are idle or too old.
     pub(crate) async fn reap(&self) {
         let interval = Duration::from_millis(self.config.reap_interval_ms.max(1));
+        let activity = self.env.network.activity();
         loop {
-            tokio::time::sleep(interval).await;
+            activity.sleep(interval).await;
             for txn in self.registry.unfinished() {
+                activity.note();
                 txn.reap(self.config.max_age());
             }
         }

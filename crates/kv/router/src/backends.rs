@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use meridian_rpc::activity::Activity;
 use meridian_rpc::network::links::Fitness;
 use meridian_rpc::v1::NodeStatusRequest;
 use meridian_rpc::v1::node_client::NodeClient;
@@ -188,12 +189,15 @@ impl Backends {
     }
 
     /// Probes all query processors periodically.
-    pub(crate) async fn probe(&self, interval: Duration, timeout: Duration) {
+    pub(crate) async fn probe(&self, interval: Duration, timeout: Duration, activity: &Activity) {
         loop {
             let serving = self.serving();
             futures::future::join_all(serving.iter().map(|backend| backend.probe(timeout))).await;
+            if !serving.iter().all(|backend| backend.is_ready()) {
+                activity.note();
+            }
             let pause = self.jitter(interval / 2);
-            tokio::time::sleep(pause.max(Duration::from_millis(1))).await;
+            activity.sleep(pause.max(Duration::from_millis(1))).await;
         }
     }
 }

@@ -22,7 +22,7 @@ use meridian_rpc::groups::changes_to_wire;
 use meridian_rpc::internal::change_request::Change;
 use meridian_rpc::v1::NodeStatus;
 use meridian_types::{GroupId, NodeName, RangeMap, Role, StreamId};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::admin::ask;
 use crate::members::silence::{self, Silence};
@@ -49,8 +49,11 @@ pub(crate) async fn run(router: &Arc<Router>) -> Infallible {
             publish(router, &RangeMap::default(), &[]);
         }
         sleep(SHORTEST_PAUSE).await;
-        // Either way it is time to look again.
-        let _ = timeout(INTERVAL, map.changed()).await;
+        tokio::select! {
+            biased;
+            _ = map.changed() => {}
+            () = router.env.network.activity().sleep(INTERVAL) => {}
+        }
     }
     std::future::pending().await
 }

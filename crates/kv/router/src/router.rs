@@ -148,7 +148,7 @@ impl Router {
         tokio::select! {
             biased;
             () = self.shutdown.cancelled() => {}
-            () = self.backends.probe(interval, probe_timeout) => {}
+            () = self.backends.probe(interval, probe_timeout, self.env.network.activity()) => {}
         }
         // The log line below reports what is left in either case.
         let _ = timeout(Duration::from_millis(self.config.drain_ms), self.idle()).await;

@@ -135,6 +135,7 @@ impl ClosedTsRequester {
         want: WantedClosedTs,
     ) -> BoxFuture<'static, (RangeId, Timestamp, CloseAnswer)> {
         Figures::add(&self.shared.figures.closes_asked, 1);
+        self.shared.common.activity.note();
         let (shared, streams) = (self.shared.clone(), self.streams.clone());
         async move {
             let Some(stream) = stream_of(&shared, range) else {

@@ -1,7 +1,7 @@
 //! Looks at the node's disk in the background, so that its status never waits for that disk.
 //!
 //! A stall is found by a write of its own. The time that the engine takes proves nothing, because
-//! it also makes writers wait while its compactions are behind.
+//! it also makes writers wait while its compactions are behind. A quiescent node writes nothing.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use meridian_rpc::activity::Activity;
 use meridian_rpc::disk_stall::StallDetector;
 
 use crate::config::Writer;
@@ -40,13 +41,13 @@ impl DiskFindings {
 pub(crate) fn start(node: &Arc<Node>) {
     node.disk.count_files(&node.config.data_dir, &[]);
     if node.config.checkpoint_writer == Writer::Thread {
-        let checks = repeat(Arc::downgrade(node));
+        let checks = repeat(Arc::downgrade(node), node.common.activity.clone());
         tokio::spawn(node.shutdown.clone().run_until_cancelled_owned(checks));
     }
 }
 
 /// Holds the node weakly, because its stores must be closed when it has stopped.
-async fn repeat(node: Weak<Node>) {
+async fn repeat(node: Weak<Node>, activity: Activity) {
     let set_stalled = |is_stalled| {
         if let Some(node) = node.upgrade().filter(|node| node.config.prefetch_threads > 0) {
             node.common.pace.set_stalled(is_stalled);
@@ -64,7 +65,7 @@ async fn repeat(node: Weak<Node>) {
         if let Err(error) = checked {
             tracing::warn!(%error, "the disk was not checked");
         }
-        tokio::time::sleep(INTERVAL).await;
+        activity.sleep(INTERVAL).await;
     }
 }
 
@@ -74,10 +75,11 @@ fn check_of(node: &Node) -> impl FnOnce() + use<> {
     let table = node.table.borrow();
     let placed = table.running().filter(|shared| shared.is_placed());
     let placed = Vec::from_iter(placed.map(|shared| shared.config.data_dir.clone()));
+    let is_active = !node.common.activity.is_quiescent();
     move || {
         findings.stall.begin();
         findings.count_files(&data_dir, &placed);
-        if let Err(error) = write_and_sync(&data_dir) {
+        if is_active && let Err(error) = write_and_sync(&data_dir) {
             // The store reports a disk that is full or fails.
             tracing::debug!(%error, "the disk refuses a write");
         }

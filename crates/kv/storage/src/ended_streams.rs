@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_types::{Lsn, StreamId};
-use tokio::time::sleep;
 
 use crate::shared::Shared;
 
@@ -29,7 +28,7 @@ async fn ask(shared: &Shared) {
     let pause = Duration::from_millis(shared.config.feed_quiet_ms);
     let mut missed = BTreeSet::new();
     loop {
-        sleep(pause).await;
+        shared.common.activity.sleep(pause).await;
         let missing = missing(shared);
         // Act only on streams that stood at the same entry in the last round: others may have ended
         // just now, or are being caught up with.

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use meridian_protocol::events;
 use meridian_rpc::KvError;
+use meridian_rpc::activity::Activity;
 use meridian_rpc::internal::UserPin;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::PinResponse;
@@ -29,6 +30,7 @@ pub(crate) struct Common {
     /// Locked while retention raises a horizon, so that it cannot overtake a new pin.
     pub pins: Mutex<Pins>,
     pub pace: Pace,
+    pub activity: Activity,
     /// `None`: all reads stay in the tasks of their connections.
     pub offload: Option<Offload>,
     pub reports: Reports,
@@ -58,6 +60,7 @@ impl Common {
         Self {
             pins: Mutex::new(Pins::new(config, Instant::now())),
             pace: Pace::default(),
+            activity: Activity::default(),
             offload: None,
             reports: Reports::default(),
             reads_open: AtomicUsize::new(0),

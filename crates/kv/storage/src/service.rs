@@ -99,6 +99,7 @@ fn launch(
 ) -> Result<Started, OpenError> {
     let common = Arc::new(Common {
         offload: turns.map(Offload::new),
+        activity: env.network.activity().clone(),
         ..Common::new(config)
     });
     let own = shutdown.child_token();

@@ -16,7 +16,7 @@ use std::time::Duration;
 use meridian_rpc::disk::DiskUse;
 use meridian_types::Timestamp;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::node::Node;
 use crate::shared::Shared;
@@ -80,7 +80,7 @@ async fn watch(node: &Arc<Node>) {
                 .store(room < space.reserve(used.stored_bytes), Relaxed);
             node.common.room_bytes.store(room, Relaxed);
         }
-        sleep(CHECK_INTERVAL).await;
+        node.common.activity.sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -89,7 +89,7 @@ async fn reclaim_all(node: &Node) {
     let mut due = Instant::now() + interval;
     let mut took = Duration::ZERO;
     loop {
-        sleep(CHECK_INTERVAL.max(took)).await;
+        node.common.activity.sleep(CHECK_INTERVAL.max(took)).await;
         let began = Instant::now();
         let is_due = due <= began;
         let is_urgent = node.common.is_short.load(Relaxed);

@@ -130,7 +130,7 @@ async fn keep_reporting(shared: &Shared) {
             split_by_load: by_load.unwrap_or_default().0,
             ..ReplicaStatus::default()
         };
-        sleep(TICK).await;
+        shared.common.activity.sleep(TICK).await;
         let (now, seconds) = (counts(), since.elapsed().as_secs_f64());
         let mut requests_per_s = 0.0;
         for ((rate, now), before) in rates.iter_mut().zip(now).zip(before) {

@@ -19,7 +19,7 @@ use super::peers::HOLD_DOWN;
 /// So many probes of a link count.
 const WINDOW: usize = 9;
 /// A shorter delay is never worth a move.
-const MIN_DELAY: Duration = Duration::from_millis(50);
+pub(super) const MIN_DELAY: Duration = Duration::from_millis(50);
 /// An outlier has more than so many times the usual delay.
 const FACTOR: u32 = 4;
 /// A delay must stand out for this long, because links do not all notice a common cause at once.

@@ -144,7 +144,7 @@ impl Follower {
     /// waited too long.
     async fn node_ahead(&self, index: usize, rng: &mut StdRng) -> (usize, Messages<WatchBatch>) {
         loop {
-            tokio::time::sleep(LONG_WAIT).await;
+            self.network.activity().sleep(LONG_WAIT).await;
             if let Some(faster) = self.faster_node(index).await {
                 return faster;
             }
@@ -238,6 +238,7 @@ impl Follower {
     }
 
     fn note(&self, batch: &WatchBatch) {
+        self.network.activity().note();
         for committed in &batch.committed {
             if let Some(position) = &committed.position {
                 self.watch.learn(StreamId(committed.stream), (*position).into());

@@ -1,7 +1,5 @@
 //! Serves the append stream of one owner process.
 
-use std::sync::Arc;
-
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use meridian_rpc::KvError;
@@ -14,33 +12,31 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::stopped_status;
-use crate::divergence::Divergence;
-use crate::journal::{Journal, MAX_OWNER_BYTES};
+use super::{JournalService, stopped_status};
+use crate::journal::MAX_OWNER_BYTES;
 
 /// The approximate memory of an append or an entry without its payload, in bytes.
 const OVERHEAD_BYTES: usize = 512;
 
 /// Handles the appends. The returned stream has the replies, in the order of the batches.
 pub fn serve(
-    journal: Arc<Journal>,
-    divergence: Arc<Divergence>,
+    service: JournalService,
     input: Messages<AppendBatch>,
 ) -> BoxStream<'static, Result<AppendReplyBatch, Status>> {
     // One slot more, for the error that ends the stream.
-    let (replies, output) = mpsc::channel(journal.config().connection_queue.max(1) + 1);
-    carry::spawn(receive(journal, divergence, input, replies));
+    let (replies, output) = mpsc::channel(service.journal.config().connection_queue.max(1) + 1);
+    carry::spawn(receive(service, input, replies));
     ReceiverStream::new(output).boxed()
 }
 
 async fn receive(
-    journal: Arc<Journal>,
-    divergence: Arc<Divergence>,
+    service: JournalService,
     mut input: Messages<AppendBatch>,
     replies: mpsc::Sender<Result<AppendReplyBatch, Status>>,
 ) {
+    let journal = &service.journal;
     let mut connection = None;
-    let ended = receive_all(&journal, &divergence, &mut input, &replies, &mut connection).await;
+    let ended = receive_all(&service, &mut input, &replies, &mut connection).await;
     if let Some(connection) = connection {
         journal.disconnect(connection);
         // No lease of this owner will say that its last entries are committed.
@@ -55,12 +51,16 @@ async fn receive(
 }
 
 async fn receive_all(
-    journal: &Journal,
-    divergence: &Arc<Divergence>,
+    service: &JournalService,
     input: &mut Messages<AppendBatch>,
     replies: &mpsc::Sender<Result<AppendReplyBatch, Status>>,
     connection: &mut Option<u64>,
 ) -> Result<(), Status> {
+    let JournalService {
+        journal,
+        divergence,
+        activity,
+    } = service;
     let mut stopped = Dormant::new(journal.stopped().cancelled());
     let mut owner_gone = Dormant::new(replies.closed());
     loop {
@@ -72,6 +72,7 @@ async fn receive_all(
         };
         // A broken connection needs no error.
         let Ok(Some(batch)) = message else { return Ok(()) };
+        activity.note();
         let id = match *connection {
             Some(id) => id,
             None => {

@@ -5,11 +5,12 @@
 //! meanwhile.
 //!
 //! ```text
-//! idle ── its queue has entries, or this node adds one ──> active: reads the entries that are due
-//!   ^──── the queue is empty, checked once a minute ─────────┘
+//! idle ── an entry is near, or this node adds one ──> active: reads the entries that are due
+//!   ^──── none is near, checked once a minute ──────────┘
 //! ```
 //! While idle, it reads only what storage has closed anyway, so an unused range stays unused. Only
-//! a rare review reads the present, because closed timestamps stand still after a restart.
+//! a rare review reads the present, because closed timestamps stand still after a restart. It
+//! waits while the process is quiescent, since no client is there to miss it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,13 +20,14 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use meridian_access::Rights;
 use meridian_rpc::KvError;
+use meridian_rpc::activity::Activity;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::Row;
 use meridian_types::mutation::PATHS;
 use meridian_types::{Key, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::records::{self, Queue};
 use super::rules::{self, Batch, Uptime, Verdict};
@@ -38,6 +40,8 @@ use crate::processor::Processor;
 const TICK: Duration = Duration::from_millis(250);
 /// Between two looks of an idle one.
 const IDLE_TICK: Duration = Duration::from_secs(1);
+/// An idle reaper becomes active this long before a key is due.
+const NEAR: Duration = Duration::from_secs(10);
 /// An idle reaper reads this far in the past. Storage reports more recent reads to the owner.
 const IDLE_LAG: Duration = Duration::from_millis(1_500);
 /// Until the first review of an idle reaper, and between the later ones.
@@ -103,6 +107,10 @@ impl Reaper<'_> {
         self.processor.env.clock.now().latest
     }
 
+    fn activity(&self) -> &Activity {
+        self.processor.env.network.activity()
+    }
+
     fn uptime(&self) -> MutexGuard<'_, Uptime> {
         self.uptime.lock()
     }
@@ -126,21 +134,24 @@ impl Reaper<'_> {
                     self.uptime().on_read(self.latest());
                 }
             }
-            sleep(TICK).await;
+            self.activity().sleep(TICK).await;
         }
     }
 
     async fn run(&self, queue: Queue) {
         let mut review = Instant::now() + REVIEWS.0;
+        let mut first_due = None;
         loop {
-            self.wait_for_entries(queue, review).await;
+            self.wait_for_entries(queue, first_due, review).await;
             self.set_active(queue, true);
-            loop {
+            first_due = loop {
                 self.reap_for_a_while(queue).await;
-                if self.has_entries(queue, Timestamp::ZERO, self.latest()).await == Ok(false) {
-                    break;
+                if let Ok(due) = self.first_due(queue, Timestamp::ZERO, self.latest()).await
+                    && !self.is_near(queue, due)
+                {
+                    break due;
                 }
-            }
+            };
             self.set_active(queue, false);
             review = Instant::now() + REVIEWS.1;
         }
@@ -152,26 +163,33 @@ impl Reaper<'_> {
         }
     }
 
-    /// Whether the snapshot `at` has entries that are due from `from` on.
-    async fn has_entries(&self, queue: Queue, from: Timestamp, at: Timestamp) -> KvResult<bool> {
-        let stored = self.read_at(at);
-        let first = stored.list(queue.between(from, Timestamp::MAX), 1).await?;
-        Ok(!first.is_empty())
+    /// Any lease counts as near, because outages must be tracked for its whole time.
+    fn is_near(&self, queue: Queue, due: Option<Timestamp>) -> bool {
+        due.is_some_and(|due| queue == Queue::Leases || due.since(self.latest()) <= NEAR)
     }
 
-    async fn wait_for_entries(&self, queue: Queue, mut review: Instant) {
+    /// When the first entry from `from` on is due, in the snapshot `at`.
+    async fn first_due(&self, queue: Queue, from: Timestamp, at: Timestamp) -> KvResult<Option<Timestamp>> {
+        let stored = self.read_at(at);
+        let first = stored.list(queue.between(from, Timestamp::MAX), 1).await?;
+        let due = |entry: &Row| Timestamp(records::split_number(records::after_kind(&entry.key)).0);
+        Ok(first.first().map(due))
+    }
+
+    async fn wait_for_entries(&self, queue: Queue, mut first_due: Option<Timestamp>, mut review: Instant) {
         let processor = self.processor;
         let all = queue.between(Timestamp::ZERO, Timestamp::MAX);
-        // The queue was empty in this snapshot.
-        let mut empty_at = Timestamp::ZERO;
-        while timeout(IDLE_TICK, processor.reapers.of(queue).notified())
-            .await
-            .is_err()
-        {
+        let mut read_at = Timestamp::ZERO;
+        while !self.is_near(queue, first_due) {
+            tokio::select! {
+                biased;
+                () = processor.reapers.of(queue).notified() => return,
+                () = self.activity().sleep(IDLE_TICK) => {}
+            }
             if processor.owners.map().cluster_version < VERSION || processor.check_ready().is_err() {
                 continue;
             }
-            let is_review = Instant::now() >= review;
+            let is_review = Instant::now() >= review && !self.activity().is_quiescent();
             let (from, at) = if is_review {
                 (Timestamp::ZERO, self.latest())
             } else {
@@ -179,15 +197,15 @@ impl Reaper<'_> {
                 let at = closed
                     .unwrap_or_default()
                     .min(self.latest().saturating_sub(IDLE_LAG));
-                if at <= empty_at {
+                if at <= read_at {
                     continue;
                 }
-                (empty_at.saturating_sub(LOOKBACK), at)
+                (read_at.saturating_sub(LOOKBACK), at)
             };
-            match self.has_entries(queue, from, at).await {
-                Ok(true) => return,
-                Ok(false) => {
-                    empty_at = at;
+            match self.first_due(queue, from, at).await {
+                Ok(due) => {
+                    first_due = first_due.into_iter().chain(due).min();
+                    read_at = at;
                     if is_review {
                         review = Instant::now() + REVIEWS.1;
                     }
@@ -205,6 +223,7 @@ impl Reaper<'_> {
         let (mut from, mut batch) = (Timestamp::ZERO, Batch::default());
         let mut rewind_at = Instant::now() + REWIND.0;
         while Instant::now() < until {
+            self.activity().note();
             if Instant::now() >= rewind_at {
                 from = from.saturating_sub(REWIND.1);
                 rewind_at = Instant::now() + REWIND.0;

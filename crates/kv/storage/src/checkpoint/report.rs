@@ -76,8 +76,11 @@ impl Reports {
                 let added = std::mem::take(&mut *self.added.lock());
                 added.into_iter().for_each(|replica| reporter.add(replica));
                 if !reporter.round().await {
-                    // Either end of the wait begins a round.
-                    let _ = timeout(PAUSE, self.on_added.notified()).await;
+                    tokio::select! {
+                        biased;
+                        () = self.on_added.notified() => {}
+                        () = reporter.network.activity().sleep(PAUSE) => {}
+                    }
                 }
             }
         };

@@ -52,7 +52,7 @@ impl FeedSelector {
     pub async fn wait_for_faster(&self, followed: &NodeName) -> usize {
         let race = self.race();
         loop {
-            sleep(self.quiet()).await;
+            self.network.activity().sleep(self.quiet()).await;
             if self.is_suspect(followed, race.margin).await
                 && let Some(other) = race
                     .faster(followed, &self.subscription.journals, &self.applied())

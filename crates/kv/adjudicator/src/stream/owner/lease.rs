@@ -12,6 +12,7 @@ use crate::stream::pending_answers::Answer;
 impl Owner {
     /// The range was used: its lease is kept, and closed timestamps are sent.
     pub(super) fn note_use(&mut self, now: Interval) {
+        self.ctx.env.network.activity().note();
         self.lease.on_use(now);
     }
 

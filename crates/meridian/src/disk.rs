@@ -149,9 +149,14 @@ impl DiskMonitor {
                     (0, 1..) => tracing::info!(%node, "the disk has room again"),
                     _ => {}
                 }
-                if !(room.is_ample() && last.is_ample()) || due <= Instant::now() {
+                // Receivers wait for two intervals, which is less than one and a quiescent tick.
+                let is_due = due <= Instant::now() || activity.is_quiescent();
+                if is_due || !(room.is_ample() && last.is_ample()) {
                     sender.send_replace(room);
                     due = Instant::now() + REPORT_INTERVAL;
+                }
+                if room.growth_bytes == 0 {
+                    activity.note();
                 }
                 last = room;
                 activity.sleep(MEASURE_INTERVAL).await;

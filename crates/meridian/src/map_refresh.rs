@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_rpc::Network;
 use meridian_types::{ClusterVersion, MemberState, NodeName, RangeMap, Role, StreamId};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::join::newer_map;
 
@@ -23,7 +23,7 @@ pub(crate) async fn run(
     map: watch::Sender<Arc<RangeMap>>,
 ) {
     for turn in 0_usize.. {
-        sleep(INTERVAL).await;
+        network.activity().sleep(INTERVAL).await;
         let own = map.borrow().clone();
         let is_unlisted = |router: &&NodeName| own.members.state(router).is_none();
         let listed = own.members.serving(Role::Router).map(|router| &router.name);

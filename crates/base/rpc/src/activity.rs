@@ -1,7 +1,7 @@
 //! Lets the periodic tasks of a process rest while it has no work and knows of no fault.
 //!
 //! ```text
-//! active ── nothing is noted for 10 s ──> quiescent: periodic tasks run together, every 5 s
+//! active ── nothing is noted for 10 s ──> quiescent: periodic tasks run together, every 15 s
 //!    ^──── a request, an entry or a fault is noted: they all run at once ────┘
 //! ```
 //! So a fault that began during quiescence costs the first client no more than one that begins
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// A process is quiescent when nothing was noted for this long.
 const QUIESCENT_AFTER: Duration = Duration::from_secs(10);
 /// The interval of the periodic tasks of a quiescent process.
-const TICK: Duration = Duration::from_secs(5);
+const TICK: Duration = Duration::from_secs(15);
 
 /// Whether a process is active or quiescent. All clones share the state.
 #[derive(Clone, Default)]

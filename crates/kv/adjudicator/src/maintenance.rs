@@ -76,7 +76,7 @@ async fn maintain(ctx: &Context) {
     // For how many rounds each stream has needed an owner.
     let mut lacking: BTreeMap<StreamId, usize> = BTreeMap::new();
     loop {
-        sleep(pauses.next(&mut rng)).await;
+        ctx.env.network.activity().sleep(pauses.next(&mut rng)).await;
         let mut wanted = complete.lacking(ctx).await;
         wanted.extend(ctx.map.borrow().unsettled());
         wanted.extend(ctx.map.borrow().journal.moves.keys());

@@ -75,7 +75,7 @@ async fn open(ctx: &Context, registry: &Registry) {
             Some(true) if has_owner(registry).await => CHECK_INTERVAL,
             _ => PAUSE,
         };
-        tokio::time::sleep(pause).await;
+        ctx.env.network.activity().sleep(pause).await;
     }
 }
 

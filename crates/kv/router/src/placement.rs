@@ -24,7 +24,7 @@ use meridian_types::{
     ClusterVersion, KeyRange, Member, MemberChange, MemberState, Members, NodeName, PlacementChange,
     PlacementStep, RangeMap, Role,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 pub use settings::PlacementSettings;
 
@@ -60,8 +60,11 @@ pub(crate) async fn run(router: &Arc<Router>) -> Infallible {
             .store(under_replicated as u64, Ordering::Relaxed);
         let has_news = |map: &Arc<RangeMap>| map.members.version > version || is_changing(&map.members);
         let rest = settings.interval() - settings.interval() / BUSY_SURVEYS;
-        // Either end of the wait begins a round.
-        let _ = timeout(rest, async { map.wait_for(has_news).await.is_ok() }).await;
+        tokio::select! {
+            biased;
+            _ = async { map.wait_for(has_news).await.is_ok() } => {}
+            () = router.env.network.activity().sleep(rest) => {}
+        }
     }
     std::future::pending().await
 }

@@ -152,6 +152,8 @@ impl Follower {
             if let Err(status) = self.follow().await {
                 tracing::debug!(journal = %self.journal, %status, "cannot follow the range map");
             }
+            // The pings of this connection find a fault before the probes of a quiescent process.
+            self.network.activity().note();
             if self.after > before {
                 pauses = first_pauses.clone();
             }

@@ -40,8 +40,9 @@ use crate::processor::Processor;
 const TICK: Duration = Duration::from_millis(250);
 /// Between two looks of an idle one.
 const IDLE_TICK: Duration = Duration::from_secs(1);
-/// An idle reaper becomes active this long before a key is due.
-const NEAR: Duration = Duration::from_secs(10);
+/// An idle reaper becomes active this long before a key is due. Even during quiescence, it looks
+/// once within that time.
+const NEAR: Duration = Duration::from_secs(20);
 /// An idle reaper reads this far in the past. Storage reports more recent reads to the owner.
 const IDLE_LAG: Duration = Duration::from_millis(1_500);
 /// Until the first review of an idle reaper, and between the later ones.

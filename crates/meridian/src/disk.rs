@@ -155,7 +155,8 @@ impl DiskMonitor {
                     sender.send_replace(room);
                     due = Instant::now() + REPORT_INTERVAL;
                 }
-                if room.growth_bytes == 0 {
+                // With little room, commits wait for fresh reports.
+                if !room.is_ample() {
                     activity.note();
                 }
                 last = room;

@@ -75,6 +75,7 @@ const PATHS: &[(&str, u64)] = &[
     ("one-pause", 100),
     ("rate-kept", 200),
     ("seamless-change", 250),
+    ("quiescence-ended", 250),
     ("log-cut", 200),
     ("log-restart", 200),
     ("base-recovered", 200),

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use meridian_types::mutation::PATHS;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -56,9 +57,10 @@ impl Activity {
     /// During quiescence, waits until it ends or until the next tick.
     pub async fn rest(&self) {
         let noted = self.0.noted.notified();
-        if let Some(tick) = self.next_tick() {
-            // Either end of the wait begins a round.
-            let _ = timeout_at(tick, noted).await;
+        if let Some(tick) = self.next_tick()
+            && timeout_at(tick, noted).await.is_ok()
+        {
+            tracing::trace!(target: PATHS, path = "quiescence-ended");
         }
     }
 

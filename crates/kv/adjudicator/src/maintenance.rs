@@ -80,6 +80,9 @@ async fn maintain(ctx: &Context) {
         let mut wanted = complete.lacking(ctx).await;
         wanted.extend(ctx.map.borrow().unsettled());
         wanted.extend(ctx.map.borrow().journal.moves.keys());
+        if !wanted.is_empty() {
+            ctx.env.network.activity().note();
+        }
         lacking = wanted
             .into_iter()
             .map(|stream| (stream, lacking.get(&stream).map_or(0, |rounds| rounds + 1)))

@@ -73,7 +73,10 @@ async fn open(ctx: &Context, registry: &Registry) {
         let pause = match is_unknown(ctx).await {
             Some(false) => CHECK_INTERVAL,
             Some(true) if has_owner(registry).await => CHECK_INTERVAL,
-            _ => PAUSE,
+            _ => {
+                ctx.env.network.activity().note();
+                PAUSE
+            }
         };
         ctx.env.network.activity().sleep(pause).await;
     }

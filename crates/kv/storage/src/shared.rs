@@ -352,6 +352,7 @@ impl Shared {
     /// Refuses a read below the horizon (R6). Called before a read and again after its evaluation,
     /// because retention may have removed versions that it needed.
     pub fn admit(&self, at: Timestamp) -> Result<(), KvError> {
+        self.common.activity.note();
         if is_broken(Rule::ReadHorizon) {
             return Ok(());
         }
@@ -415,6 +416,7 @@ impl Shared {
 
     /// Sets the current step of restoring the store; `None` when it is done.
     pub fn set_restore_status(&self, what: Option<String>) {
+        self.common.activity.note();
         *self.restore_status.lock() = what;
     }
 

@@ -197,6 +197,7 @@ impl Follower {
     }
 
     fn learn(&self, map: &RangeMap) {
+        self.network.activity().note();
         // First, so that nobody sees this map as one that the log may lack.
         self.logged
             .send_modify(|logged| logged.version = logged.version.max(map.version));

@@ -9,8 +9,8 @@
 //!   ^──── none is near, checked once a minute ──────────┘
 //! ```
 //! While idle, it reads only what storage has closed anyway, so an unused range stays unused. Only
-//! a rare review reads the present, because closed timestamps stand still after a restart. It
-//! waits while the process is quiescent, since no client is there to miss it.
+//! a rare review reads the present, because closed timestamps stand still after a restart. It is
+//! not repeated while the process is quiescent, since no client is there to miss it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -180,6 +180,7 @@ impl Reaper<'_> {
     async fn wait_for_entries(&self, queue: Queue, mut first_due: Option<Timestamp>, mut review: Instant) {
         let processor = self.processor;
         let all = queue.between(Timestamp::ZERO, Timestamp::MAX);
+        let mut has_reviewed = false;
         let mut read_at = Timestamp::ZERO;
         while !self.is_near(queue, first_due) {
             tokio::select! {
@@ -190,7 +191,7 @@ impl Reaper<'_> {
             if processor.owners.map().cluster_version < VERSION || processor.check_ready().is_err() {
                 continue;
             }
-            let is_review = Instant::now() >= review && !self.activity().is_quiescent();
+            let is_review = Instant::now() >= review && !(has_reviewed && self.activity().is_quiescent());
             let (from, at) = if is_review {
                 (Timestamp::ZERO, self.latest())
             } else {
@@ -208,6 +209,7 @@ impl Reaper<'_> {
                     first_due = first_due.into_iter().chain(due).min();
                     read_at = at;
                     if is_review {
+                        has_reviewed = true;
                         review = Instant::now() + REVIEWS.1;
                     }
                 }

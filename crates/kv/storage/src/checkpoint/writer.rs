@@ -244,6 +244,7 @@ async fn copy_and_sync(
             break;
         }
         after = last;
+        shared.common.activity.note();
         shared.checkpoints.check_space()?;
         out.sync_if_due()?;
         throttle.pause_after(began.elapsed(), &shared.checkpoints).await;

@@ -79,11 +79,14 @@ impl fmt::Debug for Journals {
 }
 
 impl Journals {
-    fn clients(&self) -> Vec<CommitLogClient<Transport>> {
+    pub(crate) fn transports(&self) -> Vec<Transport> {
         let map = self.network.map().borrow().clone();
         let nodes = JournalNodes::new(&self.network, self.founders.clone()).all(&map);
-        let transports = nodes.iter().map(|node| self.network.transport(node));
-        transports.map(CommitLogClient::new).collect()
+        nodes.iter().map(|node| self.network.transport(node)).collect()
+    }
+
+    fn clients(&self) -> Vec<CommitLogClient<Transport>> {
+        self.transports().into_iter().map(CommitLogClient::new).collect()
     }
 
     /// Tells all of them. One that misses it goes by an earlier report.

@@ -7,24 +7,26 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use futures::future::BoxFuture;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join};
 use meridian_postgres::client::Connection;
 use meridian_postgres::scheduler::Scheduler;
 use meridian_sql::conninfo::Conninfo;
 use meridian_sql::engine::{DueSubscription, Engines};
 use meridian_sql::error::state;
+use meridian_sql::jobs::Kind;
 use meridian_sql::publisher::{Publisher, Subscriber};
 use meridian_sql::{Oid, SqlError, SqlResult};
+use parking_lot::Mutex;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::Notify;
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::timeout;
+use tokio::task::JoinSet;
+use tracing::Instrument;
 
-/// How often a node looks for subscriptions that lack a worker, and how often if there are none.
+/// How often a node looks for subscriptions that lack a worker, while any is enabled.
 const INTERVAL: Duration = Duration::from_secs(1);
-const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_KEY_BYTES: usize = 32;
 
 /// This process as a subscriber.
@@ -46,36 +48,38 @@ impl Node {
 
     /// Starts workers for ever. They end when this is dropped.
     pub(crate) async fn supervise(&self, engines: &Engines, scheduler: &Arc<Scheduler>) {
-        let (mut workers, mut running) = (JoinSet::new(), BTreeMap::<Oid, AbortHandle>::new());
-        let mut is_failing = false;
-        loop {
-            let due = engines.due_subscriptions().await;
-            let was_failing = std::mem::replace(&mut is_failing, due.is_err());
-            let due = due.unwrap_or_else(|error| {
-                if !was_failing {
-                    tracing::warn!(%error, "subscriptions cannot be read, and will be read again");
+        let job = engines.jobs().of_node(Kind::Subscriptions);
+        // Dropping a set cancels its worker.
+        let workers = Mutex::new(BTreeMap::<Oid, JoinSet<()>>::new());
+        let start_workers = || {
+            async {
+                // Also after an error: the lease of a dead worker ends without an event.
+                let due = engines.due_subscriptions().await;
+                if !matches!(due, Ok(None)) {
+                    job.run_within(INTERVAL);
                 }
-                Some(Vec::new())
-            });
-            let has_any = due.is_some();
-            while workers.try_join_next().is_some() {}
-            running.retain(|_, worker| !worker.is_finished());
-            for DueSubscription { oid, name, work } in due.unwrap_or_default() {
-                running.entry(oid).or_insert_with(|| {
-                    let work = scheduler.spawn(work);
-                    workers.spawn(async move {
-                        if let Err(error) = work.await {
-                            tracing::warn!(subscription = %name, %error, "a subscription has failed: see pg_stat_subscription");
-                        }
-                    })
-                });
+                let mut workers = workers.lock();
+                workers.retain(|_, worker| worker.try_join_next().is_none());
+                for DueSubscription { oid, name, work } in due?.unwrap_or_default() {
+                    workers.entry(oid).or_insert_with(|| {
+                        let worker = engines.jobs().add(Kind::SubscriptionWorker, Some(&name));
+                        let scheduler = scheduler.clone();
+                        let work = async move { scheduler.spawn(work.in_current_span().boxed()).await };
+                        JoinSet::from_iter([async move { worker.run(work.boxed()).await }])
+                    });
+                }
+                Ok(())
             }
-            let _ = timeout(
-                if has_any { INTERVAL } else { IDLE_INTERVAL },
-                self.changed.notified(),
-            )
-            .await;
-        }
+            .boxed()
+        };
+        let follow_statements = async {
+            loop {
+                job.run_within(Duration::ZERO);
+                self.changed.notified().await;
+            }
+        };
+        let runs = job.repeat(job.kind.interval(), engines.jobs().commits(), &start_workers);
+        join(follow_statements, runs).await;
     }
 
     /// The key from the file, which is read each time.

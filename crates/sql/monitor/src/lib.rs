@@ -16,6 +16,7 @@
 //! | `metrics` | the counters of the node |
 //! | `contended`, `contention` | the contended rows and statements; `meridian.last_commit` |
 //! | `gather` | asks all nodes in parallel, and warns of those that do not answer |
+//! | `jobs` | `meridian.jobs` |
 //! | `nodes` | `meridian.sql_nodes` |
 //! | `replication` | `pg_stat_replication` |
 //! | `sessions` | `pg_stat_activity`, `meridian.sessions`, `pg_stat_ssl` |
@@ -34,6 +35,7 @@ mod contention;
 mod counts;
 pub mod database;
 mod gather;
+mod jobs;
 mod metrics;
 mod nodes;
 mod pids;
@@ -52,6 +54,7 @@ use bytes::Bytes;
 use meridian_sql_executor::{Run, WaitingFunction};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
+use meridian_sql_jobs::Jobs;
 use meridian_sql_transaction::Clock;
 use meridian_sql_types::backends::Backends;
 use meridian_sql_types::memory::Budget;
@@ -75,6 +78,7 @@ pub static RELATIONS: &[&[Relation]] = &[
     counts::databases::RELATIONS,
     counts::relations::RELATIONS,
     counts::server::RELATIONS,
+    jobs::RELATIONS,
     nodes::RELATIONS,
     replication::RELATIONS,
     sessions::RELATIONS,
@@ -130,6 +134,8 @@ pub struct Monitor {
     pub contention: Contention,
     /// What other nodes have announced.
     pub announcements: Announcements,
+    /// The background jobs.
+    pub jobs: Jobs,
     version: String,
     /// The open sessions.
     pub backends: Arc<Backends>,
@@ -157,6 +163,7 @@ impl Monitor {
             metrics: Metrics::default(),
             contention: Contention::default(),
             announcements: Announcements::default(),
+            jobs: Jobs::default(),
             version: version.to_owned(),
             backends: Arc::default(),
             // So that a restart does not give out the same pids again.
@@ -199,6 +206,7 @@ impl Monitor {
             contention::Rows::TOPIC => self.reply::<contention::Rows>(question),
             contention::Statements::TOPIC => self.reply::<contention::Statements>(question),
             contention::Reset::TOPIC => self.reply::<contention::Reset>(question),
+            jobs::List::TOPIC => self.reply::<jobs::List>(question),
             nodes::Status::TOPIC => self.reply::<nodes::Status>(question),
             replication::Senders::TOPIC => self.reply::<replication::Senders>(question),
             sessions::Sessions::TOPIC => self.reply::<sessions::Sessions>(question),

@@ -27,6 +27,7 @@
 //! | `outbox` | deletes the row events that no replication slot needs |
 //! | `subscriptions` | logical replication from a publisher |
 //! | `limits` | the limits of Aurora DSQL, for tests |
+//! | `jobs` | the background jobs of a database |
 //! | `build` | online index builds and their backfill |
 //! | `garbage` | garbage collection of dropped tables |
 //! | `presence` | shows progress to other processes; finds temporary tables of dead ones |
@@ -61,6 +62,7 @@ mod explain;
 mod frame;
 mod garbage;
 mod imported;
+mod jobs;
 mod limits;
 mod loaded;
 mod lock_table;
@@ -196,8 +198,9 @@ pub struct Engine {
     presence: presence::Presence,
     queue: notifications::Queue,
     hub: Arc<notifications::Hub>,
-    /// The jobs that were running when they were last looked at.
-    jobs: Mutex<BTreeMap<Oid, Job>>,
+    jobs: jobs::DatabaseJobs,
+    /// The index builds that were running when they were last looked at.
+    builds: Mutex<BTreeMap<Oid, Job>>,
     /// The advisory locks of all sessions.
     locks: Mutex<Vec<Weak<SessionLocks>>>,
     /// Those of sessions that have ended.
@@ -279,7 +282,8 @@ impl Engine {
                 thresholds: options.transactions,
             }),
             queue: notifications::Queue::default(),
-            hub: notifications::Hub::new(store.clone()),
+            hub: notifications::Hub::new(store.clone(), monitor.jobs.commits()),
+            jobs: jobs::DatabaseJobs::new(&monitor.jobs, &options.database),
             newest_version: monitor.announcements.catalog_version(database),
             removals,
             monitor,
@@ -297,7 +301,7 @@ impl Engine {
             sessions: AtomicUsize::new(0),
             admission: admission::Admission::default(),
             presence: presence::Presence::default(),
-            jobs: Mutex::default(),
+            builds: Mutex::default(),
             locks: Mutex::default(),
             left_locks: Arc::default(),
         })
@@ -338,6 +342,7 @@ impl Engine {
     fn end_temporary(&self, schema: Oid) {
         let mut ended = self.ended.lock();
         ended.push(schema);
+        self.jobs.garbage.wake();
     }
 
     fn session_locks(
@@ -351,40 +356,45 @@ impl Engine {
         let locks = Arc::new(locks);
         let mut all = self.locks.lock();
         all.push(Arc::downgrade(&locks));
+        // The job also removes ended sessions from the list.
+        self.jobs.locks.wake();
         locks
     }
 
-    /// Renews the advisory locks and the leases of open sessions, releases those of others, and
-    /// shows other processes what its sessions do. Must be called every second.
-    pub fn keep_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
-        Box::pin(async move {
-            let renewed = self.renew_locks().await;
-            renewed.and(self.keep_sessions().await)
-        })
-    }
-
-    /// The part of [`Self::keep_locks`] that renews advisory locks. If it is late, their holders
-    /// are closed.
+    /// Renews the advisory locks of sessions. If it is late, their holders are closed.
     pub fn renew_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
+            // Before the locks are listed, because a transaction may take one and end in between.
+            if self.has_open_transaction() {
+                self.jobs.locks.wake();
+            }
             let sessions: Vec<Arc<SessionLocks>> = {
                 let mut all = self.locks.lock();
                 all.retain(|locks| locks.strong_count() > 0);
                 all.iter().filter_map(Weak::upgrade).collect()
             };
+            if sessions.iter().any(|locks| !locks.all().is_empty()) {
+                self.jobs.locks.wake();
+            }
+            if !self.left_locks.lock().is_empty() {
+                self.jobs.sessions.wake();
+            }
             let prolonged = sessions.iter().map(|locks| locks.prolong(|| (self.clock)()));
             let results = futures::future::join_all(prolonged).await;
             results.into_iter().collect::<SqlResult<()>>()
         })
     }
 
-    /// The rest of [`Self::keep_locks`].
+    /// Renews the other leases of open sessions, releases what ended ones have left, and shows other
+    /// processes what its sessions do.
     pub fn keep_sessions(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
+            if self.has_open_transaction() {
+                self.jobs.wake_for_transaction();
+            }
             let mut result = release_left(&*self.store, &self.left_locks).await;
             result = result.and(self.transactions.keep_leases().await);
             result = result.and(self.show_presence().await);
-            result = result.and(self.publish_role_sessions().await);
             result.and(self.publish_sessions().await)
         })
     }

@@ -13,8 +13,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 
 use crate::nodes::{answer, code};
+use crate::progress::eventually;
 use crate::secured::Secured;
-use crate::server::rows;
+use crate::server::{Server, rows};
 
 /// A session, with its notifications as `channel:payload`, and the error that ends it.
 struct Session {
@@ -58,6 +59,21 @@ async fn open() -> (Secured, Session, Session) {
     let a = Session::open(&cluster.config(0, "me")).await;
     let b = Session::open(&cluster.config(1, "me")).await;
     (cluster, a, b)
+}
+
+#[tokio::test]
+async fn the_journal_lets_jobs_rest_and_wakes_a_listener() {
+    let [a, b] = Server::open_two().await;
+    let mut listener = Session::open(&a.config()).await;
+    listener.run("LISTEN x").await;
+    let sender = b.connect().await;
+    // Of the jobs that only commits wake, this one has the shortest interval.
+    let resting = "SELECT count(*) FROM meridian.jobs WHERE job = 'role limits' AND state = 'idle'";
+    eventually(&sender, resting, "2").await;
+    rows(&sender, "NOTIFY x, 'awake'").await;
+    let woken = "SELECT count(*) FROM meridian.jobs WHERE job = 'role limits' AND state <> 'idle'";
+    eventually(&sender, woken, "2").await;
+    assert_eq!(listener.next().await, "x:awake");
 }
 
 /// `session: statements => notifications`. PostgreSQL 15 gives the same.

@@ -144,13 +144,13 @@ async fn temporary_tables_go_with_their_process() {
     for minute in 1..=10 {
         seconds.store(60 * minute, Ordering::Relaxed);
         if minute <= 5 {
-            owner.keep_locks().await.unwrap();
+            owner.keep_sessions().await.unwrap();
             owner.drop_abandoned().await.unwrap();
         }
         if minute == 7 {
             server.fake().inject([Fault::Refuse(KvError::invalid("refused"))]);
             other.drop_abandoned().await.unwrap_err();
-            owner.keep_locks().await.unwrap();
+            owner.keep_sessions().await.unwrap();
         } else {
             other.drop_abandoned().await.unwrap();
         }

@@ -97,6 +97,7 @@ impl Pace {
 impl Engine {
     /// Builds an index until it is complete, or waits while another builder does.
     async fn build(&self, index: Oid, takes_over: bool) -> SqlResult<()> {
+        let background = takes_over.then_some(&self.jobs.indexes);
         let builder = meridian_sql_types::random::identifier().max(1);
         let (mut pace, mut failures) = (Pace::new(self.options.index_rows), 0);
         let (mut takes_over, mut polls, mut seen) = (takes_over, 0, None);
@@ -115,6 +116,10 @@ impl Engine {
                 Ok(Step::Advanced(job)) => {
                     (pace, failures) = (pace.advanced(), 0);
                     (takes_over, polls) = (false, 0);
+                    if let Some(background) = background {
+                        background
+                            .show_progress(job.rows_done, Some(job.rows_total).filter(|rows| *rows > 0));
+                    }
                     if job.rows_total == 0 && total.is_none() {
                         total = Some(self.count_rows(job.table).await.unwrap_or(0));
                     }
@@ -173,8 +178,8 @@ impl Engine {
         Ok(open.txn.count(start, end).await?.unwrap_or(0))
     }
 
-    /// Resumes the index builds whose builders have died, and forgets old jobs. To be called every
-    /// few seconds: a job that has not moved since the last call has no builder.
+    /// Resumes the index builds whose builders have died, and forgets old jobs. A job that has not
+    /// moved since the last call has no builder, so calls must be seconds apart.
     pub fn continue_building(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let open = self.open(Begin::default()).await?;
@@ -182,6 +187,15 @@ impl Engine {
             let now = (self.clock)();
             let is_old =
                 |job: &Job| job.state != JobState::Running && now.saturating_sub(job.changed) > SHOWN_MICROS;
+            for job in &jobs {
+                if job.state == JobState::Running {
+                    self.jobs.indexes.wake();
+                } else {
+                    self.jobs
+                        .indexes
+                        .wake_in(SHOWN_MICROS.saturating_sub(now.saturating_sub(job.changed)));
+                }
+            }
             let forgotten = async {
                 if !jobs.iter().any(is_old) {
                     open.txn.rollback().await;
@@ -200,7 +214,7 @@ impl Engine {
             let running = jobs.into_iter().filter(|job| job.state == JobState::Running);
             let running: BTreeMap<Oid, Job> = running.map(|job| (job.index, job)).collect();
             let before = {
-                let mut known = self.jobs.lock();
+                let mut known = self.builds.lock();
                 std::mem::replace(&mut *known, running.clone())
             };
             for (index, job) in running {

@@ -5,7 +5,7 @@
 
 mod store;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meridian_sql_ddl::{check_template, new_database, require_createdb};
@@ -91,6 +91,8 @@ impl Engines {
 
     /// Like [`Self::all`], but fails if they cannot be read now.
     pub async fn read_all(&self) -> SqlResult<Vec<Arc<Engine>>> {
+        // A database that is opened from now on may be newer than the snapshot.
+        let mut dropped: BTreeSet<u32> = self.others.lock().keys().copied().collect();
         let begin = Begin {
             read_only: true,
             ..Begin::default()
@@ -99,9 +101,12 @@ impl Engines {
         let found = Database::load_all(&*txn).await;
         txn.rollback().await;
         let found = found?;
-        {
-            let mut others = self.others.lock();
-            others.retain(|number, _| found.iter().any(|database| database.number == *number));
+        for database in &found {
+            dropped.remove(&database.number);
+        }
+        for number in dropped {
+            self.others.lock().remove(&number);
+            self.jobs().databases_changed.notify_one();
         }
         let others = found.iter().map(|database| self.engine(database));
         Ok(std::iter::once(self.first.clone()).chain(others).collect())
@@ -133,6 +138,7 @@ impl Engines {
                 self.first.budget.clone(),
             );
             engine.learn(&Arc::new(Catalog::unread(database.clone())));
+            self.jobs().databases_changed.notify_one();
             engine
         };
         others.entry(database.number).or_insert_with(open).clone()

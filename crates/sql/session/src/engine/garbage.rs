@@ -32,7 +32,11 @@ impl Engine {
             for marks in [keys::all_garbage(), keys::all_dropped_indexes()] {
                 result = result.and(self.collect_marked(marks).await);
             }
-            result.and(self.queue.trim(&*self.store, (self.clock)()).await)
+            result = result.and(self.queue.trim(&*self.store, (self.clock)()).await);
+            if self.queue.needs_trimming() {
+                self.jobs.garbage.wake();
+            }
+            result
         })
     }
 
@@ -72,8 +76,11 @@ impl Engine {
                 return result;
             };
             start = [last.as_ref(), &[0]].concat().into();
-            for (mark, _) in marks.iter().filter(|(_, value)| self.is_due(value)) {
-                result = result.and(self.collect(mark).await);
+            for (mark, value) in &marks {
+                match self.time_left(value) {
+                    Some(micros) => self.jobs.garbage.wake_in(micros.saturating_add(1)),
+                    None => result = result.and(self.collect(mark).await),
+                }
             }
         }
     }
@@ -92,21 +99,25 @@ impl Engine {
         page
     }
 
-    /// Whether the time of a mark has come, if it has one.
-    fn is_due(&self, value: &[u8]) -> bool {
-        match value.try_into() {
-            Ok(time) => i64::from_be_bytes(time) < (self.clock)(),
-            Err(_) => true,
-        }
+    /// The microseconds until a mark with this value is due. `None`: it is due.
+    fn time_left(&self, value: &[u8]) -> Option<i64> {
+        let time = i64::from_be_bytes(value.try_into().ok()?);
+        Some(time.saturating_sub((self.clock)())).filter(|left| *left >= 0)
     }
 
     async fn collect(&self, mark: &Bytes) -> SqlResult<()> {
         loop {
             match self.collect_some(mark).await {
-                Ok(true) => return Ok(()),
+                Ok(true) => {
+                    self.jobs.garbage.advance();
+                    return Ok(());
+                }
                 Ok(false) => {}
                 // Another process is at it, or a transaction still has a lock there.
-                Err(error) if error.is_refusal() => return Ok(()),
+                Err(error) if error.is_refusal() => {
+                    self.jobs.garbage.wake();
+                    return Ok(());
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -116,7 +127,7 @@ impl Engine {
     async fn collect_some(&self, mark: &Bytes) -> SqlResult<bool> {
         let txn = self.store.begin(Begin::default()).await?;
         let value = txn.get(vec![mark.clone()], false).await?.pop().flatten();
-        let Some(value) = value.filter(|value| self.is_due(value)) else {
+        let Some(value) = value.filter(|value| self.time_left(value).is_none()) else {
             txn.rollback().await;
             return Ok(true);
         };

@@ -9,8 +9,8 @@
 //!   the next statement of a block sees a higher version, and takes the privileges of that catalog
 //! ```
 //!
-//! An announcement can be lost, and not every writer makes one. So a node also reads the version
-//! every second while a transaction is open, or every ten seconds in a cluster without roles.
+//! An announcement can be lost, and not every writer makes one. So after commits, a node with an
+//! open transaction also reads the version within a second, or ten in a cluster without roles.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,10 +36,10 @@ pub(super) struct Followed {
 
 impl Followed {
     pub(super) fn new(engine: &Engine) -> Self {
-        Self {
-            newest: engine.newest_version.clone(),
-            version: 0,
-        }
+        let newest = engine.newest_version.clone();
+        // Only now do the jobs see that a transaction is open.
+        engine.jobs.wake_for_transaction();
+        Self { newest, version: 0 }
     }
 }
 
@@ -91,6 +91,10 @@ impl EngineSession {
 }
 
 impl Engine {
+    pub(super) fn has_open_transaction(&self) -> bool {
+        Arc::strong_count(&self.newest_version) > 1
+    }
+
     /// Lets the process know every change of the catalog that was acknowledged before this call.
     pub(super) async fn read_newest_catalog(&self) -> SqlResult<()> {
         self.latest_catalog(&self.known_catalog()).await.map(drop)
@@ -103,7 +107,7 @@ impl Engines {
         let engines = self.opened();
         let mut reads = Vec::new();
         for engine in &engines {
-            if Arc::strong_count(&engine.newest_version) > 1 {
+            if engine.has_open_transaction() {
                 reads.push(engine.read_newest_catalog());
             }
         }

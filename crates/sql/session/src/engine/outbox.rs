@@ -28,6 +28,7 @@ impl Engine {
                 txn.rollback().await;
                 return cleared;
             };
+            self.jobs.garbage.wake();
             from = [last.as_ref(), &[0]].concat().into();
             self.advance_marks(&*txn, &marks, now).await?;
             commit(&*txn).await?;
@@ -39,7 +40,13 @@ impl Engine {
         let start = keys::outbox_generation(now.saturating_sub(2 * keys::GENERATION_MICROS));
         let (end, start) = (keys::prefix_end(&start), Bytes::from(start));
         let txn = self.store.begin(Begin::default()).await?;
-        if first_keys(&*txn, start.clone(), end.clone(), 1).await?.is_empty() {
+        let is_empty = first_keys(&*txn, keys::outbox(), keys::prefix_end(&keys::outbox()), 1)
+            .await?
+            .is_empty();
+        if !is_empty {
+            self.jobs.garbage.wake();
+        }
+        if is_empty || first_keys(&*txn, start.clone(), end.clone(), 1).await?.is_empty() {
             txn.rollback().await;
             return Ok(());
         }

@@ -171,6 +171,9 @@ impl Engine {
                     .map(|schema| (keys::heartbeat(schema), Some(beat.clone()))),
             );
         }
+        if !writes.is_empty() || !self.presence.state.lock().own_schemas().is_empty() {
+            self.jobs.sessions.wake();
+        }
         if self.write_presence(&writes).await? {
             let state = &mut *self.presence.state.lock();
             state.has_stored_reports = !reports.is_empty();
@@ -197,8 +200,7 @@ impl Engine {
         Ok(true)
     }
 
-    /// Drops the temporary tables of processes that have died, and deletes their records. Must be
-    /// called every minute.
+    /// Drops the temporary tables of processes that have died, and deletes their records.
     pub fn drop_abandoned(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let begin = Begin {
@@ -218,6 +220,10 @@ impl Engine {
             let schemas = objects.filter(|oid| catalog.is_temporary_schema(*oid));
             let found = schemas.map(|schema| (schema, heartbeats.remove(&keys::heartbeat(schema))));
             let abandoned = self.presence.state.lock().look(found, now);
+            // The death of their process would be no event.
+            if !reports.is_empty() || !self.presence.state.lock().watched.is_empty() {
+                self.jobs.garbage.wake();
+            }
             let mut result = Ok(());
             for (schema, heartbeat) in abandoned.into_iter().filter(|_| all_beat) {
                 // After an error, the next poll decides again.

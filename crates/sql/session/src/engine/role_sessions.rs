@@ -7,12 +7,13 @@ use std::sync::Arc;
 use futures::lock::Mutex;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::Begin;
+use meridian_sql_jobs::Kind;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{SqlError, SqlResult};
 
-use super::Engine;
 use super::admission::Published;
+use super::{Engine, Engines};
 
 /// The sessions of a process, by their login user. All engines share it, because the engine of a
 /// dropped database stores no counts, though its sessions go on.
@@ -58,6 +59,7 @@ impl Engine {
         };
         // One at a time, so that a session which is refused does not count against another one.
         let mut published = sessions.published.lock().await;
+        self.monitor.jobs.of_node(Kind::RoleLimits).wake();
         let (prefix, own) = (keys::role_sessions(user), sessions.count() + 1);
         if !self.count_in(&mut published, &prefix, own, limit).await? {
             let what = format!("too many connections for role \"{user}\"");
@@ -66,16 +68,22 @@ impl Engine {
         }
         Ok(sessions.open.clone())
     }
+}
 
-    /// Stores the numbers that have changed, or whose lease needs that.
-    pub(super) async fn publish_role_sessions(&self) -> SqlResult<()> {
-        let roles = self.directory.0.roles();
-        let all = self.role_sessions.0.lock().clone();
+impl Engines {
+    /// Stores the numbers of sessions of roles that have changed, or whose lease needs that.
+    pub async fn publish_role_sessions(&self) -> SqlResult<()> {
+        let roles = self.first.directory.0.roles();
+        let all = self.first.role_sessions.0.lock().clone();
         for (user, sessions) in all {
             let mut published = sessions.published.lock().await;
-            let (own, now) = (sessions.count(), (self.clock)());
-            if published.is_due(own, now) && (published.has_count() || limit_of(&roles, &user).is_some()) {
-                let txn = self.store.begin(Begin::default()).await?;
+            let (own, now) = (sessions.count(), (self.first.clock)());
+            if !published.has_count() && (own == 0 || limit_of(&roles, &user).is_none()) {
+                continue;
+            }
+            self.jobs().of_node(Kind::RoleLimits).wake();
+            if published.is_due(own, now) {
+                let txn = self.first.store.begin(Begin::default()).await?;
                 published
                     .store(&*txn, &keys::role_sessions(&user), own, now)
                     .await?;

@@ -54,7 +54,7 @@ pub struct DueSubscription {
 }
 
 impl Engines {
-    /// The subscriptions that need a worker. `None`: there are none at all. To be called every
+    /// The subscriptions that need a worker. `None`: none is enabled. To be called every
     /// second while there are some.
     pub fn due_subscriptions(&self) -> BoxFuture<'_, SqlResult<Option<Vec<DueSubscription>>>> {
         Box::pin(async move {
@@ -62,7 +62,7 @@ impl Engines {
             let txn = first.store.begin(Begin::default()).await?;
             let all: Vec<Subscription> = load_range(&*txn, keys::subscriptions(None)).await?;
             let mut has_written = forget_dropped(&*txn, &all).await?;
-            let has_any = !all.is_empty();
+            let has_any = all.iter().any(|subscription| subscription.is_enabled);
             for mut subscription in all {
                 if !subscription.is_enabled {
                     continue;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::store::Begin;
+use meridian_sql_jobs::Kind;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::{Login, Roles, SharedDirectory};
@@ -205,7 +206,13 @@ impl Engine {
         let txn = self.store.begin(begin).await?;
         let found = txn.get(vec![record.key()], false).await;
         txn.rollback().await;
-        record.learn(found?.pop().flatten())
+        let known = self.directory.0.roles().version();
+        record.learn(found?.pop().flatten())?;
+        if self.directory.0.roles().version() != known {
+            self.monitor.jobs.of_node(Kind::Removals).wake();
+            self.monitor.jobs.of_node(Kind::RoleLimits).wake();
+        }
+        Ok(())
     }
 
     /// A session for the engine's own work. It has no user, and may do everything.
@@ -225,7 +232,7 @@ impl Engine {
 }
 
 impl Engines {
-    /// Keeps the roles and privileges of open sessions current. Must be called every second.
+    /// Keeps the roles and privileges of open sessions current.
     /// `looks_for_first`: also if there are no roles so far.
     pub async fn follow_roles(&self, looks_for_first: bool) -> SqlResult<()> {
         let has_any = self.first.directory.0.roles().version() > 0;

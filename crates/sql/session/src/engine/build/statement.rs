@@ -103,7 +103,8 @@ impl EngineSession {
     pub(in crate::engine) async fn cancel_building(&mut self) {
         for index in std::mem::take(&mut self.building) {
             // After an error, the index will be completed.
-            let _ = self.engine.end_building(index, None).await;
+            let ended = self.engine.end_building(index, None).await;
+            meridian_sql_transaction::logged(ended, "remove the index of a cancelled statement");
         }
     }
 }

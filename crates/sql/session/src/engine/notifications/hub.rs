@@ -2,23 +2,28 @@
 //! while there are any.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, pending, select};
 use meridian_sql_executor::Signal;
 use meridian_sql_ir::store::Store;
+use meridian_sql_jobs::Commits;
+use meridian_sql_transaction::logged;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, Memory};
 use meridian_sql_types::session::{Notification, SessionObjects};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use parking_lot::Mutex;
 
-use super::queue::Reader;
+use super::queue::{Reader, is_empty};
 
-/// The polling interval of the queue, and the backoff after an error.
+/// The pause between two reads of the queue while the cluster commits, and the backoff after an error.
 const PAUSE_MS: u64 = 50;
 const ERROR_PAUSE_MS: u64 = 500;
+/// The pause in an idle cluster. Far less than the retention of notifications.
+const IDLE_PAUSE_MS: u64 = 10_000;
 /// Bounds the memory of a session.
 const MAX_CHANNELS: usize = 100_000;
 /// The memory of one subscription, in the hub and in the inbox.
@@ -30,6 +35,7 @@ type Subscribers = BTreeMap<u64, Arc<SessionObjects>>;
 /// Fans notifications out to the sessions that listen on their channels.
 pub(in crate::engine) struct Hub {
     store: Arc<dyn Store>,
+    commits: Commits,
     /// No channel is without subscribers. They are added only while `reading` is locked.
     channels: Mutex<BTreeMap<String, Subscribers>>,
     /// How many reads have begun.
@@ -47,9 +53,10 @@ struct Reading {
 }
 
 impl Hub {
-    pub(in crate::engine) fn new(store: Arc<dyn Store>) -> Arc<Self> {
+    pub(in crate::engine) fn new(store: Arc<dyn Store>, commits: Commits) -> Arc<Self> {
         Arc::new(Self {
             store,
+            commits,
             channels: Mutex::default(),
             begun: AtomicU64::new(0),
             reading: futures::lock::Mutex::default(),
@@ -94,9 +101,9 @@ impl Hub {
 
     /// Reads the queue until no session listens.
     async fn follow(self: Arc<Self>) -> SqlResult<()> {
-        let mut pause_ms = PAUSE_MS;
+        let mut commits = self.commits.clone();
+        self.store.sleep(PAUSE_MS).await;
         loop {
-            self.store.sleep(pause_ms).await;
             {
                 let mut reading = self.reading.lock().await;
                 if self.channels.lock().is_empty() {
@@ -105,7 +112,22 @@ impl Hub {
                 }
             }
             // The next read begins where a failed one did, and notices if that is too late.
-            pause_ms = self.catch_up().await.map_or(ERROR_PAUSE_MS, |_| PAUSE_MS);
+            if let Err(error) = self.catch_up().await.map(drop) {
+                tracing::debug!(%error, "notifications cannot be read, and will be read again");
+                self.store.sleep(ERROR_PAUSE_MS).await;
+            } else {
+                self.store.sleep(PAUSE_MS).await;
+                select(pin!(commits.wait()), pin!(self.before_trimming())).await;
+            }
+        }
+    }
+
+    /// Returns after a while, unless the queue is empty. Trimming it would otherwise overtake the
+    /// reader in an idle cluster, which the reader must take for a loss.
+    async fn before_trimming(&self) {
+        self.store.sleep(IDLE_PAUSE_MS).await;
+        if logged(is_empty(&*self.store).await, "read the notifications") == Some(true) {
+            pending().await
         }
     }
 }

@@ -88,6 +88,11 @@ impl Queue {
         }
     }
 
+    /// Whether a later call of [`Self::trim`] has something to delete.
+    pub(in crate::engine) fn needs_trimming(&self) -> bool {
+        self.look.lock().is_some()
+    }
+
     /// Deletes what an earlier call has found, if that is long enough ago.
     pub(in crate::engine) async fn trim(&self, store: &dyn Store, now: i64) -> SqlResult<()> {
         let earlier = self.look.lock().clone();
@@ -211,9 +216,8 @@ impl Reader {
             }
         }
         drop(pages);
-        let entries = match self.in_commit_order(&*txn, entries).await {
-            Err(error) if error.code == state::SNAPSHOT_TOO_OLD => return Ok(None),
-            entries => entries?,
+        let Some(entries) = self.in_commit_order(&*txn, entries).await? else {
+            return Ok(None);
         };
         let snapshot = snapshot(&*txn)?;
         txn.rollback().await;
@@ -245,23 +249,56 @@ impl Reader {
     }
 
     /// `entries`: in the order of their keys, which also decides between equal timestamps.
-    async fn in_commit_order(&self, txn: &dyn Transaction, entries: Vec<Entry>) -> SqlResult<Vec<Entry>> {
+    /// `None`: storage no longer knows when they were committed.
+    async fn in_commit_order(
+        &self,
+        txn: &dyn Transaction,
+        entries: Vec<Entry>,
+    ) -> SqlResult<Option<Vec<Entry>>> {
         let is_one_lane = entries.first().map(|first| first.lane) == entries.last().map(|last| last.lane);
         if is_one_lane || is_broken(Rule::NotifyOrder) {
-            return Ok(entries);
+            return Ok(Some(entries));
         }
-        let (validation, mut commits) = (validation(txn)?, Vec::new());
-        for some in entries.chunks(CONCURRENT_LOOKUPS) {
-            let mut lookups = Vec::new();
-            for entry in some {
-                lookups.push(validation.first_change(self.through, vec![entry.key.clone()], Vec::new()));
+        let now = snapshot(txn)?;
+        let mut age = now.saturating_sub(self.through);
+        let commits = loop {
+            match commit_timestamps(txn, now - age, &entries).await {
+                // In an idle cluster, the last read may be older than all that storage keeps.
+                Err(error) if error.code == state::SNAPSHOT_TOO_OLD && age > 0 => age /= 2,
+                commits => break commits?,
             }
-            commits.extend(try_join_all(lookups).await?);
+        };
+        if commits.contains(&None) {
+            return Ok(None);
         }
         let mut timed = Vec::from_iter(commits.into_iter().zip(entries));
-        timed.sort_by_key(|(commit, _)| commit.as_ref().map(|(_, timestamp)| *timestamp));
-        Ok(timed.into_iter().map(|(_, entry)| entry).collect())
+        timed.sort_by_key(|(commit, _)| *commit);
+        Ok(Some(timed.into_iter().map(|(_, entry)| entry).collect()))
     }
+}
+
+/// When each entry was committed, if that was after `since`.
+async fn commit_timestamps(
+    txn: &dyn Transaction,
+    since: u64,
+    entries: &[Entry],
+) -> SqlResult<Vec<Option<u64>>> {
+    let validation = validation(txn)?;
+    let mut commits = Vec::new();
+    for some in entries.chunks(CONCURRENT_LOOKUPS) {
+        let mut lookups = Vec::new();
+        for entry in some {
+            lookups.push(validation.first_change(since, vec![entry.key.clone()], Vec::new()));
+        }
+        let changes = try_join_all(lookups).await?;
+        commits.extend(changes.into_iter().map(|change| Some(change?.1)));
+    }
+    Ok(commits)
+}
+
+/// Whether the queue has no notifications.
+pub(super) async fn is_empty(store: &dyn Store) -> SqlResult<bool> {
+    Ok(ends(&*begin_reading(store, None).await?).await?.is_empty())
 }
 
 async fn begin_reading(store: &dyn Store, min_start: Option<u64>) -> SqlResult<Box<dyn Transaction>> {

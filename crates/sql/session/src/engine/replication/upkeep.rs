@@ -8,6 +8,7 @@ use meridian_sql_executor::slots::{Listing, Slot, WalReader, advance_head};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::catalog::subscriptions::{Status, Subscription, load, load_range};
 use meridian_sql_ir::store::{Begin, Store};
+use meridian_sql_jobs::Kind;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 
@@ -73,13 +74,17 @@ impl Engines {
     }
 
     /// Deletes the records of slots that have ended, and marks those whose changes are gone, so
-    /// that neither hold the journal back. Must be called about every minute.
+    /// that neither hold the journal back.
     pub fn check_slots(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let store = &*self.first.store;
             let Some(listing) = Listing::with_users(store).await? else {
                 return Ok(());
             };
+            // The end of a session, or the trimming of the journal, is no event.
+            if !listing.slots.is_empty() {
+                self.jobs().of_node(Kind::SlotChecks).wake();
+            }
             let slots = listing.slots.iter().cloned();
             let (mut existing, ended): (Vec<Slot>, Vec<Slot>) = slots.partition(|slot| listing.exists(slot));
             remove_ended(store, ended).await?;

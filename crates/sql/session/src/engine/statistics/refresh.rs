@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{self, Catalog, Table};
 use meridian_sql_ir::statistics::Changes;
+use meridian_sql_jobs::Job;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::settings::Settings;
 
@@ -39,9 +40,10 @@ fn is_due(table: &Table, summary: Option<Summary>, unreported: Changes, now: i64
 
 impl Engine {
     /// Exchanges statistics with the other processes, and samples tables that have changed enough.
-    /// To be called every few seconds. An error for one table holds up no other.
+    /// An error for one table holds up no other.
     pub fn refresh_statistics(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
+            let job = &self.jobs.statistics;
             let statistics = &self.statistics;
             let followed = statistics.cache().begin_round();
             if followed.is_empty() {
@@ -58,14 +60,16 @@ impl Engine {
             }
             let (mut result, mut due) = (Ok(()), Vec::new());
             for tables in tables.chunks(CHUNK) {
-                result = result.and(statistics.exchange(tables, &mut due).await);
+                result = result.and(statistics.exchange(tables, &mut due, job).await);
             }
             due.retain(|(_, table)| {
                 policy::is_automatic(table) && !catalog.is_temporary_schema(table.schema)
             });
             due.sort_by_key(|(time, _)| *time);
+            job.show_progress(0, Some(due.len() as u64));
             for (_, table) in due.into_iter().take(MAX_SAMPLES) {
                 result = result.and(self.sample(table, &catalog).await);
+                job.advance();
             }
             result
         })
@@ -99,6 +103,7 @@ impl Statistics {
         &self,
         tables: &[&'a Table],
         due: &mut Vec<(Option<i64>, &'a Table)>,
+        job: &Job,
     ) -> SqlResult<()> {
         let (txn, mut result) = (self.snapshot().await?, Ok(()));
         for (table, summary) in tables.iter().zip(summaries(&*txn, tables).await?) {
@@ -113,6 +118,8 @@ impl Statistics {
             };
             if is_provisional || is_due(table, summary, unreported, (self.clock)()) {
                 due.push((summary.map(|summary| summary.time), table));
+            } else if let Some(last) = summary.filter(|_| is_due(table, summary, unreported, i64::MAX)) {
+                job.wake_in(PAUSE_MICROS.saturating_sub((self.clock)().saturating_sub(last.time)));
             }
             let least = summary.map(|summary| REPORTED_PART * policy::threshold(table, summary.rows));
             if least.is_some_and(|least| unreported.changed as f64 > least) {

@@ -1,0 +1,106 @@
+//! Finds out whether the cluster commits anything, without keeping it awake.
+//!
+//! A read or a watch of keys counts as a use of their range, whose owner then appends leases to the
+//! journal. So this asks only the journal nodes. Any doubt counts as activity, under which jobs run
+//! at their intervals.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use meridian_rpc::internal::journal_client::JournalClient;
+use meridian_rpc::internal::{StateRequest, StateResponse, StreamState, WatchRequest};
+use meridian_rpc::{Transport, direct};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+
+use crate::changes::Journals;
+
+/// The cluster is idle when its last commit is this old. An active one is checked this often.
+const IDLE_AFTER: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// A silent journal node is asked this often: an owner may have died before it announced a commit.
+const RECHECK: Duration = Duration::from_secs(10);
+/// Limits the calls while readers make many ranges renew their leases.
+const PAUSE: Duration = Duration::from_millis(50);
+const MAX_BATCHES: usize = 1_000;
+/// So many leases in one stream count as activity: only a newer report on the replication slots
+/// lets the journal trim them.
+const MAX_LEASES: u64 = 1_000;
+
+type Client = JournalClient<Transport>;
+
+/// Keeps `is_active` current, for ever.
+pub(crate) async fn observe(journals: &Journals, is_active: &watch::Sender<bool>) {
+    loop {
+        sleep(IDLE_AFTER).await;
+        if let Err(status) = rest(journals, is_active).await {
+            tracing::debug!(%status, "cannot tell whether the cluster is idle");
+        }
+        is_active.send_replace(true);
+    }
+}
+
+/// If the cluster is idle, says so, and waits until that may have changed.
+async fn rest(journals: &Journals, is_active: &watch::Sender<bool>) -> Result<(), Status> {
+    let mut map = journals.network.map();
+    map.mark_unchanged();
+    let mut commits = FuturesUnordered::new();
+    for mut client in journals.transports().into_iter().map(Client::new) {
+        let found = state(&mut client, BTreeSet::new()).await?;
+        let recent = found.now_earliest.saturating_sub(IDLE_AFTER.as_nanos() as u64);
+        if found.streams.iter().any(|stream| stream.last_commit > recent) {
+            return Ok(());
+        }
+        commits.push(next_commit(client, found.streams));
+    }
+    is_active.send_replace(false);
+    tokio::select! {
+        biased;
+        ended = commits.next() => ended.unwrap_or(Ok(())),
+        // The new map may name other journal nodes.
+        Ok(()) = map.changed() => Ok(()),
+    }
+}
+
+/// Returns when a journal node has a commit that `before` lacks.
+async fn next_commit(mut client: Client, before: Vec<StreamState>) -> Result<(), Status> {
+    let ends = before
+        .into_iter()
+        .map(|old| (old.stream, (old.last_commit, old.committed_lsn)));
+    let before = BTreeMap::from_iter(ends);
+    let has_changed = |now: &StreamState| {
+        let (commit, lsn) = before.get(&now.stream).copied().unwrap_or_default();
+        now.last_commit != commit || now.committed_lsn.saturating_sub(lsn) >= MAX_LEASES
+    };
+    let opened = in_time(client.watch(direct::subscription(WatchRequest::default()))).await?;
+    let mut positions = direct::replies(opened).ready_chunks(MAX_BATCHES);
+    loop {
+        let mut moved = BTreeSet::new();
+        if let Ok(batches) = timeout(RECHECK, positions.next()).await {
+            for batch in batches.ok_or_else(|| Status::unavailable("the watch has ended"))? {
+                moved.extend(batch?.committed.iter().map(|position| position.stream));
+            }
+        }
+        if state(&mut client, moved).await?.streams.iter().any(has_changed) {
+            return Ok(());
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// The state of these streams, or of all if none is named.
+async fn state(client: &mut Client, streams: BTreeSet<u64>) -> Result<StateResponse, Status> {
+    let request = StateRequest {
+        streams: streams.into_iter().collect(),
+        ..StateRequest::default()
+    };
+    Ok(in_time(client.state(request)).await?.into_inner())
+}
+
+async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let answer = timeout(CALL_TIMEOUT, call).await;
+    answer.map_err(|_| Status::deadline_exceeded("a journal node does not answer"))?
+}

@@ -1,0 +1,220 @@
+//! The real jobs in simulated time, over a store in memory.
+#![allow(clippy::unwrap_used)]
+
+use std::future::pending;
+use std::task::Waker;
+
+use meridian_client::fake::FakeCluster;
+use meridian_client::{Builder, Key};
+use meridian_sql::catalog::keys;
+use meridian_sql::engine::EngineSession;
+use meridian_sql::jobs::Status;
+use meridian_sql::session::Session;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::*;
+
+struct Node {
+    tasks: Arc<Tasks>,
+    running: JoinSet<()>,
+}
+
+impl Node {
+    /// The count of the store's commits takes the place of the journal.
+    fn start(cluster: &FakeCluster) -> Self {
+        let began = Instant::now();
+        let engines = crate::engines(
+            cluster.client_with(Builder::default().changes_tables()),
+            None,
+            Arc::new(move || began.elapsed().as_micros() as i64),
+            crate::Options::within(Arc::default()),
+        );
+        let tasks = Tasks::new(engines.clone(), Scheduler::new(None), None, None);
+        let mut running = JoinSet::new();
+        let own = tasks.clone();
+        running.spawn(async move { own.run().await });
+        let cluster = cluster.clone();
+        running.spawn(async move {
+            loop {
+                let before = cluster.counters().commits;
+                pass(1).await;
+                let is_active = cluster.counters().commits > before;
+                let signal = &engines.jobs().is_cluster_active;
+                signal.send_if_modified(|known| std::mem::replace(known, is_active) != is_active);
+            }
+        });
+        Self { tasks, running }
+    }
+
+    async fn session(&self, database: &str, text: &str) -> EngineSession {
+        let engine = self.tasks.engines.find(database, "me").await.unwrap();
+        let mut session = engine.connect("me", "", &[]).await.unwrap();
+        run(&mut session, text).await.unwrap();
+        session
+    }
+
+    fn jobs(&self) -> Vec<Status> {
+        self.tasks
+            .engines
+            .jobs()
+            .all()
+            .iter()
+            .map(|job| job.status(0))
+            .collect()
+    }
+
+    fn job(&self, kind: Kind) -> Status {
+        self.jobs()
+            .into_iter()
+            .find(|status| status.job == kind.name())
+            .unwrap()
+    }
+}
+
+async fn pass(seconds: u64) {
+    sleep(Duration::from_secs(seconds)).await;
+}
+
+/// Commits each statement.
+async fn run(session: &mut EngineSession, text: &str) -> SqlResult<()> {
+    for statement in session.parse(text)? {
+        let prepared = session.prepare(&statement, &[]).await?;
+        session.execute(prepared, Vec::new()).await.map(drop)?;
+        session.sync().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_node_begins_no_transaction_and_its_listener_misses_nothing() {
+    let cluster = FakeCluster::new();
+    let [a, b] = [(); 2].map(|()| Node::start(&cluster));
+    let mut listener = a.session("meridian", "CREATE DATABASE shop; LISTEN x").await;
+    let work = "CREATE TABLE t AS SELECT generate_series(1, 100); CREATE TABLE u (); DROP TABLE u";
+    let _pooled = a.session("shop", work).await;
+    let mut sender = b.session("meridian", "CREATE ROLE ann; NOTIFY x, '1'").await;
+    pass(300).await;
+
+    let counts = || {
+        let all = [a.jobs(), b.jobs()].into_iter().flatten();
+        let runs = all
+            .filter(|status| status.job != "slot reports")
+            .map(|status| (status.job, status.runs));
+        (Vec::from_iter(runs), cluster.counters().begun)
+    };
+    let before = counts();
+    pass(3_600).await;
+    assert_eq!(counts(), before);
+    assert!(a.job(Kind::SlotReports).runs >= 60);
+    let trimmed = cluster.client().get(Key(keys::notifications())).await.unwrap();
+    assert!(trimmed.is_some());
+
+    cluster.expire_snapshots();
+    // The time of this store advances only with its requests.
+    for _ in 0..100 {
+        cluster.client().put("other", "").await.unwrap();
+    }
+    run(&mut sender, "NOTIFY x, '2'").await.unwrap();
+    run(&mut listener, "NOTIFY x, '3'").await.unwrap();
+    run(&mut sender, "NOTIFY x, '4'").await.unwrap();
+    pass(2).await;
+    let inbox = &listener.context().objects.inbox;
+    assert_eq!(inbox.poll_arrival(Waker::noop()), Ok(()).into());
+    let payloads = Vec::from_iter(inbox.take().iter().map(|got| got.payload.clone()));
+    assert_eq!(payloads, ["1", "2", "3", "4"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn claims_of_an_idle_session_last_until_its_node_dies() {
+    let cluster = FakeCluster::new();
+    let [mut a, b] = [(); 2].map(|()| Node::start(&cluster));
+    let mut holder = a.session("meridian", "").await;
+    let mut other = b.session("meridian", "").await;
+    let tables = |count: u8| {
+        format!("DO $$ BEGIN ASSERT (SELECT count(*) FROM pg_class WHERE relname = 'mine') = {count}; END $$")
+    };
+    pass(200).await;
+    for claim in [
+        "CREATE TEMP TABLE mine ()",
+        "DO $$ BEGIN PERFORM pg_advisory_lock(7); END $$",
+    ] {
+        run(&mut holder, claim).await.unwrap();
+        pass(300).await;
+        run(&mut holder, &tables(1)).await.unwrap();
+    }
+    a.running.abort_all();
+    pass(300).await;
+    run(&mut other, &tables(0)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn garbage_is_collected_at_its_due_time() {
+    let cluster = FakeCluster::new();
+    let client = cluster.client();
+    let mark = Key(keys::garbage(7));
+    client
+        .put(mark.clone(), 600_000_000_i64.to_be_bytes().to_vec())
+        .await
+        .unwrap();
+    let node = Node::start(&cluster);
+    pass(590).await;
+    assert_eq!(node.job(Kind::Garbage).runs, 1);
+    pass(15).await;
+    assert_eq!(node.job(Kind::Garbage).progress, Some((1, None)));
+    assert!(client.get(mark).await.unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn stuck_runs_hold_up_no_other_and_a_dropped_database_loses_its_jobs() {
+    let mut node = Node::start(&FakeCluster::new());
+    for _ in 0..20 {
+        let engines = node.tasks.engines.clone();
+        node.running
+            .spawn(async move { engines.jobs().throttled(pending()).await });
+    }
+    let runs_in_shop = || {
+        let of_shop = node
+            .jobs()
+            .into_iter()
+            .filter(|status| status.object.as_deref() == Some("shop"));
+        of_shop.map(|status| status.runs).min()
+    };
+    let mut session = node.session("meridian", "CREATE DATABASE shop").await;
+    pass(80).await;
+    assert_eq!(runs_in_shop(), Some(1));
+    run(&mut session, "DROP DATABASE shop").await.unwrap();
+    pass(15).await;
+    assert_eq!(runs_in_shop(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lasting_failure_is_reported_and_stops_no_other_work() {
+    let cluster = FakeCluster::new();
+    let client = cluster.client();
+    let (damaged, row) = (Key(keys::database("damaged")), Key(keys::index(7, 1).into()));
+    client.put(damaged.clone(), "no record").await.unwrap();
+    client.put(row.clone(), "of a dropped table").await.unwrap();
+    client.put(Key(keys::garbage(7)), "").await.unwrap();
+    let node = Node::start(&cluster);
+    let tasks = &node.tasks;
+    let figure = |name: &str| BTreeMap::from_iter(tasks.figures())[name];
+
+    pass(700).await;
+    assert!(figure("garbage_failing_s") > 600, "{:?}", tasks.figures());
+    assert_eq!(figure("locks_failing_s"), 0);
+    assert!(client.get(row).await.unwrap().is_none());
+
+    client.delete(damaged).await.unwrap();
+    pass(70).await;
+    assert!(tasks.figures().iter().all(|(_, seconds)| *seconds == 0));
+
+    let mut session = node.session("meridian", "CREATE ROLE ann").await;
+    for (role, jobs, errors) in [("NONE", 1, 1), ("pg_read_all_stats", 1, 0), ("ann", 0, 0)] {
+        let check = format!(
+            "SET ROLE {role}; DO $$ BEGIN ASSERT (SELECT count(*) = {jobs} AND count(last_error) = {errors}
+             FROM meridian.jobs WHERE job = 'databases' AND failures > 0); END $$"
+        );
+        assert_eq!(run(&mut session, &check).await, Ok(()), "{role}");
+    }
+}

@@ -1,0 +1,82 @@
+//! The table of all kinds of jobs.
+
+use std::time::Duration;
+
+/// What a job does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// Finds the databases that were created or dropped.
+    Databases,
+    /// Deletes temporary tables of ended sessions, and the rows of dropped tables.
+    Garbage,
+    /// Resumes index builds that have no builder.
+    Indexes,
+    /// Folds the layers of large transactions whose node has died.
+    Layers,
+    /// Renews the advisory locks of sessions.
+    Locks,
+    /// Takes the privileges of removed users and roles away, if no session has done so.
+    Removals,
+    /// Stores the number of sessions of roles with a connection limit.
+    RoleLimits,
+    /// Reads roles and privileges, in case an announcement was lost.
+    Roles,
+    /// Renews and releases the other claims of sessions, and publishes their progress.
+    Sessions,
+    /// Finds the replication slots that have ended or are lost.
+    SlotChecks,
+    /// Tells the journal what replication slots need.
+    SlotReports,
+    /// Exchanges statistics with other nodes, and samples tables that have changed.
+    Statistics,
+    /// Applies the changes of one subscription.
+    SubscriptionWorker,
+    /// Starts a worker for each subscription that lacks one.
+    Subscriptions,
+    /// Stores the current LSN.
+    WalHead,
+}
+
+impl Kind {
+    /// The name, the task and the interval in seconds.
+    fn row(self) -> (&'static str, Option<&'static str>, u64) {
+        match self {
+            Self::Databases => ("databases", Some("garbage"), 10),
+            Self::Garbage => ("garbage", Some("garbage"), 60),
+            // A builder that does not advance for so long counts as dead.
+            Self::Indexes => ("indexes", Some("indexes"), 10),
+            Self::Layers => ("layers", Some("layers"), 10),
+            Self::Locks => ("locks", Some("locks"), 1),
+            Self::Removals => ("removals", Some("removals"), 5),
+            Self::RoleLimits => ("role limits", Some("locks"), 1),
+            Self::Roles => ("roles", Some("roles"), 1),
+            Self::Sessions => ("sessions", Some("locks"), 1),
+            Self::SlotChecks => ("slot checks", Some("slots"), 60),
+            Self::SlotReports => ("slot reports", Some("slots"), 10),
+            Self::Statistics => ("statistics", Some("statistics"), 5),
+            Self::SubscriptionWorker => ("subscription worker", None, 0),
+            Self::Subscriptions => ("subscriptions", None, 10),
+            Self::WalHead => ("wal head", Some("slots"), 10),
+        }
+    }
+
+    /// The name in `meridian.jobs` and in the log.
+    pub fn name(self) -> &'static str {
+        self.row().0
+    }
+
+    /// The label under which the metrics report lasting failures.
+    pub fn task(self) -> Option<&'static str> {
+        self.row().1
+    }
+
+    /// The usual pause between two runs, however many events there are.
+    pub fn interval(self) -> Duration {
+        Duration::from_secs(self.row().2)
+    }
+
+    /// Whether a commit of any node can give the job work.
+    pub(crate) fn follows_commits(self) -> bool {
+        !matches!(self, Self::Locks | Self::WalHead)
+    }
+}

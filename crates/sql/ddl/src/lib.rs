@@ -143,11 +143,6 @@ impl<'a> Ddl<'a> {
         }
     }
 
-    /// Refuses a feature while older nodes, which would misread or ignore it, may be members.
-    pub(crate) fn require_extended_sql(&self, feature: &str) -> SqlResult<()> {
-        self.run.require_extended_sql(feature)
-    }
-
     /// Runs a statement. `may_build`: whether it may leave the backfill of an index to a job.
     pub async fn run(
         frame: &'a dyn Frame,

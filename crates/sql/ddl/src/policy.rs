@@ -2,6 +2,7 @@
 
 use meridian_sql_binder::Checks;
 use meridian_sql_ir::catalog::{Object, Policy, PolicyCommand, Table};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::PUBLIC;
 use meridian_sql_parser::ast::{self, PolicyAction, PolicyClauses, Role};
 use meridian_sql_pg_catalog::dependencies::may_depend;
@@ -32,7 +33,7 @@ impl Ddl<'_> {
                 },
                 None,
             ) => {
-                self.require_extended_sql("CREATE POLICY")?;
+                self.run.require_feature(Feature::RowSecurity, "CREATE POLICY")?;
                 let new = Policy {
                     oid: self.oid().await?,
                     name: name.clone(),

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use meridian_sql_executor::slots::Listing;
 use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, keys, unknown_publication};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::{Privilege, Protected, refusal, require_member};
 use meridian_sql_parser::ast::{
     MemberChange, Parameter, PublicationAction, PublicationObject, PublicationStatement, QualifiedName,
@@ -15,7 +16,6 @@ use meridian_sql_parser::ast::{
 };
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
-use meridian_types::ClusterVersion;
 
 use super::Ddl;
 
@@ -63,7 +63,7 @@ impl Ddl<'_> {
     async fn new_publication(&mut self, name: &str, has_all_tables: bool) -> SqlResult<Publication> {
         // Older nodes would record no events.
         self.run
-            .require_version(ClusterVersion::ELASTIC, "CREATE PUBLICATION")?;
+            .require_feature(Feature::Replication, "CREATE PUBLICATION")?;
         self.require_on_database(Privilege::Create)?;
         if has_all_tables {
             self.require_superuser_to("create FOR ALL TABLES publication")?;

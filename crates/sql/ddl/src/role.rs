@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast::{self, RoleStatement};
 use meridian_sql_types::error::state;
@@ -28,7 +29,8 @@ use super::Ddl;
 
 impl<'a> Ddl<'a> {
     pub(super) async fn change_roles(&mut self, statement: &RoleStatement) -> SqlResult<&'static str> {
-        self.require_extended_sql(statement.tag())?;
+        self.run
+            .require_feature(Feature::RoleStatements, statement.tag())?;
         let (record, stored) = self.role_record().await?;
         let applied = applied_removals(&*self.run.txn).await?;
         let before = Arc::new(record.decode(stored.clone())?);
@@ -61,7 +63,8 @@ impl<'a> Ddl<'a> {
                 .all()
                 .any(|role| role.member_of.iter().any(|of| of == newer))
             {
-                self.run.require_further_sql(&format!("the role {newer}"))?;
+                self.run
+                    .require_feature(Feature::MonitoringRoles, &format!("the role {newer}"))?;
             }
         }
         // Nanoseconds since 1970, as those of kv-cli.

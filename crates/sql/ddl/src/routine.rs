@@ -10,6 +10,7 @@ use std::sync::Arc;
 use meridian_sql_binder::{Checks, Inputs, is_polymorphic};
 use meridian_sql_ir::catalog::routine::{Language, StandardBody};
 use meridian_sql_ir::catalog::{Object, Routine};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, ObjectAction, RoutineKind, RoutineStatement};
 use meridian_sql_pg_catalog::routines::signature_text;
 use meridian_sql_pg_catalog::views::inspector;
@@ -156,7 +157,10 @@ impl Ddl<'_> {
             is_procedure: *is_procedure,
             ..Routine::new(language, body, self.context.user.clone())
         };
-        self.require_extended_sql(&format!("CREATE {}", routine.kind().to_uppercase()))?;
+        self.run.require_feature(
+            Feature::Routines,
+            &format!("CREATE {}", routine.kind().to_uppercase()),
+        )?;
         self.set_signature(&mut routine, parameters, returns.as_ref())?;
         self.apply_options(&mut routine, options)?;
         if let Some(body) = standard_body {

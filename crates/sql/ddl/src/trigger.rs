@@ -7,6 +7,7 @@ use meridian_sql_binder::definitions::parse_stored;
 use meridian_sql_ir::catalog::{
     Enabled, Event, FIRST_OID, Object, Table, Timing, Trigger, TriggerConstraint, TriggerFunction,
 };
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{self, QualifiedName, TriggerName};
 use meridian_sql_pg_catalog::builtins;
@@ -64,7 +65,7 @@ impl Ddl<'_> {
             function,
             arguments,
         } = create;
-        self.require_extended_sql("CREATE TRIGGER")?;
+        self.run.require_feature(Feature::Routines, "CREATE TRIGGER")?;
         let table = self.triggered_table(table)?;
         let mut trigger = Trigger {
             oid: table.oid,

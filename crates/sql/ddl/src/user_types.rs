@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::routine::Support;
 use meridian_sql_ir::catalog::{FIRST_OID, Object, RangeType, TypeDefinition, UserType};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::privileges::Acl;
 use meridian_sql_parser::ast::{Ident, ObjectKind, QualifiedName, TypeAction, TypeName, TypeStatement};
@@ -22,7 +23,8 @@ const MAX_NESTING: usize = 100;
 impl Ddl<'_> {
     pub(super) async fn type_statement(&mut self, statement: &TypeStatement) -> SqlResult<&'static str> {
         let TypeStatement { name, action } = statement;
-        self.require_extended_sql(statement.command())?;
+        self.run
+            .require_feature(Feature::UserTypes, statement.command())?;
         match action {
             TypeAction::CreateComposite(attributes) => self.create_composite(name, attributes).await?,
             TypeAction::CreateDomain(definition) => self.create_domain(name, definition).await?,
@@ -110,8 +112,10 @@ impl Ddl<'_> {
                 .flat_map(|routine| routine.types());
             let mut types = object.used_types().chain(in_signature);
             if let Some(ty) = types.find(|ty| is_of_version_7(ty.element().unwrap_or(*ty))) {
-                self.run
-                    .require_further_sql(&format!("the type {}", self.binder().type_name(ty)))?;
+                self.run.require_feature(
+                    Feature::GeometryAndRanges,
+                    &format!("the type {}", self.binder().type_name(ty)),
+                )?;
             }
             for ty in object.used_types() {
                 let element = self.catalog.element_type(ty).unwrap_or(ty);
@@ -119,7 +123,10 @@ impl Ddl<'_> {
                     || element.codec().is_some() && element != Oid::MACADDR
                     || matches!(element, Oid::REGCONFIG | Oid::REGDICTIONARY);
                 if is_new || element.0 >= FIRST_OID && self.catalog.enum_type(element).is_none() {
-                    self.require_extended_sql(&format!("the type {}", self.binder().type_name(ty)))?;
+                    self.run.require_feature(
+                        Feature::UserTypes,
+                        &format!("the type {}", self.binder().type_name(ty)),
+                    )?;
                 }
             }
             self.check_nesting(object)?;
@@ -202,8 +209,10 @@ impl Ddl<'_> {
                     "a temporary range or multirange type without the other",
                 ));
             }
-            self.run
-                .require_further_sql("a multirange type in another schema than its range type")?;
+            self.run.require_feature(
+                Feature::GeometryAndRanges,
+                "a multirange type in another schema than its range type",
+            )?;
         }
         let definition = RangeType {
             subtype: declared,
@@ -290,7 +299,7 @@ impl Ddl<'_> {
         }
         if is_of_user {
             self.run
-                .require_further_sql(&format!("a range of the type {name}"))?;
+                .require_feature(Feature::GeometryAndRanges, &format!("a range of the type {name}"))?;
         }
         let class = OperatorClass::default_for(&self.catalog, "btree", subtype);
         class.filter(|_| self.binder().has_order(subtype)).ok_or_else(|| {

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::plan::TableScan;
 use meridian_sql_ir::store::{KeyValue, Transaction, pause};
 use meridian_sql_types::encoding::row::large::{Builder, Cell, Reference, cells, has_references, split};
@@ -26,7 +27,6 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::ClusterVersion;
 use meridian_types::limits::MAX_VALUE_BYTES;
 
 use crate::limits::check_values;
@@ -150,8 +150,7 @@ impl Run {
 
     /// Whether the cluster version allows large values, and transactions of any size.
     pub fn may_write_large(&self) -> bool {
-        let validation = self.txn.validation();
-        validation.is_none_or(|cluster| cluster.cluster_version() >= ClusterVersion::LARGE_TRANSACTIONS)
+        Feature::LargeTransactions.is_enabled(&*self.txn)
     }
 
     /// Writes the chunks of a plain row's large values, and returns what its key must hold.

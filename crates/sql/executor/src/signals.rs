@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
@@ -89,7 +90,7 @@ impl Signals {
 impl Run {
     /// LISTEN
     pub fn listen(&self, channel: &str) -> SqlResult<()> {
-        self.require_extended_sql("LISTEN")?;
+        self.require_feature(Feature::Notifications, "LISTEN")?;
         self.transaction
             .signals
             .lock()
@@ -111,7 +112,7 @@ impl Run {
             0 => return invalid("channel name cannot be empty"),
             length if length > MAX_CHANNEL_BYTES => return invalid("channel name too long"),
             _ if payload.len() > MAX_PAYLOAD_BYTES => return invalid("payload string too long"),
-            _ => self.require_extended_sql("NOTIFY")?,
+            _ => self.require_feature(Feature::Notifications, "NOTIFY")?,
         }
         self.transaction
             .signals

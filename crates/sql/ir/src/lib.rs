@@ -9,6 +9,7 @@ pub mod catalog;
 mod decoder;
 pub mod events;
 pub mod expr;
+pub mod features;
 pub mod function;
 pub mod inverted;
 pub mod logical;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Scan, Transaction, Validation};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
-use meridian_types::ClusterVersion;
 use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::Mutex;
 
@@ -89,9 +89,8 @@ impl Snapshot {
         cache.note(expected, &found);
         let validation = txn.validation();
         let timestamp = validation.and_then(Validation::snapshot);
-        let version = validation.map(Validation::cluster_version).unwrap_or_default();
         Ok(Arc::new(Self {
-            has_layers: timestamp.is_some() && version >= ClusterVersion::LARGE_TRANSACTIONS,
+            has_layers: timestamp.is_some() && Feature::LargeTransactions.is_enabled(&*txn),
             txn,
             timestamp,
             layers,

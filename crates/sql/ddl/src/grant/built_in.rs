@@ -2,13 +2,13 @@
 
 use meridian_sql_binder::Binder;
 use meridian_sql_ir::catalog::{Object, PG_CATALOG};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::built_in::{BuiltIn, declared_types};
 use meridian_sql_ir::privileges::{Class, PUBLIC, Privileges};
 use meridian_sql_parser::ast::{self, ObjectKind, QualifiedName, RoutineKind};
 use meridian_sql_pg_catalog::{builtins, listed_functions};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
-use meridian_types::ClusterVersion;
 
 use super::Change;
 use crate::Ddl;
@@ -45,9 +45,10 @@ impl Ddl<'_> {
             );
         }
         // Older nodes would ignore the lists, and drop them.
-        let is_storable = self
-            .run
-            .require_version(ClusterVersion::V9, "changing who may use built-in objects");
+        let is_storable = self.run.require_feature(
+            Feature::BuiltInPrivileges,
+            "changing who may use built-in objects",
+        );
         let before = self.catalog.built_in_grants().cloned().unwrap_or_default();
         let mut grants = before.clone();
         for &object in objects {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use meridian_sql_ir::catalog::{Column, Object};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::columns::{changed, for_columns, grantor, held_on};
 use meridian_sql_ir::privileges::{Privileges, refusal};
 use meridian_sql_parser::ast;
@@ -62,7 +63,8 @@ impl Ddl<'_> {
             if object.as_sequence().is_some() {
                 return Err(SqlError::unsupported("privileges for the columns of a sequence"));
             }
-            self.require_extended_sql("privileges for columns")?;
+            self.run
+                .require_feature(Feature::ColumnPrivileges, "privileges for columns")?;
             let (all, is_listed) = asked.entry(names::column(&object, name)?.id).or_default();
             (*all, *is_listed) = (
                 all.with(privileges.unwrap_or_else(for_columns)),

@@ -3,6 +3,7 @@
 use meridian_sql_binder::is_polymorphic;
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::{Aggregate, Language};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
@@ -54,7 +55,7 @@ impl Ddl<'_> {
             finish_takes_arguments,
             options,
         } = create;
-        self.require_extended_sql("CREATE AGGREGATE")?;
+        self.run.require_feature(Feature::Routines, "CREATE AGGREGATE")?;
         let state_type = state_type
             .as_ref()
             .ok_or_else(|| invalid("aggregate stype must be specified"))?;

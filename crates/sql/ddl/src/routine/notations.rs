@@ -6,6 +6,7 @@ use meridian_sql_binder::is_polymorphic;
 use meridian_sql_ir::catalog::notation::{Cast, Notation, Operator};
 use meridian_sql_ir::catalog::routine::{Language, Mode, Parameter, Support};
 use meridian_sql_ir::catalog::{Object, PG_CATALOG, Routine};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::{DATABASE_OWNER, Privilege, refusal};
 use meridian_sql_parser::ast::{
     self, NotationName, NotationStatement, ObjectAction, QualifiedName, RoutineKind,
@@ -201,7 +202,8 @@ impl Ddl<'_> {
             merges,
             unknown,
         } = create;
-        self.run.require_further_sql("CREATE OPERATOR")?;
+        self.run
+            .require_feature(Feature::OperatorsAndCasts, "CREATE OPERATOR")?;
         let qualified = QualifiedName::new(name.schema.as_deref(), &name.name);
         let schema = self.schema_of_new(&qualified, false).await?;
         for option in unknown {
@@ -266,7 +268,8 @@ impl Ddl<'_> {
             is_assignment,
             is_implicit,
         } = create;
-        self.run.require_further_sql("CREATE CAST")?;
+        self.run
+            .require_feature(Feature::OperatorsAndCasts, "CREATE CAST")?;
         let (from, to) = (self.named_type(source)?, self.named_type(target)?);
         for (side, ty) in [("source", from), ("target", to)] {
             let category = ty.built_in().map(|found| found.category);

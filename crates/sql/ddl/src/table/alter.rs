@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::{Job, JobState, Object, Table};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, ColumnAction, ObjectKind, TableAction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -219,7 +220,8 @@ impl Ddl<'_> {
             A::Of(name) => self.set_table_type(&mut table, name.as_ref())?,
             A::RowSecurity(is_on) | A::ForceRowSecurity(is_on) => {
                 if *is_on {
-                    self.require_extended_sql("row-level security")?;
+                    self.run
+                        .require_feature(Feature::RowSecurity, "row-level security")?;
                 }
                 match action {
                     A::RowSecurity(_) => table.row_security.is_enabled = *is_on,

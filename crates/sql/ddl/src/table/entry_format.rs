@@ -1,27 +1,26 @@
 //! Chooses the format of an index's entries: the newest one that all nodes of the cluster read.
 
 use meridian_sql_ir::catalog::{FieldPath, Index, IndexColumn, KeyForm, Table};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_types::{Oid, SqlResult, Type};
-use meridian_types::ClusterVersion;
 
 use crate::Ddl;
 
 impl Ddl<'_> {
     /// Sets the format of an index whose entries have yet to be written.
     pub(super) fn choose_format(&self, table: &Table, index: &mut Index, holds_rows: bool) -> SqlResult<()> {
-        let validation = self.run.txn.validation();
-        let version = validation.map_or(ClusterVersion::SUPPORTED, |cluster| cluster.cluster_version());
+        let txn = &*self.run.txn;
         let has_expressions = index.expressions().next().is_some();
-        index.passes_collations = has_expressions && version >= ClusterVersion::V9;
+        index.passes_collations = has_expressions && Feature::KeyForms.is_enabled(txn);
         if index.is_inverted() {
             return Ok(());
         }
         index.stores_included =
-            version >= ClusterVersion::INCLUDED_COLUMNS && !holds_rows && !index.included.is_empty();
+            Feature::IncludedColumns.is_enabled(txn) && !holds_rows && !index.included.is_empty();
         for key in &mut index.columns {
             key.form = KeyForm::default();
-            if version >= ClusterVersion::V9 {
+            if Feature::KeyForms.is_enabled(txn) {
                 key.form.unpadded = self.unevenly_padded(table, key)?;
                 key.form.is_hashed = index.is_hash;
             }

@@ -1,6 +1,7 @@
 //! PRIMARY KEY and UNIQUE, and the hidden key of tables without a primary key.
 
 use meridian_sql_ir::catalog::{Column, Index, IndexColumn, Table};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::inverted::ItemKind;
 use meridian_sql_parser::ast::{self, Ident};
 use meridian_sql_types::error::state;
@@ -87,16 +88,21 @@ impl Ddl<'_> {
             return Err(SqlError::new(state::TOO_MANY_COLUMNS, what));
         }
         if !index.exclusion.is_empty() {
-            self.require_extended_sql("an exclusion constraint")?;
+            self.run
+                .require_feature(Feature::InvertedIndexes, "an exclusion constraint")?;
         } else if index.is_inverted() {
-            self.require_extended_sql(&format!("an index with the method {}", index.method()))?;
+            self.run.require_feature(
+                Feature::InvertedIndexes,
+                &format!("an index with the method {}", index.method()),
+            )?;
         }
         if index
             .columns
             .iter()
             .any(|column| column.items == Some(ItemKind::Shape))
         {
-            self.run.require_further_sql("an index of a geometric type")?;
+            self.run
+                .require_feature(Feature::GeometryAndRanges, "an index of a geometric type")?;
         }
         if index.is_primary {
             prepare_primary_key(table, &index)?;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use meridian_sql_binder::has_modifying_cte;
 use meridian_sql_executor::Acting;
 use meridian_sql_ir::catalog::{Index, Materialized, Table};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, ColumnAction, Persistence, TableAction, TableSource};
 use meridian_sql_types::error::state;
 use meridian_sql_types::keywords::quote_identifier;
@@ -36,7 +37,7 @@ impl Ddl<'_> {
             source,
             with_data,
         } = create;
-        self.require_extended_sql(CREATE)?;
+        self.run.require_feature(Feature::MaterializedViews, CREATE)?;
         let TableSource::Query(query) = source else {
             return Err(SqlError::internal("a materialized view has no query"));
         };

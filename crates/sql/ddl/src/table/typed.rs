@@ -1,6 +1,7 @@
 //! Typed tables, whose columns follow the attributes of a composite type.
 
 use meridian_sql_ir::catalog::{Column, Table, UserType};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{
     AttributeAction, ColumnAction, ColumnDefinition, ColumnProperty, QualifiedName, TableAction,
     TableElement, TypeName,
@@ -15,7 +16,7 @@ use crate::Ddl;
 impl Ddl<'_> {
     /// The type after OF.
     pub(super) fn table_type(&self, name: &QualifiedName) -> SqlResult<Oid> {
-        self.run.require_further_sql("a typed table")?;
+        self.run.require_feature(Feature::TypedTables, "a typed table")?;
         let ty = self.column_type("", &TypeName::new(name.clone()))?.oid;
         let found = self.catalog.type_object(ty).and_then(|object| object.as_type());
         if !ty.is_composite() || found.is_none() {

@@ -4,10 +4,11 @@
 use bytes::Bytes;
 use meridian_sql_ir::catalog::databases::FIRST;
 use meridian_sql_ir::catalog::{Database, keys};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Begin, Store, Transaction, read_range};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult, random};
-use meridian_types::{ClusterVersion, LockEntry};
+use meridian_types::LockEntry;
 
 use super::{Anchor, Slot, head};
 
@@ -27,9 +28,7 @@ pub async fn present(store: &dyn Store) -> SqlResult<(Box<dyn Transaction>, u64)
 }
 
 pub(super) fn too_early() -> SqlError {
-    let needed = ClusterVersion::ELASTIC;
-    SqlError::unsupported(format!("replication before cluster version {needed}"))
-        .hint("Upgrade all nodes, then run kv-cli raise-version.")
+    Feature::Replication.refusal("replication")
 }
 
 /// A number that tells the cluster from others. It is drawn when it is first needed.
@@ -161,7 +160,7 @@ impl Listing {
             snapshot: validation.snapshot().ok_or_else(too_early)?,
             slots,
             head,
-            may_count: validation.cluster_version() >= ClusterVersion::V9,
+            may_count: Feature::CountedLsns.is_enabled(txn),
             databases: Vec::new(),
             locks: Vec::new(),
         })
@@ -173,8 +172,7 @@ impl Listing {
             Err(error) if error.code == state::FEATURE_NOT_SUPPORTED => return Ok(None),
             present => present?,
         };
-        let version = txn.validation().map(|validation| validation.cluster_version());
-        if version < Some(ClusterVersion::ELASTIC) {
+        if !Feature::Replication.is_enabled(&*txn) {
             return Ok(None);
         }
         let mut listing = Self::read(&*txn).await?;

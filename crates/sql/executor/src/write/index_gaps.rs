@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Index, keys};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{KeyValue, Scan};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::ClusterVersion;
 use meridian_types::limits::MAX_KEY_BYTES;
 use parking_lot::Mutex;
 
@@ -51,9 +51,7 @@ impl Writer<'_> {
 
     async fn search_gaps(&self, position: usize, index: &Index) -> SqlResult<()> {
         let txn = &self.run.txn;
-        let is_raised = txn
-            .validation()
-            .is_none_or(|cluster| cluster.cluster_version() >= ClusterVersion::V9);
+        let is_raised = Feature::KeyForms.is_enabled(&**txn);
         let first = row_key(&self.table, &[]);
         let end = keys::prefix_end(&first);
         let mut searched = (is_raised, first);

@@ -12,11 +12,11 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{self, keys};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Begin, KeyValue, Transaction, read_range};
 use meridian_sql_transaction::{CommitPhase, Workspace};
 use meridian_sql_types::progress::{self, Activity, Progress, Sessions, Shown, Source};
 use meridian_sql_types::{Context, Oid, SqlResult};
-use meridian_types::ClusterVersion;
 use parking_lot::Mutex;
 
 use super::Engine;
@@ -212,9 +212,7 @@ impl Engine {
             self.learn(&catalog);
             let reports = read_prefix(&*txn, keys::progress()).await?;
             let mut heartbeats = BTreeMap::from_iter(read_prefix(&*txn, keys::heartbeats()).await?);
-            // Older releases have no heartbeats.
-            let cluster = txn.validation().map(|cluster| cluster.cluster_version());
-            let all_beat = cluster.is_none_or(|version| version >= ClusterVersion::LARGE_TRANSACTIONS);
+            let all_beat = Feature::Heartbeats.is_enabled(&*txn);
             txn.rollback().await;
             let (now, objects) = ((self.clock)(), catalog.objects().map(|object| object.oid()));
             let schemas = objects.filter(|oid| catalog.is_temporary_schema(*oid));

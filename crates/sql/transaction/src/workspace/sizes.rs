@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::ClusterVersion;
 use meridian_types::limits::{MAX_KEY_BYTES, MAX_TXN_BYTES, MAX_TXN_KEYS, MAX_VALUE_BYTES};
 use smallvec::SmallVec;
 
@@ -133,7 +133,7 @@ fn store_limits() -> String {
 
 /// For a cluster version without layers.
 pub(super) fn too_many_writes() -> SqlError {
-    let version = ClusterVersion::LARGE_TRANSACTIONS;
+    let version = Feature::LargeTransactions.version();
     let what = format!(
         "a transaction can write {} before cluster version {version}",
         store_limits()

@@ -3,8 +3,8 @@
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::subscriptions::{Position, Subscription, encode, load};
 use meridian_sql_ir::catalog::{Database, keys};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::refusal;
-use meridian_sql_ir::store::Validation;
 use meridian_sql_parser::ast::{
     Ident, Parameter, Role, SubscriptionAction, SubscriptionChange, SubscriptionEdit, SubscriptionStatement,
 };
@@ -16,7 +16,6 @@ use meridian_sql_types::random::identifier;
 use meridian_sql_types::session::{Notice, Statement};
 use meridian_sql_types::types::opaque::lsn::lsn_text;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
-use meridian_types::ClusterVersion;
 
 use super::batch::target_table;
 use super::options::{self, Options};
@@ -135,14 +134,7 @@ impl EngineSession {
     ) -> SqlResult<Subscription> {
         let open = self.transaction().await?;
         let (txn, database) = (open.txn.clone(), open.catalog.database.clone());
-        let version = txn.validation().map(Validation::cluster_version);
-        if version.is_some_and(|version| version < ClusterVersion::ELASTIC) {
-            let what = format!(
-                "a subscription before cluster version {}",
-                ClusterVersion::ELASTIC
-            );
-            return Err(SqlError::unsupported(what).hint("Upgrade all nodes, then run kv-cli raise-version."));
-        }
+        Feature::Replication.require(&*txn, "a subscription")?;
         // Nothing could drop the subscription of a dropped database.
         let stored = Database::named(&*txn, &database.name, true).await?;
         if stored.is_none_or(|stored| stored.number != database.number) {

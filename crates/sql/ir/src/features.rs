@@ -1,0 +1,97 @@
+//! The features of SQL that older nodes would misread or ignore, with the cluster version of each.
+
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::ClusterVersion;
+
+use crate::store::Transaction;
+
+/// What only a raised cluster version allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// Index entries that hold the columns of INCLUDE.
+    IncludedColumns,
+    /// Layers, and values that lie beside their rows.
+    LargeTransactions,
+    /// Every node keeps a heartbeat for its temporary tables.
+    Heartbeats,
+    /// GRANT for single columns.
+    ColumnPrivileges,
+    /// Inverted indexes, and exclusion constraints.
+    InvertedIndexes,
+    /// CREATE MATERIALIZED VIEW.
+    MaterializedViews,
+    /// LISTEN and NOTIFY.
+    Notifications,
+    /// CREATE ROLE and its relatives.
+    RoleStatements,
+    /// Functions, procedures, aggregates and triggers.
+    Routines,
+    /// Policies, and tables that enforce them.
+    RowSecurity,
+    /// Domains, composite types, ranges, and most built-in types with a codec.
+    UserTypes,
+    /// Geometric types, `money`, `pg_lsn`, `xid8`, and more kinds of ranges.
+    GeometryAndRanges,
+    /// Members of `pg_read_all_settings` and `pg_signal_backend`.
+    MonitoringRoles,
+    /// CREATE OPERATOR and CREATE CAST.
+    OperatorsAndCasts,
+    /// CREATE TABLE … OF.
+    TypedTables,
+    /// Publications, replication slots and subscriptions.
+    Replication,
+    /// GRANT and REVOKE on built-in objects.
+    BuiltInPrivileges,
+    /// Positions of replication that count bytes.
+    CountedLsns,
+    /// Stored intervals that are infinite.
+    InfiniteIntervals,
+    /// Unpadded and hashed index keys, and collations in the expressions of indexes.
+    KeyForms,
+}
+
+impl Feature {
+    /// The first cluster version with the feature.
+    pub fn version(self) -> ClusterVersion {
+        match self {
+            Self::IncludedColumns => ClusterVersion::INCLUDED_COLUMNS,
+            Self::LargeTransactions | Self::Heartbeats => ClusterVersion::LARGE_TRANSACTIONS,
+            Self::ColumnPrivileges
+            | Self::InvertedIndexes
+            | Self::MaterializedViews
+            | Self::Notifications
+            | Self::RoleStatements
+            | Self::Routines
+            | Self::RowSecurity
+            | Self::UserTypes => ClusterVersion::EXTENDED_SQL,
+            Self::GeometryAndRanges | Self::MonitoringRoles | Self::OperatorsAndCasts | Self::TypedTables => {
+                ClusterVersion::FURTHER_SQL
+            }
+            Self::Replication => ClusterVersion::ELASTIC,
+            Self::BuiltInPrivileges | Self::CountedLsns | Self::InfiniteIntervals | Self::KeyForms => {
+                ClusterVersion::V9
+            }
+        }
+    }
+
+    /// Whether a transaction that has read may use the feature. A store without versions has all.
+    pub fn is_enabled(self, txn: &dyn Transaction) -> bool {
+        txn.validation()
+            .is_none_or(|cluster| cluster.cluster_version() >= self.version())
+    }
+
+    /// Fails unless the feature is enabled. `what`: the use of it, as the error names it.
+    pub fn require(self, txn: &dyn Transaction, what: &str) -> SqlResult<()> {
+        if self.is_enabled(txn) {
+            Ok(())
+        } else {
+            Err(self.refusal(what))
+        }
+    }
+
+    /// The error of [`Self::require`].
+    pub fn refusal(self, what: &str) -> SqlError {
+        SqlError::unsupported(format!("{what} before cluster version {}", self.version()))
+            .hint("Upgrade all nodes, then run kv-cli raise-version.")
+    }
+}

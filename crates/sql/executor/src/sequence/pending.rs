@@ -69,12 +69,14 @@ impl PendingSequences {
         Ok(())
     }
 
-    /// Tidies up after the commit. No result depends on it, so its errors are ignored.
+    /// Tidies up after the commit. No result depends on it, so its errors are only logged.
     pub async fn settle(&self, blocks: &Sequences, store: &dyn Store, before: &Catalog, now: &Catalog) {
         for (sequence, _) in self.private(now) {
             if before.object(sequence.oid).is_some() {
                 // Nodes of an older version read only the position, not the restart.
-                let _ = blocks.flush(store, sequence).await;
+                if let Err(error) = blocks.flush(store, sequence).await {
+                    tracing::warn!(%error, "could not store the position of a restarted sequence");
+                }
             }
         }
         let dropped: Vec<Oid> = before
@@ -84,7 +86,9 @@ impl PendingSequences {
             .collect();
         dropped.iter().for_each(|oid| blocks.forget(*oid));
         for some in dropped.chunks(1_000) {
-            let _ = record::delete(store, some).await;
+            if let Err(error) = record::delete(store, some).await {
+                tracing::warn!(%error, "could not delete the positions of dropped sequences");
+            }
         }
     }
 }

@@ -385,8 +385,8 @@ impl Engine {
         })
     }
 
-    /// Renews the other leases of open sessions, releases what ended ones have left, and shows other
-    /// processes what its sessions do.
+    /// Renews the other leases of open sessions, releases what ended ones have left, and shows
+    /// other processes what its sessions do.
     pub fn keep_sessions(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             if self.has_open_transaction() {

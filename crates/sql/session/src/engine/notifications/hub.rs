@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 
 use super::queue::{Reader, is_empty};
 
-/// The pause between two reads of the queue while the cluster commits, and the backoff after an error.
+/// The pause between reads of the queue in an active cluster, and the backoff after an error.
 const PAUSE_MS: u64 = 50;
 const ERROR_PAUSE_MS: u64 = 500;
 /// The pause in an idle cluster. Far less than the retention of notifications.

@@ -12,11 +12,11 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{self, keys};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Begin, KeyValue, Transaction, read_range};
 use meridian_sql_transaction::{CommitPhase, Workspace};
 use meridian_sql_types::progress::{self, Activity, Progress, Sessions, Shown, Source};
 use meridian_sql_types::{Context, Oid, SqlResult};
-use meridian_types::ClusterVersion;
 use parking_lot::Mutex;
 
 use super::Engine;
@@ -171,6 +171,9 @@ impl Engine {
                     .map(|schema| (keys::heartbeat(schema), Some(beat.clone()))),
             );
         }
+        if !writes.is_empty() || !self.presence.state.lock().own_schemas().is_empty() {
+            self.jobs.sessions.wake();
+        }
         if self.write_presence(&writes).await? {
             let state = &mut *self.presence.state.lock();
             state.has_stored_reports = !reports.is_empty();
@@ -197,8 +200,7 @@ impl Engine {
         Ok(true)
     }
 
-    /// Drops the temporary tables of processes that have died, and deletes their records. Must be
-    /// called every minute.
+    /// Drops the temporary tables of processes that have died, and deletes their records.
     pub fn drop_abandoned(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let begin = Begin {
@@ -210,14 +212,16 @@ impl Engine {
             self.learn(&catalog);
             let reports = read_prefix(&*txn, keys::progress()).await?;
             let mut heartbeats = BTreeMap::from_iter(read_prefix(&*txn, keys::heartbeats()).await?);
-            // Older releases have no heartbeats.
-            let cluster = txn.validation().map(|cluster| cluster.cluster_version());
-            let all_beat = cluster.is_none_or(|version| version >= ClusterVersion::LARGE_TRANSACTIONS);
+            let all_beat = Feature::Heartbeats.is_enabled(&*txn);
             txn.rollback().await;
             let (now, objects) = ((self.clock)(), catalog.objects().map(|object| object.oid()));
             let schemas = objects.filter(|oid| catalog.is_temporary_schema(*oid));
             let found = schemas.map(|schema| (schema, heartbeats.remove(&keys::heartbeat(schema))));
             let abandoned = self.presence.state.lock().look(found, now);
+            // The death of their process would be no event.
+            if !reports.is_empty() || !self.presence.state.lock().watched.is_empty() {
+                self.jobs.garbage.wake();
+            }
             let mut result = Ok(());
             for (schema, heartbeat) in abandoned.into_iter().filter(|_| all_beat) {
                 // After an error, the next poll decides again.

@@ -101,7 +101,8 @@ impl Ddl<'_> {
             .filter_map(|oid| before.object(*oid))
             .collect();
         let mut views = Vec::new();
-        for old in before.objects() {
+        let dependents = before.possible_dependents(names.iter().map(|named| named.oid()));
+        for old in &dependents {
             let affects_all = affects_all || names.iter().any(|named| may_name_type(old, named));
             if affects_all || renamed.contains(&old.oid()) || !renamed.is_empty() && may_have_subquery(old) {
                 self.rewrite_expressions(old);
@@ -118,8 +119,8 @@ impl Ddl<'_> {
             }
         }
         self.rewrite_views(&views)?;
-        self.rewrite_policies(&[renamed, reshaped].concat(), affects_all)?;
-        let routines = before.objects().filter_map(|object| object.as_routine());
+        self.rewrite_policies(&dependents)?;
+        let routines = dependents.iter().filter_map(|object| object.as_routine());
         let mut defining = routines.filter(|routine| routine.definitions().next().is_some());
         defining.try_for_each(|routine| self.rewrite_routine(routine))
     }

@@ -257,7 +257,7 @@ impl Ddl<'_> {
         };
         // A view can also take the column from a value of the row type.
         let is_type = self.before.is_used_as_type(old.oid);
-        for object in self.catalog.objects() {
+        for object in self.catalog.possible_dependents([old.oid]) {
             if let Some(view) = object.any_view()
                 && (is_type || view.uses.contains(&old.oid))
                 && views::dependencies(&self.before, self.context, &view).contains(&(old.oid, id))
@@ -280,7 +280,7 @@ impl Ddl<'_> {
                 trigger.name, old.name
             )));
         }
-        for secured in self.before.tables() {
+        for secured in self.before.possibly_dependent_tables(old.oid) {
             for policy in &secured.row_security.policies {
                 let used = meridian_sql_pg_catalog::policies::dependencies(
                     &self.before,

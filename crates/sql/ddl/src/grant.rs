@@ -187,10 +187,7 @@ impl Ddl<'_> {
             let schema = self.catalog.schema_for(&schema.value, self.context)?;
             self.binder().require_schema(schema)?;
             self.catalog.surveys.insert(Survey::Schema(schema));
-            let within = self
-                .catalog
-                .objects()
-                .filter(|object| is_meant(object) && object.schema() == schema);
+            let within = self.catalog.objects_in(schema).filter(|object| is_meant(object));
             objects.extend(within.map(|object| object.oid()));
         }
         Ok(objects)

@@ -3,8 +3,7 @@
 //! They are PostgreSQL's, except that a table with a new version needs at least EXCLUSIVE: the
 //! holders of all weaker modes but ACCESS SHARE check that version when they commit.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use meridian_sql_ir::LockMode::{
     self, AccessExclusive, Exclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
@@ -24,43 +23,40 @@ impl Ddl<'_> {
             *known = mode.max(*known);
         };
         named.into_iter().for_each(&mut need);
-        let mut changed = BTreeSet::new();
-        for old in self.before.objects().filter(|old| old.lock_id().is_some()) {
+        for old in self
+            .before
+            .differing(&self.catalog)
+            .filter(|old| old.lock_id().is_some())
+        {
             let new = self.catalog.object(old.oid());
-            if new.is_some_and(|new| Arc::ptr_eq(old, new)) {
-                continue;
-            }
             if new.is_none_or(|new| is_replaced(old, new)) {
                 need((old.oid(), AccessExclusive));
             }
             if let Some(mode) = mode_of_changed(statement, tag) {
                 need((old.oid(), mode));
             }
-            if let Some(table) = old.as_table() {
-                changed.insert(table.oid);
-                need((table.oid, Exclusive));
-            }
         }
-        for table in self.before.tables() {
-            for key in &table.foreign_keys {
-                if (changed.contains(&table.oid) || changed.contains(&key.to))
-                    && let Some(mode) = self.mode_of_key(table.oid, key)
-                {
-                    need((table.oid, mode));
+        for table in self.before.differing_tables(&self.catalog) {
+            need((table.oid, Exclusive));
+            let own = table.foreign_keys.iter().map(|key| (table, key));
+            for (child, key) in own.chain(self.before.references_to(table.oid)) {
+                if let Some(mode) = self.mode_of_key(child.oid, key) {
+                    need((child.oid, mode));
                     need((key.to, mode));
                 }
             }
         }
-        let is_publishing = matches!(statement, ast::Ddl::Publication(_));
-        for table in self.catalog.tables() {
+        for table in self.catalog.differing_tables(&self.before) {
             for key in &table.foreign_keys {
                 if key_in(&self.before, table.oid, key).is_none() {
                     need((key.to, Exclusive));
                 }
             }
-            if is_publishing && !self.catalog.publishes_like(&self.before, table) {
-                need((table.oid, Exclusive));
-            }
+        }
+        if matches!(statement, ast::Ddl::Publication(_)) {
+            self.republished_tables()
+                .iter()
+                .for_each(|table| need((table.oid, Exclusive)));
         }
         self.run.transaction.locks.add_schema_locks(locks);
     }

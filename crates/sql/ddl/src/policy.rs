@@ -1,10 +1,11 @@
 //! CREATE, ALTER, DROP and COMMENT ON POLICY.
 
+use std::sync::Arc;
+
 use meridian_sql_binder::Checks;
 use meridian_sql_ir::catalog::{Object, Policy, PolicyCommand, Table};
 use meridian_sql_ir::privileges::PUBLIC;
 use meridian_sql_parser::ast::{self, PolicyAction, PolicyClauses, Role};
-use meridian_sql_pg_catalog::dependencies::may_depend;
 use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -131,19 +132,12 @@ impl Ddl<'_> {
         Ok(text)
     }
 
-    /// Rewrites the policies that name these objects, which a statement has renamed or given other
-    /// columns. `affects_all`: any policy can name one of them.
-    pub(super) fn rewrite_policies(&mut self, changed: &[Oid], affects_all: bool) -> SqlResult<()> {
+    /// Rewrites the policies of these objects, which may name something that the statement has
+    /// renamed or given other columns.
+    pub(super) fn rewrite_policies(&mut self, affected: &[&Arc<Object>]) -> SqlResult<()> {
         let before = self.before.clone();
-        let is_affected = |object: &Object| {
-            let mut changed = changed.iter().filter_map(|oid| before.object(*oid));
-            object
-                .as_table()
-                .is_some_and(|table| !table.row_security.policies.is_empty())
-                && (affects_all || changed.any(|on| may_depend(object, on)))
-        };
-        let affected = before.objects().filter(|object| is_affected(object));
-        for old in affected.filter_map(|object| object.as_table()) {
+        let tables = affected.iter().filter_map(|object| object.as_table());
+        for old in tables.filter(|table| !table.row_security.policies.is_empty()) {
             let Some(current) = self.catalog.table(old.oid) else {
                 continue;
             };

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use meridian_sql_executor::slots::Listing;
-use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, keys, unknown_publication};
+use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, Table, keys, unknown_publication};
 use meridian_sql_ir::privileges::{Privilege, Protected, refusal, require_member};
 use meridian_sql_parser::ast::{
     MemberChange, Parameter, PublicationAction, PublicationObject, PublicationStatement, QualifiedName,
@@ -306,20 +306,20 @@ impl Ddl<'_> {
                 schema.publications = all;
             }
         });
-        for storage in self.republished_tables() {
+        for table in self.republished_tables() {
             self.run
                 .txn
-                .put(keys::table_version(storage), Bytes::new())
+                .put(keys::table_version(table.storage), Bytes::new())
                 .await?;
         }
         Ok(())
     }
 
-    /// The storage of the tables whose events the statement has changed.
-    fn republished_tables(&self) -> Vec<u32> {
+    /// The tables whose events the statement has changed.
+    pub(super) fn republished_tables(&self) -> Vec<&Table> {
         let tables = self.catalog.tables();
         let changed = tables.filter(|table| !self.catalog.publishes_like(&self.before, table));
-        changed.map(|table| table.storage).collect()
+        changed.collect()
     }
 }
 

@@ -94,7 +94,7 @@ impl KeyNames {
     pub fn name(&self, key: &[u8]) -> Option<String> {
         let key = TableKey::parse(key)?;
         let (prefix, catalog) = self.databases.get(&key.database)?;
-        let table = catalog.tables().find(|table| table.storage == key.storage)?;
+        let table = catalog.table_stored_at(key.storage)?;
         let mut name = format!("{prefix}{}", full_name(catalog, table));
         if key.rest.is_empty() {
             return Some(name);

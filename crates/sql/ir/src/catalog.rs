@@ -4,10 +4,14 @@
 //! snapshot; it is immutable, so statements share it without locks. Objects refer to each other by
 //! OID.
 
+mod basis;
+mod change_log;
 mod column;
 mod constraint;
+mod contents;
 pub mod databases;
 mod definitions;
+mod dependents;
 mod enums;
 mod index;
 mod jobs;
@@ -32,6 +36,7 @@ mod sequence;
 mod stored;
 pub mod subscriptions;
 mod table;
+mod terms;
 mod trigger;
 mod types;
 mod user_type;
@@ -42,6 +47,8 @@ mod view_options;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub use basis::Basis;
+pub use change_log::log_changes;
 pub use column::{Column, Identity, stored_name};
 pub use constraint::{Action, Check, ForeignKey};
 pub use databases::Database;
@@ -51,7 +58,8 @@ pub use index::{Index, IndexColumn, InvertedMethod, covering_value};
 pub use jobs::{Job, JobState};
 pub use key_form::KeyForm;
 pub use load::{
-    Loaded, decode_descriptor, is_current, load, store, take_numbers, touch, touch_at, version_record,
+    Loaded, decode_descriptor, is_current, load, load_from, store, take_numbers, touch, touch_at, touch_for,
+    version_record,
 };
 pub use materialized::Materialized;
 pub use merge::{Mentioned, Survey, created_since, merge};
@@ -71,6 +79,8 @@ pub use view::View;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
+use self::contents::{Contents, LAST_OID, Search};
+use self::terms::{Group, Term};
 use crate::acl::{self, Acl, DATABASE_OWNER, Granted, Privilege};
 
 /// The schema in which new objects are created by default.
@@ -84,7 +94,14 @@ pub const FIRST_OID: u32 = 16_384;
 /// The first storage id for rows that are committed before their table, above the OIDs of objects.
 pub const FIRST_AHEAD: u32 = 1 << 31;
 
-/// All objects in one snapshot.
+/// The schemas that exist without a descriptor. Dumps leave out the comment that every server has.
+const BUILT_IN_SCHEMAS: [(Oid, &str, Option<&str>); 3] = [
+    (PG_CATALOG, "pg_catalog", Some("system catalog schema")),
+    (INFORMATION_SCHEMA, "information_schema", None),
+    (PUBLIC, "public", Some("standard public schema")),
+];
+
+/// All objects in one snapshot. A clone shares them and their index.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     /// The number of the last change.
@@ -105,20 +122,7 @@ pub struct Catalog {
     pub subscriptions: Vec<subscriptions::SubscriptionState>,
     /// The groups of objects of which the open transaction has changed all.
     pub surveys: BTreeSet<Survey>,
-    objects: BTreeMap<Oid, Arc<Object>>,
-    /// Tables, indexes, views and sequences share a namespace; types have another.
-    relations: BTreeMap<(Oid, String), Oid>,
-    types: BTreeMap<(Oid, String), Oid>,
-    schemas: BTreeMap<String, Oid>,
-    /// The functions and procedures of all schemas.
-    routines: BTreeMap<String, BTreeSet<Oid>>,
-    /// The element types of the arrays of enums and domains.
-    elements: BTreeMap<Oid, Oid>,
-    domains: BTreeSet<Oid>,
-    /// Each index, constraint and extension with the object that has it.
-    parts: BTreeSet<(Oid, Oid)>,
-    /// Each table with those whose foreign keys refer to it.
-    referrers: BTreeSet<(Oid, Oid)>,
+    contents: Contents,
     overlay: overlay::Overlay,
 }
 
@@ -129,49 +133,44 @@ impl Catalog {
             version,
             ..Self::default()
         };
-        // Dumps leave out the comment that every server has.
-        for (oid, name, comment) in [
-            (PG_CATALOG, "pg_catalog", "system catalog schema"),
-            (INFORMATION_SCHEMA, "information_schema", ""),
-            (PUBLIC, "public", "standard public schema"),
-        ] {
-            catalog.insert(Object::Schema(Schema {
-                oid,
-                name: name.to_owned(),
-                owner: DATABASE_OWNER.to_owned(),
-                acl: Acl(vec![Granted::new(
-                    acl::PUBLIC,
-                    DATABASE_OWNER,
-                    [Privilege::Usage].into_iter().collect(),
-                )]),
-                database_owner: None,
-                default_grants: Vec::new(),
-                extensions: Vec::new(),
-                publications: Vec::new(),
-                built_in_grants: Default::default(),
-                is_dropped: false,
-                comment: Some(comment.to_owned()).filter(|comment| !comment.is_empty()),
-            }));
-        }
-        for object in objects {
-            match object {
-                Object::Schema(schema) if schema.is_dropped => drop(catalog.remove(schema.oid)),
-                object => catalog.insert(object),
+        catalog.apply_all(objects);
+        catalog
+    }
+
+    /// Takes over all descriptors of the store.
+    fn apply_all(&mut self, objects: impl IntoIterator<Item = Object>) {
+        let known = self.objects().map(|object| object.oid());
+        let absent = known.chain(BUILT_IN_SCHEMAS.map(|(oid, ..)| oid));
+        let mut stored = BTreeMap::from_iter(absent.map(|oid| (oid, None)));
+        stored.extend(objects.into_iter().map(|object| (object.oid(), Some(object))));
+        self.apply(stored);
+    }
+
+    /// Takes over what the store has for some OIDs. An unchanged descriptor keeps its identity.
+    fn apply(&mut self, stored: impl IntoIterator<Item = (Oid, Option<Object>)>) {
+        let mut tables = BTreeSet::new();
+        for (oid, object) in stored {
+            let mut object = object.or_else(|| built_in_schema(oid));
+            object.take_if(|object| object.as_schema().is_some_and(|schema| schema.is_dropped));
+            let object = object.map(|object| self.with_database_owner(object));
+            if self.object(oid).map(Arc::as_ref) != object.as_ref() {
+                let column = object.as_ref().and_then(|object| object.as_sequence()?.owned_by);
+                tables.insert(column.map_or(oid, |(table, _)| table));
+                self.contents.set(oid, object.map(Arc::new));
             }
         }
         // Stored sequences may have missed an OWNER TO of their table.
-        let behind = catalog.objects().filter_map(|object| {
-            let Object::Sequence(sequence) = &**object else {
-                return None;
-            };
-            let owner = &catalog.table(sequence.owned_by?.0)?.owner;
-            (*owner != sequence.owner).then(|| ((**object).clone(), owner.clone()))
-        });
-        for (mut sequence, owner) in behind.collect::<Vec<_>>() {
-            sequence.set_owner(owner);
-            catalog.insert(sequence);
+        let mut behind = Vec::new();
+        for table in tables.into_iter().filter_map(|oid| self.table(oid)) {
+            let sequences = self
+                .sequences_of(table.oid)
+                .filter(|found| found.owner != table.owner);
+            behind.extend(sequences.map(|found| (Object::Sequence(found.clone()), table.owner.clone())));
         }
-        catalog
+        for (mut sequence, owner) in behind {
+            sequence.set_owner(owner);
+            self.insert(sequence);
+        }
     }
 
     /// What a process knows of a database before it has read the catalog.
@@ -186,19 +185,26 @@ impl Catalog {
     pub fn set_database(&mut self, database: Database) {
         self.database = database;
         self.overlay.database = None;
-        for oid in self.schemas.values() {
-            if let Some(Object::Schema(schema)) = self.objects.get_mut(oid).map(Arc::make_mut) {
-                schema.database_owner = self.database.owner_of(*oid);
-            }
+        let stale = self
+            .schemas()
+            .filter(|it| it.database_owner != self.database.owner_of(it.oid));
+        for schema in Vec::from_iter(stale.cloned()) {
+            let (oid, schema) = (schema.oid, self.with_database_owner(Object::Schema(schema)));
+            self.contents.set(oid, Some(Arc::new(schema)));
         }
+    }
+
+    fn with_database_owner(&self, mut object: Object) -> Object {
+        if let Object::Schema(schema) = &mut object {
+            schema.database_owner = self.database.owner_of(schema.oid);
+        }
+        object
     }
 
     /// The sequences that belong to columns of a table.
     pub fn sequences_of(&self, table: Oid) -> impl Iterator<Item = &Sequence> {
-        self.objects().filter_map(move |object| match &**object {
-            Object::Sequence(found) if found.owned_by.is_some_and(|(owner, _)| owner == table) => Some(found),
-            _ => None,
-        })
+        self.find(Term::Uses(table))
+            .filter_map(|object| object.as_sequence())
     }
 
     /// Whether a schema holds the temporary relations of a session.
@@ -212,137 +218,148 @@ impl Catalog {
     }
 
     /// Adds an object, or replaces the one with its OID.
-    pub fn insert(&mut self, mut object: Object) {
-        if let Object::Schema(schema) = &mut object {
-            schema.database_owner = self.database.owner_of(schema.oid);
-        }
-        self.share(Arc::new(object));
+    pub fn insert(&mut self, object: Object) {
+        let (oid, object) = (object.oid(), self.with_database_owner(object));
+        self.overlay.covered.remove(&oid);
+        self.contents.set(oid, Some(Arc::new(object)));
     }
 
-    /// The same for an object of another catalog of this database, which keeps its identity.
+    /// Adds an object of a later catalog of this database, which keeps its identity.
     pub fn share(&mut self, object: Arc<Object>) {
-        let oid = object.oid();
-        self.remove(oid);
-        match &*object {
-            Object::Schema(schema) => {
-                self.schemas.insert(schema.name.clone(), oid);
-            }
-            Object::Enum(found) => {
-                self.types.insert((found.schema, found.name.clone()), oid);
-                self.elements.insert(found.array, oid);
-            }
-            Object::Type(found) => {
-                let names = found
-                    .names()
-                    .map(|((schema, name), ty)| ((schema, name.to_owned()), ty));
-                self.types.extend(names);
-                match &found.definition {
-                    TypeDefinition::Composite(_) => {
-                        self.relations.insert((found.schema, found.name.clone()), oid);
-                    }
-                    TypeDefinition::Domain(domain) => {
-                        self.elements.insert(domain.array, oid);
-                        self.domains.insert(oid);
-                    }
-                    TypeDefinition::Range(_) => {}
-                }
-            }
-            Object::Routine(routine) => {
-                self.routines.entry(routine.name.clone()).or_default().insert(oid);
-            }
-            Object::Table(table) => {
-                // The index of a hidden key has no name that statements could use.
-                let hidden = table.columns.iter().any(|column| column.is_hidden);
-                for index in table.indexes.iter().skip(hidden.into()) {
-                    self.relations
-                        .insert((table.schema, index.name.clone()), index.oid);
-                }
-                self.relations.insert((table.schema, table.name.clone()), oid);
-            }
-            Object::View(View { schema, name, .. }) | Object::Sequence(Sequence { schema, name, .. }) => {
-                self.relations.insert((*schema, name.clone()), oid);
-            }
-        }
-        self.parts.extend(parts(&object));
-        self.referrers.extend(references(&object));
-        self.objects.insert(oid, object);
+        self.overlay.is_mixed = true;
+        self.contents.set(object.oid(), Some(object));
     }
 
     /// Removes an object.
     pub fn remove(&mut self, oid: Oid) -> Option<Arc<Object>> {
-        let removed = self.objects.remove(&oid)?;
         self.overlay.covered.remove(&oid);
-        parts(&removed).for_each(|part| _ = self.parts.remove(&part));
-        references(&removed).for_each(|reference| _ = self.referrers.remove(&reference));
-        if let Some(named) = self.routines.get_mut(removed.name()) {
-            named.remove(&oid);
-        }
-        self.schemas.retain(|_, known| *known != oid);
-        self.types
-            .retain(|_, known| known.defining_object().unwrap_or(*known) != oid);
-        self.domains.remove(&oid);
-        self.elements.retain(|_, known| *known != oid);
-        let indexes: Vec<Oid> = match &*removed {
-            Object::Table(table) => table.indexes.iter().map(|index| index.oid).collect(),
-            _ => Vec::new(),
-        };
-        self.relations
-            .retain(|_, known| *known != oid && !indexes.contains(known));
-        Some(removed)
+        self.contents.set(oid, None)
     }
 
     /// The object with this OID.
     pub fn object(&self, oid: Oid) -> Option<&Arc<Object>> {
-        self.objects.get(&oid)
+        self.contents.get(oid)
     }
 
-    /// All objects, in the order of their OIDs.
+    /// All objects, in the order of their OIDs. Not for a statement that concerns only some.
     pub fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
-        self.objects.values()
+        self.contents.all()
+    }
+
+    /// How many objects it has.
+    pub fn object_count(&self) -> usize {
+        self.contents.count()
+    }
+
+    /// The objects that the index lists under a term, in the order of their OIDs.
+    fn find(&self, term: Term) -> impl Iterator<Item = &Arc<Object>> {
+        let oids = self.contents.search(Search::of(term));
+        oids.into_iter().filter_map(|oid| self.object(oid))
+    }
+
+    /// The objects that were created, altered or dropped between two catalogs, also if a later
+    /// change has undone that. The cost depends on their number.
+    pub fn differences(&self, other: &Self) -> BTreeSet<Oid> {
+        self.contents.differences(&other.contents)
+    }
+
+    /// Its own descriptors of the [differences](Self::differences).
+    pub fn differing<'a>(&'a self, other: &Self) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
+        self.differences(other)
+            .into_iter()
+            .filter_map(|oid| self.object(oid))
+    }
+
+    /// The tables among [those](Self::differing).
+    pub fn differing_tables<'a>(&'a self, other: &Self) -> impl Iterator<Item = &'a Table> + use<'a> {
+        self.differing(other).filter_map(|object| object.as_table())
+    }
+
+    /// Whether both have equal descriptors, indexes and databases.
+    pub fn has_contents_of(&self, other: &Self) -> bool {
+        self.contents == other.contents && self.database == other.database
     }
 
     /// The highest OID of an object.
     pub fn last_oid(&self) -> Oid {
-        self.objects.last_key_value().map_or(Oid(0), |(oid, _)| *oid)
+        self.contents
+            .all()
+            .next_back()
+            .map_or(Oid(0), |object| object.oid())
     }
 
     /// An OID above all that its objects have taken from the counter.
     pub fn unused_number(&self) -> u32 {
-        let numbers = self.objects().flat_map(|object| object.numbers());
-        numbers
-            .max()
-            .map_or(0, |last| last.saturating_add(1))
-            .max(FIRST_OID)
+        match self.contents.term_up_to(Term::Number(u32::MAX)) {
+            Some(Term::Number(last)) => last.saturating_add(1).max(FIRST_OID),
+            _ => FIRST_OID,
+        }
     }
 
     /// All tables.
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
-        self.objects.values().filter_map(|object| object.as_table())
+        self.objects().filter_map(|object| object.as_table())
+    }
+
+    /// All schemas.
+    pub fn schemas(&self) -> impl Iterator<Item = &Schema> {
+        self.find(Term::Group(Group::Schemas))
+            .filter_map(|object| object.as_schema())
+    }
+
+    /// All routines, operators and casts.
+    pub fn routines(&self) -> impl Iterator<Item = &Arc<Routine>> {
+        self.find(Term::Group(Group::Routines))
+            .filter_map(|object| object.as_routine())
+    }
+
+    /// All composite types, domains and range types.
+    pub fn user_types(&self) -> impl Iterator<Item = &UserType> {
+        self.find(Term::Group(Group::Types))
+            .filter_map(|object| object.as_type())
+    }
+
+    /// A schema and its objects.
+    pub fn objects_in(&self, schema: Oid) -> impl Iterator<Item = &Arc<Object>> {
+        self.find(Term::InSchema(schema))
+    }
+
+    /// The table with this storage id.
+    pub fn table_stored_at(&self, storage: u32) -> Option<&Table> {
+        self.table(self.contents.last(Term::Storage(storage))?)
+    }
+
+    /// The tables of a schema that have a constraint with this name.
+    pub fn tables_with_constraint(&self, schema: Oid, name: &str) -> impl Iterator<Item = &Table> {
+        self.find(Term::Constraint(name.to_owned(), schema))
+            .filter_map(|object| object.as_table())
+    }
+
+    /// The tables and domains of all schemas that have a constraint with this name.
+    pub fn constraint_holders(&self, name: &str) -> Vec<Oid> {
+        self.contents.search(Search::everywhere(Term::Constraint, name))
     }
 
     /// Whether only the writers of one row and the builder of this index write each of its entries.
     pub fn is_derived_index(&self, storage: u32, index: u32) -> bool {
-        let table = self.tables().find(|table| table.storage == storage);
+        let table = self.table_stored_at(storage);
         let mut secondary = table.into_iter().flat_map(|table| table.indexes.iter().skip(1));
         secondary.any(|known| known.id == index && !known.is_unique)
     }
 
     /// The table with this OID.
     pub fn table(&self, oid: Oid) -> Option<&Table> {
-        self.objects.get(&oid)?.as_table()
+        self.object(oid)?.as_table()
     }
 
     /// The enum type with this OID.
     pub fn enum_type(&self, oid: Oid) -> Option<&EnumType> {
-        match &**self.objects.get(&oid)? {
-            Object::Enum(found) => Some(found),
-            _ => None,
-        }
+        self.object(oid)?.as_enum()
     }
 
     /// The schema with this name.
     pub fn schema(&self, name: &str) -> SqlResult<Oid> {
-        let found = self.schemas.get(name).copied();
+        let found = self.contents.last(Term::Schema(name.to_owned()));
         found.ok_or_else(|| {
             SqlError::new(
                 state::INVALID_SCHEMA_NAME,
@@ -354,7 +371,7 @@ impl Catalog {
     /// The schema that a session means by a name. `pg_temp` is that of its temporary tables.
     pub fn schema_for(&self, name: &str, context: &Context) -> SqlResult<Oid> {
         let temporary = context.temporary_schema.filter(|_| name == "pg_temp");
-        match temporary.filter(|oid| self.objects.contains_key(oid)) {
+        match temporary.filter(|oid| self.object(*oid).is_some()) {
             Some(oid) => Ok(oid),
             None => self.schema(name),
         }
@@ -362,7 +379,7 @@ impl Catalog {
 
     /// The name of a schema.
     pub fn schema_name(&self, oid: Oid) -> &str {
-        match self.objects.get(&oid).map(|object| &**object) {
+        match self.object(oid).map(|object| &**object) {
             Some(Object::Schema(schema)) => &schema.name,
             _ => "",
         }
@@ -370,26 +387,31 @@ impl Catalog {
 
     /// The relation with this name in the schema: a table, view, sequence or index.
     pub fn relation_in(&self, schema: Oid, name: &str) -> Option<Oid> {
-        self.relations.get(&(schema, name.to_owned())).copied()
+        self.contents.last(Term::Relation(name.to_owned(), schema))
     }
 
-    /// The relations of all schemas whose names begin like this, with their names.
-    pub fn relations_from<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, Oid)> {
-        self.schemas.values().flat_map(move |schema| {
-            let from = self.relations.range((*schema, prefix.to_owned())..);
-            from.take_while(move |((of, name), _)| of == schema && name.starts_with(prefix))
-                .map(|((_, name), oid)| (name.as_str(), *oid))
-        })
+    /// The relations of all schemas that have this name.
+    pub fn relations_named(&self, name: &str) -> Vec<Oid> {
+        self.contents.search(Search::everywhere(Term::Relation, name))
     }
 
-    /// The object that has the index, constraint or extension with this OID.
+    /// The relations of all schemas whose names begin like this.
+    pub fn relations_from(&self, prefix: &str) -> Vec<Oid> {
+        // No name is as long as 16 of these characters.
+        let last = prefix.chars().chain([char::MAX; 16]).collect();
+        let first = Term::Relation(prefix.to_owned(), Oid(0));
+        self.contents
+            .search(Search::between(first, Term::Relation(last, LAST_OID)))
+    }
+
+    /// The object that has this OID, or an index, a constraint or another part with it.
     pub fn holders(&self, part: Oid) -> impl Iterator<Item = &Object> {
-        paired(&self.parts, part).filter_map(|oid| self.objects.get(&oid).map(|object| &**object))
+        self.find(Term::Number(part.0)).map(Arc::as_ref)
     }
 
     /// The type with this name in the schema.
     pub fn type_in(&self, schema: Oid, name: &str) -> Option<Oid> {
-        self.types.get(&(schema, name.to_owned())).copied()
+        self.contents.last(Term::Type(name.to_owned(), schema))
     }
 
     /// The table of an index, and the index.
@@ -402,7 +424,9 @@ impl Catalog {
 
     /// The foreign keys of all tables that refer to this one.
     pub fn references_to(&self, table: Oid) -> impl Iterator<Item = (&Table, &ForeignKey)> {
-        let referrers = paired(&self.referrers, table).filter_map(|oid| self.table(oid));
+        let referrers = self
+            .find(Term::References(table))
+            .filter_map(|object| object.as_table());
         referrers.flat_map(move |from| {
             let keys = from.foreign_keys.iter().filter(move |key| key.to == table);
             keys.map(move |key| (from, key))
@@ -410,42 +434,12 @@ impl Catalog {
     }
 }
 
-/// The second numbers of the pairs that begin with this one.
-fn paired(pairs: &BTreeSet<(Oid, Oid)>, first: Oid) -> impl Iterator<Item = Oid> {
-    pairs
-        .range((first, Oid(0))..=(first, Oid(u32::MAX)))
-        .map(|(_, second)| *second)
-}
-
-fn parts(object: &Object) -> impl Iterator<Item = (Oid, Oid)> {
-    let of_table = object.as_table().into_iter().flat_map(|table| {
-        let indexes = table.indexes.iter().map(|index| index.oid);
-        let policies = table.row_security.policies.iter().map(|policy| policy.oid);
-        indexes
-            .chain(policies)
-            .chain(table.constraints().map(|(_, oid)| oid))
-    });
-    let extensions = object
-        .as_schema()
-        .into_iter()
-        .flat_map(|schema| &schema.extensions);
-    let publications = object
-        .as_schema()
-        .into_iter()
-        .flat_map(|schema| &schema.publications);
-    let checks = object.as_type().into_iter().flat_map(UserType::checks);
-    of_table
-        .chain(object.triggers().iter().map(|trigger| trigger.oid))
-        .chain(checks.map(|check| check.oid))
-        .chain(extensions.map(|extension| extension.oid))
-        .chain(publications.map(|publication| publication.oid))
-        .map(|part| (part, object.oid()))
-}
-
-fn references(object: &Object) -> impl Iterator<Item = (Oid, Oid)> {
-    let keys = object
-        .as_table()
-        .into_iter()
-        .flat_map(|table| &table.foreign_keys);
-    keys.map(|key| (key.to, object.oid()))
+fn built_in_schema(oid: Oid) -> Option<Object> {
+    let (_, name, comment) = BUILT_IN_SCHEMAS.into_iter().find(|(known, ..)| *known == oid)?;
+    let usage = [Privilege::Usage].into_iter().collect();
+    Some(Object::Schema(Schema {
+        acl: Acl(vec![Granted::new(acl::PUBLIC, DATABASE_OWNER, usage)]),
+        comment: comment.map(str::to_owned),
+        ..Schema::new(oid, name.to_owned(), DATABASE_OWNER.to_owned())
+    }))
 }

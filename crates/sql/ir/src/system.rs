@@ -116,7 +116,7 @@ impl Relation {
         match (self.is_empty, self.keys) {
             (true, _) => 0.0,
             (false, []) => 100.0,
-            (false, _) => 100.0 + 4.0 * catalog.objects().size_hint().0 as f64,
+            (false, _) => 100.0 + 4.0 * catalog.object_count() as f64,
         }
     }
 

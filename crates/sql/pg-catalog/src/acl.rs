@@ -123,7 +123,7 @@ pub(super) fn defaults(env: &Env) -> impl Iterator<Item = ((&Schema, &str, Class
         (Class::Schema, "n"),
     ];
     let mut all = Vec::new();
-    for schema in env.catalog.objects().filter_map(|object| object.as_schema()) {
+    for schema in env.catalog.schemas() {
         for (class, letter) in letters {
             let known = schema
                 .default_grants

@@ -21,7 +21,7 @@ use crate::{acl, built_in_acl, builtins, dependencies, names, shown_indexes, vie
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
         PG_CATALOG.pg_namespace = 2615;
-        |env| for schema in env.catalog.objects().filter(|object| object.as_schema().is_some());
+        |env| for schema in env.catalog.schemas().filter_map(|schema| env.catalog.object(schema.oid));
         oid: oid = schema.oid(),
         nspname: name = schema.name(),
         nspowner: oid = role_oid(&env.context, schema_owner(env, schema)),

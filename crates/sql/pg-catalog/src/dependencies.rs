@@ -13,7 +13,7 @@ use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::types::BUILT_IN;
 use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
-pub use self::graph::{Graph, may_depend, may_name_type};
+pub use self::graph::{Graph, may_name_type};
 pub use self::target::Target;
 pub(super) use self::target::{PG_CLASS, part_oid, part_owners};
 use crate::arguments::{int_at, oid_at, text_or_null};
@@ -199,14 +199,6 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
     found.all
 }
 
-fn index_expressions(index: &Index) -> impl Iterator<Item = &String> {
-    index
-        .columns
-        .iter()
-        .filter_map(|key| key.expression.as_ref())
-        .chain(&index.predicate)
-}
-
 struct Collector<'a> {
     env: &'a Env,
     object: &'a Object,
@@ -356,7 +348,7 @@ impl Collector<'_> {
                 }
             }
         }
-        for text in index_expressions(index) {
+        for text in index.expressions() {
             self.uses(own, &self.used_by(text, None), Kind::Automatic);
         }
     }

@@ -164,7 +164,7 @@ fn offered() -> impl Iterator<Item = &'static Available> {
 
 /// The extensions of a database, with their schemas.
 pub fn installed(catalog: &Catalog) -> Vec<(Oid, Extension)> {
-    let schemas = catalog.objects().filter_map(|object| object.as_schema());
+    let schemas = catalog.schemas();
     let mut all: Vec<_> = schemas
         .flat_map(|schema| schema.extensions.iter().map(|found| (schema.oid, found.clone())))
         .collect();

@@ -5,7 +5,7 @@ use meridian_sql_ir::system::{Key, Scope, Wanted};
 use meridian_sql_types::Oid;
 
 use crate::builtins;
-use crate::dependencies::{may_depend, part_owners};
+use crate::dependencies::part_owners;
 
 const fn cheap(column: &'static str, scope: fn(&Catalog, &Wanted) -> Scope) -> Key {
     Key {
@@ -100,36 +100,19 @@ pub(super) const fn constraint_name(column: &'static str) -> Key {
         let Wanted::Values(_, names) = wanted else {
             return Scope::ALL;
         };
-        let tables = catalog.tables();
-        let tables = tables.filter(|table| table.constraints().any(|(name, _)| names.contains(name)));
         let not_null = names
             .iter()
             .filter_map(|name| name.split('_').nth(1)?.parse().ok());
-        let types = catalog.objects().filter_map(|object| object.as_type());
-        let domains = types.filter(|found| found.checks().iter().any(|check| names.contains(&check.name)));
-        tables
-            .map(|table| table.oid)
-            .chain(domains.map(|found| found.oid))
-            .chain(not_null.map(Oid))
-            .collect()
+        let holders = names.iter().flat_map(|name| catalog.constraint_holders(name));
+        holders.chain(not_null.map(Oid)).collect()
     })
 }
 
 /// The OID of something on which it depends.
 pub(super) const fn needed_oid(column: &'static str) -> Key {
-    /// With more, looking at every object for each of them gains little.
-    const LIMIT: usize = 16;
     costly(column, |catalog, wanted| {
-        let needed: Option<Vec<_>> = wanted.oids().map(|oid| catalog.object(oid)).collect();
-        let is_few = |needed: &Vec<&std::sync::Arc<Object>>| {
-            needed.len() <= LIMIT && !needed.iter().any(|on| catalog.is_used_as_type(on.oid()))
-        };
-        let Some(needed) = needed.filter(is_few) else {
-            return Scope::ALL;
-        };
-        let dependents = catalog
-            .objects()
-            .filter(|object| needed.iter().any(|on| may_depend(object, on)));
+        let needed = wanted.oids().flat_map(|oid| owners(catalog, oid));
+        let dependents = catalog.possible_dependents(needed).into_iter();
         dependents
             .map(|object| object.oid())
             .chain(wanted.oids())
@@ -155,12 +138,8 @@ fn named(catalog: &Catalog, wanted: &Wanted) -> Vec<Oid> {
         .relations()
         .filter(|relation| wanted.has_name(relation.name));
     let mut oids: Vec<Oid> = system.map(|relation| Oid(relation.oid)).collect();
-    for prefix in wanted.prefixes() {
-        let found = catalog
-            .relations_from(prefix)
-            .filter(|(name, _)| wanted.has_name(name));
-        oids.extend(found.flat_map(|(_, oid)| owners(catalog, oid)));
-    }
+    let relations = wanted.relations(catalog).into_iter();
+    oids.extend(relations.flat_map(|oid| owners(catalog, oid)));
     oids
 }
 

@@ -91,7 +91,7 @@ fn negator(operator: &Operator) -> Option<&str> {
 }
 
 fn of_users(env: &Env) -> Vec<Entry<'_>> {
-    let routines = env.catalog.objects().filter_map(|object| object.as_routine());
+    let routines = env.catalog.routines();
     let all: Vec<(&Routine, &Operator)> = routines
         .filter_map(|found| Some((&**found, found.as_operator()?)))
         .collect();

@@ -194,7 +194,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Descriptor> {
 
 /// Those and the routines of users.
 pub(super) fn listed(env: &Env) -> impl Iterator<Item = Listed<'_>> {
-    let routines = env.catalog.objects().filter_map(|object| object.as_routine());
+    let routines = env.catalog.routines();
     let routines = routines.filter(|found| found.notation.is_none());
     all()
         .map(Listed::of_built_in)

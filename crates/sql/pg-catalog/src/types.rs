@@ -307,7 +307,7 @@ fn all<'a>(catalog: &'a Catalog, scope: &Scope) -> impl Iterator<Item = Entry<'a
 
 /// The range types with their subtypes.
 fn ranges(catalog: &Catalog) -> impl Iterator<Item = (Oid, Oid)> {
-    let defined = catalog.objects().filter_map(|object| object.ty());
+    let defined = catalog.user_types().map(UserType::ty);
     let types = BUILT_IN.iter().map(|found| found.oid).chain(defined);
     types
         .filter(|ty| ty.is_range())

@@ -1,10 +1,10 @@
 //! Compiled bodies.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use meridian_sql_binder::{Binder, Found, is_polymorphic};
 use meridian_sql_ir::catalog::routine::Language;
-use meridian_sql_ir::catalog::{Catalog, Routine};
+use meridian_sql_ir::catalog::{Basis, Catalog, Routine};
 use meridian_sql_parser::plpgsql::{self, Program, Returns, Signature, Sql, Types};
 use meridian_sql_parser::{Options, ast};
 use meridian_sql_types::collation::Collation;
@@ -26,8 +26,8 @@ pub(super) struct Body<S: Spi> {
     /// What the context of an error calls it.
     pub(super) title: String,
     statements: Vec<S::Statement>,
-    /// The one in which the types of its variables were looked up.
-    catalog: Weak<Catalog>,
+    /// What the types of its variables were looked up in.
+    basis: Basis,
 }
 
 impl<S: Spi> Body<S> {
@@ -40,21 +40,23 @@ impl<S: Spi> Body<S> {
     ) -> SqlResult<Arc<Self>> {
         let kept = spi.compiled(routine, key, || Ok(Mutex::new(None::<Arc<Self>>)))?;
         let (mut kept, env) = (kept.lock(), spi.env()?);
-        let is_current = |body: &&Arc<Self>| std::ptr::eq(body.catalog.as_ptr(), Arc::as_ptr(&env.catalog));
-        if let Some(body) = kept.as_ref().filter(is_current) {
+        if let Some(body) = kept.as_ref().filter(|body| body.basis.holds(&env.catalog)) {
             return Ok(body.clone());
         }
         let frame = spi.frame()?;
         let binder = frame.binder("");
-        let mut program = compile(routine, parameters(&env.catalog), &binder)
-            .map_err(|(error, line)| compilation_error(routine, error, line))?;
+        let ((program, title), basis) = Basis::of_call(&env.catalog, || {
+            let program = compile(routine, parameters(&env.catalog), &binder);
+            (program, title(routine, &binder))
+        });
+        let mut program = program.map_err(|(error, line)| compilation_error(routine, error, line))?;
         let statements = std::mem::take(&mut program.sql).into_iter();
         let body = Self {
             statements: statements
                 .map(|(text, tree)| S::Statement::new(text, tree))
                 .collect(),
-            title: title(routine, &binder),
-            catalog: Arc::downgrade(&env.catalog),
+            title,
+            basis,
             program,
         };
         Ok(kept.insert(Arc::new(body)).clone())

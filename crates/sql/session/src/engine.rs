@@ -402,7 +402,7 @@ impl Engine {
     fn learn(&self, catalog: &Arc<Catalog>) {
         let mut known = self.catalog.lock();
         // Plans belong to one copy of the catalog, so the first one of a version stays.
-        if catalog.version > known.version || known.objects().next().is_none() {
+        if catalog.version > known.version || known.object_count() == 0 {
             *known = catalog.clone();
             self.newest_version.fetch_max(catalog.version, Ordering::AcqRel);
         }

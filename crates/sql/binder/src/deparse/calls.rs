@@ -151,17 +151,10 @@ impl<'a> Deparser<'a> {
         let Some((wanted, _)) = extensions::of_function(name) else {
             return own;
         };
-        let installed = catalog
-            .objects()
-            .filter_map(|object| object.as_schema())
-            .find_map(|schema| {
-                let extension = schema
-                    .extensions
-                    .iter()
-                    .find(|found| found.name == wanted && !found.version.is_empty())?;
-                self.depend_on(extension.oid, 0);
-                Some(schema.name.as_str())
-            });
+        let installed = catalog.extension(wanted).map(|(schema, extension)| {
+            self.depend_on(extension.oid, 0);
+            catalog.schema_name(schema)
+        });
         // Meridian has these functions everywhere, and PostgreSQL where their extension is.
         if self.is_stored() {
             own

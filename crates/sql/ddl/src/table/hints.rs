@@ -114,13 +114,21 @@ impl Ddl<'_> {
             return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
                 .detail("Unlogged relations cannot be replicated."));
         }
-        let refers = |from: &Table, to: &Table| {
-            from.oid != to.oid && from.foreign_keys.iter().any(|key| key.to == to.oid)
+        let related: Vec<&Table> = match is_logged {
+            true => table
+                .foreign_keys
+                .iter()
+                .filter_map(|key| self.catalog.table(key.to))
+                .collect(),
+            false => self
+                .catalog
+                .references_to(table.oid)
+                .map(|(child, _)| child)
+                .collect(),
         };
-        let obstacle = self.catalog.tables().find(|other| match is_logged {
-            true => other.is_unlogged && refers(table, other),
-            false => !other.is_unlogged && refers(other, table),
-        });
+        let obstacle = related
+            .into_iter()
+            .find(|other| other.oid != table.oid && other.is_unlogged == is_logged);
         if let Some(other) = obstacle {
             let (new, old) = if is_logged {
                 ("logged", "unlogged")

@@ -16,10 +16,8 @@ impl Ddl<'_> {
     }
 
     fn has_constraint(&self, table: &Table, name: &str) -> bool {
-        let others = self.catalog.tables().filter(|other| other.schema == table.schema);
-        others
-            .chain([table])
-            .any(|table| table.constraint_named(name).is_some())
+        let mut others = self.catalog.tables_with_constraint(table.schema, name);
+        table.constraint_named(name).is_some() || others.next().is_some()
     }
 
     /// Refuses the name of a relation in the schema of this table.

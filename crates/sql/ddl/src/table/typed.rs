@@ -120,7 +120,7 @@ impl Ddl<'_> {
     pub(crate) fn typed_tables(&self, of: &UserType, cascade: bool) -> SqlResult<Vec<Oid>> {
         let tables = self
             .catalog
-            .tables()
+            .possibly_dependent_tables(of.oid)
             .filter(|table| table.of_type == Some(of.oid.row_type()));
         let tables: Vec<Oid> = tables.map(|table| table.oid).collect();
         if !tables.is_empty() && !cascade {

@@ -97,7 +97,14 @@ impl Ddl<'_> {
         if reshaped.is_empty() {
             return Ok(());
         }
-        for old in self.catalog.tables().cloned().collect::<Vec<_>>() {
+        let dependents = self
+            .catalog
+            .possible_dependents(reshaped.iter().filter_map(|ty| ty.defining_object()));
+        let tables: Vec<Table> = dependents
+            .into_iter()
+            .filter_map(|it| it.as_table().cloned())
+            .collect();
+        for old in tables {
             self.require_expressions(&old)?;
             let mut values = NewValues::new();
             for (position, column) in old.columns.iter().enumerate() {
@@ -120,7 +127,8 @@ impl Ddl<'_> {
         let row_type = BTreeSet::from([relation.oid().row_type()]);
         let mut naming = self
             .before
-            .objects()
+            .possible_dependents([relation.oid()])
+            .into_iter()
             .filter(|object| may_name_type(object, relation));
         naming.any(|object| self.indexes_reshaped(object.oid(), &row_type))
     }

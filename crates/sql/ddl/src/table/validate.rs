@@ -96,7 +96,7 @@ impl Ddl<'_> {
     fn keys_involving(&self, table: Oid) -> Vec<(&Table, &ForeignKey)> {
         let all = self
             .catalog
-            .tables()
+            .possibly_dependent_tables(table)
             .flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
         all.filter(|(child, key)| child.oid == table || key.to == table)
             .collect()

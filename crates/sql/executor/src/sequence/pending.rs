@@ -78,7 +78,7 @@ impl PendingSequences {
             }
         }
         let dropped: Vec<Oid> = before
-            .objects()
+            .differing(now)
             .filter(|object| matches!(***object, Object::Sequence(_)) && now.object(object.oid()).is_none())
             .map(|object| object.oid())
             .collect();

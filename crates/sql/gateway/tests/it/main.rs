@@ -25,6 +25,7 @@ mod encodings;
 mod explain;
 mod exported_snapshots;
 mod formats;
+mod incremental_catalog;
 mod inverted;
 mod large_commits;
 mod large_values;

@@ -1,7 +1,6 @@
 //! Values of enum types and of arrays of them, whose labels only the catalog knows.
 
-use std::sync::Arc;
-
+use super::terms::{Group, Term};
 use super::{Catalog, FIRST_OID, Object};
 use crate::acl::Granted;
 use meridian_sql_types::error::state;
@@ -44,12 +43,10 @@ impl Catalog {
     /// forgets its surveys.
     pub fn commit_labels(&mut self) {
         self.surveys.clear();
-        for object in self.objects.values_mut() {
-            if matches!(&**object, Object::Enum(found) if !found.uncommitted.is_empty())
-                && let Object::Enum(found) = Arc::make_mut(object)
-            {
-                found.uncommitted.clear();
-            }
+        let extended = self.find(Term::Group(Group::UncommittedEnums));
+        for mut found in Vec::from_iter(extended.filter_map(|object| object.as_enum().cloned())) {
+            found.uncommitted.clear();
+            self.insert(Object::Enum(found));
         }
     }
 

@@ -21,6 +21,7 @@
 //! PREFIX 'd' 0xffffffff name              the settings of a role; without a name, those of all roles
 //! PREFIX 'n'                              the next number for an object
 //! PREFIX 'n' 1                            the next number for rows that are committed before their table
+//! PREFIX 'n' 2 slot                       the descriptors that a recent commit has written
 //! PREFIX 's' oid                          the last value of a sequence
 //! PREFIX 's' oid 'e'                      its epoch: a change makes reserved values void
 //! PREFIX 's' oid 'r'                      its last restart
@@ -238,6 +239,16 @@ pub fn next_oid() -> Bytes {
 /// The next storage id for rows that are committed before their table.
 pub fn next_ahead() -> Bytes {
     key(b'n', &[1]).into()
+}
+
+/// A slot of the catalog's change log. Earlier releases scan the keys behind its version, not these.
+pub fn catalog_change(slot: u32) -> Bytes {
+    key(b'n', &[2, slot]).into()
+}
+
+/// Whether even unrelated schema changes write this key: the version, or the change log.
+pub fn orders_schema_changes(key: &[u8]) -> bool {
+    key == catalog_version() || number(key, b'n') == Some(2)
 }
 
 /// The number after the kind of a key.

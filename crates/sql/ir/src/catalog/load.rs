@@ -7,7 +7,7 @@ use bytes::Bytes;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::{Catalog, Database, FIRST_OID, Object, PG_CATALOG, keys};
+use super::{Catalog, Database, FIRST_OID, Object, PG_CATALOG, change_log, keys};
 use crate::store::{Scan, Transaction, read_range};
 
 /// The format of everything that the engine stores: descriptors, keys and rows. It stands behind
@@ -25,29 +25,76 @@ pub fn is_current(known: &Catalog, record: Option<&Bytes>) -> bool {
 /// The catalog in the transaction's snapshot. Reads only its version if `known` is still the
 /// current one.
 pub async fn load(txn: &dyn Transaction, known: &Loaded) -> SqlResult<Loaded> {
+    load_from(txn, known, known).await
+}
+
+/// The same from the nearer of two catalogs: a snapshot may be older than the newest known one.
+pub async fn load_from(txn: &dyn Transaction, known: &Loaded, likely: &Loaded) -> SqlResult<Loaded> {
     let found = txn.get(vec![keys::catalog_version()], false).await?;
     let version = match found.into_iter().next().flatten() {
         None => 0,
         Some(bytes) => catalog_version(&bytes)?,
     };
-    if version == known.version && (version > 0 || known.objects().next().is_some()) {
-        return Ok(known.clone());
+    let is_it = |found: &&Loaded| found.version == version && (version > 0 || found.object_count() > 0);
+    if let Some(found) = [likely, known].into_iter().find(is_it) {
+        return Ok(found.clone());
     }
+    let bases = [likely, known].into_iter().filter(|base| !base.overlay.is_mixed);
+    let base = bases.max_by_key(|base| (base.version < version, base.version));
+    let mut catalog = base.map(|base| Catalog::clone(base)).unwrap_or_default();
     let database = Database::named(txn, &known.database.name, false);
-    let (all, database) = futures::future::try_join(read_range(txn, keys::descriptors()), database).await?;
-    let objects: Vec<Object> = all
-        .iter()
-        .map(|(_, value)| decode_descriptor(value))
-        .collect::<SqlResult<_>>()?;
-    let mut catalog = Catalog::new(version, objects);
+    let ((), database) =
+        futures::future::try_join(Box::pin(update(txn, &mut catalog, version)), database).await?;
     // The sessions of a dropped database may still be open.
     let database = database.filter(|found| found.number == known.database.number);
     let mut database = database.unwrap_or_else(|| known.database.clone());
     if let Some(schema) = catalog.object(PG_CATALOG) {
         database.adopt_grants(schema);
     }
-    catalog.set_database(database);
+    if database != catalog.database {
+        catalog.set_database(database);
+    }
     Ok(Arc::new(catalog))
+}
+
+/// Gives a committed catalog the descriptors of the snapshot, which has this version.
+async fn update(txn: &dyn Transaction, catalog: &mut Catalog, version: u64) -> SqlResult<()> {
+    match read_changed(txn, catalog.version..version).await {
+        Ok(Some(changed)) => catalog.apply(changed),
+        Err(error) if error.code != state::PROGRAM_LIMIT_EXCEEDED => return Err(error),
+        // A scan has pages, so it also reads what is too large for one answer.
+        Ok(None) | Err(_) => {
+            let all = read_range(txn, keys::descriptors()).await?;
+            let objects = all.iter().map(|(_, value)| decode_descriptor(value));
+            catalog.apply_all(objects.collect::<SqlResult<Vec<_>>>()?);
+        }
+    }
+    catalog.version = version;
+    Ok(())
+}
+
+/// The descriptors that were written or deleted between two versions, if the change log has all.
+async fn read_changed(
+    txn: &dyn Transaction,
+    versions: Range<u64>,
+) -> SqlResult<Option<Vec<(Oid, Option<Object>)>>> {
+    // An unread catalog lacks even the built-in schemas.
+    if versions.start == 0 {
+        return Ok(None);
+    }
+    let Some(oids) = change_log::read(txn, versions).await? else {
+        return Ok(None);
+    };
+    let mut changed = Vec::new();
+    if !oids.is_empty() {
+        let values = txn
+            .get(oids.iter().copied().map(keys::descriptor).collect(), false)
+            .await?;
+        for (oid, value) in oids.into_iter().zip(values) {
+            changed.push((oid, value.as_deref().map(decode_descriptor).transpose()?));
+        }
+    }
+    Ok(Some(changed))
 }
 
 /// Decodes the value of a [`keys::descriptor`] key.
@@ -81,6 +128,13 @@ pub async fn touch(txn: &dyn Transaction, catalog: &Catalog) -> SqlResult<u64> {
 /// The same for the catalog with this key, which may be that of another database.
 pub async fn touch_at(txn: &dyn Transaction, version_key: Bytes) -> SqlResult<u64> {
     raise(txn, version_key, 0).await
+}
+
+/// Raises the version for a job that writes only this descriptor, and never changes its snapshot
+/// afterwards.
+pub async fn touch_for(txn: &dyn Transaction, oid: Oid) -> SqlResult<()> {
+    let version = touch_at(txn, keys::catalog_version()).await?;
+    change_log::log_changes(txn, version - 1..version, &[oid].into()).await
 }
 
 async fn raise(txn: &dyn Transaction, key: Bytes, above: u64) -> SqlResult<u64> {

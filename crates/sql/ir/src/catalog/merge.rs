@@ -28,6 +28,7 @@ use meridian_sql_types::Oid;
 
 use self::needs::{needs, still_serves};
 use super::owned::Owned;
+use super::terms::Term;
 use super::{Catalog, FIRST_AHEAD, Object, PG_CATALOG, Table};
 
 /// Finds the objects that the SQL in a descriptor names, which takes a binder.
@@ -61,6 +62,24 @@ enum Claim<'a> {
     /// With the types of the inputs.
     Routine(Oid, &'a str, Vec<Oid>),
     Number(u32),
+}
+
+impl Claim<'_> {
+    fn is_taken(&self, catalog: &Catalog) -> bool {
+        let term = match *self {
+            Self::Name(schema, name) => {
+                return catalog
+                    .relation_in(schema, name)
+                    .or(catalog.type_in(schema, name))
+                    .is_some();
+            }
+            Self::Schema(name) => Term::Schema(name.to_owned()),
+            Self::Extension(name) => Term::Extension(name.to_owned()),
+            Self::Routine(_, name, _) => Term::Routine(name.to_owned()),
+            Self::Number(number) => Term::Number(number),
+        };
+        catalog.find(term).any(|object| claims(object).contains(self))
+    }
 }
 
 fn claims(object: &Object) -> Vec<Claim<'_>> {
@@ -106,11 +125,11 @@ impl<'a> Side<'a> {
         catalog: &'a Arc<Catalog>,
         is_same: fn(&Arc<Object>, &Arc<Object>) -> bool,
     ) -> Self {
-        let stored = catalog
-            .objects()
-            .filter(|new| base.object(new.oid()).is_none_or(|old| !is_same(old, new)));
-        let dropped = base.objects().filter(|old| catalog.object(old.oid()).is_none());
-        let changed = stored.chain(dropped).map(|object| object.oid()).collect();
+        let mut changed = catalog.differences(base);
+        changed.retain(|oid| {
+            let versions = base.object(*oid).zip(catalog.object(*oid));
+            versions.is_none_or(|(old, new)| !is_same(old, new))
+        });
         Self {
             base,
             catalog,
@@ -241,23 +260,19 @@ pub fn created_since(
 ) -> Vec<Arc<Object>> {
     let is_new = |oid: Oid| base.object(oid).is_none();
     let mut fitting: BTreeMap<Oid, (&Arc<Object>, BTreeSet<Oid>)> = latest
-        .objects()
+        .differing(base)
         .filter(|object| is_new(object.oid()))
         // An old snapshot could see some batches of a bulk load, which were committed early.
         .filter(|object| object.as_table().is_none_or(|table| table.storage < FIRST_AHEAD))
         .map(|object| (object.oid(), (object, needs(latest, object, mentioned))))
         .collect();
     for catalog in std::iter::once(base).chain(derived.iter().copied()) {
-        if fitting.is_empty() {
-            break;
-        }
-        let taken: BTreeSet<Claim<'_>> = catalog.objects().flat_map(|object| claims(object)).collect();
         fitting.retain(|_, (object, needed)| {
             let is_served = |oid: &Oid| is_new(*oid) || still_serves(object, *oid, latest, catalog);
             let is_published_alike = |table: &Table| latest.publishes_like(catalog, table);
             object.as_table().is_none_or(is_published_alike)
                 && needed.iter().all(is_served)
-                && claims(object).iter().all(|claim| !taken.contains(claim))
+                && claims(object).iter().all(|claim| !claim.is_taken(catalog))
         });
     }
     loop {

@@ -101,16 +101,11 @@ impl Search<'_> {
             return;
         }
         let catalog = self.catalog;
-        for object in catalog.objects() {
-            match &**object {
-                Object::Routine(routine) if routine.notation.is_some() => self.waiting.push((routine, true)),
-                Object::Type(ty) => {
-                    for check in ty.as_domain().into_iter().flat_map(|domain| &domain.checks) {
-                        self.add_calls(&check.condition, true);
-                    }
-                }
-                _ => {}
-            }
+        for routine in catalog.routines().filter(|routine| routine.notation.is_some()) {
+            self.waiting.push((routine, true));
+        }
+        for check in catalog.user_types().flat_map(|ty| ty.checks()) {
+            self.add_calls(&check.condition, true);
         }
     }
 
@@ -122,12 +117,9 @@ impl Search<'_> {
 
     /// Whether a table or view of any schema has this name.
     fn is_table(&self, name: &str) -> bool {
-        let named = self
-            .catalog
-            .relations_from(name)
-            .filter(|(known, _)| *known == name);
+        let named = self.catalog.relations_named(name).into_iter();
         named
-            .filter_map(|(_, oid)| self.catalog.object(oid))
+            .filter_map(|oid| self.catalog.object(oid))
             .any(|object| matches!(**object, Object::Table(_) | Object::View(_)))
     }
 }

@@ -151,11 +151,8 @@ impl OperatorClass {
         let Some(name) = self.extension else {
             return Some((PG_CATALOG, None));
         };
-        catalog.objects().find_map(|object| {
-            let schema = object.as_schema()?;
-            let extension = schema.extensions.iter().find(|found| found.name == name)?;
-            Some((schema.oid, Some(extension.oid)))
-        })
+        let (schema, extension) = catalog.extension(name)?;
+        Some((schema, Some(extension.oid)))
     }
 
     /// The class of an index's column, which has this type.

@@ -19,7 +19,7 @@ use meridian_sql_types::roles::{READ_ALL_DATA, Roles};
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::merge::is_served_by;
-use super::{Catalog, Database, Mentioned, Object, Routine, Table, parts};
+use super::{Catalog, Database, Mentioned, Object, Routine, Table};
 use crate::privileges::owns;
 
 /// What the newest privileges have changed in a catalog.
@@ -29,7 +29,9 @@ pub(super) struct Overlay {
     pub(super) covered: BTreeMap<Oid, Arc<Object>>,
     /// The record of the database in the snapshot, if that is covered.
     pub(super) database: Option<Box<Database>>,
-    outdated: BTreeSet<Oid>,
+    pub(super) outdated: BTreeSet<Oid>,
+    /// Whether the catalog has privileges or objects of a later version than its own.
+    pub(super) is_mixed: bool,
 }
 
 /// The privileges that the catalogs of a transaction lack.
@@ -51,7 +53,7 @@ impl<'a> NewPrivileges<'a> {
             database: Some(&newest.database).filter(|new| !protects_database_alike(&base.database, new)),
         };
         for old in base
-            .objects()
+            .differing(newest)
             .filter(|old| !base.is_temporary_schema(old.schema()))
         {
             match newest.object(old.oid()) {
@@ -73,6 +75,7 @@ impl<'a> NewPrivileges<'a> {
     /// Lays them over the base, or over a catalog that the transaction has derived from it.
     pub fn over(&self, catalog: &Catalog) -> Catalog {
         let mut catalog = catalog.clone();
+        catalog.overlay.is_mixed = true;
         catalog.overlay.outdated.extend(&self.outdated);
         for combined in &self.combined {
             let oid = combined.oid();
@@ -110,7 +113,7 @@ impl Catalog {
                 .is_some_and(|new| !protects_alike(old, new))
                 && !self.is_temporary_schema(old.schema())
         };
-        !protects_database_alike(&self.database, &later.database) || self.objects().any(differs)
+        !protects_database_alike(&self.database, &later.database) || self.differing(later).any(differs)
     }
 
     /// The catalog with the privileges of its snapshot. `None`: it has no others.
@@ -150,12 +153,9 @@ impl Catalog {
         )))
     }
 
-    /// Replaces a descriptor by one with the same names.
+    /// Replaces a descriptor, and leaves the overlay as it is.
     fn exchange(&mut self, object: Arc<Object>) {
-        if let Some(old) = self.objects.insert(object.oid(), object.clone()) {
-            parts(&old).for_each(|part| _ = self.parts.remove(&part));
-        }
-        self.parts.extend(parts(&object));
+        self.contents.set(object.oid(), Some(object));
     }
 }
 

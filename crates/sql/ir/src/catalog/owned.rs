@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::terms::Term;
 use super::{Catalog, Database, Extension, Object};
 use crate::acl::{Acl, DefaultGrant, Protected};
 
@@ -236,6 +237,10 @@ impl Catalog {
     /// removed, or have connected before the cluster had users.
     pub fn owners(&self) -> impl Iterator<Item = &str> {
         let databases = self.databases.iter().map(|database| database.owner.as_str());
-        self.objects().map(|object| object.owner()).chain(databases)
+        let after = |name: &str| match self.contents.term_after(Term::Owner(name.to_owned())) {
+            Some(Term::Owner(next)) => Some(next.as_str()),
+            _ => None,
+        };
+        std::iter::successors(after(""), move |name| after(name)).chain(databases)
     }
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::notation::Notation;
 use super::role_settings::Assignments;
 use super::stored::is_false;
+use super::terms::Term;
 use super::{Catalog, Object, PG_CATALOG};
 use crate::acl::Acl;
 use crate::function::Volatility;
@@ -298,7 +299,7 @@ impl Object {
 impl Catalog {
     /// The function or procedure with this OID.
     pub fn routine(&self, oid: Oid) -> Option<&Arc<Routine>> {
-        self.objects.get(&oid)?.as_routine()
+        self.object(oid)?.as_routine()
     }
 
     /// The functions and procedures of all schemas that have this name.
@@ -307,8 +308,8 @@ impl Catalog {
     }
 
     pub(super) fn all_named(&self, name: &str) -> impl Iterator<Item = &Arc<Routine>> + use<'_> {
-        let all = self.routines.get(name).into_iter().flatten();
-        all.filter_map(|oid| self.routine(*oid))
+        self.find(Term::Routine(name.to_owned()))
+            .filter_map(|object| object.as_routine())
     }
 
     /// The routine with this name and these types of inputs in a schema.

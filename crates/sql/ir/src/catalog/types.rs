@@ -6,6 +6,8 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::types::{BUILT_IN, TypeDescriptor, TypeKind};
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
+use super::contents::Search;
+use super::terms::{Group, Term};
 use super::{Catalog, Column, Domain, Extension, FIRST_OID, Object, PG_CATALOG, Table, UserType};
 
 /// Leads to a part of a value: the position of a field at each level of nested composite types.
@@ -23,6 +25,14 @@ impl Object {
             Self::Enum(found) => Some(found.oid),
             Self::Type(found) => Some(found.ty()),
             _ => None,
+        }
+    }
+
+    /// The array type of an enum or a domain. Those of other types are computed from their OIDs.
+    pub(super) fn stored_array(&self) -> Option<Oid> {
+        match self {
+            Self::Enum(found) => Some(found.array),
+            _ => Some(self.as_type()?.as_domain()?.array),
         }
     }
 
@@ -71,7 +81,18 @@ impl Catalog {
 
     /// The type of the elements of any array type.
     pub fn element_type(&self, array: Oid) -> Option<Oid> {
-        array.element().or_else(|| self.elements.get(&array).copied())
+        array.element().or_else(|| self.stored_element(array))
+    }
+
+    /// The enum or the domain that has this array type.
+    fn stored_element(&self, array: Oid) -> Option<Oid> {
+        // Values ask for each row, so most types must not need a search.
+        if array.0 < FIRST_OID || array.defining_object().is_some() || self.object(array).is_some() {
+            return None;
+        }
+        self.holders(array)
+            .find(|object| object.stored_array() == Some(array))
+            .map(Object::oid)
     }
 
     /// The object that defines a type, or the elements of an array.
@@ -91,10 +112,10 @@ impl Catalog {
 
     /// An extension with its schema, if it was created.
     pub fn extension(&self, name: &str) -> Option<(Oid, &Extension)> {
-        self.schemas.values().find_map(|oid| {
-            let mut extensions = self.object(*oid)?.as_schema()?.extensions.iter();
+        self.find(Term::Extension(name.to_owned())).find_map(|schema| {
+            let mut extensions = schema.as_schema()?.extensions.iter();
             Some((
-                *oid,
+                schema.oid(),
                 extensions.find(|found| found.name == name && !found.version.is_empty())?,
             ))
         })
@@ -135,11 +156,18 @@ impl Catalog {
         find(name).or_else(|| self.type_descriptor(find(name.strip_prefix('_')?)?)?.array)
     }
 
-    /// The types with this name in all schemas.
-    pub fn types_named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = Oid> {
-        self.schemas
-            .values()
-            .filter_map(move |schema| self.find_type(*schema, name))
+    /// The types with this name in all schemas, without arrays.
+    pub fn types_named(&self, name: &str) -> Vec<Oid> {
+        let mut types = self.contents.search(Search::everywhere(Term::Type, name));
+        let relations = self.relations_named(name).into_iter();
+        types.extend(relations.filter_map(|oid| self.object(oid)?.ty()));
+        types.extend(
+            BUILT_IN
+                .iter()
+                .filter(|found| found.name == name)
+                .map(|found| found.oid),
+        );
+        types
     }
 
     /// The attributes of a composite type, or the columns of the table or view of a row type.
@@ -166,12 +194,14 @@ impl Catalog {
 
     /// Whether there is any domain. Without one, nothing needs to look for them.
     pub fn has_domains(&self) -> bool {
-        !self.domains.is_empty()
+        self.contents.last(Term::Group(Group::Domains)).is_some()
     }
 
     /// The domain with this OID.
     pub fn domain(&self, ty: Oid) -> Option<&Domain> {
-        self.object(*self.domains.get(&ty)?)?.as_type()?.as_domain()
+        self.object(Some(ty).filter(|ty| ty.0 >= FIRST_OID)?)?
+            .as_type()?
+            .as_domain()
     }
 
     /// The table over whose row the conditions of a domain are bound.
@@ -188,7 +218,7 @@ impl Catalog {
     pub fn base_type(&self, mut ty: Type) -> Type {
         let mut is_array = false;
         while ty.oid.0 >= FIRST_OID {
-            let element = self.elements.get(&ty.oid).copied();
+            let element = self.stored_element(ty.oid);
             let Some(domain) = self.domain(element.unwrap_or(ty.oid)) else {
                 break;
             };
@@ -280,18 +310,16 @@ impl Catalog {
 
     /// The columns of tables whose values contain values of a type.
     pub fn columns_holding(&self, ty: Oid) -> impl Iterator<Item = (&Table, &Column)> {
+        let holder = self.type_object(ty).map_or(ty, Object::oid);
         let columns = self
-            .tables()
+            .possibly_dependent_tables(holder)
             .flat_map(|table| table.visible().map(move |column| (table, column)));
         columns.filter(move |(_, column)| self.nested_types([column.declared().oid]).contains(&ty))
     }
 
-    /// Whether a column, an attribute, a domain or a routine has the type of an object, or arrays
-    /// of it.
+    /// Whether a column, an attribute, a domain or a routine has the row type of a relation, or
+    /// arrays of it.
     pub fn is_used_as_type(&self, object: Oid) -> bool {
-        let routines = self.objects().filter_map(|other| other.as_routine());
-        let used = self.objects().flat_map(|other| other.used_types());
-        used.chain(routines.flat_map(|routine| routine.types()))
-            .any(|ty| ty.defining_object() == Some(object))
+        self.contents.last(Term::UsesType(object)).is_some()
     }
 }

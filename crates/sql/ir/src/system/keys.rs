@@ -17,7 +17,7 @@ pub struct Key {
     pub column: &'static str,
     /// The objects whose rows may have the wanted values.
     pub scope: fn(&Catalog, &Wanted) -> Scope,
-    /// Whether that looks at every object, and so must not be done for each row of another
+    /// Whether that may find many objects, and so must not be done for each row of another
     /// relation.
     pub is_costly: bool,
 }
@@ -67,11 +67,14 @@ impl Wanted {
         oids.into_iter().flatten().copied()
     }
 
-    /// Each wanted name begins with one of these.
-    pub fn prefixes(&self) -> Vec<&str> {
+    /// The relations that have a wanted name.
+    pub fn relations(&self, catalog: &Catalog) -> Vec<Oid> {
         match self {
-            Self::Values(_, names) => names.iter().map(String::as_str).collect(),
-            Self::Prefix(prefix) => vec![prefix],
+            Self::Values(_, names) => names
+                .iter()
+                .flat_map(|name| catalog.relations_named(name))
+                .collect(),
+            Self::Prefix(prefix) => catalog.relations_from(prefix),
         }
     }
 }

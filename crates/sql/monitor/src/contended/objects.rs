@@ -62,7 +62,7 @@ impl Kind {
 }
 
 fn table_of(storage: u32, catalog: &Catalog) -> Option<&Table> {
-    catalog.tables().find(|table| table.storage == storage)
+    catalog.table_stored_at(storage)
 }
 
 /// The row beside which a guard key or the marker of a shared lock lies.
@@ -86,7 +86,8 @@ pub(super) fn object_key(key: &Bytes, catalog: &Catalog) -> Bytes {
         };
     }
     let (first, end) = keys::descriptors();
-    let is_schema = key == keys::catalog_version() || key == keys::next_oid() || (first..end).contains(&key);
+    let is_schema =
+        keys::orders_schema_changes(&key) || key == keys::next_oid() || (first..end).contains(&key);
     match keys::advisory_lock(&key) {
         Some(lock) => keys::advisory(lock, b'q'),
         None if is_schema => keys::catalog_version(),

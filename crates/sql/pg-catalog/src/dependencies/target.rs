@@ -156,7 +156,8 @@ impl Target {
                         .any(|policy| policy.oid == oid)
                         .then_some(Self::Policy(table.oid, oid))
                 })?,
-            (PG_ATTRDEF, _) => catalog.objects().find_map(|object| {
+            (PG_ATTRDEF, _) => part_owners(catalog, oid).find_map(|owner| {
+                let object = catalog.object(owner)?;
                 let column = object
                     .columns()
                     .find(|column| part_oid(object.oid(), column.id) == oid)?;

@@ -133,8 +133,11 @@ pub(crate) static RELATIONS: &[Relation] = &[
 ];
 
 fn schemas(env: &Env) -> impl Iterator<Item = &Object> {
-    let all = env.catalog.objects().map(|object| &**object);
-    all.filter(|object| object.as_schema().is_some() && is_shown(env, object.oid(), ANY))
+    let shown = env
+        .catalog
+        .schemas()
+        .filter(|schema| is_shown(env, schema.oid, ANY));
+    shown.filter_map(|schema| Some(&**env.catalog.object(schema.oid)?))
 }
 
 /// The type of a typed table.

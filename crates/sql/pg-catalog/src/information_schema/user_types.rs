@@ -152,7 +152,7 @@ pub(crate) static RELATIONS: &[Relation] = &[
 ];
 
 fn shown(env: &Env, needed: Needed) -> impl Iterator<Item = &UserType> {
-    let types = env.catalog.objects().filter_map(|object| object.as_type());
+    let types = env.catalog.user_types();
     types.filter(move |found| is_shown(env, found.oid, needed))
 }
 

@@ -39,12 +39,20 @@ impl TransactionState {
 
     /// Writes the version of a changed catalog. The commit must do so again, because a rollback to
     /// a savepoint brings back the record from before a merge.
-    pub(super) async fn write_catalog_version(&self) -> SqlResult<()> {
+    async fn write_catalog_version(&self) -> SqlResult<()> {
         if self.catalog.version == self.before.version {
             return Ok(());
         }
         let record = catalog::version_record(self.catalog.version);
         self.txn.put(keys::catalog_version(), record).await
+    }
+
+    /// Tells other nodes what the transaction has changed. These writes belong to one attempt to
+    /// commit, so a redo undoes them before it moves to another version.
+    pub(super) async fn publish_catalog(&self) -> SqlResult<()> {
+        self.write_catalog_version().await?;
+        let versions = self.before.version..self.catalog.version;
+        catalog::log_changes(&*self.txn, versions, &self.catalog.differences(&self.before)).await
     }
 
     /// For a transaction that keeps its snapshot: adds the objects of `latest` that were created

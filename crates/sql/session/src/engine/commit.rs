@@ -205,7 +205,9 @@ impl Engine {
             Box::pin(open.take_commit_locks(context)).await?;
         }
         open.enforce_locks(is_block).await?;
-        open.write_catalog_version().await?;
+        if open.catalog.version != open.before.version {
+            Box::pin(open.publish_catalog()).await?;
+        }
         if !open.changes.is_empty() {
             Box::pin(open.check_removals(context)).await?;
         }

@@ -34,7 +34,7 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
     let storage = keys::storage(&key);
     // The transaction itself may have dropped or emptied the table.
     let table = [&open.catalog, &open.before].into_iter().find_map(|catalog| {
-        let table = catalog.tables().find(|table| Some(table.storage) == storage)?;
+        let table = catalog.table_stored_at(storage?)?;
         Some((catalog, table))
     });
     let Some((catalog, table)) = table else {

@@ -58,7 +58,7 @@ impl Discardable {
     pub(super) async fn check(&self, replay: &TransactionState) -> SqlResult<()> {
         for table in replay.discarded() {
             // Rows of a large load can be older than the snapshot, though no table had them yet.
-            let is_known = self.catalog.tables().any(|known| known.storage == table.storage);
+            let is_known = self.catalog.table_stored_at(table.storage).is_some();
             let (start, end) = rows_of(table);
             let scan = Scan {
                 start,

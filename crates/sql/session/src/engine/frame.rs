@@ -128,7 +128,7 @@ impl Frame {
             assumptions: _,
             parameters: _,
         } = Box::pin(self.plan(text, body, to)).await?;
-        self.env = self.env_for(&properties).await?;
+        self.env = self.env_for(&plan, &properties).await?;
         Ok(Nested {
             frame: self,
             plan,
@@ -211,10 +211,10 @@ impl Frame {
     }
 
     /// The environment in which a plan runs.
-    async fn env_for(&self, properties: &Properties) -> SqlResult<Arc<Env>> {
+    async fn env_for(&self, plan: &Plan, properties: &Properties) -> SqlResult<Arc<Env>> {
         match properties.shown {
             Shown::Nothing => Ok(self.env.clone()),
-            shown => Box::pin(shown.load(self)).await,
+            shown => Box::pin(shown.load(plan, self)).await,
         }
     }
 
@@ -238,7 +238,7 @@ impl Frame {
     /// Starts a plan whose result goes to a routine.
     pub(super) async fn open(&self, planned: &StatementPlan) -> SqlResult<Rows<'static>> {
         self.check_access_mode(&planned.properties)?;
-        let env = self.env_for(&planned.properties).await?;
+        let env = self.env_for(&planned.plan, &planned.properties).await?;
         Ok(self.stream(planned.plan.clone(), env, Destination::Routine))
     }
 
@@ -252,7 +252,7 @@ impl Frame {
             parameters: _,
         } = planned;
         self.check_access_mode(properties)?;
-        let env = self.env_for(properties).await?;
+        let env = self.env_for(plan, properties).await?;
         let command = properties.command;
         if command != Command::Select && columns.is_empty() {
             Run::drain(self.run.rows(plan, env)).await?;

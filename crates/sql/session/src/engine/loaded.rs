@@ -33,11 +33,9 @@ impl Loaded {
         old: &TransactionState,
         open: &mut TransactionState,
     ) -> SqlResult<bool> {
-        let found = open.catalog.tables().find(|table| {
-            let is_named = table.name == self.table.name && table.schema == self.table.schema;
-            is_named && has_definition(table, &self.table)
-        });
-        let Some(table) = found.cloned() else {
+        let named = open.catalog.relation_in(self.table.schema, &self.table.name);
+        let found = named.and_then(|oid| open.catalog.table(oid));
+        let Some(table) = found.filter(|table| has_definition(table, &self.table)).cloned() else {
             return Ok(false);
         };
         // The rows would lack their events.

@@ -18,7 +18,6 @@
 //! let it starve on a busy table.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{LockedRow, LockedTable, Tenure, Waiting, table_lock};
@@ -136,7 +135,7 @@ impl TransactionState {
 
     /// The table that other transactions find under this number.
     pub(super) fn shared_table(&self, storage: u32) -> Option<&Table> {
-        self.before.tables().find(|table| table.storage == storage)
+        self.before.table_stored_at(storage)
     }
 
     async fn write_version(&self, storage: u32, since: u64) -> SqlResult<()> {
@@ -258,18 +257,14 @@ pub(super) fn rows_of(table: &Table) -> (Bytes, Bytes) {
 
 /// The tables of `before` that were altered or dropped, also if a later statement has undone that.
 pub(super) fn changed_tables<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Iterator<Item = &'a Table> {
-    let changed = before.objects().filter(|old| {
-        let new = after.object(old.oid());
-        new.is_none_or(|new| !Arc::ptr_eq(old, new))
-    });
-    changed.filter_map(|object| object.as_table())
+    before.differing_tables(after)
 }
 
 /// The tables of `before` that new foreign keys refer to. Transactions that delete their rows
 /// meanwhile do not know that they must look for referring ones.
 pub(super) fn new_parents<'a>(before: &'a Catalog, after: &Catalog) -> Vec<&'a Table> {
     let mut parents = BTreeSet::new();
-    for table in after.tables() {
+    for table in after.differing_tables(before) {
         let known = before.table(table.oid).map(|old| old.foreign_keys.as_slice());
         let is_new = |oid| known.unwrap_or_default().iter().all(|key| key.oid != oid);
         let new = table.foreign_keys.iter().filter(|key| is_new(key.oid));

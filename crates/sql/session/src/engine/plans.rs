@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use meridian_sql_binder::Binder;
 use meridian_sql_executor::{Definitions, is_lock_function};
-use meridian_sql_ir::catalog::{Catalog, Column, PUBLIC, Table, View};
+use meridian_sql_ir::catalog::{Basis, Catalog, Column, PUBLIC, Table, View};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical;
@@ -83,9 +83,7 @@ pub(super) struct Properties {
 /// A plan with all that its binding has read.
 pub(crate) struct CachedPlan {
     prepared: Weak<Prepared>,
-    /// Its version would not do: two transactions may give the same one to different catalogs, and
-    /// only one of them can commit.
-    catalog: Weak<Catalog>,
+    basis: Basis,
     search_path: Arc<[Oid]>,
     /// Privileges were checked for these.
     roles: Arc<Roles>,
@@ -316,7 +314,7 @@ impl EngineSession {
     ) -> Option<Arc<StatementPlan>> {
         let place = syntax::plan(&prepared.statement)?;
         let cached = place.as_ref()?;
-        let is_valid = std::ptr::eq(cached.catalog.as_ptr(), Arc::as_ptr(catalog))
+        let is_valid = cached.basis.holds(catalog)
             && std::ptr::eq(cached.prepared.as_ptr(), Arc::as_ptr(prepared))
             && Arc::ptr_eq(&cached.roles, &self.context.roles)
             && cached.settings.binds_like(&self.context.settings)
@@ -348,7 +346,8 @@ impl EngineSession {
             return Ok(plan);
         }
         let began = self.tracker.begin_planning(&self.context);
-        let plan = Box::pin(frame.plan_prepared(body)).await?;
+        let (plan, basis) = Basis::of(&frame.env.catalog, Box::pin(frame.plan_prepared(body))).await;
+        let plan = plan?;
         self.tracker.planned(&frame.env, began);
         if self.planned.len() >= MAX_PLANS {
             self.planned.retain(|prepared| prepared.strong_count() > 0);
@@ -358,7 +357,7 @@ impl EngineSession {
         }
         let cached = CachedPlan {
             prepared: Arc::downgrade(&frame.prepared),
-            catalog: Arc::downgrade(&frame.env.catalog),
+            basis,
             search_path: frame.search_path.clone(),
             roles: frame.env.context.roles.clone(),
             settings: frame.env.context.settings.clone(),

@@ -33,7 +33,7 @@ impl EngineSession {
         };
         // A redo compares the catalog itself, and rows protect their derived keys.
         let is_exempt = refusal.key().is_some_and(|key| {
-            *key == keys::catalog_version() || usage.is_written && open.is_derived_key(key)
+            keys::orders_schema_changes(key) || usage.is_written && open.is_derived_key(key)
         });
         let mut no_replay = open.log.obstacle().filter(|_| rerun == Rerun::Replay);
         let mut facts = Facts {
@@ -154,7 +154,7 @@ impl Engine {
                     .table(table.oid)
                     .is_none_or(|now| now.storage != table.storage)
         };
-        if open.begin.serializable && open.before.tables().any(has_moved) {
+        if open.begin.serializable && open.before.differing_tables(&latest).any(has_moved) {
             return Ok(false);
         }
         open.locked = locked;

@@ -248,10 +248,11 @@ impl TransactionState {
     /// all other sessions. The transaction has written every key itself, so the deletions fit.
     pub(super) async fn delete_rows_on_commit(&self) -> SqlResult<()> {
         let written = self.scope.written_tables.lock().clone();
-        for table in self.catalog.tables() {
-            if !table.deletes_rows_on_commit || !written.contains(&table.storage) {
+        for storage in written {
+            let table = self.catalog.table_stored_at(storage);
+            let Some(table) = table.filter(|table| table.deletes_rows_on_commit) else {
                 continue;
-            }
+            };
             let indexes = table.indexes.iter().map(|index| index.id);
             for index in indexes.chain([keys::LARGE_VALUES]) {
                 let mut pages = (self
@@ -280,7 +281,11 @@ impl TransactionState {
             };
             tables.iter().map(name).collect::<Vec<_>>().join(", ")
         };
-        let own = || self.catalog.tables().filter(|table| table.schema == schema);
+        let own = || {
+            self.catalog
+                .objects_in(schema)
+                .filter_map(|object| object.as_table())
+        };
         let dropped: Vec<&Table> = own()
             .filter(|table| self.dropped_on_commit.contains(&table.oid))
             .collect();

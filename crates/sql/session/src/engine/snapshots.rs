@@ -63,16 +63,7 @@ impl Engine {
         txn: &dyn Transaction,
         likely: &Arc<Catalog>,
     ) -> SqlResult<Arc<Catalog>> {
-        let known = self.known_catalog();
-        let catalog = catalog::load(
-            txn,
-            if known.version > likely.version {
-                &known
-            } else {
-                likely
-            },
-        )
-        .await?;
+        let catalog = catalog::load_from(txn, &self.known_catalog(), likely).await?;
         self.learn(&catalog);
         Ok(catalog)
     }

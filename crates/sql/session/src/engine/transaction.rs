@@ -7,7 +7,7 @@ use meridian_sql_executor::{
     ConstraintModes, Effects, HeldLocks, Locking, Run, SequenceState, SessionLock, SessionLocks,
     SessionScope, TransactionScope,
 };
-use meridian_sql_ir::catalog::{self, Catalog};
+use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::Workspace;
@@ -166,12 +166,13 @@ impl Engine {
         expected: Vec<Bytes>,
     ) -> SqlResult<TransactionState> {
         let locked = locks.all();
+        // By the time that the snapshot is read, the process may know a later catalog.
+        let earlier = self.known_catalog();
         let workspace = self
             .transactions
             .begin_within(budget.clone(), begin, expected)
             .await?;
-        let catalog = catalog::load(&workspace.committed(), &self.known_catalog()).await?;
-        self.learn(&catalog);
+        let catalog = self.load_catalog(&workspace.committed(), &earlier).await?;
         let statistics = Arc::new(TransactionStatistics::new(
             self.statistics.clone(),
             begin.serializable,

@@ -163,7 +163,7 @@ impl TransactionState {
     /// Refuses the commit of a descriptor that names a removed user or role.
     pub(super) async fn check_removals(&self, context: &Context) -> SqlResult<()> {
         let is_stored = |name: &str| {
-            let mut objects = self.catalog.objects();
+            let mut objects = self.catalog.differing(&self.before);
             objects.any(|object| object.names(name) && self.before.object(object.oid()) != Some(object))
         };
         let committed = self.workspace.committed();

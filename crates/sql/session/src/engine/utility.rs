@@ -324,7 +324,7 @@ pub(super) fn constraints_named(
         None => search_path_of(context, catalog),
     };
     let mut found = schemas.iter().map(|schema| {
-        let tables = catalog.tables().filter(|table| table.schema == *schema);
+        let tables = catalog.tables_with_constraint(*schema, &name.name);
         let named = tables.filter_map(|table| {
             let constraint = table.constraint_named(&name.name)?;
             Some((constraint, table.initially_deferred(constraint).is_some()))

@@ -142,7 +142,7 @@ impl Horizon {
 
     fn of_key(&self, key: &Bytes, since: u64) -> u64 {
         // With each new snapshot, the engine has compared the catalog.
-        let since = if *key == keys::catalog_version() {
+        let since = if keys::orders_schema_changes(key) {
             self.last
         } else {
             since.min(self.last)

@@ -283,6 +283,6 @@ fn without(table: &Table, index: Oid) -> Table {
 
 /// Stores the changed descriptor of a table.
 async fn change(txn: &dyn Transaction, table: Table) -> SqlResult<()> {
-    catalog::touch_at(txn, keys::catalog_version()).await?;
+    catalog::touch_for(txn, table.oid).await?;
     catalog::store(txn, table.oid, Some(&Object::Table(table))).await
 }

@@ -33,7 +33,7 @@ impl Counted {
 
     fn count(&self, key: &Bytes, value: usize) -> SqlResult<()> {
         let is_row = keys::storage(key).is_some_and(|storage| {
-            let table = self.catalog.tables().find(|table| table.storage == storage);
+            let table = self.catalog.table_stored_at(storage);
             table.is_some_and(|table| {
                 let rows = keys::index(storage, table.primary().map_or(0, |index| index.id));
                 key.starts_with(&rows)

@@ -1,11 +1,11 @@
 //! A statement in the body of a routine, with its plan.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 
 use meridian_sql_binder::{Checks, Conflict, Shape, Variables};
-use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::catalog::{Basis, Catalog};
 use meridian_sql_ir::expr::{Expr, Fields};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::{Options, ast};
@@ -31,7 +31,7 @@ pub(crate) struct Embedded {
 
 /// A plan with all that its binding has read.
 pub(super) struct Planned {
-    catalog: Weak<Catalog>,
+    basis: Basis,
     search_path: Arc<[Oid]>,
     user: String,
     roles: Arc<Roles>,
@@ -101,7 +101,7 @@ impl Embedded {
     /// Its last plan, if the statement still means the same.
     pub(super) fn planned(&self, present: &Present, variables: &dyn Variables) -> Option<Arc<Planned>> {
         let (planned, context) = (self.planned.lock().clone()?, &present.env.context);
-        let is_valid = std::ptr::eq(planned.catalog.as_ptr(), Arc::as_ptr(&present.env.catalog))
+        let is_valid = planned.basis.holds(&present.env.catalog)
             && planned.search_path == present.search_path
             && planned.user == context.user
             && Arc::ptr_eq(&planned.roles, &context.roles)
@@ -122,12 +122,17 @@ impl Embedded {
         variables: &dyn Variables,
         first: &Catalog,
     ) -> SqlResult<Arc<Planned>> {
-        let bound = capture(&mut frame, body, variables, first)?;
         let to = match self.is_for_cursor.load(Ordering::Relaxed) {
             true => Destination::RoutineCursor,
             false => Destination::Routine,
         };
-        let statement = frame.plan(self.text(), body, to).await?;
+        let catalog = frame.env.catalog.clone();
+        let planning = Box::pin(async {
+            let bound = capture(&mut frame, body, variables, first)?;
+            SqlResult::Ok((bound, frame.plan(self.text(), body, to).await?))
+        });
+        let (planned, basis) = Basis::of(&catalog, planning).await;
+        let (bound, statement) = planned?;
         let columns = statement
             .columns
             .iter()
@@ -136,7 +141,7 @@ impl Embedded {
         let is_query = matches!(body, Plannable::Dml(ast::Dml::Query(_)));
         let context = &frame.env.context;
         let planned = Arc::new(Planned {
-            catalog: Arc::downgrade(&frame.env.catalog),
+            basis,
             search_path: frame.search_path.clone(),
             user: context.user.clone(),
             roles: context.roles.clone(),

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use meridian_sql_executor::may_read_columns;
 use meridian_sql_ir::catalog::{Column, Table};
-use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::expr::{Env, Kind};
+use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical::{Plan, Query};
+use meridian_sql_ir::plan::{self, KeyTest, SystemScan};
+use meridian_sql_ir::system::{Scope, Wanted};
 use meridian_sql_types::SqlResult;
 
 use super::cache::Known;
@@ -19,6 +22,8 @@ const CHUNK: usize = 1_000;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::engine) enum Shown {
     Nothing,
+    /// It names `pg_class` once.
+    SizesOfOneScan,
     Sizes,
     Distributions,
 }
@@ -48,19 +53,23 @@ impl Shown {
             .plan
             .rename_columns(&mut |id| mentions += usize::from(sizes.contains(id)));
         // Each is mentioned once where it is defined.
-        shown.max(if mentions > sizes.len() {
-            Self::Sizes
-        } else {
-            Self::Nothing
+        shown.max(match sizes.len() {
+            defined if mentions <= defined => Self::Nothing,
+            2 => Self::SizesOfOneScan,
+            _ => Self::Sizes,
         })
     }
 
     /// The environment of a frame, with these statistics in its catalog.
-    pub(in crate::engine) async fn load(self, frame: &Frame) -> SqlResult<Arc<Env>> {
+    pub(in crate::engine) async fn load(self, plan: &plan::Plan, frame: &Frame) -> SqlResult<Arc<Env>> {
         let (mut env, mut held) = ((*frame.env).clone(), frame.run.memory.hold());
         let shown = &mut Arc::make_mut(&mut env.catalog).statistics;
         let txn = frame.statistics.shared.snapshot().await?;
-        let tables: Vec<&Table> = frame.env.catalog.tables().collect();
+        let scope = match (self, &class_scans(plan)[..]) {
+            (Self::SizesOfOneScan, [scan]) => known_scope(scan, &frame.env),
+            _ => None,
+        };
+        let tables: Vec<&Table> = scope.unwrap_or(Scope::ALL).tables(&frame.env.catalog).collect();
         for tables in tables.chunks(CHUNK) {
             for (table, summary) in tables.iter().zip(summaries(&*txn, tables).await?) {
                 let is_readable = |column: &Column| may_read_columns(table, &[column.id], &frame.env);
@@ -82,4 +91,35 @@ impl Shown {
         }
         Ok(Arc::new(env))
     }
+}
+
+/// The scans of `pg_class` in a plan.
+fn class_scans(plan: &plan::Plan) -> Vec<&SystemScan> {
+    let (mut pending, mut scans) = (vec![plan], Vec::new());
+    while let Some(next) = pending.pop() {
+        if let plan::Plan::System(scan) = next
+            && scan.relation.name == "pg_class"
+        {
+            scans.push(scan);
+        }
+        next.for_each_input(&mut |input| pending.push(input));
+        pending.extend(next.subplans().into_iter().map(|subquery| &*subquery.plan));
+    }
+    scans
+}
+
+/// The objects that a scan will read, if that is known before it runs.
+fn known_scope(scan: &SystemScan, env: &Env) -> Option<Scope> {
+    let lookup = scan
+        .lookup
+        .as_ref()
+        .filter(|lookup| lookup.test == KeyTest::Equal)?;
+    let value = &lookup.value;
+    let needs_row = value.any(&mut |node| matches!(node.kind, Kind::Column(_) | Kind::Outer(..)));
+    if needs_row || value.can_wait() || value.volatility() == Volatility::Volatile {
+        return None;
+    }
+    // The scan evaluates it again, and reports an error.
+    let wanted = Wanted::values(&[value.eval(&[], env).ok()?]);
+    Some((scan.relation.keys.get(lookup.key)?.scope)(&env.catalog, &wanted))
 }

@@ -280,9 +280,9 @@ impl TransactionStatistics {
 
     /// Stores the samples of ANALYZE after the commit, which has left this catalog.
     pub(in crate::engine) async fn publish(&self, scope: &TransactionScope, catalog: &Catalog) {
-        let mut own = std::mem::take(&mut *self.own.lock());
-        for table in catalog.tables() {
-            if let Some((sampled, seen)) = own.0.remove(&table.storage).and_then(|own| own.analyzed) {
+        let samples = std::mem::take(&mut *self.own.lock());
+        for (storage, own) in samples.0 {
+            if let Some((table, (sampled, seen))) = catalog.table_stored_at(storage).zip(own.analyzed) {
                 let later = changes(scope, table) - seen;
                 let start = self.shared.cache().entry(table).total - later;
                 // The transaction is committed, so it cannot fail. The background task catches up.

@@ -201,7 +201,7 @@ async fn read_page(txn: &dyn Transaction, scan: Scan) -> SqlResult<(Vec<KeyValue
 
 fn place_of(key: &Bytes, value: Option<&Bytes>, env: &Env) -> Option<Place> {
     let storage = keys::storage(key)?;
-    let table = env.catalog.tables().find(|table| table.storage == storage)?;
+    let table = env.catalog.table_stored_at(storage)?;
     let findings = Vec::new();
     let report = Report { table, env, findings };
     let is_its = |index: &Index| Some(index.id) == keys::index_of(key);

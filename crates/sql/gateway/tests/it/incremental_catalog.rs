@@ -1,0 +1,292 @@
+//! A catalog that follows changes equals one that is read anew, and no statement about one object
+//! visits the others.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use meridian_client::fake::FakeCluster;
+use meridian_client::{Builder, Key};
+use meridian_sql::SqlResult;
+use meridian_sql::catalog::{self, Basis, Catalog, keys};
+use meridian_sql::engine::{Engine, EngineSession, Options};
+use meridian_sql::session::{Execution, Session};
+use meridian_sql::store::{Begin, Store};
+use meridian_sql_gateway::ClientStore;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+fn store(cluster: &FakeCluster) -> ClientStore {
+    ClientStore::new(cluster.client_with(Builder::default().changes_tables()))
+}
+
+/// A session on a new node.
+fn node(cluster: &FakeCluster) -> EngineSession {
+    let engine = Engine::new(Arc::new(store(cluster)), Arc::new(|| 0), Options::default());
+    engine.session("ann", &[]).unwrap()
+}
+
+async fn try_run(session: &mut EngineSession, text: &str) -> SqlResult<Vec<String>> {
+    let mut rows = Vec::new();
+    let statements = Box::pin(async {
+        for statement in session.parse(text)? {
+            let prepared = session.prepare(&statement, &[]).await?;
+            let execution = session.execute(prepared, Vec::new()).await?;
+            while let Execution::Rows(portal) = execution {
+                let batch = session.fetch(portal, 0).await?;
+                rows.extend(batch.rows.iter().map(|row| format!("{row:?}")));
+                if batch.done.is_some() {
+                    break;
+                }
+            }
+        }
+        SqlResult::Ok(())
+    });
+    let result = statements.await;
+    result.and(session.sync().await).map(|_| rows)
+}
+
+async fn run(session: &mut EngineSession, text: &str) -> Vec<String> {
+    let result = try_run(session, text).await;
+    result.unwrap_or_else(|error| panic!("{text}: {error}"))
+}
+
+/// How many descriptors and entries of their index a text visits. Loading one visits it, too.
+async fn visits(session: &mut EngineSession, text: &str) -> usize {
+    Basis::of(&Arc::default(), run(session, text)).await.1.visits()
+}
+
+async fn load(store: &ClientStore, known: &Arc<Catalog>) -> Arc<Catalog> {
+    let txn = store.begin(Begin::default()).await.unwrap();
+    catalog::load(&*txn, known).await.unwrap()
+}
+
+fn lines(script: &str) -> impl Iterator<Item = &str> {
+    script.lines().map(str::trim).filter(|line| !line.is_empty())
+}
+
+/// `#` and `@` stand for digits.
+const RANDOM_CHANGES: &str = "
+    CREATE TABLE t# (id serial PRIMARY KEY, a int CHECK (a > 0)); INSERT INTO t# (a) VALUES (1)
+    CREATE TABLE t# (id int PRIMARY KEY, a int REFERENCES t@)
+    CREATE TABLE t# AS SELECT 1 AS id, 2 AS a
+    CREATE TEMP TABLE x# (id serial)
+    DROP TABLE x#
+    DROP TABLE t# CASCADE
+    ALTER TABLE t# RENAME TO swap; ALTER TABLE t@ RENAME TO t#; ALTER TABLE swap RENAME TO t@
+    ALTER TABLE t# ADD e e@
+    ALTER TABLE t# OWNER TO user@
+    ALTER TABLE t# SET SCHEMA s@
+    TRUNCATE t# CASCADE
+    CREATE INDEX CONCURRENTLY ON t# (a)
+    GRANT SELECT ON t# TO PUBLIC
+    CREATE OR REPLACE VIEW v# AS SELECT id FROM t@
+    CREATE TYPE e# AS ENUM ('a')
+    ALTER TYPE e# ADD VALUE 'b@'
+    DROP TYPE e# CASCADE
+    CREATE DOMAIN d# AS e@ CHECK (VALUE = 'a')
+    CREATE OR REPLACE FUNCTION f#() RETURNS int RETURN @
+    CREATE SCHEMA s#
+    DROP SCHEMA s# CASCADE
+    COMMENT ON SCHEMA public IS '#'
+    ALTER DATABASE meridian OWNER TO user#
+    BEGIN; COMMENT ON TABLE t# IS '@'; SAVEPOINT s
+    BEGIN ISOLATION LEVEL READ COMMITTED; CREATE SEQUENCE q#@; SAVEPOINT s
+    ROLLBACK TO s
+    COMMIT
+    COMMIT";
+
+#[tokio::test(start_paused = true)]
+async fn a_catalog_that_follows_random_changes_equals_one_that_is_read_anew() {
+    let changes = Vec::from_iter(lines(RANDOM_CHANGES));
+    for seed in 0..4 {
+        let (cluster, mut rng) = (FakeCluster::new(), StdRng::seed_from_u64(seed));
+        let (store, mut nodes) = (store(&cluster), [node(&cluster), node(&cluster)]);
+        for node in &mut nodes {
+            run(node, "SET statement_timeout = 100; SET lock_timeout = 10").await;
+        }
+        let mut seen = vec![Arc::<Catalog>::default()];
+        for step in 0..150 {
+            let mut text = changes[rng.random_range(0..changes.len())].to_owned();
+            for mark in ['#', '@'] {
+                text = text.replace(mark, &rng.random_range(0..2).to_string());
+            }
+            if step == 120 {
+                text = "DROP SCHEMA public CASCADE; CREATE SCHEMA public".to_owned();
+            }
+            let node = &mut nodes[rng.random_range(0..2)];
+            if try_run(node, &text).await.is_err() && try_run(node, "ROLLBACK TO s").await.is_err() {
+                run(node, "ROLLBACK").await;
+            }
+            let last = seen.last().unwrap();
+            if rng.random_bool(0.1) {
+                // A node of an earlier release leaves no record.
+                let record = Key(keys::catalog_change(last.version.try_into().unwrap()));
+                let client = cluster.client_with(Builder::default().changes_tables());
+                client.delete(record).await.unwrap();
+            }
+            let base = seen.iter().rev().nth(rng.random_range(0..6)).unwrap_or(last);
+            let (followed, anew) = (load(&store, base).await, load(&store, &Arc::default()).await);
+            assert!(
+                followed.has_contents_of(&anew),
+                "seed {seed}, step {step}: {text}"
+            );
+            let all = followed
+                .objects()
+                .chain(last.objects())
+                .map(|object| object.oid());
+            let differing = all
+                .filter(|oid| followed.object(*oid).map(Arc::as_ptr) != last.object(*oid).map(Arc::as_ptr));
+            assert_eq!(followed.differences(last), BTreeSet::from_iter(differing));
+            seen.push(followed);
+        }
+        let versions = BTreeSet::from_iter(seen.iter().map(|catalog| catalog.version));
+        assert!(
+            versions.len() > 15,
+            "seed {seed} has committed too little: {versions:?}"
+        );
+    }
+}
+
+const ABOUT_ONE_OBJECT: &str = "
+    CREATE SCHEMA s
+    CREATE TYPE mood AS ENUM ('ok')
+    CREATE DOMAIN positive AS int CHECK (VALUE > 0)
+    CREATE TYPE pair AS (x int)
+    CREATE TABLE t (id serial PRIMARY KEY, m mood, p positive, q pair, n int CHECK (n > 0) REFERENCES kept)
+    INSERT INTO t DEFAULT VALUES
+    CREATE INDEX i ON t (n)
+    CREATE INDEX CONCURRENTLY ON t (m)
+    CREATE VIEW v AS SELECT id, m FROM t
+    CREATE MATERIALIZED VIEW mv AS TABLE v
+    CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'
+    CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()
+    CREATE POLICY p ON t USING (id > 0)
+    INSERT INTO t DEFAULT VALUES
+    ALTER TABLE t ADD c int
+    ALTER TABLE t ALTER c TYPE bigint
+    ALTER TABLE t RENAME c TO d
+    BEGIN ISOLATION LEVEL READ COMMITTED; ALTER TABLE t DROP d; COMMIT
+    ALTER TABLE t OWNER TO bob
+    ALTER SEQUENCE t_id_seq RESTART
+    ALTER TYPE mood ADD VALUE 'sad'
+    ALTER TYPE mood RENAME TO humour
+    ALTER TYPE pair ADD ATTRIBUTE y int
+    ALTER DOMAIN positive ADD CHECK (VALUE < 9)
+    ALTER FUNCTION f RENAME TO h
+    ALTER VIEW v SET SCHEMA s
+    ALTER SCHEMA s RENAME TO z
+    GRANT SELECT ON t TO PUBLIC
+    COMMENT ON TABLE t IS 'a'
+    ANALYZE t
+    SELECT c.oid, nspname, pg_get_userbyid(relowner) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relname ~ '^(t)$' AND pg_table_is_visible(c.oid)
+    SELECT * FROM pg_class WHERE oid = 't'::regclass
+    SELECT *, format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = 't'::regclass
+    SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = 't'::regclass
+    SELECT pg_get_indexdef(indexrelid) FROM pg_index WHERE indrelid = 't'::regclass
+    SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conname = 't_pkey'
+    SELECT * FROM pg_type t LEFT JOIN pg_range ON rngtypid = t.oid WHERE typname = 'humour'
+    SELECT * FROM pg_depend WHERE refobjid = 't'::regclass
+    SELECT rolname, pg_get_serial_sequence('t', 'id') FROM pg_roles, pg_extension
+    SELECT * FROM information_schema.columns WHERE table_name = 't'
+    SELECT * FROM information_schema.table_constraints c JOIN information_schema.key_column_usage USING (constraint_name) WHERE c.table_name = 't'
+    CREATE TEMP TABLE x (a int) ON COMMIT DELETE ROWS
+    INSERT INTO x VALUES (1)
+    DISCARD TEMP
+    TRUNCATE t
+    DROP INDEX i
+    DROP FUNCTION h CASCADE
+    DROP SCHEMA z CASCADE
+    DROP TYPE humour, pair, positive CASCADE
+    DROP TABLE t";
+
+#[tokio::test]
+async fn statements_about_one_object_visit_no_others_on_any_node() {
+    let mut counts = [Vec::new(), Vec::new()];
+    for (tables, counts) in [10, 60].into_iter().zip(&mut counts) {
+        let cluster = FakeCluster::new();
+        let (mut here, mut there) = (node(&cluster), node(&cluster));
+        for number in 0..tables {
+            let columns = "id serial PRIMARY KEY, n int CHECK (n > 0) REFERENCES t0";
+            run(&mut here, &format!("CREATE TABLE t{number} ({columns})")).await;
+        }
+        run(&mut here, "CREATE TABLE kept (id int PRIMARY KEY)").await;
+        run(&mut there, "TABLE kept").await;
+        for text in lines(ABOUT_ONE_OBJECT) {
+            counts.push((
+                text,
+                visits(&mut here, text).await,
+                visits(&mut there, "TABLE kept").await,
+            ));
+        }
+    }
+    let [few, many] = counts;
+    assert!(few.iter().all(|(_, here, _)| *here > 0));
+    let growing = Vec::from_iter(
+        few.iter()
+            .zip(&many)
+            .filter(|(few, many)| many.1 > few.1 || many.2 > few.2),
+    );
+    assert!(growing.is_empty(), "{growing:#?}");
+}
+
+#[tokio::test]
+async fn a_plan_lasts_until_something_changes_that_it_has_read_or_missed() {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (node(&cluster), node(&cluster));
+    let query = "SELECT f(a) FROM t WHERE a > 0";
+    let schema = "CREATE SCHEMA first; CREATE TABLE t AS SELECT 1 AS a;
+        CREATE FUNCTION f(a bigint) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN a; END'";
+    run(&mut there, schema).await;
+    run(
+        &mut here,
+        "SET search_path = first, public; SET pg_stat_statements.track_planning = on",
+    )
+    .await;
+    run(&mut here, &format!("PREPARE p AS {query}; EXECUTE p")).await;
+    let plans = "SELECT sum(plans) FROM pg_stat_statements WHERE query LIKE '%f(a) FROM t%'";
+    for (change, result, is_related) in [
+        ("CREATE TEMP TABLE t (a int); DROP TABLE t", 1, false),
+        ("CREATE TABLE u (a int); GRANT ALL ON u TO PUBLIC", 1, false),
+        ("CREATE FUNCTION g() RETURNS int RETURN 1", 1, false),
+        ("TRUNCATE t; INSERT INTO t VALUES (2)", 2, true),
+        ("CREATE TABLE first.t AS SELECT 3 AS a", 3, true),
+        ("CREATE FUNCTION f(a int) RETURNS int RETURN 4", 4, true),
+        ("DROP FUNCTION f(int)", 3, true),
+    ] {
+        let before = run(&mut here, plans).await;
+        run(&mut there, change).await;
+        assert_eq!(
+            run(&mut here, "EXECUTE p").await,
+            [format!("[Int4({result})]")],
+            "{change}"
+        );
+        assert_eq!(run(&mut here, plans).await != before, is_related, "{change}");
+    }
+}
+
+#[tokio::test]
+async fn the_index_finds_dependents_that_do_not_name_what_they_need() {
+    let mut session = node(&FakeCluster::new());
+    let schema = r#"
+        CREATE SCHEMA s; CREATE TYPE s.mood AS ENUM ('ok'); CREATE TYPE pair AS (m s.mood[], n int);
+        CREATE TYPE span AS RANGE (subtype = int, multirange_type_name = s.spans);
+        CREATE TABLE "it's a ""T""" (id serial PRIMARY KEY, p pair); CREATE TABLE typed OF pair;
+        CREATE VIEW v AS SELECT (p).m = '{ok}' AS b FROM "it's a ""T""" GROUP BY id;
+        CREATE FUNCTION make() RETURNS pair IMMUTABLE RETURN NULL::pair;
+        CREATE TABLE checked (a int CHECK (a > (make()).n)); CREATE INDEX i ON checked (a);
+        CREATE FUNCTION near(int, int) RETURNS bool RETURN true;
+        CREATE OPERATOR <~> (leftarg = int, rightarg = int, function = near);
+        CREATE DOMAIN d AS int CHECK (VALUE <~> 1);
+        CREATE TABLE literals (a oid DEFAULT 'i'::regclass, b oid DEFAULT 'd[]'::regtype, c text DEFAULT '{}'::s.spans);
+        CREATE POLICY p ON literals USING (EXISTS (TABLE v));
+        CREATE PROCEDURE fill() BEGIN ATOMIC INSERT INTO checked VALUES (1); END"#;
+    run(&mut session, schema).await;
+    let needed = run(&mut session, "SELECT DISTINCT refobjid::int8 FROM pg_depend").await;
+    assert!(needed.len() > 12, "{needed:?}");
+    for row in needed {
+        let oid = row.trim_start_matches("[Int8(").trim_end_matches(")]");
+        let by = |column| format!("SELECT * FROM pg_depend WHERE {column} = '{oid}'");
+        let filtered = run(&mut session, &by("refobjid::int8 + 0")).await;
+        assert_eq!(run(&mut session, &by("refobjid")).await, filtered);
+    }
+}

@@ -1,0 +1,78 @@
+//! Finds the few objects that may depend on another, without binding any definition.
+//!
+//! A definition reaches an object by its name or OID. It reaches a type also through a *carrier*:
+//! a relation, routine or type that has values of it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use meridian_sql_types::Oid;
+
+use super::contents::Search;
+use super::terms::{Term, word, words};
+use super::{Catalog, FIRST_OID, Object, Table, UserType};
+
+impl Catalog {
+    /// These objects and at least all that directly depend on a part of one, in the order of OIDs.
+    pub fn possible_dependents(&self, on: impl IntoIterator<Item = Oid>) -> Vec<&Arc<Object>> {
+        let search = |term| self.contents.search(Search::of(term));
+        let (mut pending, mut found) = (Vec::from_iter(on), BTreeSet::new());
+        let mut terms = BTreeSet::new();
+        while let Some(oid) = pending.pop() {
+            let Some(carrier) = self.object(oid).filter(|_| found.insert(oid)) else {
+                continue;
+            };
+            let Some(mentions) = self.mentions(carrier) else {
+                return self.objects().collect();
+            };
+            terms.extend(mentions);
+            terms.extend([Term::Uses(oid), Term::References(oid), Term::InSchema(oid)]);
+            let types = std::iter::once(oid).chain(carrier.stored_array());
+            pending.extend(types.map(Term::UsesType).flat_map(search));
+        }
+        found.extend(terms.into_iter().flat_map(search));
+        found.into_iter().filter_map(|oid| self.object(oid)).collect()
+    }
+
+    /// The tables among the possible dependents of one object.
+    pub fn possibly_dependent_tables(&self, on: Oid) -> impl Iterator<Item = &Table> {
+        let objects = self.possible_dependents([on]).into_iter();
+        objects.filter_map(|object| object.as_table())
+    }
+
+    /// Words of which a definition has one if it names this object or a part of it. `None`: it
+    /// needs no word, as for a cast, an operator, or the members of an extension.
+    fn mentions(&self, object: &Object) -> Option<Vec<Term>> {
+        if object.oid().0 < FIRST_OID || object.as_schema().is_some_and(|it| !it.extensions.is_empty()) {
+            return None;
+        }
+        let indexes = object.as_table().into_iter().flat_map(|table| &table.indexes);
+        let mut names = vec![object.name()];
+        names.extend(
+            indexes
+                .map(|index| index.name.as_str())
+                .filter(|name| !name.is_empty()),
+        );
+        names.extend(
+            object
+                .as_type()
+                .and_then(UserType::multirange)
+                .map(|(_, name)| name),
+        );
+        let mut numbers = object.numbers();
+        for ty in object
+            .ty()
+            .into_iter()
+            .chain(object.ty().and_then(Oid::multirange))
+        {
+            numbers.push(ty.0);
+            numbers.extend(self.type_descriptor(ty).and_then(|found| Some(found.array?.0)));
+        }
+        let longest = names
+            .into_iter()
+            .map(|name| words(name).max_by_key(|word| word.len()).map(word));
+        longest
+            .chain(numbers.iter().map(|number| Some(word(&number.to_string()))))
+            .collect()
+    }
+}

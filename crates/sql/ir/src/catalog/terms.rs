@@ -1,0 +1,166 @@
+//! The terms under which the catalog's index lists an object.
+//!
+//! Invariant: they depend on its descriptor alone. So the index is the same, in whatever order
+//! objects were added, replaced and removed.
+
+use std::collections::BTreeSet;
+
+use meridian_sql_types::Oid;
+use meridian_sql_types::types::text::truncate_name;
+
+use super::routine::Support;
+use super::{FIRST_OID, Index, Object, Trigger, TypeDefinition};
+
+/// A key of the index. Unless a variant says otherwise, its values are the OIDs of objects.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Term {
+    Group(Group),
+    Schema(String),
+    /// A name in a schema. Its value may be an index.
+    Relation(String, Oid),
+    /// A name in a schema. Its value is the type.
+    Type(String, Oid),
+    Routine(String),
+    /// A name in a schema. Its values are tables and domains.
+    Constraint(String, Oid),
+    /// Its value is the schema.
+    Extension(String),
+    Owner(String),
+    InSchema(Oid),
+    Storage(u32),
+    /// An object whose OID a field of the descriptor holds.
+    Uses(Oid),
+    /// The table to which a foreign key refers.
+    References(Oid),
+    /// An enum, a domain, an array of one, or the object that defines any other type.
+    UsesType(Oid),
+    /// The hash of a word in a definition.
+    Word(u64),
+    /// A number that the object has taken from the counter.
+    Number(u32),
+}
+
+/// Objects that are listed together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Group {
+    Schemas,
+    Routines,
+    /// Composite types, domains and range types.
+    Types,
+    Domains,
+    /// Enums to which the open transaction has added labels.
+    UncommittedEnums,
+}
+
+/// The entries of the index for an object.
+pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
+    let (schema, name) = (object.schema(), object.name().to_owned());
+    let constraint = |name: &str| Term::Constraint(name.to_owned(), schema);
+    let mut entries = BTreeSet::new();
+    let mut terms = vec![Term::Owner(object.owner().to_owned()), Term::InSchema(schema)];
+    let mut types = Vec::from_iter(object.used_types());
+    let mut uses = Vec::from_iter(object.triggers().iter().flat_map(Trigger::named_objects));
+    match object {
+        Object::Schema(found) => {
+            terms.extend([Term::Group(Group::Schemas), Term::Schema(name)]);
+            terms.extend(found.extensions.iter().map(|it| Term::Extension(it.name.clone())));
+        }
+        Object::Routine(routine) => {
+            terms.extend([Term::Group(Group::Routines), Term::Routine(name)]);
+            types.extend(routine.types());
+            uses.extend(routine.supports());
+        }
+        Object::Table(table) => {
+            // The index of a hidden key has no name that statements could use.
+            let is_hidden = table.columns.iter().any(|column| column.is_hidden);
+            for index in table.indexes.iter().skip(is_hidden.into()) {
+                entries.insert((Term::Relation(index.name.clone(), schema), index.oid));
+            }
+            terms.extend([Term::Relation(name, schema), Term::Storage(table.storage)]);
+            terms.extend(table.constraints().map(|(name, _)| constraint(name)));
+            terms.extend(table.foreign_keys.iter().map(|key| Term::References(key.to)));
+            uses.extend(table.of_type.and_then(Oid::defining_object));
+            uses.extend(table.materialized.iter().flat_map(|view| &view.uses));
+        }
+        Object::View(view) => {
+            terms.push(Term::Relation(name, schema));
+            uses.extend(&view.uses);
+        }
+        Object::Sequence(sequence) => {
+            terms.push(Term::Relation(name, schema));
+            uses.extend(sequence.owned_by.map(|(table, _)| table));
+        }
+        Object::Enum(found) => {
+            terms.push(Term::Type(name, schema));
+            if !found.uncommitted.is_empty() {
+                terms.push(Term::Group(Group::UncommittedEnums));
+            }
+        }
+        Object::Type(found) => {
+            for ((schema, name), ty) in found.names() {
+                entries.insert((Term::Type(name.to_owned(), schema), ty));
+            }
+            terms.push(Term::Group(Group::Types));
+            terms.extend(found.checks().iter().map(|check| constraint(&check.name)));
+            match &found.definition {
+                TypeDefinition::Composite(_) => terms.push(Term::Relation(name, schema)),
+                TypeDefinition::Domain(_) => terms.push(Term::Group(Group::Domains)),
+                TypeDefinition::Range(range) => {
+                    uses.extend(range.multirange_schema);
+                    if let Some(Support::Routine(oid)) = range.difference {
+                        uses.push(oid);
+                    }
+                }
+            }
+        }
+    }
+    for text in object.definitions() {
+        terms.extend(words(text).map(word));
+    }
+    let types = types.into_iter().filter(|ty| ty.0 >= FIRST_OID);
+    terms.extend(types.map(|ty| Term::UsesType(ty.defining_object().unwrap_or(ty))));
+    terms.extend(uses.into_iter().map(Term::Uses));
+    terms.extend(object.numbers().into_iter().map(Term::Number));
+    entries.extend(terms.into_iter().map(|term| (term, object.oid())));
+    entries
+}
+
+/// The runs of letters and digits in a text, also within quotes.
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+    let is_separator = |c: char| c.is_ascii() && !c.is_ascii_alphanumeric() && c != '_';
+    text.split(is_separator).filter(|word| !word.is_empty())
+}
+
+/// The term of a word, whatever its case. The name of an array type has that of its elements.
+pub(super) fn word(word: &str) -> Term {
+    let mix =
+        |hash: u64, byte: u8| (hash ^ u64::from(byte.to_ascii_lowercase())).wrapping_mul(0x100_0000_01b3);
+    Term::Word(truncate_name(word).trim_start_matches('_').bytes().fold(0, mix))
+}
+
+impl Object {
+    /// All resolved SQL in its descriptor. The body of a routine that is a string is not resolved.
+    pub fn definitions(&self) -> Vec<&String> {
+        let mut all = Vec::new();
+        for column in self.columns() {
+            all.extend(column.default.iter().chain(&column.generated));
+        }
+        all.extend(self.triggers().iter().flat_map(|trigger| &trigger.condition));
+        match self {
+            Self::Table(table) => {
+                all.extend(table.checks.iter().map(|check| &check.condition));
+                all.extend(table.indexes.iter().flat_map(Index::expressions));
+                all.extend(table.row_security.conditions());
+                all.extend(table.materialized.iter().map(|view| &view.query));
+            }
+            Self::View(view) => all.push(&view.query),
+            Self::Routine(routine) => all.extend(routine.definitions()),
+            Self::Type(found) => {
+                all.extend(found.as_domain().and_then(|domain| domain.default.as_ref()));
+                all.extend(found.checks().iter().map(|check| &check.condition));
+            }
+            Self::Schema(_) | Self::Sequence(_) | Self::Enum(_) => {}
+        }
+        all
+    }
+}

@@ -3,7 +3,6 @@
 //! The statement that calls one sees none of its writes. A volatile routine sees all that has been
 //! written, and any other routine sees what its caller does.
 
-use std::any::Any;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
@@ -19,7 +18,7 @@ use crate::{Rows, Run, TriggerCall, pace};
 const MAX_DEPTH: usize = 1_000;
 
 /// Runs the bodies of routines within one transaction.
-pub trait Routines: Any + Send + Sync {
+pub trait Routines: Send + Sync {
     /// The results of a routine, each as a row of one value. `args`: those of its inputs.
     fn call(
         self: Arc<Self>,

@@ -10,6 +10,7 @@ use super::args::{bytea, check_bytes, int, text};
 use super::strings::{overlay_range, size, substring_range};
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{self, Pace, tick};
+use meridian_sql_types::types::text::bytes::{parse_escaped, parse_hexadecimal};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 fn invalid(message: impl Into<String>) -> SqlError {
@@ -64,28 +65,6 @@ fn encode(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     }))
 }
 
-fn from_hex(value: &str) -> SqlResult<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(value.len() / 2);
-    let mut first = None;
-    for character in value.chars().paced() {
-        if first.is_none() && matches!(character, ' ' | '\n' | '\t' | '\r') {
-            continue;
-        }
-        let digit = character
-            .to_digit(16)
-            .and_then(|digit| u8::try_from(digit).ok())
-            .ok_or_else(|| invalid(format!("invalid hexadecimal digit: \"{character}\"")))?;
-        match first.take() {
-            None => first = Some(digit),
-            Some(first) => bytes.push(first * 16 + digit),
-        }
-    }
-    if first.is_some() {
-        return Err(invalid("invalid hexadecimal data: odd number of digits"));
-    }
-    Ok(bytes)
-}
-
 /// Reads base64 with spaces and line ends anywhere. Groups may follow one with padding; as in
 /// PostgreSQL they have as many bytes as that one.
 fn from_base64(value: &str) -> SqlResult<Vec<u8>> {
@@ -126,47 +105,12 @@ fn from_base64(value: &str) -> SqlResult<Vec<u8>> {
     Ok(bytes)
 }
 
-fn from_escape(value: &str) -> SqlResult<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(value.len());
-    let mut rest = value.as_bytes();
-    loop {
-        tick(2);
-        rest = match rest {
-            [] => return Ok(bytes),
-            [b'\\', b'\\', rest @ ..] => {
-                bytes.push(b'\\');
-                rest
-            }
-            [
-                b'\\',
-                a @ b'0'..=b'3',
-                b @ b'0'..=b'7',
-                c @ b'0'..=b'7',
-                rest @ ..,
-            ] => {
-                bytes.push((a - b'0') * 64 + (b - b'0') * 8 + (c - b'0'));
-                rest
-            }
-            [b'\\', ..] => {
-                return Err(SqlError::new(
-                    state::INVALID_TEXT_REPRESENTATION,
-                    "invalid input syntax for type bytea",
-                ));
-            }
-            [byte, rest @ ..] => {
-                bytes.push(*byte);
-                rest
-            }
-        };
-    }
-}
-
 fn decode(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (value, format) = (text(args, 0)?, text(args, 1)?);
     let bytes = match format.to_ascii_lowercase().as_str() {
-        "hex" => from_hex(value)?,
+        "hex" => parse_hexadecimal(value)?,
         "base64" => from_base64(value)?,
-        "escape" => from_escape(value)?,
+        "escape" => parse_escaped(value.as_bytes())?,
         _ => return Err(invalid(format!("unrecognized encoding: \"{format}\""))),
     };
     Ok(Datum::Bytea(bytes.into()))

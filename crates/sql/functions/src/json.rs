@@ -24,7 +24,7 @@ use super::{Aggregate, Call, Function, Operator, SetFunction, Volatility};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-pub use build::{row_to_json, row_to_jsonb};
+pub use build::row_to_json;
 
 const BOOL: Oid = Oid::BOOL;
 const INT4: Oid = Oid::INT4;

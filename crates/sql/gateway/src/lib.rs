@@ -53,6 +53,7 @@ use meridian_sql::execute::TempSpace;
 use meridian_sql::memory::Budget;
 use meridian_sql::publisher::Subscriber;
 use meridian_sql::roles::SharedDirectory;
+use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_tls::NodeTls;
 use meridian_types::{Members, NodeName};
 use tokio::net::TcpListener;
@@ -79,8 +80,6 @@ use users::Users;
 pub const DRAIN: Duration = Duration::from_secs(10);
 /// The memory for SQL if that of the process is not known.
 const DEFAULT_BUDGET_BYTES: u64 = 1 << 30;
-/// The seconds from 1970 to 2000, where PostgreSQL's timestamps begin.
-const EPOCH: i64 = 946_684_800;
 
 /// What the sessions of a server have in common.
 #[derive(Clone, Debug)]
@@ -351,5 +350,5 @@ fn now() -> i64 {
 
 /// Microseconds since 2000 from the time since 1970.
 fn since_2000(since_1970: Duration) -> i64 {
-    i64::try_from(since_1970.as_micros()).unwrap_or(i64::MAX) - EPOCH * 1_000_000
+    i64::try_from(since_1970.as_micros()).unwrap_or(i64::MAX) - UNIX_EPOCH_MICROS
 }

@@ -14,6 +14,7 @@ use meridian_client::{
 use meridian_sql::error::{Refusal, state};
 use meridian_sql::store::{self, Begin, Committed, LogHold, Outcome, Store, Transaction};
 use meridian_sql::{SqlError, SqlResult};
+use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_types::mutation::{Rule, is_broken};
 
 use crate::changes::Journals;
@@ -181,7 +182,7 @@ pub(crate) fn exceeds_limit(error: &Error) -> bool {
 
 /// A timestamp, which counts nanoseconds since 1970, in microseconds since 2000.
 fn micros(timestamp: Timestamp) -> i64 {
-    i64::try_from(timestamp.0 / 1_000).unwrap_or(i64::MAX) - crate::EPOCH * 1_000_000
+    i64::try_from(timestamp.0 / 1_000).unwrap_or(i64::MAX) - UNIX_EPOCH_MICROS
 }
 
 /// The same for a read. Its snapshot was too old for storage, not merely for the owners' memory.

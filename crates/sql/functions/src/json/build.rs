@@ -195,11 +195,6 @@ pub fn row_to_json(names: &[Arc<str>], values: &[Datum], context: &Context) -> D
     Datum::Json(out.into())
 }
 
-/// A row as jsonb, with the names of its columns.
-pub fn row_to_jsonb(names: &[Arc<str>], values: &[Datum], context: &Context) -> SqlResult<Datum> {
-    datum(json_of_record(names, values, context)?)
-}
-
 /// Refuses values that cannot be keys.
 pub fn check_key(value: &Datum) -> SqlResult<()> {
     match value {

@@ -197,8 +197,6 @@ fn names_the_columns_of_rows() {
     let context = Context::default();
     let json = row_to_json(&names, &values, &context);
     assert_eq!(shown(&json), r#"{"id":1,"name":"x"}"#);
-    let jsonb = row_to_jsonb(&names, &values, &context).unwrap();
-    assert_eq!(shown(&jsonb), r#"{"id": 1, "name": "x"}"#);
 }
 
 /// Runs with half of the stack that threads usually have.

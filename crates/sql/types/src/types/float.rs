@@ -140,24 +140,7 @@ pub fn write_f64(value: f64, extra_digits: i32, out: &mut String) {
         let _ = write!(out, "{}", value as i64);
         return;
     }
-    let mut text = format!("{value:e}");
-    if is_midpoint(&text, 53) {
-        text = (1..17)
-            .map(|digits| format!("{value:.digits$e}"))
-            .find(|text| text.parse() == Ok(value) && !is_midpoint(text, 53))
-            .unwrap_or(text);
-    }
-    // Of two numbers equally near, PostgreSQL takes the even one, as Rust does for a fixed length.
-    let digits = text
-        .bytes()
-        .take_while(|byte| *byte != b'e')
-        .filter(u8::is_ascii_digit)
-        .count();
-    if digits > 15 {
-        let even = format!("{value:.*e}", digits - 1);
-        text = if even.parse() == Ok(value) { even } else { text };
-    }
-    write_scientific(&text, 15, out);
+    write_shortest(value, 53, 15, 17, out);
 }
 
 /// Appends a real number: see [`write_f64`].
@@ -168,23 +151,37 @@ pub fn write_f32(value: f32, extra_digits: i32, out: &mut String) {
     if extra_digits <= 0 {
         return write_rounded(value.into(), 6 + extra_digits, out);
     }
+    write_shortest(value, 24, 6, 9, out);
+}
+
+/// Appends the shortest text that reads back as the value, whose mantissa has so many bits. Its
+/// type keeps `exact_digits` decimal digits, and needs at most `max_digits`.
+fn write_shortest<F>(value: F, bits: u32, exact_digits: u8, max_digits: usize, out: &mut String)
+where
+    F: Copy + PartialEq + std::str::FromStr + std::fmt::LowerExp,
+{
     let mut text = format!("{value:e}");
-    if is_midpoint(&text, 24) {
-        text = (1..9)
+    if is_midpoint(&text, bits) {
+        text = (1..max_digits)
             .map(|digits| format!("{value:.digits$e}"))
-            .find(|text| text.parse() == Ok(value) && !is_midpoint(text, 24))
+            .find(|text| text.parse().ok() == Some(value) && !is_midpoint(text, bits))
             .unwrap_or(text);
     }
+    // Of two numbers equally near, PostgreSQL takes the even one, as Rust does for a fixed length.
     let digits = text
         .bytes()
         .take_while(|byte| *byte != b'e')
         .filter(u8::is_ascii_digit)
         .count();
-    if digits > 6 {
+    if digits > usize::from(exact_digits) {
         let even = format!("{value:.*e}", digits - 1);
-        text = if even.parse() == Ok(value) { even } else { text };
+        text = if even.parse().ok() == Some(value) {
+            even
+        } else {
+            text
+        };
     }
-    write_scientific(&text, 6, out);
+    write_scientific(&text, exact_digits.into(), out);
 }
 
 fn write_special(value: f64, out: &mut String) -> bool {

@@ -3,7 +3,7 @@
 //! Names of tables, types and roles are looked up elsewhere, and so are labels of enums: here, oids
 //! are numbers, and an enum value brings its label.
 
-mod bytes;
+pub mod bytes;
 mod integer;
 mod string;
 

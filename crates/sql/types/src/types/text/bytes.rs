@@ -15,7 +15,8 @@ pub(super) fn parse_bytea(text: &str) -> SqlResult<Vec<u8>> {
     }
 }
 
-fn parse_hexadecimal(text: &str) -> SqlResult<Vec<u8>> {
+/// Reads pairs of hexadecimal digits.
+pub fn parse_hexadecimal(text: &str) -> SqlResult<Vec<u8>> {
     let digit = |c: char| {
         c.to_digit(16).map(|digit| digit as u8).ok_or_else(|| {
             SqlError::new(
@@ -43,7 +44,8 @@ fn parse_hexadecimal(text: &str) -> SqlResult<Vec<u8>> {
     Ok(bytes)
 }
 
-fn parse_escaped(mut text: &[u8]) -> SqlResult<Vec<u8>> {
+/// Reads bytes in the escape format.
+pub fn parse_escaped(mut text: &[u8]) -> SqlResult<Vec<u8>> {
     let mut bytes = Vec::with_capacity(text.len());
     loop {
         tick(2);

@@ -254,11 +254,15 @@ pub fn read_in(text: &str, range: Range, style: IntervalStyle) -> Result<SqlResu
         result => result,
     }?;
     let months = i32::try_from(i64::from(sum.years) * 12 + i64::from(sum.months)).ok();
-    Ok(months.ok_or_else(out_of_range).map(|months| Interval {
+    let interval = months.map(|months| Interval {
         months,
         days: sum.days,
         micros: sum.micros,
-    }))
+    });
+    // The two extremes stand for the infinities, which a finite text must not become.
+    Ok(interval
+        .filter(|interval| interval.is_finite())
+        .ok_or_else(out_of_range))
 }
 
 /// What a number means, reading from right to left.

@@ -100,7 +100,7 @@ impl Writer<'_> {
             .flat_map(|(columns, rows)| columns.iter().chain(rows));
         let generated = self.rules.generated.iter().map(|(_, value)| value);
         let mut indexes = self.table.indexes.iter();
-        point::is_possible(&modify.input)
+        scan.index == 0 && point::is_point(scan)
             && !indexes.any(|index| index.stored_columns().contains(&column.id))
             && !modify.returns_rows
             && self.triggers.is_none()

@@ -1,63 +1,77 @@
-//! Point queries: single rows by their primary key. One read of the store is all that they need, so
-//! they run without a transaction of their own.
+//! Point queries: single rows by unique keys, also joined by them. They run without a transaction.
+//!
+//! A plan is evaluated on the values of one snapshot. If it needs further keys, all are read again
+//! in a new snapshot, and the evaluation starts over. So no result mixes two snapshots.
 
-pub mod lookups;
+use std::sync::Arc;
 
 use bytes::Bytes;
-
-use super::BATCH;
-use super::counts::Reads;
-use super::eval::is_plain;
-use super::rows::decode_some;
-use super::scan::{Span, spans};
+use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
-use meridian_sql_ir::plan::{Operation, Plan, TableScan};
-use meridian_sql_types::SqlResult;
-use meridian_sql_types::encoding::row::large;
+use meridian_sql_ir::plan::{Join, JoinKind, Operation, Plan, TableScan};
+use meridian_sql_types::{Datum, SqlResult};
 
-/// The only table that a plan reads, if all of its other operators take one row after another.
-fn table(plan: &Plan) -> Option<&TableScan> {
-    match plan {
-        Plan::Scan(scan) if scan.bounds().all(is_plain) => Some(scan),
-        Plan::Filter(input, condition) | Plan::OneTimeFilter(input, condition) if is_plain(condition) => {
-            table(input)
+use crate::BATCH;
+use crate::counts::Reads;
+use crate::eval::is_plain;
+use crate::lookup_join::has_equal_keys;
+use crate::rows::row_keys_of;
+use crate::scan::{Span, spans};
+
+/// Each read may have to wait for its snapshot, so a transaction is faster for longer chains.
+const MAX_READS: usize = 4;
+/// The limit on the keys of a query that needs several reads.
+pub const MAX_KEYS: usize = 32;
+
+/// What an evaluation gives.
+pub enum Evaluated {
+    /// The result of the query.
+    Rows(Vec<Row>),
+    /// The keys that the next evaluation needs after the [`first_keys`].
+    Needs(Vec<Bytes>),
+}
+
+/// How many sequential reads a plan needs at most, if it is such a query.
+pub fn reads(plan: &Plan) -> Option<usize> {
+    let count = match plan {
+        Plan::Scan(scan) => {
+            let is_simple = scan.offset.is_none() && scan.pushdown.is_none() && scan.union.is_empty();
+            (is_simple && is_point(scan) && scan.filter.iter().all(is_plain))
+                .then(|| 1 + usize::from(scan.fetches_rows()))?
         }
-        Plan::Project(input, exprs) if exprs.iter().all(is_plain) => table(input),
+        Plan::Filter(input, condition) | Plan::OneTimeFilter(input, condition) if is_plain(condition) => {
+            reads(input)?
+        }
+        Plan::Project(input, exprs) if exprs.iter().all(is_plain) => reads(input)?,
+        Plan::Join(join) => {
+            let right = reads(right_of(join)?)?;
+            let keys = join.keys.iter().flat_map(|(left, right)| [left, right]);
+            keys.chain(&join.condition).all(is_plain).then_some(right)? + reads(&join.left)?
+        }
+        _ => return None,
+    };
+    (count <= MAX_READS).then_some(count)
+}
+
+/// The plan for the right rows of one left row.
+fn right_of(join: &Join) -> Option<&Plan> {
+    match join.kind {
+        JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti => match join.is_lateral {
+            true => Some(&join.right),
+            false => join.lookup.as_ref().map(|lookup| &lookup.plan),
+        },
         _ => None,
     }
-}
-
-/// Whether a query may read single rows only.
-pub fn is_possible(plan: &Plan) -> bool {
-    // The rows are in the first index. In others there are only their keys.
-    table(plan).is_some_and(is_point)
-}
-
-fn is_point(scan: &TableScan) -> bool {
-    scan.index == 0 && scan.reads_single_keys()
-}
-
-/// The keys of all rows that a query reads. `None`: it needs more than single rows.
-pub fn keys(plan: &Plan, env: &Env) -> SqlResult<Option<Vec<Bytes>>> {
-    let Some(scan) = table(plan).filter(|scan| scan.reads_single_keys()) else {
-        return Ok(None);
-    };
-    let key = |span| match span {
-        Span::Key(key) => Some(key),
-        Span::Range(..) => None,
-    };
-    let spans = spans(scan, env)?;
-    Ok(match spans.len() <= BATCH {
-        true => spans.into_iter().map(key).collect(),
-        false => None,
-    })
 }
 
 /// The keys that any plan reads before all others, if it begins with single rows.
 pub fn first_keys(plan: &Plan, env: &Env) -> Option<Vec<Bytes>> {
     match plan {
-        Plan::Scan(_) => keys(plan, env).ok()?,
-        Plan::Filter(input, _) | Plan::Project(input, _) | Plan::Lock(input, _) => first_keys(input, env),
+        Plan::Scan(scan) if is_point(scan) => keys(scan, env),
+        Plan::Filter(input, _)
+        | Plan::OneTimeFilter(input, _)
+        | Plan::Project(input, _)
+        | Plan::Lock(input, _) => first_keys(input, env),
         Plan::Join(join) => first_keys(&join.left, env),
         Plan::Modify(modify) if !matches!(modify.operation, Operation::Insert(_)) => {
             first_keys(&modify.input, env)
@@ -66,36 +80,157 @@ pub fn first_keys(plan: &Plan, env: &Env) -> Option<Vec<Bytes>> {
     }
 }
 
-/// Whether a query needs large values of these rows, which only a transaction can read.
-pub fn needs_large(plan: &Plan, found: &[Option<Bytes>]) -> bool {
-    let is_needed =
-        |id| table(plan).is_some_and(|scan| scan.table.position(id).is_some_and(|at| scan.reads_large(at)));
-    let mut rows = found.iter().flatten();
-    rows.any(|row| large::has_references(row) && large::small_values(row, is_needed).is_err())
+/// Whether a scan reads single keys, which are known without the executor.
+pub(crate) fn is_point(scan: &TableScan) -> bool {
+    scan.reads_single_keys() && scan.bounds().all(is_plain)
 }
 
-/// The result of a query from the rows with these keys.
-pub fn rows(plan: &Plan, found: Vec<Option<Bytes>>, env: &Env) -> SqlResult<Vec<Row>> {
-    match plan {
-        Plan::Scan(scan) => {
-            let count = found.iter().flatten().count();
-            Reads::of(env).scan(scan, found.len().max(1), count, count);
-            let rows = found.into_iter().flatten();
-            let rows =
-                rows.map(|row| decode_some(&scan.table, &row, &env.catalog, scan.projection.as_deref()));
-            let rows = rows.collect::<SqlResult<Vec<Row>>>()?;
-            match &scan.filter {
-                Some(filter) => keep(rows, filter, env),
-                None => Ok(rows),
+fn keys(scan: &TableScan, env: &Env) -> Option<Vec<Bytes>> {
+    let key = |span| match span {
+        Span::Key(key) => Some(key),
+        Span::Range(..) => None,
+    };
+    let spans = spans(scan, env).ok().filter(|spans| spans.len() <= BATCH)?;
+    spans.into_iter().map(key).collect()
+}
+
+/// Evaluates a plan for which [`reads`] is known, on the values that its [`first_keys`] and then
+/// these keys have in one snapshot. `None`: it needs a transaction, which also reads large values
+/// and reports any error.
+pub fn evaluate(plan: &Plan, keys: &[Bytes], values: &[Option<Bytes>], env: &Env) -> Option<Evaluated> {
+    let (first, values) = values.split_at(values.len().checked_sub(keys.len())?);
+    let mut evaluation = Evaluation {
+        first: Some(first),
+        keys,
+        values,
+        used: Vec::new(),
+        unknown: 0,
+        counted: [None; MAX_READS],
+    };
+    let rows = evaluation.rows(plan, env)?;
+    if evaluation.unknown > 0 {
+        return Some(Evaluated::Needs(evaluation.used));
+    }
+    for (scan, searches, found) in evaluation.counted.into_iter().flatten() {
+        Reads::of(env).scan(scan, searches.max(1), found, found);
+    }
+    Some(Evaluated::Rows(rows))
+}
+
+struct Evaluation<'a> {
+    /// The values of the first keys, until the first scan takes them.
+    first: Option<&'a [Option<Bytes>]>,
+    keys: &'a [Bytes],
+    values: &'a [Option<Bytes>],
+    used: Vec<Bytes>,
+    /// How many of the used keys were not read. Unless it is 0, rows only lead to further keys.
+    unknown: usize,
+    /// Each scan, with how many keys it has looked for, and how many it has found.
+    counted: [Option<(&'a TableScan, usize, usize)>; MAX_READS],
+}
+
+impl<'a> Evaluation<'a> {
+    fn rows(&mut self, plan: &'a Plan, env: &Env) -> Option<Vec<Row>> {
+        match plan {
+            Plan::Scan(scan) => self.scan(scan, env),
+            Plan::Filter(input, condition) => keep(self.rows(input, env)?, condition, env).ok(),
+            Plan::Project(input, exprs) => {
+                let rows = self.rows(input, env)?;
+                rows.iter().map(|row| eval_all(exprs, row, env).ok()).collect()
+            }
+            Plan::OneTimeFilter(input, condition) if condition.holds(&[], env).ok()? => self.rows(input, env),
+            Plan::OneTimeFilter(..) => Some(Vec::new()),
+            Plan::Join(join) => self.join(join, env),
+            _ => None,
+        }
+    }
+
+    fn get(&mut self, key: &Bytes) -> Option<&'a Bytes> {
+        self.used.push(key.clone());
+        let position = self.keys.iter().position(|known| known == key);
+        self.unknown += usize::from(position.is_none());
+        self.values.get(position?)?.as_ref()
+    }
+
+    fn count(&mut self, scan: &'a TableScan, searches: usize, found: usize) {
+        let mut slots = self.counted.iter_mut();
+        if let Some(slot) = slots.find(|slot| slot.is_none_or(|(known, ..)| std::ptr::eq(known, scan))) {
+            let (_, all_searches, all_found) = slot.get_or_insert((scan, 0, 0));
+            *all_searches += searches;
+            *all_found += found;
+        }
+    }
+
+    fn scan(&mut self, scan: &'a TableScan, env: &Env) -> Option<Vec<Row>> {
+        let (mut rows, mut decoder) = (Vec::new(), None);
+        let first = self.first.take();
+        // The first scan has its values by position, so it needs its keys only to decode them.
+        let wanted = if first.is_none() || scan.is_index_only {
+            keys(scan, env)?
+        } else {
+            Vec::new()
+        };
+        let searches = first.map_or(wanted.len(), <[_]>::len);
+        for position in 0..searches {
+            if self.used.len() >= MAX_KEYS {
+                return None;
+            }
+            let key = wanted.get(position);
+            let value = match first {
+                Some(values) => values.get(position)?.as_ref(),
+                None => self.get(key?),
+            };
+            let Some(mut value) = value else { continue };
+            if scan.fetches_rows() {
+                let row_key = row_keys_of(&scan.table, scan.index, std::slice::from_ref(value)).pop()?;
+                match self.get(&row_key) {
+                    Some(row) => value = row,
+                    None if self.unknown > 0 => continue,
+                    None => return None,
+                }
+            }
+            let decoder = decoder.get_or_insert_with(|| RowDecoder::new(scan, &env.catalog));
+            let mut row = Row::new();
+            decoder.decode(key.map_or(&[], |key| key), value, &mut row).ok()?;
+            rows.push(row);
+        }
+        self.count(scan, searches, rows.len());
+        match &scan.filter {
+            Some(filter) => keep(rows, filter, env).ok(),
+            None => Some(rows),
+        }
+    }
+
+    fn join(&mut self, join: &'a Join, env: &Env) -> Option<Vec<Row>> {
+        let mut joined = Vec::new();
+        for left in self.rows(&join.left, env)? {
+            let (left, unknown) = (Arc::new(left), self.unknown);
+            let mut is_matched = false;
+            for right in self.rows(right_of(join)?, &env.inside(left.clone()))? {
+                let both = [left.as_slice(), &right].concat();
+                let holds = has_equal_keys(&join.keys, &left, &right, env).ok()?
+                    && join
+                        .condition
+                        .as_ref()
+                        .map_or(Ok(true), |condition| condition.holds(&both, env))
+                        .ok()?;
+                is_matched |= holds;
+                joined.extend((holds && join.kind.returns_right()).then_some(both));
+            }
+            let is_alone = matches!(
+                (join.kind, is_matched),
+                (JoinKind::Semi, true) | (JoinKind::Anti | JoinKind::Left, false)
+            );
+            // With the left row alone, later joins can name their keys for the same read.
+            if is_alone || !is_matched && self.unknown > unknown {
+                let mut row = Arc::unwrap_or_clone(left);
+                if join.kind.returns_right() {
+                    row.resize(join.left_width + join.right_width, Datum::Null);
+                }
+                joined.push(row);
             }
         }
-        Plan::OneTimeFilter(input, condition) if condition.holds(&[], env)? => rows(input, found, env),
-        Plan::Filter(input, condition) => keep(rows(input, found, env)?, condition, env),
-        Plan::Project(input, exprs) => {
-            let rows = rows(input, found, env)?;
-            rows.iter().map(|row| eval_all(exprs, row, env)).collect()
-        }
-        _ => Ok(Vec::new()),
+        Some(joined)
     }
 }
 

@@ -210,18 +210,8 @@ pub(crate) fn encode(table: &Table, values: &[Datum]) -> Bytes {
 
 /// A stored row, with the columns that the table has today.
 pub fn decode(table: &Table, bytes: &[u8], catalog: &Catalog) -> SqlResult<Row> {
-    decode_some(table, bytes, catalog, None)
-}
-
-/// The same, but the columns outside the projection are NULL. `None`: all columns.
-pub(crate) fn decode_some(
-    table: &Table,
-    bytes: &[u8],
-    catalog: &Catalog,
-    projection: Option<&[bool]>,
-) -> SqlResult<Row> {
     let mut values = Row::new();
-    RowDecoder::of_index(table, 0, projection, catalog).decode(&[], bytes, &mut values)?;
+    RowDecoder::of_index(table, 0, None, catalog).decode(&[], bytes, &mut values)?;
     Ok(values)
 }
 

@@ -28,6 +28,9 @@ async fn lookups_give_the_results_of_a_transaction() {
     for query in [
         "concat_ws(' ', id, n) FROM a WHERE code = $1",
         "id::text FROM a WHERE code = $1",
+        "code::text FROM a WHERE code IN ($1, 7, 9)",
+        "id::text FROM a WHERE id IN ($1, 7, 9) AND n > 0",
+        "id::text FROM a WHERE id = $1 AND $1 % 2 = 0",
         "concat_ws(' ', b.n, c.n) FROM a JOIN b ON b.id = a.b JOIN c ON c.id = a.c WHERE a.id = $1",
         "concat_ws(' ', b.n, c.n) FROM a JOIN b ON b.id = a.b LEFT JOIN c ON c.id = b.c WHERE a.code = $1",
         "concat_ws(' ', a.n, b.c) FROM a LEFT JOIN b ON b.id = a.b AND b.n < a.n WHERE a.id = $1",

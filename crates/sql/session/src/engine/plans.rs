@@ -324,12 +324,6 @@ impl EngineSession {
         is_valid.then(|| cached.plan.clone())
     }
 
-    /// The plan of a statement from an earlier execution.
-    pub(super) fn known_plan(&self, prepared: &Arc<Prepared>, catalog: &Arc<Catalog>) -> Option<Arc<Plan>> {
-        self.cached_plan(prepared, catalog)
-            .map(|planned| planned.plan.clone())
-    }
-
     /// Empties the plan cache.
     pub(super) fn discard_plans(&mut self) {
         for prepared in self.planned.drain(..).filter_map(|prepared| prepared.upgrade()) {

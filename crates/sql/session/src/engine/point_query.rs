@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::point::{self, lookups, lookups::Evaluated};
+use meridian_sql_executor::point::{self, Evaluated};
 use meridian_sql_ir::catalog::{Catalog, is_current, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
@@ -26,9 +26,9 @@ impl EngineSession {
     /// What a statement needs first, if the catalog is still the one that this process knows.
     pub(super) fn expected(&self, prepared: &Arc<Prepared>, params: &[Datum]) -> Option<Vec<Bytes>> {
         let catalog = self.engine.known_catalog();
-        let plan = self.known_plan(prepared, &catalog)?;
+        let planned = self.cached_plan(prepared, &catalog)?;
         let env = self.guessed_env(catalog, prepared, params)?;
-        point::first_keys(&plan, &env)
+        point::first_keys(&planned.plan, &env)
     }
 
     /// The epochs of the sequences that an INSERT into this table will probably read.
@@ -62,15 +62,17 @@ impl EngineSession {
         })
     }
 
-    /// Like [`Self::run_point_query`] for rows that depend on each other.
-    async fn run_lookups(
+    /// Runs a query that is the only statement of its transaction. `None`: it needs a transaction.
+    pub(super) async fn run_point_query(
         &mut self,
         prepared: &Arc<Prepared>,
         params: &[Datum],
-        catalog: Arc<Catalog>,
     ) -> SqlResult<Option<Execution>> {
-        let planned = self.cached_plan(prepared, &catalog);
-        let planned = planned.and_then(|planned| Some((lookups::reads(&planned.plan)?, planned)));
+        let catalog = self.engine.known_catalog();
+        let planned = self
+            .cached_plan(prepared, &catalog)
+            .filter(|_| catalog.version > 0);
+        let planned = planned.and_then(|planned| Some((point::reads(&planned.plan)?, planned)));
         let Some((reads, planned)) = planned else {
             return Ok(None);
         };
@@ -80,69 +82,29 @@ impl EngineSession {
         let Some(env) = env.filter(|env| planned.parameters.hold(env)) else {
             return Ok(None);
         };
-        let mut read = match lookups::evaluate(&planned.plan, &[], &[], &env) {
-            Some(Evaluated::Needs(wanted)) => wanted,
-            // Even without a key, the version of the catalog must be read.
-            Some(Evaluated::Rows(_)) => Vec::new(),
-            None => return Ok(None),
-        };
+        let mut further = Vec::new();
         for _ in 0..reads {
-            let wanted = read
-                .iter()
-                .cloned()
-                .chain([keys::layers(), keys::catalog_version()]);
-            let Some(mut found) = self.engine.store.read(wanted.collect()).await? else {
+            let all_keys = || {
+                let mut all = point::first_keys(&planned.plan, &env)?;
+                all.extend_from_slice(&further);
+                (reads == 1 || all.len() <= point::MAX_KEYS).then_some(all)
+            };
+            let Some(mut wanted) = all_keys() else { break };
+            wanted.extend([keys::layers(), keys::catalog_version()]);
+            let Some(mut found) = self.engine.store.read(wanted).await? else {
                 break;
             };
             if !is_current(&env.catalog, found.pop().flatten().as_ref())
-                || covers_any(found.pop().flatten().as_ref(), || read.clone())
+                || covers_any(found.pop().flatten().as_ref(), || all_keys().unwrap_or_default())
             {
                 break;
             }
-            match lookups::evaluate(&planned.plan, &read, &found, &env) {
+            match point::evaluate(&planned.plan, &further, &found, &env) {
                 Some(Evaluated::Rows(rows)) => return Ok(Some(self.ready_rows(rows))),
-                Some(Evaluated::Needs(wanted)) => read = wanted,
+                Some(Evaluated::Needs(wanted)) => further = wanted,
                 None => break,
             }
         }
         Ok(None)
-    }
-
-    /// Runs a query that is the only statement of its transaction. `None`: it needs a transaction.
-    pub(super) async fn run_point_query(
-        &mut self,
-        prepared: &Arc<Prepared>,
-
-        params: &[Datum],
-    ) -> SqlResult<Option<Execution>> {
-        let catalog = self.engine.known_catalog();
-        if catalog.version == 0 {
-            return Ok(None);
-        }
-        let plan = self.known_plan(prepared, &catalog);
-        let Some(plan) = plan.filter(|plan| point::is_possible(plan)) else {
-            return self.run_lookups(prepared, params, catalog).await;
-        };
-        let context = Arc::make_mut(&mut self.context);
-        context.transaction_time = context.statement_time;
-        let Some(env) = self.guessed_env(catalog, prepared, params) else {
-            return Ok(None);
-        };
-        let Ok(Some(mut wanted)) = point::keys(&plan, &env) else {
-            return Ok(None);
-        };
-        wanted.extend([keys::layers(), keys::catalog_version()]);
-        let Some(mut found) = self.engine.store.read(wanted).await? else {
-            return Ok(None);
-        };
-        if !is_current(&env.catalog, found.pop().flatten().as_ref()) || point::needs_large(&plan, &found) {
-            return Ok(None);
-        }
-        let wanted = || point::keys(&plan, &env).ok().flatten().unwrap_or_default();
-        if covers_any(found.pop().flatten().as_ref(), wanted) {
-            return Ok(None);
-        }
-        let rows = point::rows(&plan, found, &env)?;
-        Ok(Some(self.ready_rows(rows)))
     }
 }

@@ -8,6 +8,7 @@ use meridian_access::Rights;
 use meridian_clock::SharedClock;
 use meridian_files::Space;
 use meridian_rpc::convert::range_to_bytes;
+use meridian_rpc::figure;
 use meridian_rpc::guard::Membership;
 use meridian_rpc::v1::node_server::{Node, NodeServer};
 use meridian_rpc::v1::{NodeStatus, NodeStatusRequest, ServiceStatus, StorageKeys};
@@ -95,8 +96,8 @@ impl NodeReport {
             .contains(&service.role());
         if let Some(room) = self.disk.as_ref().filter(|_| keeps_files).map(DiskMonitor::room) {
             status.figures.extend([
-                ("disk_room_bytes".to_owned(), room.growth_bytes),
-                ("disk_reserve_bytes".to_owned(), room.reserve_bytes),
+                (figure::DISK_ROOM_BYTES.to_owned(), room.growth_bytes),
+                (figure::DISK_RESERVE_BYTES.to_owned(), room.reserve_bytes),
             ]);
         }
         status

@@ -19,6 +19,7 @@ pub mod dormant;
 mod env;
 pub mod error;
 pub mod fair;
+pub mod figure;
 pub mod groups;
 pub mod guard;
 pub mod handle;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use meridian_metrics::{Counters, Histogram, names};
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
+use meridian_rpc::figure;
 
 use crate::latencies::Buckets;
 use crate::txn::Ending;
@@ -131,11 +132,11 @@ impl Figures {
             ("sessions", &self.sessions),
             ("keys_expired", &self.keys_expired),
             ("leases_expired", &self.leases_expired),
-            ("commits", &self.committed),
+            (figure::COMMITS, &self.committed),
             ("commits_told_by_journal", &self.early),
-            ("conflicts", &self.conflicts),
-            ("commits_unknown", &self.unknown),
-            ("commits_failed", &self.failed),
+            (figure::CONFLICTS, &self.conflicts),
+            (figure::COMMITS_UNKNOWN, &self.unknown),
+            (figure::COMMITS_FAILED, &self.failed),
         ]
         .into_iter()
         .map(|(name, counter)| (name.to_owned(), counter.load(Ordering::Relaxed)))

@@ -18,6 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use meridian_rpc::error::KvResult;
+use meridian_rpc::figure;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{ClosedQuery, GetKeys, ScanKeys, ScannedPage};
@@ -107,7 +108,7 @@ impl StorageNodes {
     /// The counters that the status shows.
     pub(crate) fn figures(&self) -> [(String, u64); 3] {
         let counters = [
-            ("reads", &self.reads.answered),
+            (figure::READS, &self.reads.answered),
             ("hedges_won", &self.hedging.won),
             ("hedges_lost", &self.hedging.lost),
         ];

@@ -47,6 +47,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use meridian_rpc::figure;
 use meridian_rpc::internal::joining_server::JoiningServer;
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::v1::admin_server::AdminServer;
@@ -181,10 +182,10 @@ impl Service for RouterService {
             router.backends.ready() as u64,
         );
         figures.insert(
-            "replicas_wanted".to_owned(),
+            figure::REPLICAS_WANTED.to_owned(),
             placement::replicas_wanted(router) as u64,
         );
-        figures.insert("region_drained".to_owned(), u64::from(router.is_drained()));
+        figures.insert(figure::REGION_DRAINED.to_owned(), u64::from(router.is_drained()));
         let state = if router.shutdown.is_cancelled() {
             "shutting down"
         } else if router.is_drained() {

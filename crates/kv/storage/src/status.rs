@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use meridian_rpc::convert::range_to_bytes;
+use meridian_rpc::figure;
 use meridian_rpc::v1::{AppliedStatus, ReplicaStatus, ServiceStatus};
 use meridian_types::{RangeMap, ReplicaId, Timestamp};
 use tokio::time::Instant;
@@ -24,7 +25,7 @@ pub(crate) fn add_counters(figures: &Figures, totals: &mut Totals) {
         ("feeds_opened", &figures.feeds_opened),
         ("feed_bytes", &figures.feed_bytes),
         ("closes_asked", &figures.closes_asked),
-        ("reads", &figures.reads),
+        (figure::READS, &figures.reads),
         ("reads_waited", &figures.reads_waited),
         ("reads_refused", &figures.reads_refused),
         ("reads_timed_out", &figures.reads_timed_out),
@@ -130,24 +131,24 @@ fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
     table
         .running()
         .for_each(|shared| add_counters(&shared.figures, &mut totals));
-    *totals.entry("reads").or_default() += load(&common.other_requests);
+    *totals.entry(figure::READS).or_default() += load(&common.other_requests);
     totals.extend([
         ("disk_bytes", load(&common.disk_bytes)),
         ("checkpoint_bytes", all(|of| &of.checkpoint_bytes).sum()),
         (
-            "checkpoint_begun",
+            figure::CHECKPOINT_BEGUN,
             lowest_needed(|of| &of.checkpoint_begun).unwrap_or(now.0),
         ),
         ("checkpoint_files", all(|of| &of.checkpoint_files).sum()),
-        ("checkpoint_ms", highest(|of| &of.checkpoint_ms)),
-        ("checkpoint_failing", highest(|of| &of.checkpoint_failing)),
+        (figure::CHECKPOINT_MS, highest(|of| &of.checkpoint_ms)),
+        (figure::CHECKPOINT_FAILING, highest(|of| &of.checkpoint_failing)),
         (
-            "recoverable",
+            figure::RECOVERABLE,
             lowest_needed(|of| &of.recoverable).unwrap_or(u64::from(!table.awaits_map)),
         ),
         ("horizon", horizon.unwrap_or_default()),
         ("stores_aside", load(&node.disk.stores_aside)),
-        ("kept_checkpoints", load(&node.disk.kept_checkpoints)),
+        (figure::KEPT_CHECKPOINTS, load(&node.disk.kept_checkpoints)),
         ("cache_bytes", config.cache_bytes),
         ("newest_cache_bytes", config.newest_cache_bytes),
         ("reads_open", common.reads_open.load(Ordering::Relaxed) as u64),
@@ -155,7 +156,7 @@ fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
             "read_bytes_open",
             common.read_bytes_open.load(Ordering::Relaxed) as u64,
         ),
-        ("replicas_ready", count(Slot::is_ready)),
+        (figure::REPLICAS_READY, count(Slot::is_ready)),
         (
             "replicas_starting",
             count(|slot| !slot.is_ready() && !slot.has_failed()),
@@ -163,7 +164,7 @@ fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
         ("replicas_failed", count(Slot::has_failed)),
     ]);
     let room = load(&common.room_bytes);
-    totals.extend((room < u64::MAX).then_some(("replica_room_bytes", room)));
+    totals.extend((room < u64::MAX).then_some((figure::REPLICA_ROOM_BYTES, room)));
     totals
 }
 

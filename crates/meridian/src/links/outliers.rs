@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use meridian_rpc::figure;
 use meridian_rpc::network::links::Fitness;
 use meridian_types::NodeName;
 use tokio::time::Instant;
@@ -229,7 +230,7 @@ impl Outliers {
     /// What is slow, as figures for `kv-cli doctor`. The links of a slow node are left out.
     pub(super) fn faults(&self) -> Vec<String> {
         if self.own.is_slow() {
-            return vec!["node_slow".to_owned()];
+            return vec![figure::NODE_SLOW.to_owned()];
         }
         let slow = self.links.iter().filter(|(_, link)| {
             link.verdict.is_slow() && link.is_measured() && link.stands_out_at_peer() != Some(false)

@@ -4,6 +4,7 @@
 use meridian_clock::BoundSource;
 use meridian_metrics::{Family, Kind, names};
 use meridian_rpc::disk_stall;
+use meridian_rpc::figure;
 use meridian_rpc::v1::{NodeStatus, OwnedRangeStatus, ServiceStatus};
 use metrics_exporter_prometheus::BuildError;
 
@@ -62,7 +63,7 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("query", "watches_open", &names::QUERY_OPEN_WATCHES, &[]),
     ("query", "bytes_held", &names::QUERY_BUFFERED, &[]),
     ("query", "refused_overloaded", &names::QUERY_REFUSED, &[]),
-    ("query", "commits", &names::QUERY_COMMITS, &[]),
+    ("query", figure::COMMITS, &names::QUERY_COMMITS, &[]),
     ("query", "commits_told_by_journal", &names::QUERY_TOLD_EARLY, &[]),
     ("query", "keys_expired", &names::QUERY_EXPIRED, &["key"]),
     ("query", "leases_expired", &names::QUERY_EXPIRED, &["lease"]),
@@ -90,12 +91,17 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ),
     ("journal", "waiting_messages", &names::JOURNAL_WAITING, &[]),
     ("journal", "append_connections", &names::JOURNAL_CONNECTIONS, &[]),
-    ("journal", "log_bytes", &names::JOURNAL_LOG, &[]),
+    ("journal", figure::LOG_BYTES, &names::JOURNAL_LOG, &[]),
     ("journal", "slot_held_bytes", &names::JOURNAL_SLOT_HELD, &[]),
-    ("journal", "slot_hold_bytes", &names::JOURNAL_SLOT_LIMIT, &[]),
     (
         "journal",
-        "slots_unreported_s",
+        figure::SLOT_HOLD_BYTES,
+        &names::JOURNAL_SLOT_LIMIT,
+        &[],
+    ),
+    (
+        "journal",
+        figure::SLOTS_UNREPORTED_S,
         &names::JOURNAL_SLOTS_UNREPORTED,
         &[],
     ),
@@ -104,7 +110,7 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ("storage", "entries_applied", &names::STORAGE_ENTRIES, &[]),
     ("storage", "versions_applied", &names::STORAGE_VERSIONS, &[]),
     ("storage", "versions_dropped", &names::STORAGE_DROPPED, &[]),
-    ("storage", "reads", &names::STORAGE_READS, &[]),
+    ("storage", figure::READS, &names::STORAGE_READS, &[]),
     ("storage", "reads_waited", &names::STORAGE_WAITED, &[]),
     ("storage", "reads_refused", &names::STORAGE_REFUSED, &[]),
     ("storage", "reads_timed_out", &names::STORAGE_TIMED_OUT, &[]),
@@ -132,9 +138,14 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
         &names::STORAGE_CHECKPOINT_BYTES,
         &[],
     ),
-    ("storage", "kept_checkpoints", &names::STORAGE_KEPT, &[]),
+    ("storage", figure::KEPT_CHECKPOINTS, &names::STORAGE_KEPT, &[]),
     ("storage", "fills", &names::STORAGE_FILLS, &[]),
-    ("storage", "replicas_ready", &names::STORAGE_REPLICAS, &["ready"]),
+    (
+        "storage",
+        figure::REPLICAS_READY,
+        &names::STORAGE_REPLICAS,
+        &["ready"],
+    ),
     (
         "storage",
         "replicas_starting",
@@ -149,8 +160,8 @@ static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
     ),
     ("storage", "newest_hits", &names::STORAGE_HITS, &[]),
     ("storage", "newest_misses", &names::STORAGE_MISSES, &[]),
-    ("archive", "faults", &names::ARCHIVE_FAULTS, &[]),
-    ("archive", "writing", &names::ARCHIVE_WRITING, &[]),
+    ("archive", figure::FAULTS, &names::ARCHIVE_FAULTS, &[]),
+    ("archive", figure::WRITING, &names::ARCHIVE_WRITING, &[]),
 ];
 
 /// The status in the text format of Prometheus.
@@ -187,7 +198,7 @@ fn record(status: &NodeStatus) {
         let room = status
             .services
             .iter()
-            .find_map(|service| service.figures.get("disk_room_bytes"));
+            .find_map(|service| service.figures.get(figure::DISK_ROOM_BYTES));
         set(
             &names::DISK_ROOM,
             &[],
@@ -213,10 +224,12 @@ fn record(status: &NodeStatus) {
             "journal" => record_streams(service),
             "archive" => {
                 let figure = |name| service.figures.get(name).copied().unwrap_or_default();
-                names::ARCHIVE_LOSS.gauge(&[]).set(match figure("restorable_to") {
-                    0 => f64::INFINITY,
-                    _ => figure("data_loss_ms") as f64 / 1e3,
-                });
+                names::ARCHIVE_LOSS
+                    .gauge(&[])
+                    .set(match figure(figure::RESTORABLE_TO) {
+                        0 => f64::INFINITY,
+                        _ => figure(figure::DATA_LOSS_MS) as f64 / 1e3,
+                    });
             }
             "storage" => {
                 record_applied(service, status);
@@ -240,7 +253,7 @@ fn record_figures(service: &ServiceStatus) {
 /// Records the findings of the failure detector, which the services of all roles repeat.
 fn record_links(service: &ServiceStatus) {
     let is_slow = names::NODE_SLOW.gauge(&[]);
-    if service.figures.contains_key("node_slow") {
+    if service.figures.contains_key(figure::NODE_SLOW) {
         is_slow.set(1.0);
     }
     let figures = service.figures.keys();
@@ -307,9 +320,9 @@ fn record_applied(service: &ServiceStatus, status: &NodeStatus) {
 
 fn record_checkpoint(service: &ServiceStatus, status: &NodeStatus) {
     let figure = |name| service.figures.get(name).copied().unwrap_or_default();
-    let took = seconds(figure("checkpoint_ms") * 1_000_000, 0);
+    let took = seconds(figure(figure::CHECKPOINT_MS) * 1_000_000, 0);
     names::STORAGE_CHECKPOINT_SECONDS.gauge(&[]).set(took);
-    let begun = figure("checkpoint_begun");
+    let begun = figure(figure::CHECKPOINT_BEGUN);
     let age = match begun {
         0 => status.uptime_s as f64,
         begun => seconds(status.clock_latest, begun),

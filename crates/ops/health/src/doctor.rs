@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use meridian_client::proto::{NodeStatus, ServiceStatus};
 use meridian_rpc::disk_stall;
+use meridian_rpc::figure;
 
 use crate::ranges;
 use crate::status::{answering, committed, services};
@@ -238,13 +239,14 @@ fn disk_figure(node: &NodeStatus, name: &str) -> Option<u64> {
 
 /// Whether only the reserve of a node's disk is left.
 pub(crate) fn is_disk_full(node: &NodeStatus) -> bool {
-    disk_figure(node, "disk_room_bytes") == Some(0)
+    disk_figure(node, figure::DISK_ROOM_BYTES) == Some(0)
 }
 
 /// How serious the lack of space on a node's disk is, if there is any and it is not full yet.
 pub(crate) fn lack_of_space(node: &NodeStatus) -> Option<Severity> {
     let low = (node.disk_bytes / LOW_DISK_PART).min(LOW_DISK_BYTES);
-    let is_near_reserve = disk_figure(node, "disk_room_bytes") < disk_figure(node, "disk_reserve_bytes");
+    let is_near_reserve =
+        disk_figure(node, figure::DISK_ROOM_BYTES) < disk_figure(node, figure::DISK_RESERVE_BYTES);
     match node.disk_free_bytes {
         _ if is_disk_full(node) => None,
         free if free < low / 10 => Some(Severity::Problem),

@@ -7,6 +7,7 @@ mod keys;
 mod nodes;
 
 use meridian_client::proto::{ClusterStatusResponse, Latencies, NodeStatus, ServiceStatus};
+use meridian_rpc::figure;
 use serde_json::{Value, json};
 
 use crate::doctor::archive::ArchiveStatus;
@@ -108,10 +109,10 @@ fn counters(node: &NodeStatus, service: &ServiceStatus) -> Value {
         "region": node.region,
         "time_ms": millis(node.clock_latest),
         "uptime_s": node.uptime_s,
-        "reads": service.figures.get("reads"),
-        "commits": figure(service, "commits"),
-        "conflicts": figure(service, "conflicts"),
-        "failures": figure(service, "commits_failed").saturating_add(figure(service, "commits_unknown")),
+        "reads": service.figures.get(figure::READS),
+        "commits": figure(service, figure::COMMITS),
+        "conflicts": figure(service, figure::CONFLICTS),
+        "failures": figure(service, figure::COMMITS_FAILED).saturating_add(figure(service, figure::COMMITS_UNKNOWN)),
         "read_latency": service.read_latencies.as_ref().map(histogram),
         "commit_latency": service.commit_latencies.as_ref().map(histogram),
     })

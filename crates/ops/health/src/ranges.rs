@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_client::proto::{NodeStatus, OwnedRangeStatus};
+use meridian_rpc::figure;
 
 use crate::status::services;
 
@@ -11,7 +12,8 @@ pub const META: u64 = 0;
 
 /// The regions that are drained, as their routers report.
 pub fn drained(nodes: &[NodeStatus]) -> BTreeSet<&str> {
-    let drained = services(nodes).filter(|(_, service)| service.figures.get("region_drained") == Some(&1));
+    let drained =
+        services(nodes).filter(|(_, service)| service.figures.get(figure::REGION_DRAINED) == Some(&1));
     drained.map(|(node, _)| node.region.as_str()).collect()
 }
 

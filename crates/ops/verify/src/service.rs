@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_access::Rights;
 use meridian_metrics::{Counter, names};
+use meridian_rpc::figure;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::lost_commits_server::LostCommitsServer;
 use meridian_rpc::v1::verifier_server::{self, VerifierServer};
@@ -207,7 +208,7 @@ impl Service for Verifier {
             .0
             .figures
             .last_violation()
-            .map(|age| ("last_violation_s".to_owned(), age.as_secs()));
+            .map(|age| (figure::LAST_VIOLATION_S.to_owned(), age.as_secs()));
         ServiceStatus {
             role: ROLE.to_owned(),
             state: "ready".to_owned(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join5};
+use meridian_rpc::figure;
 use meridian_rpc::v1::ServiceStatus;
 use meridian_types::Timestamp;
 use rand::Rng;
@@ -99,28 +100,31 @@ impl Progress {
             ..
         } = &self.audit;
         let figures = [
-            ("began", self.began.0),
+            (figure::BEGAN, self.began.0),
             ("written", self.written),
-            ("shares_disk", u64::from(self.shares_disk)),
-            ("keep_ms", millis(settings.keep)),
+            (figure::SHARES_DISK, u64::from(self.shares_disk)),
+            (figure::KEEP_MS, millis(settings.keep)),
             (
-                "faults",
+                figure::FAULTS,
                 damaged + gaps.len() as u64 + u64::from(diverged.is_some()),
             ),
-            ("damaged", *damaged),
-            ("latest_damaged", u64::from(self.audit.is_latest_damaged)),
-            ("gaps", gaps.len() as u64),
-            ("last_gap_from", gaps.last().map_or(0, |gap| gap.from.0)),
-            ("last_gap_to", gaps.last().map_or(0, |gap| gap.to.0)),
-            ("diverged_at", diverged.unwrap_or_default().0),
-            ("writing", u64::from(self.is_writing)),
-            ("restorable_to", restorable.unwrap_or_default().0),
-            ("checkpoint_begun", self.restorable.map_or(0, |span| span.from.0)),
+            (figure::DAMAGED, *damaged),
+            (figure::LATEST_DAMAGED, u64::from(self.audit.is_latest_damaged)),
+            (figure::GAPS, gaps.len() as u64),
+            (figure::LAST_GAP_FROM, gaps.last().map_or(0, |gap| gap.from.0)),
+            (figure::LAST_GAP_TO, gaps.last().map_or(0, |gap| gap.to.0)),
+            (figure::DIVERGED_AT, diverged.unwrap_or_default().0),
+            (figure::WRITING, u64::from(self.is_writing)),
+            (figure::RESTORABLE_TO, restorable.unwrap_or_default().0),
             (
-                "data_loss_ms",
+                figure::CHECKPOINT_BEGUN,
+                self.restorable.map_or(0, |span| span.from.0),
+            ),
+            (
+                figure::DATA_LOSS_MS,
                 millis(now.since(restorable.unwrap_or(self.started))),
             ),
-            ("interval_ms", millis(settings.interval)),
+            (figure::INTERVAL_MS, millis(settings.interval)),
         ];
         ServiceStatus {
             role: ROLE.to_owned(),

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use meridian_rpc::figure;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::{MeasureHoldsResponse, SlotHoldRequest, SlotHorizon};
 use meridian_types::{ClusterVersion, Member, NodeName, Role, Timestamp};
@@ -85,14 +86,14 @@ impl SlotHolds {
         let failing = report.flat_map(|report| &report.failing_subscriptions);
         let most = self.held_bytes.values().copied().max().unwrap_or(0);
         let mut figures = vec![
-            ("slot_hold_bytes".to_owned(), limit_bytes),
+            (figure::SLOT_HOLD_BYTES.to_owned(), limit_bytes),
             ("slot_held_bytes".to_owned(), most),
             ("lost_slots".to_owned(), lost.clone().count() as u64),
         ];
         let held = self.held_bytes.iter();
-        figures.extend(held.map(|(name, bytes)| (format!("slot_held_bytes.{name}"), *bytes)));
-        figures.extend(lost.map(|name| (format!("slot_lost.{name}"), 1)));
-        figures.extend(failing.map(|name| (format!("subscription_fails.{name}"), 1)));
+        figures.extend(held.map(|(name, bytes)| (format!("{}{name}", figure::SLOT_HELD_BYTES_OF), *bytes)));
+        figures.extend(lost.map(|name| (format!("{}{name}", figure::SLOT_LOST), 1)));
+        figures.extend(failing.map(|name| (format!("{}{name}", figure::SUBSCRIPTION_FAILS), 1)));
         figures
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use meridian_rpc::figure;
 use meridian_rpc::internal::{self, ReplicaPosition, StateRequest, StateResponse, StreamState};
 use meridian_rpc::v1::{ServiceStatus, StreamStatus};
 use meridian_types::{NodeName, Position, StreamId};
@@ -157,10 +158,16 @@ impl Journal {
             ("groups".to_owned(), state.figures.groups),
             ("records".to_owned(), state.figures.records),
             ("append_connections".to_owned(), state.connections.len() as u64),
-            ("log_bytes".to_owned(), state.figures.log_bytes),
-            ("replaced_bytes".to_owned(), state.figures.replaced_bytes),
-            ("archive_hold_bytes".to_owned(), self.config.archive_hold_bytes),
-            ("slots_unreported_s".to_owned(), self.slots_unreported_s(&state)),
+            (figure::LOG_BYTES.to_owned(), state.figures.log_bytes),
+            (figure::REPLACED_BYTES.to_owned(), state.figures.replaced_bytes),
+            (
+                figure::ARCHIVE_HOLD_BYTES.to_owned(),
+                self.config.archive_hold_bytes,
+            ),
+            (
+                figure::SLOTS_UNREPORTED_S.to_owned(),
+                self.slots_unreported_s(&state),
+            ),
             ("waiting_messages".to_owned(), state.pending.len() as u64),
         ]);
         let counted = state
@@ -168,11 +175,15 @@ impl Journal {
             .nodes()
             .map(|node| (format!("keeps_for_{node}"), 1));
         let silences = state.checkpoints.silences(Instant::now());
-        let silences =
-            silences.map(|(node, silence)| (format!("silent_ms_{node}"), silence.as_millis() as u64));
+        let silences = silences.map(|(node, silence)| {
+            (
+                format!("{}{node}", figure::SILENT_MS_OF),
+                silence.as_millis() as u64,
+            )
+        });
         let counted = counted.chain(state.slots.figures(self.config.slot_hold_bytes));
         let informed = state.holds.informed();
-        let counted = counted.chain(informed.map(|node| (format!("archive_known_to_{node}"), 1)));
+        let counted = counted.chain(informed.map(|node| (format!("{}{node}", figure::ARCHIVE_KNOWN_TO), 1)));
         let dispute = || state.verdicts.keys().find_map(|id| state.dispute(*id));
         ServiceStatus {
             role: role.to_owned(),

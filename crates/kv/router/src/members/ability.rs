@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use meridian_rpc::convert::range_from_bytes;
+use meridian_rpc::figure;
 use meridian_rpc::lost_commits;
 use meridian_rpc::v1::{NodeStatus, ServiceStatus};
 use meridian_types::{Member, Members, NodeName, Role, StreamId};
@@ -36,12 +37,16 @@ pub(super) fn is_ready(status: &NodeStatus, member: &Member) -> bool {
 /// Whether an archiver lacks the newest settings of an archive that is being written. The journal
 /// nodes know those of an archiver that has died.
 fn lacks_archive(nodes: &[NodeStatus], archiver: &NodeStatus) -> bool {
-    const KNOWS: &str = "archive_known_to_";
     let has_archive = |status: &NodeStatus| service(status, Role::Archive).is_some();
     let mut journals = nodes.iter().filter_map(|status| service(status, Role::Journal));
     let is_behind = journals.any(|journal| {
-        journal.figures.keys().any(|name| name.starts_with(KNOWS))
-            && !journal.figures.contains_key(&format!("{KNOWS}{}", archiver.node))
+        journal
+            .figures
+            .keys()
+            .any(|name| name.starts_with(figure::ARCHIVE_KNOWN_TO))
+            && !journal
+                .figures
+                .contains_key(&format!("{}{}", figure::ARCHIVE_KNOWN_TO, archiver.node))
     });
     is_behind || (!has_archive(archiver) && nodes.iter().any(has_archive))
 }
@@ -60,7 +65,7 @@ pub(super) fn check(nodes: &[NodeStatus], member: &Member, role: Role) -> Result
         (Role::Archive, _) => Ok(()),
         (_, None) => Err(format!("does not run the role {role}")),
         (_, Some(service)) if service.state != READY => Err(format!("is not ready ({})", service.state)),
-        (Role::Storage, Some(service)) if service.figures.get("recoverable") != Some(&1) => Err(
+        (Role::Storage, Some(service)) if service.figures.get(figure::RECOVERABLE) != Some(&1) => Err(
             "could not rebuild its store yet (it needs a recent checkpoint that the journal continues from)"
                 .to_owned(),
         ),
@@ -80,7 +85,11 @@ pub(super) fn check_holds_no_lost_commits(nodes: &[NodeStatus], node: &NodeName)
         ));
     }
     let own = nodes.iter().find(|status| status.node == node.0);
-    let kept = own.and_then(|status| service(status, Role::Storage)?.figures.get("kept_checkpoints"));
+    let kept = own.and_then(|status| {
+        service(status, Role::Storage)?
+            .figures
+            .get(figure::KEPT_CHECKPOINTS)
+    });
     if kept > Some(&0) {
         return Err(format!(
             "{node} may have the only copy of commits that the cluster has lost: first move the files `*kept-*` out \

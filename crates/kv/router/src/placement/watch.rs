@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use meridian_rpc::convert::range_from_bytes;
+use meridian_rpc::figure;
 use meridian_rpc::v1::{NodeStatus, ReplicaStatus};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{KeyRange, MemberState, Members, NodeName, ReplicaId, Role};
@@ -65,7 +66,7 @@ pub(super) fn replicas(status: &NodeStatus) -> impl Iterator<Item = &ReplicaStat
 /// to report one. A node without files is never full.
 pub(super) fn free_bytes(status: &NodeStatus) -> u64 {
     let mut services = status.services.iter();
-    match services.find_map(|service| service.figures.get("replica_room_bytes")) {
+    match services.find_map(|service| service.figures.get(figure::REPLICA_ROOM_BYTES)) {
         Some(room) => *room,
         None if status.disk_bytes == 0 => u64::MAX,
         None => status.disk_free_bytes,
@@ -137,7 +138,7 @@ impl Watch {
         let silent = silent.map(|status| NodeName(status.node.clone()));
         let mut dead = self.silent.lasting(silent, self.replace_after, now);
         dead.retain(|node| {
-            let figure = format!("silent_ms_{node}");
+            let figure = format!("{}{node}", figure::SILENT_MS_OF);
             let mut silences = journals.iter().filter_map(|journal| journal.figures.get(&figure));
             silences.all(|silence_ms| Duration::from_millis(*silence_ms) >= self.replace_after)
         });

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use meridian_client::proto::{NodeStatus, ServiceStatus};
+use meridian_rpc::figure;
 
 use super::{Findings, Severity, answering};
 use crate::status::{figure, services};
@@ -62,15 +63,16 @@ pub struct ArchiveStatus<'a> {
 impl<'a> ArchiveStatus<'a> {
     /// `None` if no node that answers archives.
     pub fn of(nodes: &'a [NodeStatus]) -> Option<Self> {
-        let (node, service) = archivers(nodes)
-            .max_by_key(|(_, service)| ["restorable_to", "writing"].map(|name| figure(service, name)))?;
+        let (node, service) = archivers(nodes).max_by_key(|(_, service)| {
+            [figure::RESTORABLE_TO, figure::WRITING].map(|name| figure(service, name))
+        })?;
         Some(Self {
             node: &node.node,
             state: &service.state,
-            restorable_to: figure(service, "restorable_to"),
-            loss: Duration::from_millis(figure(service, "data_loss_ms")),
-            interval: Duration::from_millis(figure(service, "interval_ms")),
-            is_damaged: archivers(nodes).any(|(_, service)| figure(service, "latest_damaged") > 0),
+            restorable_to: figure(service, figure::RESTORABLE_TO),
+            loss: Duration::from_millis(figure(service, figure::DATA_LOSS_MS)),
+            interval: Duration::from_millis(figure(service, figure::INTERVAL_MS)),
+            is_damaged: archivers(nodes).any(|(_, service)| figure(service, figure::LATEST_DAMAGED) > 0),
         })
     }
 
@@ -126,11 +128,13 @@ fn absent(found: &mut Findings, nodes: &[NodeStatus]) {
 /// the other places get gaps.
 fn split(found: &mut Findings, nodes: &[NodeStatus]) {
     let with = |name, least| archivers(nodes).filter(move |(_, service)| figure(service, name) >= least);
-    let places: BTreeSet<u64> = with("began", 1)
-        .map(|(_, service)| figure(service, "began"))
+    let places: BTreeSet<u64> = with(figure::BEGAN, 1)
+        .map(|(_, service)| figure(service, figure::BEGAN))
         .collect();
     if places.len() > 1 || with("written", FILES_UNTIL_YIELD).count() > 1 {
-        let names: Vec<&str> = with("began", 1).map(|(node, _)| node.node.as_str()).collect();
+        let names: Vec<&str> = with(figure::BEGAN, 1)
+            .map(|(node, _)| node.node.as_str())
+            .collect();
         found.add(
             Severity::Problem,
             "archive-split",
@@ -145,32 +149,36 @@ fn split(found: &mut Findings, nodes: &[NodeStatus]) {
 
 /// What the audit has found. After a takeover, two archivers may report for a moment.
 fn audited(found: &mut Findings, nodes: &[NodeStatus]) {
-    let Some((node, service)) = archivers(nodes).max_by_key(|(_, service)| figure(service, "faults")) else {
+    let Some((node, service)) = archivers(nodes).max_by_key(|(_, service)| figure(service, figure::FAULTS))
+    else {
         return;
     };
     let figure = |name| figure(service, name);
-    if figure("damaged") > 0 {
+    if figure(figure::DAMAGED) > 0 {
         found.add(
             Severity::Problem,
             "archive-damaged",
-            format!("files of the archive are damaged or missing: {} has found {}", node.node, figure("damaged")),
+            format!("files of the archive are damaged or missing: {} has found {}", node.node, figure(figure::DAMAGED)),
             "`kv-cli archive verify` names them; put them back from a copy, or delete them, and for a part its checkpoint or delta",
         );
     }
-    if figure("gaps") > 0 {
-        let (from, to) = (utc(figure("last_gap_from")), utc(figure("last_gap_to")));
+    if figure(figure::GAPS) > 0 {
+        let (from, to) = (
+            utc(figure(figure::LAST_GAP_FROM)),
+            utc(figure(figure::LAST_GAP_TO)),
+        );
         found.add(
             Severity::Warning,
             "archive-gap",
-            format!("the archive cannot restore the moments from {from} to {to} (gaps within its retention: {})", figure("gaps")),
+            format!("the archive cannot restore the moments from {from} to {to} (gaps within its retention: {})", figure(figure::GAPS)),
             "files were deleted, or the archive was off for too long; put the files back, or run: kv-cli archive accept-gaps",
         );
     }
-    if figure("diverged_at") > 0 {
+    if figure(figure::DIVERGED_AT) > 0 {
         found.add(
             Severity::Problem,
             "archive-diverged",
-            format!("the archive has a transaction of {} that the cluster lacks", utc(figure("diverged_at"))),
+            format!("the archive has a transaction of {} that the cluster lacks", utc(figure(figure::DIVERGED_AT))),
             "the cluster's disks were put back to older copies, so a restore mixes two histories; keep this archive, and begin \
              another: kv-cli archive start URL",
         );
@@ -179,7 +187,7 @@ fn audited(found: &mut Findings, nodes: &[NodeStatus]) {
 
 /// Choices that may be deliberate, but make the archive guard against less.
 fn weak(found: &mut Findings, nodes: &[NodeStatus]) {
-    if let Some((node, _)) = archivers(nodes).find(|(_, service)| figure(service, "shares_disk") > 0) {
+    if let Some((node, _)) = archivers(nodes).find(|(_, service)| figure(service, figure::SHARES_DISK) > 0) {
         found.add(
             Severity::Note,
             "archive-same-disk",
@@ -190,7 +198,7 @@ fn weak(found: &mut Findings, nodes: &[NodeStatus]) {
             "to survive the loss of that machine, archive to an object store or a network file system",
         );
     }
-    let keeps = archivers(nodes).map(|(_, service)| Duration::from_millis(figure(service, "keep_ms")));
+    let keeps = archivers(nodes).map(|(_, service)| Duration::from_millis(figure(service, figure::KEEP_MS)));
     if let Some(keep) = keeps
         .filter(|keep| !keep.is_zero() && *keep < SHORT_RETENTION)
         .min()
@@ -218,8 +226,8 @@ fn behind(found: &mut Findings, nodes: &[NodeStatus], archive: &ArchiveStatus<'_
     );
     for (node, service) in services(nodes) {
         let (held, limit) = (
-            figure(service, "log_bytes"),
-            figure(service, "archive_hold_bytes"),
+            figure(service, figure::LOG_BYTES),
+            figure(service, figure::ARCHIVE_HOLD_BYTES),
         );
         if limit > 0 && held > limit / 2 {
             found.add(

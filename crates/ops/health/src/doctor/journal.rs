@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_client::proto::{JournalGroupStatus, NodeStatus, StreamStatus};
+use meridian_rpc::figure;
 
 use super::{Findings, Severity};
 use crate::journal_groups::{groups, is_voter};
@@ -54,7 +55,7 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
         );
     }
     for (node, service) in services(nodes) {
-        if service.role == "storage" && service.figures.get("checkpoint_failing") == Some(&1) {
+        if service.role == "storage" && service.figures.get(figure::CHECKPOINT_FAILING) == Some(&1) {
             let name = &node.node;
             found.add(
                 Severity::Warning,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use meridian_client::proto::NodeStatus;
+use meridian_rpc::figure;
 
 use super::{Findings, Severity};
 use crate::status::answering;
@@ -25,7 +26,7 @@ pub(crate) fn relayed(node: &NodeStatus) -> impl Iterator<Item = (&str, &str)> {
 
 /// Whether the node has found that it is an outlier.
 pub(crate) fn is_slow(node: &NodeStatus) -> bool {
-    !reported(node, "node_slow").is_empty()
+    !reported(node, figure::NODE_SLOW).is_empty()
 }
 
 /// The slow links between nodes that are not slow themselves, each once.

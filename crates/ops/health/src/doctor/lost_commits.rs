@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use meridian_client::proto::NodeStatus;
+use meridian_rpc::figure;
 use meridian_rpc::lost_commits::{FIGURE_PREFIX, advice};
 
 use super::{Findings, Severity};
@@ -29,7 +30,7 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
                 format!("journal node {name} does not vote, because its log has diverged from the cluster's");
             found.add(Severity::Warning, "journal-diverged", what, &advice(name));
         }
-        let replaced = figure(service, "replaced_bytes");
+        let replaced = figure(service, figure::REPLACED_BYTES);
         if replaced >= LARGE_REPLACED_BYTES || (node.disk_bytes > 0 && replaced > node.disk_bytes / 20) {
             let what = format!(
                 "journal node {name} keeps {} MiB of entries that new owners have replaced",
@@ -39,7 +40,7 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
                  delete them unless a journal node has run on an older copy of its disk";
             found.add(Severity::Warning, "replaced-entries", what, remedy);
         }
-        if figure(service, "kept_checkpoints") > 0 {
+        if figure(service, figure::KEPT_CHECKPOINTS) > 0 {
             found.add(
                 Severity::Warning,
                 "checkpoint-kept",

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_client::proto::NodeStatus;
+use meridian_rpc::figure;
 
 use super::{Findings, Severity};
 use crate::status::{figure, services};
@@ -14,7 +15,7 @@ const PROBLEM_PERCENT: u64 = 90;
 const UNREPORTED_S: u64 = 300;
 
 pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
-    let lost = named(nodes, "slot_lost.");
+    let lost = named(nodes, figure::SLOT_LOST);
     for slot in &lost {
         found.add(
             Severity::Problem,
@@ -44,7 +45,7 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
         );
     }
     for (node, service) in services(nodes) {
-        let seconds = figure(service, "slots_unreported_s");
+        let seconds = figure(service, figure::SLOTS_UNREPORTED_S);
         if seconds >= UNREPORTED_S {
             found.add(
                 Severity::Warning,
@@ -54,7 +55,7 @@ pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
             );
         }
     }
-    for subscription in named(nodes, "subscription_fails.") {
+    for subscription in named(nodes, figure::SUBSCRIPTION_FAILS) {
         found.add(
             Severity::Problem,
             "subscription-fails",
@@ -74,9 +75,9 @@ fn named<'a>(nodes: &'a [NodeStatus], prefix: &str) -> BTreeSet<&'a str> {
 fn holds(nodes: &[NodeStatus]) -> BTreeMap<&str, (u64, &str)> {
     let mut highest = BTreeMap::new();
     for (node, service) in services(nodes) {
-        let limit = figure(service, "slot_hold_bytes").max(1);
+        let limit = figure(service, figure::SLOT_HOLD_BYTES).max(1);
         for (name, bytes) in &service.figures {
-            if let Some(slot) = name.strip_prefix("slot_held_bytes.") {
+            if let Some(slot) = name.strip_prefix(figure::SLOT_HELD_BYTES_OF) {
                 let hold = (bytes.saturating_mul(100) / limit, node.node.as_str());
                 let known = highest.entry(slot).or_insert(hold);
                 *known = hold.max(*known);

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use meridian_client::proto::{NodeStatus, ReplicaStatus};
+use meridian_rpc::figure;
 use meridian_types::NumberedKey;
 
 use super::{Findings, Severity};
 use crate::status::services;
 
 pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
-    let wanted = services(nodes).filter_map(|(_, service)| service.figures.get("replicas_wanted"));
+    let wanted = services(nodes).filter_map(|(_, service)| service.figures.get(figure::REPLICAS_WANTED));
     let wanted = wanted.min().map_or(0, |wanted| *wanted as usize);
     let replicas = services(nodes)
         .flat_map(|(node, service)| service.replicas.iter().map(move |replica| (&node.node, replica)));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use meridian_client::proto::NodeStatus;
+use meridian_rpc::figure;
 use serde_json::{Value, json};
 
 use super::{known, millis};
@@ -20,8 +21,8 @@ fn troubles(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
         }
         // The router of a drained region is not ready on purpose.
         let services = node.services.iter();
-        let unready =
-            services.filter(|service| service.state != "ready" && figure(service, "region_drained") == 0);
+        let unready = services
+            .filter(|service| service.state != "ready" && figure(service, figure::REGION_DRAINED) == 0);
         let unready = unready.map(|service| format!("{}: {}", service.role, service.state));
         let name = node.node.as_str();
         let mut lags = node

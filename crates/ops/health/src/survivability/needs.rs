@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_client::proto::{NodeStatus, ServiceStatus};
+use meridian_rpc::figure;
 use meridian_types::NumberedKey;
 
 use super::Names;
@@ -333,7 +334,7 @@ fn replicas(nodes: &[NodeStatus]) -> Vec<Replica<'_>> {
             });
         }
         // Programs from before shards hold the keys of their configuration.
-        let is_old = service.replicas.is_empty() && !service.figures.contains_key("replicas_ready");
+        let is_old = service.replicas.is_empty() && !service.figures.contains_key(figure::REPLICAS_READY);
         if let Some(keys) = node.storage_keys.as_ref().filter(|_| is_old) {
             all.push(Replica {
                 node,
